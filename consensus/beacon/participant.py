@@ -303,6 +303,11 @@ class Beacon:
                 )
         return tuple(waiting)
 
+    def seed(self, roll: int) -> bytes | None:
+        """Return the seed of an unsettled roll, or None until this node has reconstructed it."""
+        in_progress = self._rolls.get(roll)
+        return None if in_progress is None else in_progress.roll.seed()
+
     def known_shares(self) -> tuple[KnownShares, ...]:
         """Return what this node knows of each roll whose close is final and that is not settled."""
         return tuple(in_progress.roll.known_shares() for in_progress in self._rolls.values())

@@ -16,13 +16,14 @@ from consensus.beacon.block_items import (
     KnownSecret,
     Opening,
     SecretPosition,
+    Settle,
     encode_settle,
     recover_root,
 )
-from consensus.beacon.state import PendingRoll
+from consensus.beacon.state import PendingRoll, open_roll
 from consensus.crypto.merkle import MerkleTree
 from consensus.crypto.signing import Envelope, build_envelope
-from consensus.encoding import Bytes32, Digest, Record, Uint, encode
+from consensus.encoding import Bytes32, Digest, Record, Uint, decode_as, encode
 from consensus.protocol.validators import ValidatorIndex, bitmap
 from consensus.vss.dealing import (
     HeldShares,
@@ -346,6 +347,17 @@ class RollReconstruction:
                 path = split_digests(share.path)
                 self._secrets[share.secret].add_proven_share(share.holder, share.value, path)
         self._try_reconstruct()
+
+    def seed(self) -> bytes | None:
+        """Return the roll's seed, or None while a secret is missing (PROTOCOL 11.6).
+
+        The settle item is verified by the same function that verifies it in a block.
+        """
+        if self.item is None:
+            return None
+        roots = [secret.root for secret in self.secrets]
+        settled = open_roll(self._context, self.roll, roots, decode_as(self.item, Settle))
+        return None if isinstance(settled, str) else settled.seed
 
     def known_shares(self) -> KnownShares:
         """Return all that this node knows of the roll. Signatures of reveals are not verified."""

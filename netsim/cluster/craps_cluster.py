@@ -23,6 +23,7 @@ from consensus.protocol.messages import Body, Header, parse_frame
 from consensus.protocol.validators import Validators
 from consensus.simplex.double_sign_guard import SigningFloor
 from consensus.vss.keys import BoxKey
+from netsim.checkers.early_dice import EarlyDiceChecker
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.cluster.counter_cluster import LIVENESS_MS, AdversaryContext, FakeSignatureScheme
 from netsim.cluster.event_loop import Network
@@ -33,7 +34,13 @@ from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams, encode_params
 from node.game.receipts import DONE, BlockResult, Receipt, RollResult
 from node.recording.recorder import EntryValues, RecordedReplica, RecordingTape
-from node.replica.effects import BlockExecuted, StateSyncCompleted, Submission, SubmissionResult
+from node.replica.effects import (
+    BlockExecuted,
+    DiceRevealed,
+    StateSyncCompleted,
+    Submission,
+    SubmissionResult,
+)
 from node.replica.genesis import (
     Descriptor,
     Join,
@@ -155,6 +162,7 @@ class CrapsCluster:
         """The hosts that completed a state sync, in order of completion."""
         self.results: list[BlockResult] = []
         """The result of each block in height order, as reported by the first host to execute it."""
+        self.early_dice = EarlyDiceChecker()
         self.validators = Validators(keys, self.chain_id)
         self.invariants = Invariants(
             self.validators,
@@ -317,6 +325,7 @@ class CrapsCluster:
         for result in replica.pop_replayed():
             if result.height == len(self.results) + 1:
                 self.results.append(result)
+                self.early_dice.on_block(result)
                 stored = disk.block(self.invariants.hash_at(result.height)) or (b"", b"")
                 header, body = stored[:2]
                 self.on_replayed(result, decode_as(header, Header), decode_as(body, Body))
@@ -340,10 +349,13 @@ class CrapsCluster:
                 self._check_convictions(host)
                 if height == len(self.results) + 1:
                     self.results.append(result)
+                    self.early_dice.on_block(result)
                 elif self.results[height - 1] != result:
                     raise InvariantViolationError(
                         f"G6 host {host} computed a different block result at height {height}"
                     )
+            case DiceRevealed() if host not in self.invariants.byzantine:
+                self.early_dice.on_revealed(host, effect, self.invariants.stored_height(host))
             case StateSyncCompleted():
                 self.state_synced.append(host)
                 self.network.at(

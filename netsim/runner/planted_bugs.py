@@ -22,6 +22,7 @@ import consensus.protocol.validators
 import consensus.simplex.recovery
 import netsim.checkers.accounting
 import node.game.craps.payouts
+import node.game.state
 import node.replica.epoch
 import node.replica.execution
 import node.replica.peer_budget
@@ -49,6 +50,7 @@ from netsim.checkers.house_edge import ALL_TABLES, Sums, combine_sums, validate_
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.stopping_gains import validate_gains
 from netsim.runner.patcher import Bug, Patcher, Plant
+from netsim.runner.planted_early_dice_bugs import EARLY_DICE_BUGS
 from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_BUGS, LIFECYCLE_SCENARIOS
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
@@ -244,18 +246,17 @@ def _pass_line_bias(patcher: Patcher) -> None:
     from node.game import dice
 
     roll_dice, checker_roll = dice.roll_dice, netsim.checkers.accounting.dice_from_proof
-    settle, check = GameState.settle, netsim.checkers.accounting.AccountingChecker._check_dice
+    roll_session = node.game.state._roll_dice
+    check = netsim.checkers.accounting.AccountingChecker._check_dice
     point = [0]
 
     def bias(first: int, second: int) -> tuple[int, int]:
         changes = first + second == 7 if point[0] else first == second
         return (first, first if point[0] else 7 - first) if changes else (first, second)
 
-    def settle_with_point(self: GameState, slot: int, seed: bytes) -> Any:
-        session = self.sessions[slot]
-        assert session is not None
+    def roll_with_point(session: GameSession, seed: bytes) -> Any:
         point[0] = session.board[POINT]
-        return settle(self, slot, seed)
+        return roll_session(session, seed)
 
     def check_with_point(
         self: netsim.checkers.accounting.AccountingChecker, session: Any, roll: Any
@@ -267,7 +268,7 @@ def _pass_line_bias(patcher: Patcher) -> None:
     patcher.patch(
         netsim.checkers.accounting, "dice_from_proof", lambda *roll: bias(*checker_roll(*roll))
     )
-    patcher.patch(GameState, "settle", settle_with_point)
+    patcher.patch(node.game.state, "_roll_dice", roll_with_point)
     patcher.patch(netsim.checkers.accounting.AccountingChecker, "_check_dice", check_with_point)
 
 
@@ -627,6 +628,7 @@ BUGS: tuple[Bug, ...] = (
         "no-faults",
         5,
     ),
+    *EARLY_DICE_BUGS,
     Bug(
         "too-few-dealers",
         "a roll uses fewer dealers than required",

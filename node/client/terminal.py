@@ -193,6 +193,9 @@ def turn_text(view: TableView) -> str:
         return waiting_text(view.quorum_shortfall, view.offline)
     if view.paused and (view.betting or view.session < 0):
         return as_sentence(pause_text(view.paused_by))
+    if view.early_roll is not None:
+        dice = view.early_roll.dice
+        return f"No more bets: the dice show {_listed([*map(str, dice)])}, total {sum(dice)}."
     if view.session < 0 or not view.own.seated:
         return _no_seat_text(view)
     if not view.betting:
@@ -373,6 +376,7 @@ def describe_changes(
         was_waiting
         or (before.paused, before.paused_by) != (after.paused, after.paused_by)
         or after.ended
+        or after.early_roll
         or was_shooter
         or (after.own.seated and (rolled or concerns_me or shooter_decided))
     ):

@@ -651,6 +651,15 @@ class GameState(SharedState):
         op.Rebuy: _rebuy,
     }
 
+    def dice_for(self, slot: int, seed: bytes) -> tuple[int, ...]:
+        """Return the dice that `settle` would roll, or () if the game's rules fail."""
+        session = self.sessions[slot]
+        assert session is not None, f"no session {slot}"
+        try:
+            return _roll_dice(session, seed)[2]
+        except Exception:  # noqa: BLE001  (game rules may be third-party code)
+            return ()
+
     def settle(self, slot: int, seed: bytes) -> RollResult:
         """Roll the dice for a closed session from a 32-byte beacon seed, and pay its bets (R8).
 

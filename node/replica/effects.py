@@ -51,6 +51,27 @@ class BlockExecuted(msgspec.Struct, frozen=True, gc=False):
     result: BlockResult
 
 
+class DiceRevealed(msgspec.Struct, frozen=True, gc=False):
+    """Reports the dice of a roll that this node has reconstructed, before it is settled.
+
+    The settlement has the same dice (PROTOCOL 11.6). A roll may be settled without this report, and
+    a restarted node may report a roll again.
+
+    Attributes:
+        height: The height of the final block that closed betting.
+        session: The game's slot.
+        serial: The game's serial number.
+        number: The number of the roll in its game, from 1.
+        dice: The faces, or () if the game's rules failed to produce any.
+    """
+
+    height: int
+    session: int
+    serial: int
+    number: int
+    dice: tuple[int, ...]
+
+
 @dataclass(frozen=True, slots=True)
 class StateSyncCompleted:
     """Reports that state sync has stored a snapshot at `height` in the journal.
@@ -68,6 +89,7 @@ OtherEffect: TypeAlias = (
     | Committed
     | Halt
     | BlockExecuted
+    | DiceRevealed
     | StateSyncCompleted
 )
 ReplicaEffect: TypeAlias = Persist | SubmissionResult | OtherEffect

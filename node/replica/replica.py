@@ -7,6 +7,7 @@
 - `KeyRing` holds the private keys.
 - `StateTransfer` downloads and serves snapshots.
 - `ActionRelay` rebroadcasts pending actions.
+- `EarlyDice` reports the dice of a roll before it is settled.
 - `TableTimers` submits operations when game timers expire.
 
 The runtime performs the effects with sockets and a disk, and the simulator with an event queue.
@@ -64,6 +65,7 @@ from consensus.vss.keys import BoxKey, DiceKey
 from node.game.params import GameParams
 from node.game.receipts import BlockResult
 from node.replica.action_relay import ActionRelay
+from node.replica.early_dice import EarlyDice
 from node.replica.early_proposal import order_effects
 from node.replica.effects import BlockExecuted, PeerId, ReplicaEffect, Submission
 from node.replica.epoch import Epoch, LocalNode
@@ -182,6 +184,8 @@ class Replica:
         self.budget.set_validators(self.final.membership.validator_slots)
         self._relay = ActionRelay(self._mempool)
         self._timers = TableTimers()
+        self.early_dice = EarlyDice()
+        """The dice that this node has reconstructed for rolls that are not settled yet."""
         self._transfer = StateTransfer(self._chain_context, recovered)
         self.snapshot_height = state.height
         """The height of the newest snapshot, from which a restart executes the blocks again."""
@@ -476,6 +480,8 @@ class Replica:
             else:
                 has_more = committed and self._epoch.has_pending_work
         execution = self._epoch.execution
+        if execution.final.closed and self._epoch.beacon is not None:
+            self._effects += self.early_dice.reveal(execution.final, self._epoch.beacon)
         tip_state = execution.state_of(self.engine.tip.hash)
         has_pending = execution.has_actions(tip_state)
         self._effects += self._relay.rebroadcast(
@@ -552,6 +558,8 @@ class Replica:
                     session=roll.session, number=roll.number, height=block.height, proof=roll.proof
                 )
             )
+        for settled in result.rolls:
+            self.early_dice.discard(settled.session)
         if result.closed:
             # the closing block must be durable here before shares are revealed
             self._flush_ms = now.mono_ms

@@ -14,7 +14,7 @@ import msgspec
 import trio
 
 from node.errors import NodeEndedError, OperatorError
-from node.replica.effects import BlockExecuted, PeerId
+from node.replica.effects import BlockExecuted, DiceRevealed, PeerId
 
 EVENTS_MAX = 256
 """Queue limit per subscriber, which holds a few seconds of events at a busy table."""
@@ -110,6 +110,7 @@ class EventsDropped:
 Event: TypeAlias = (
     BlockFinalized
     | BlockExecuted
+    | DiceRevealed
     | LinkChanged
     | PeerBanned
     | Halted
@@ -125,6 +126,7 @@ EVENTS: dict[str, type[Event]] = {event_type.__name__: event_type for event_type
 """Event types by the name that they have on the control socket."""
 VIEW_EVENTS = (
     BlockFinalized,
+    DiceRevealed,
     LinkChanged,
     Halted,
     StateSynced,

@@ -35,6 +35,7 @@ from node.network.mesh import Contact, Mesh
 from node.network.table_offer import TableOffer
 from node.replica.effects import (
     BlockExecuted,
+    DiceRevealed,
     PeerId,
     ReplicaEffect,
     StateSyncCompleted,
@@ -577,6 +578,8 @@ class ProtocolRuntime:
                         self._guest_actions.on_block_executed(effect.result, envelopes)
                         self._on_block_executed(effect)
                         has_rolled = has_rolled or bool(effect.result.rolls)
+                    case DiceRevealed():
+                        self.events.publish(effect)
                     case RequestEntropy(size):
                         assert 0 < size <= ENTROPY_BYTES_MAX, (
                             f"invalid entropy request of {size} bytes"

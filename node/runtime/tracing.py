@@ -7,6 +7,7 @@ from typing import assert_never
 from consensus.protocol.effects import Committed, Halt, PeerFault, Persist, RequestEntropy, Send
 from node.replica.effects import (
     BlockExecuted,
+    DiceRevealed,
     PeerId,
     ReplicaEffect,
     StateSyncCompleted,
@@ -38,6 +39,8 @@ def describe_effect(effect: ReplicaEffect) -> str:
             return f"committed height={effect.height} hash={effect.hash.hex()[:16]}"
         case BlockExecuted(height, _):
             return f"executed height={height}"
+        case DiceRevealed():
+            return f"dice serial={effect.serial} number={effect.number}"
         case PeerFault(peer, fault):
             return f"report peer={peer} fault={fault}"
         case SubmissionResult(ticket, height, _):

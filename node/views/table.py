@@ -132,7 +132,7 @@ class PayoutView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RollView:
-    """A settled roll and the result of every bet that it decided.
+    """A roll and the result of every bet that it decided.
 
     `serial` identifies the game session. If the game's rules raised an exception while settling,
     `failure` names it and all bets were returned.
@@ -180,6 +180,8 @@ class TableView:
         board_texts: Labels that describe `board` to a player, most important first.
         shooter_requirement: A description of the bet that the shooter must have.
         rolls: The number of settled rolls in the displayed game.
+        early_roll: The next roll without its payouts, from the moment that this node has
+            reconstructed the dice until the roll is settled (PROTOCOL 11.6).
         shooter: The shooter's index, or -1 if nobody can roll.
         may_shoot: False if the shooter holds the dice but lacks the required bet (R2).
         shooter_tentative: Whether another player could still become the shooter by betting.
@@ -232,6 +234,7 @@ class TableView:
     may_shoot: bool = True
     shooter_tentative: bool = False
     recent_rolls: tuple[RollView, ...] = ()
+    early_roll: RollView | None = None
     epoch: int = 0
     validator_slots: tuple[int, ...] = ()
     join_requests: tuple[JoinRequestView, ...] = ()

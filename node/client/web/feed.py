@@ -27,7 +27,7 @@ from node.game.felt import (
 )
 from node.game.receipts import BlockResult
 from node.game.rules import Bet, BetKey, Board, GameRules
-from node.replica.effects import BlockExecuted
+from node.replica.effects import BlockExecuted, DiceRevealed
 from node.replica.replica import DEFER_MS_MAX
 from node.runtime.control import NodeAccess
 from node.runtime.control_socket import open_control
@@ -303,6 +303,8 @@ class TableFeed:
                 match await events.receive():
                     case BlockExecuted(result=result):
                         self._add_result(result)
+                    case DiceRevealed():
+                        self._schedule_update(0)
                     case EventsDropped(count=0):  # The subscription has reconnected.
                         await self._on_connected(node)
                     case _:

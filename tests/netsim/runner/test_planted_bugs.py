@@ -54,6 +54,19 @@ def test_planted_bug_is_found_within_its_seed_budget(name: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [("dice-before-final", "before the close of betting"), ("other-early-dice", "was reported as")],
+)
+def test_wrong_early_dice_violate_their_own_invariant(name: str, text: str) -> None:
+    [bug] = [bug for bug in BUGS if bug.name == name]
+    found = search_for_bug(bug).text
+    assert found.startswith("early-dice: ")
+    assert text in found
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", seed_budgets())
 def test_selftest_scenario_without_planted_bug_raises_no_false_alarm(scenario: str) -> None:
     assert find_false_alarm(scenario, 1) is None  # one seed; `netsim selftest` runs the full budget

@@ -445,6 +445,10 @@ def test_leaving_player_sees_which_bets_stay_up(
             ],
         ),
         (replace(TABLE, betting=False, shooter=-1), ["  No more bets: the dice are out."]),
+        (
+            replace(TABLE, betting=False, early_roll=RollView(serial=0, number=9, dice=(3, 4))),
+            ["  No more bets: the dice show 3 and 4, total 7."],
+        ),
         (replace(TABLE, shooter=2), []),  # the viewer, ben, is not the shooter before or after
         (
             replace(TABLE, shooter=1),

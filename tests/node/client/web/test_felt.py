@@ -48,6 +48,7 @@ def roll_once(page: Page, press: Press = Locator.click) -> None:
     assert last is not None
     press(primary)
     expect(die).not_to_have_id(last)
+    expect(primary).not_to_contain_text("Rolling")  # The payouts follow the dice.
 
 
 def roll_until(page: Page, *, point: bool, press: Press = Locator.click) -> None:

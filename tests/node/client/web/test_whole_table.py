@@ -106,7 +106,7 @@ def send(page: Page, view: TableView, rules: GameRules = RULES) -> None:
     """Send a state to the page, and wait until it shows that state's dice."""
     state = msgspec.json.encode(replace(game_page_state(rules, view), host="Anna")).decode()
     page.evaluate("(state) => sendEvent('table', state)", state)
-    page.locator(f"#die-{view.rolls}-0").wait_for()
+    page.locator(f"#die-{view.rolls + bool(view.early_roll)}-0").wait_for()
 
 
 @pytest.fixture
@@ -228,6 +228,38 @@ def test_rolls_results_and_the_viewers_turn_have_a_cue_and_a_text(show: Open) ->
     expect(page.locator("#status")).to_contain_text("Seven out! You have the dice.")
     page.wait_for_function("vibrations.length === 5")
     assert page.evaluate("vibrations") == [roll, win, roll, turn, seven_out]
+
+
+ROLLING = replace(FULL_TABLE, betting=False)
+EARLY = replace(ROLLING, early_roll=RollView(serial=0, number=8, dice=(1, 2)))
+
+
+def test_early_dice_land_and_sound_once_even_if_the_node_restarts(show: Open) -> None:
+    page = show(ROLLING)
+    page.get_by_role("heading", level=1).click()
+    send(page, EARLY)
+    expect(page.locator("#status")).to_contain_text("Ace-deuce! No more bets.")
+    expect(page.locator("#dice.rolling")).to_have_count(0)
+    die = page.locator("#die-8-0").element_handle()
+    restarted = msgspec.json.encode(game_page_state(RULES, replace(ROLLING, version_text="new")))
+    page.evaluate("(state) => sendEvent('table', state)", restarted.decode())
+    expect(page.locator("#versions")).to_have_text("New.")
+    won = (PayoutView(player=0, name="field", chips=5),)
+    send(page, replace(FULL_TABLE, rolls=8, recent_rolls=rolls(*DICE, (1, 2), payouts=won)))
+    expect(page.locator("#status")).to_contain_text("Ace-deuce! You won 5.")
+    roll, win = 30, 20
+    page.wait_for_function(f"vibrations.includes({win})")
+    assert page.evaluate("vibrations") == [roll, win]
+    assert die.evaluate("(die) => die.isConnected"), "a new element would be animated again"
+    expect(page.get_by_text("Stop playing.")).to_have_count(0)
+
+
+@pytest.mark.parametrize("query", ["", "?view=big-screen"])
+def test_node_that_settles_other_dice_than_it_showed_is_reported(show: Open, query: str) -> None:
+    page = show(EARLY, query=query)
+    send(page, replace(FULL_TABLE, rolls=8, recent_rolls=rolls(*DICE, (6, 6))))
+    expect(page.get_by_text("Stop playing.").first).to_be_visible()
+    expect(page.locator("#dice")).to_have_attribute("aria-label", "6 and 6")
 
 
 HIDDEN_JS = """() => {

@@ -48,6 +48,7 @@
  * @typedef {object} PageFields What the page adds to the game model.
  * @property {boolean} [isInOtherTab]
  * @property {boolean} [hasBetSinceRoll]
+ * @property {?{number: number, dice: number[], outcome: any}} [earlyRoll] Shown, but not settled.
  * @property {boolean} [verificationFailed]
  * @property {Map<number, ?boolean>} [rollValidity] By roll number; null if there is no proof.
  * @property {?{reason: string, previous: any}} [shooterChange]

@@ -10,7 +10,7 @@ import { fill, signed } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
 import { game, setGame } from "../../lib/store.js";
-import { resetRollValidity, rollValidity, verifyRecentRolls } from "./checks.js";
+import { resetRollValidity, rollValidity, trackEarlyRoll, verifyRecentRolls } from "./checks.js";
 import { netsOf } from "./history.js";
 import { buildGame, detectShooterChange } from "./model.js";
 import { LAST_SECONDS } from "./stage.js";
@@ -73,6 +73,7 @@ export function connectBigScreen(onDisconnect) {
         verificationFailed: before?.verificationFailed,
       });
       game.shooterChange = detectShooterChange(game, before);
+      trackEarlyRoll();
       redraw();
       verifyRecentRolls();
     },

@@ -63,6 +63,17 @@ export function outcomesOf(rolls, pointNumbers, point) {
 }
 
 /**
+ * Return the outcome of a roll that has not moved the puck yet.
+ *
+ * @param {number[]} dice
+ * @param {number[]} pointNumbers
+ * @param {number} point The point before the roll, or 0.
+ * @returns {Outcome}
+ */
+export const outcomeOf = (dice, pointNumbers, point) =>
+  pointNumbers.length ? replay([total(dice)], pointNumbers, point).outcomes[0] : "number";
+
+/**
  * Return the outcomes of consecutive rolls, and the point after them.
  *
  * @param {number[]} totals
@@ -110,6 +121,7 @@ export function rollCall({ dice, outcome }) {
  *
  * @param {object} table
  * @param {{dice: number[], outcome: Outcome}} [table.lastRoll]
+ * @param {?{dice: number[], outcome: Outcome}} [table.earlyRoll] The roll that awaits its payouts.
  * @param {boolean} table.hasPuck
  * @param {number} table.point The point, or 0.
  * @param {boolean} table.rolling Whether the dice are out.
@@ -119,13 +131,14 @@ export function rollCall({ dice, outcome }) {
  */
 export function stickmanCall({
   lastRoll,
+  earlyRoll,
   hasPuck,
   point,
   rolling,
   hasNewShooter,
   hasBetSinceRoll,
 }) {
-  if (rolling) return CALLS.rolling;
+  if (rolling) return earlyRoll ? rollCall(earlyRoll) : CALLS.rolling;
   if (!hasPuck) return lastRoll ? rollCall(lastRoll) : CALLS.placeBets;
   if (hasNewShooter) return CALLS.newShooter;
   if (lastRoll && (point || !hasBetSinceRoll)) return rollCall(lastRoll);

@@ -5,6 +5,7 @@ import { redraw } from "../../lib/dom.js";
 import { game } from "../../lib/store.js";
 import { verifyAccepted, verifyRoll } from "../../verify/verify.js";
 import { receipt } from "./betting.js";
+import { outcomeOf } from "./calls.js";
 import { HISTORY_ROLLS } from "./history.js";
 import { TEXT } from "./texts.js";
 
@@ -12,6 +13,39 @@ export let rollValidity = new Map(); // By roll number: true, false, or null if 
 let isVerifying = false;
 let verifiedRedrawTimer; // Draws a new check mark if no state update does so first.
 const VERIFIED_REDRAW_MS = 150;
+
+/** The dice that a node has shown and whose settlement has not arrived, oldest first. */
+let earlyRolls = [];
+
+/**
+ * Set `game.earlyRoll`, and report a node whose dice differ from those that were shown early.
+ *
+ * Early dice have no proof. They are compared with the settled roll, which `verifyRecentRolls`
+ * verifies. They stay on the page if the node restarts or another node takes over.
+ */
+export function trackEarlyRoll() {
+  const { chain, session, recentRolls, view } = game;
+  // The serial number of a settled roll is verified, so it takes precedence.
+  const serial = (recentRolls.at(-1) ?? view.early_roll)?.serial;
+  const next = { number: game.rolls + 1, dice: view.early_roll?.dice };
+  const shownAs = ({ number }) =>
+    earlyRolls.find(
+      (roll) =>
+        roll.chain === chain &&
+        roll.number === number &&
+        (serial === undefined ? roll.session === session : roll.serial === serial),
+    );
+  if (game.rolling && next.dice && !shownAs(next))
+    earlyRolls = [...earlyRolls, { ...next, chain, session, serial }].slice(-HISTORY_ROLLS);
+  const differs = (roll) => roll.dice && String((shownAs(roll) ?? roll).dice) !== String(roll.dice);
+  if (!game.verificationFailed && [...recentRolls, next].some(differs)) reportVerificationFailure();
+  const settled = recentRolls.map(shownAs);
+  earlyRolls = earlyRolls.filter((roll) => !settled.includes(roll));
+  const early = shownAs(next);
+  game.earlyRoll = early
+    ? { ...early, outcome: outcomeOf(early.dice, game.pointNumbers, game.point) }
+    : null;
+}
 
 /** Verify the unverified rolls in the history, newest first. */
 export async function verifyRecentRolls() {

@@ -24,10 +24,12 @@ export function drawStage(game) {
   shown = {
     chain: game.chain,
     rolls: game.rolls,
+    // The dice land before the roll is settled, if the node has reconstructed them.
+    landed: game.earlyRoll?.number ?? game.rolls,
     turn: turnOf(game),
     seconds: countdownOf(game)?.seconds,
   };
-  const isNewRoll = before?.rolls !== game.rolls;
+  const isNewRoll = before?.landed !== shown.landed;
   $("table").classList.toggle("my-turn", Boolean(shown.turn));
   drawStatus(game, status, isNewRoll);
   drawDice(game, isNewRoll);
@@ -47,10 +49,10 @@ function turnOf(game) {
 }
 
 function playCues(game, { net }, before) {
+  if (shown.landed > before.landed) cue("roll");
   if (game.rolls > before.rolls) {
-    cue("roll");
     const result = net > 0 ? "win" : game.decision === "sevenOut" ? "sevenOut" : "";
-    if (result) setTimeout(() => cue(result), DICE_ANIMATION_MS);
+    if (result) setTimeout(() => cue(result), lastRollAt + DICE_ANIMATION_MS - performance.now());
   }
   if (shown.turn !== before.turn && (!before.turn || shown.turn === "awaited")) cue("turn");
   const hasToAct = game.isSeated && (!game.isReady || shown.turn);
@@ -77,14 +79,15 @@ function drawDice(game, isNewRoll) {
     $("dice").classList.toggle("quick", performance.now() - lastRollAt < DICE_ANIMATION_MS);
     lastRollAt = performance.now();
   }
-  const dice = game.recentRolls.at(-1)?.dice ?? (game.hasPuck ? [0, 0] : [0, 0, 0]);
+  const roll = game.earlyRoll ?? game.recentRolls.at(-1);
+  const dice = roll?.dice ?? (game.hasPuck ? [0, 0] : [0, 0, 0]);
   // The ids change with each roll, so the elements are recreated and their animation restarts.
   patch(
     $("dice"),
-    dice.map((n, index) => die(n, `die-${game.rolls}-${index}`)),
+    dice.map((n, index) => die(n, `die-${shown.landed}-${index}`)),
   );
   $("dice").setAttribute("aria-label", dice[0] ? formatList(dice) : TEXT.fairness.noRolls);
-  $("dice").classList.toggle("rolling", game.rolling);
+  $("dice").classList.toggle("rolling", game.rolling && !game.earlyRoll);
   $("puck").className = game.point ? "is-on" : "";
   patch(
     $("puck"),

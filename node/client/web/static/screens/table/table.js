@@ -23,6 +23,7 @@ import {
   cancelVerifiedRedraw,
   resetRollValidity,
   rollValidity,
+  trackEarlyRoll,
   verifyRecentRolls,
 } from "./checks.js";
 import { drawFelt, smallScreen, wideScreen } from "./felt.js";
@@ -121,6 +122,7 @@ export async function connect(onDisconnect) {
         if (maySit && guest.isApproved(game)) performStep("sit");
       }
       if (!isOwner) continueJoining();
+      trackEarlyRoll();
       redraw();
       verifyRecentRolls();
     },

@@ -1,0 +1,141 @@
+"""Measure how many one-way network delays a player waits for a bet and for the dice.
+
+Run `python -m bench.latency`.
+
+Complete nodes run in the simulator, where computing and disk writes take no time. A message takes
+100 ms from one node to another, directly over UDP or through a relay halfway between them. One
+player bets and rolls at a human pace, while the leader changes with every block.
+
+- Bet-to-final ends when the player's node reports that the bet is final.
+- Tap-to-dice starts with the `roll` operation, and ends when every node has the dice.
+- Tap-to-payout ends when every node has settled the roll.
+"""
+
+# mypy: disable-error-code="explicit-override"
+# `typing.override` requires Python 3.12.
+
+import argparse
+import json
+import statistics
+import tempfile
+from collections import defaultdict
+from pathlib import Path
+
+import trio
+import trio.testing
+
+from netsim.scenario.schema import parse_scenario
+from netsim.tiers.node import NodeTierRun, deterministic_environment
+from node.game.craps.bets import CrapsBet
+from node.game.operations import CreateSession, PlaceBet, Roll, Sit
+from node.game.receipts import DONE
+from node.game.registry import CRAPS
+from node.replica.effects import BlockExecuted, DiceRevealed
+from node.runtime.runtime import ProtocolRuntime
+
+DELAY_MS = 100
+CONNECT_SECONDS = 20
+"""Time for the nodes to open their links and to measure the delay."""
+THINK_SECONDS = 3
+"""The player's pause before each operation. The table is idle again after it."""
+ROLL_SECONDS_MAX = 60
+SEED = 1
+LINKS = {"direct": ""}
+"""The end of the scenario file for each kind of link."""
+
+
+class LatencyRun(NodeTierRun):
+    """A table without faults, at which the player of node 0 bets and rolls."""
+
+    def __init__(self, nodes: int, links: str, rolls: int, root: Path) -> None:
+        """Prepare `nodes` nodes with a kind of `LINKS`, and their data directories in `root`."""
+        scenario = parse_scenario(
+            f'name = "latency"\ntier = "node"\n[nodes]\ncount = {nodes}\n'
+            '[workload]\nkind = "idle"\n'
+            f'[link]\ntransport = "udp"\nlatency = "{DELAY_MS}ms"\n'
+            + LINKS[links].format(nats=json.dumps(["symmetric"] * nodes))
+        )
+        super().__init__(scenario, SEED, 0, root)
+        self._rolls = rolls
+        self.delays: dict[str, list[float]] = defaultdict(list)
+        """The samples of each measure, in one-way delays."""
+
+    async def _heal_and_check_liveness(self) -> None:
+        """Play the rolls. The run ends when this returns."""
+        await trio.sleep(CONNECT_SECONDS)
+        runtimes = [node.runtime for node in self._nodes if node.runtime is not None]
+        player = runtimes[0]
+        await player.submit([CreateSession(CRAPS), Sit(0)])
+        for _ in range(self._rolls):
+            with trio.fail_after(ROLL_SECONDS_MAX):
+                await trio.sleep(THINK_SECONDS)
+                started = trio.current_time()
+                # The shooter needs the Pass bet. It is refused while a point is on.
+                field, _ = await player.submit(
+                    [PlaceBet(0, CrapsBet.FIELD, 0, 5), PlaceBet(0, CrapsBet.PASS, 0, 10)]
+                )
+                assert field.receipt == DONE, field
+                self.delays["bet_to_final"].append(_delays_since(started))
+                await trio.sleep(THINK_SECONDS)
+                waits: list[tuple[float, float]] = []
+                async with trio.open_nursery() as nursery:
+                    for runtime in runtimes:
+                        nursery.start_soon(_time_roll, runtime, waits)
+                    await player.submit([Roll(0)])
+                self.delays["tap_to_dice"].append(max(dice for dice, _ in waits))
+                self.delays["tap_to_payout"].append(max(payout for _, payout in waits))
+
+
+def _delays_since(started: float) -> float:
+    return round((trio.current_time() - started) * 1_000 / DELAY_MS, 2)
+
+
+async def _time_roll(runtime: ProtocolRuntime, waits: list[tuple[float, float]]) -> None:
+    """Append the one-way delays from now until a node has the next dice, and the payouts."""
+    started, dice = trio.current_time(), None
+    with runtime.events.subscribe(DiceRevealed, BlockExecuted) as events:
+        while True:
+            match await events.receive():
+                case DiceRevealed():
+                    dice = _delays_since(started)
+                case BlockExecuted(result=result) if result.rolls:
+                    waits.append((dice or _delays_since(started), _delays_since(started)))
+                    return
+                case _:
+                    pass
+
+
+def measure(nodes: int, links: str, rolls: int) -> dict[str, dict[str, float]]:
+    """Return the minimum, median and maximum of each measure, in one-way delays."""
+    with tempfile.TemporaryDirectory(prefix="bitcraps-") as root, deterministic_environment(SEED):
+        table = LatencyRun(nodes, links, rolls, Path(root))
+
+        async def run() -> None:
+            with table.network.patch_udp():
+                await table.run(None, lambda _ms: None)
+
+        trio.run(run, clock=trio.testing.MockClock(autojump_threshold=0))
+    assert table.done, table.violation
+    return {
+        name: {"min": min(delays), "p50": statistics.median_low(delays), "max": max(delays)}
+        for name, delays in table.delays.items()
+    }
+
+
+def main() -> None:
+    """Run the benchmark and print one JSON object."""
+    parser = argparse.ArgumentParser(prog="python -m bench.latency", description=__doc__)
+    parser.add_argument("--nodes", type=int, nargs="+", default=[2, 4, 7])
+    parser.add_argument("--links", nargs="+", choices=LINKS, default=[*LINKS])
+    parser.add_argument("--rolls", type=int, default=10)
+    options = parser.parse_args()
+    tables = [
+        {"nodes": nodes, "links": links, **measure(nodes, links, options.rolls)}
+        for links in options.links
+        for nodes in options.nodes
+    ]
+    print(json.dumps({"one_way_delay_ms": DELAY_MS, "tables": tables}))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,41 @@
+"""Check the dice that nodes show before a roll is settled (PROTOCOL 11.6)."""
+
+from netsim.checkers.invariants import InvariantViolationError
+from node.game.receipts import BlockResult, RollResult
+from node.replica.effects import DiceRevealed
+
+
+class EarlyDiceChecker:
+    """Checks that early dice follow a final close of betting, and equal the settled dice."""
+
+    def __init__(self) -> None:
+        """Create the checker for a table at genesis."""
+        self._last_close: dict[int, int] = {}  # height, by session slot
+        # (session slot, closing height) -> the first report of that roll, early or settled
+        self._rolls: dict[tuple[int, int], DiceRevealed | RollResult | None] = {}
+
+    def on_block(self, result: BlockResult) -> None:
+        """Check the rolls that the next final block settles, and record those that it closes."""
+        for roll in result.rolls:
+            self._compare(self._last_close.pop(roll.session), roll, f"block {result.height}")
+        for slot in result.closed:
+            self._last_close[slot] = result.height
+            self._rolls[slot, result.height] = None
+
+    def on_revealed(self, host: int, early: DiceRevealed, stored_height: int) -> None:
+        """Check the early dice of an honest host that has stored finality up to `stored_height`."""
+        if (early.session, early.height) not in self._rolls or early.height > stored_height:
+            raise InvariantViolationError(
+                f"early-dice: host {host} showed roll {early.number} before the close of betting "
+                "was final"
+            )
+        self._compare(early.height, early, f"host {host}")
+
+    def _compare(self, close_height: int, roll: DiceRevealed | RollResult, source: str) -> None:
+        key = roll.session, close_height
+        first = self._rolls[key] = self._rolls[key] or roll
+        if (first.serial, first.number, first.dice) != (roll.serial, roll.number, roll.dice):
+            raise InvariantViolationError(
+                f"early-dice: {source} has {roll.dice} for roll {roll.number}, but roll "
+                f"{first.number} was reported as {first.dice}"
+            )

@@ -1,0 +1,42 @@
+"""The dice of rolls that this node has reconstructed but no block has settled (PROTOCOL 11.6).
+
+Players see these dice three message delays before the payouts. They are local to the node and are
+not stored: a restarted node reconstructs the same dice again.
+"""
+
+from consensus.beacon.participant import Beacon
+from node.replica.effects import DiceRevealed
+from node.replica.state import ChainState
+
+
+class EarlyDice:
+    """Derives the dice of each closed session once, as soon as the beacon has its seed."""
+
+    def __init__(self) -> None:
+        """Start without any dice."""
+        self.by_session: dict[int, DiceRevealed] = {}
+        """The dice of the sessions that are closed in the final state, by session slot."""
+
+    def reveal(self, final: ChainState, beacon: Beacon) -> list[DiceRevealed]:
+        """Return the dice that have become known since the last call, for the final state."""
+        revealed = []
+        for roll in final.beacon.pending:
+            slots = [slot for slot in final.closed[roll.roll] if slot not in self.by_session]
+            if not slots or (seed := beacon.seed(roll.roll)) is None:
+                continue
+            for slot in slots:
+                session = final.game.sessions[slot]
+                assert session is not None, "a closed session cannot be finished"
+                self.by_session[slot] = DiceRevealed(
+                    roll.height,
+                    slot,
+                    session.serial,
+                    session.rolls + 1,
+                    final.game.dice_for(slot, seed),
+                )
+                revealed.append(self.by_session[slot])
+        return revealed
+
+    def discard(self, slot: int) -> None:
+        """Drop a session's dice, because a final block has settled its roll."""
+        self.by_session.pop(slot, None)
