@@ -13,6 +13,7 @@ from playwright.sync_api import Browser, sync_playwright
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from node.network import upnp
+from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.servers import authority, coturn, each_broker, mosquitto  # noqa: F401  (fixtures)
 
 KINDS = frozenset({"unit", "simulation", "process", "browser", "namespace"})
@@ -26,6 +27,8 @@ sys.dont_write_bytecode = False
 # No test, and no node that a test starts, may contact the developer's router. Only test_upnp.py
 # removes this variable, where the router is on loopback or in a network namespace.
 os.environ[upnp.DISABLE_VARIABLE] = "1"
+# Nor may they use the built-in relays and STUN servers.
+os.environ[NO_PUBLIC_SERVERS_VARIABLE] = "1"
 # A shell script starts background jobs with SIGINT ignored, and their children inherit that.
 # Restore the default handler so that tests can send Ctrl-C to the processes they start.
 signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -94,6 +94,7 @@ def player_config(
         nickname=saved.nickname if nickname is None else parse_nickname(nickname),
         listen=parse_listen(listen) if listen else saved.listen,
         public=parse_public(public) if public else saved.public,
+        internet=saved.internet,
     )
 
 

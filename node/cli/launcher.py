@@ -181,7 +181,12 @@ class Launcher:
         name, params = await trio.to_thread.run_sync(table_settings, request)
         self._require_home()
         last = latest_game(self._games, name)
-        plan = NewTable(name=name, params=params, group=last.group if last else None)
+        plan = NewTable(
+            name=name,
+            params=params,
+            group=last.group if last else None,
+            previous=last.chain_id if last else b"",
+        )
         self._begin(partial(self._host, self._player(request.nickname), plan), "Opening the table…")
 
     def join(self, request: JoinTableRequest) -> None:

@@ -212,7 +212,7 @@ def _plan_table(
         identity: entry.stack for identity, entry in last_entries(results, last.group).items()
     }
     return NewTable(
-        name=last.name, params=params, group=last.group,
+        name=last.name, params=params, group=last.group, previous=last.chain_id,
         stacks=stacks if keep_stacks else None, notes=tuple(notes),
     )  # fmt: skip
 

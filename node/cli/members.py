@@ -47,8 +47,9 @@ def invite(data_dir: DataDir, qr: bool) -> int | None:
         async with await open_control(data_dir.root) as client:
             text = await client.invite()
         print_invite(text, qr=qr)
-        addresses = [parse_address(address) for address in parse_invite(text).addresses]
-        if warning := unreachable_warning(addresses, "invite them"):
+        parsed = parse_invite(text)
+        addresses = [parse_address(address) for address in parsed.addresses]
+        if not parsed.relays and (warning := unreachable_warning(addresses, "invite them")):
             click.echo(warning, err=True)
         click.echo(
             "Send this invite to one person, who runs `bitcraps join` with it. Then let "

@@ -4,6 +4,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import cache, wraps
 from pathlib import Path
 from typing import ParamSpec, TypeVar
 
@@ -17,6 +18,7 @@ from node.errors import OperatorError
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, lan_address
 from node.storage.config import DataDir, TableDir, require_no_links, require_not_exported
+from node.storage.internet import INTERNET_KEYS, parse_internet_options
 from node.storage.keystore import Keys, is_encrypted, load_keys
 from node.storage.table_file import Table, load_table
 from node.system import is_terminal
@@ -76,6 +78,44 @@ def input_validation() -> Iterator[None]:
         yield
     except OperatorError as error:
         raise click.UsageError(str(error)) from None
+
+
+def internet_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add the options of `InternetOptions` to a command, collected in the parameter `internet`."""
+
+    @wraps(command)
+    def with_internet(*args: object, **values: object) -> R:
+        given = {key: values.pop(key) for key in INTERNET_KEYS}
+        with input_validation():
+            options = parse_internet_options(given)
+        return command(*args, internet=options, **values)
+
+    for option in (
+        click.option(
+            "--relay-only/--direct", default=None,
+            help="Never connect directly, so that other players do not learn your IP address.",
+        ),
+        click.option(
+            "--site", default="", metavar="URL",
+            help="The https address of the page with which phones join over the internet.",
+        ),
+        click.option(
+            "--stun", multiple=True, metavar="HOST:PORT",
+            help="STUN server to use instead of the built-in ones; repeatable.",
+        ),
+        click.option(
+            "--relay", "relays", multiple=True, metavar="URL",
+            help="MQTT broker (wss://...) to use instead of the built-in ones; repeatable. "
+            "Implies --internet.",
+        ),
+        click.option(
+            "--internet/--no-internet", default=None,
+            help="Meet players in other homes through a relay. Default: as in the invite or the "
+            "group's last game.",
+        ),
+    ):  # fmt: skip
+        with_internet = option(with_internet)
+    return with_internet
 
 
 def table_option(command: Callable[P, R]) -> Callable[P, R]:
@@ -208,6 +248,12 @@ def print_invite(invite: str, *, qr: bool) -> None:
 
         segno.make(invite, error="l").terminal(out=sys.stderr, compact=True)
     click.echo(invite)
+
+
+@cache
+def print_notice(text: str) -> None:
+    """Print a notice to standard error, once for a lobby and all the games that follow it."""
+    click.echo(text, err=True)
 
 
 def ask_new_passphrase() -> str:

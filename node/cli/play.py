@@ -15,7 +15,15 @@ import trio
 
 from node.cli.bluetooth import bluetooth_option, open_bluetooth
 from node.cli.lifecycle import run_until_ended
-from node.cli.options import command_text, data_option, input_validation, require_table, unlock
+from node.cli.options import (
+    command_text,
+    data_option,
+    input_validation,
+    internet_options,
+    print_notice,
+    require_table,
+    unlock,
+)
 from node.cli.standby import fork_standby
 from node.cli.web import guests_option, page_options, serve_web_ui
 from node.client.commands import LINE_CHARS_MAX
@@ -33,6 +41,7 @@ from node.runtime.next_game import hand_over
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.startup import serve_node
 from node.storage.config import Config, DataDir, read_config
+from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of, rules_of
 from node.system import is_terminal
@@ -70,6 +79,7 @@ class SeatOptions:
         page_port: Serve the web UI on this loopback port, or on any free one if it is 0.
         guests: The number of seats for players who have only a browser.
         bluetooth: Also connect to nearby peers over Bluetooth.
+        internet: The options for internet play.
         json_log: Write `node.log` as JSON lines.
         metrics: The loopback port for `/metrics` and `/health`.
     """
@@ -84,6 +94,7 @@ class SeatOptions:
     page_port: int | None = None
     guests: int | None = None
     bluetooth: bool = False
+    internet: InternetOptions = NO_OPTIONS
     json_log: bool = False
     metrics: int | None = None
 
@@ -128,6 +139,7 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
         page_port: int | None,
         guests: int | None,
         bluetooth: bool,
+        internet: InternetOptions,
         log_format: str,
         metrics: int | None,
         **rest: object,
@@ -139,7 +151,7 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
         seat = SeatOptions(
             bot=bot, rolls=rolls, pace=pace, exit_on_eof=exit_on_eof,
             admit_all=admit_all or bot is not None, votes=not no_vote,
-            page_port=page_port, guests=guests, bluetooth=bluetooth,
+            page_port=page_port, guests=guests, bluetooth=bluetooth, internet=internet,
             json_log=log_format == "json", metrics=metrics,
         )  # fmt: skip
         return command(*args, seat=seat, **rest)
@@ -181,7 +193,7 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
         ),
     ):
         with_seat = option(with_seat)
-    return page_options(with_seat)
+    return page_options(internet_options(with_seat))
 
 
 @click.command()
@@ -320,12 +332,16 @@ async def run_seat(
         if interactive and read is None and not seat.bot:
             read = await stack.enter_async_context(keyboard())
         services = await stack.enter_async_context(trio.open_nursery())
-        serve = partial(serve_node, json_log=seat.json_log, bluetooth=bluetooth)
+        serve = partial(
+            serve_node, json_log=seat.json_log, bluetooth=bluetooth, internet=seat.internet
+        )
         monitored: Control | None = None
         previous: ProtocolRuntime | None = None
         while True:
             async with trio.open_nursery() as nursery:
                 runtime: ProtocolRuntime = await nursery.start(serve, data_dir, table, keys, config)
+                if runtime.mesh.internet is not None:
+                    print_notice(runtime.mesh.internet.notice)
                 click.echo(f"{table.descriptor.name}: at the table", err=True)
                 if monitored is None:
                     on_started()

@@ -5,15 +5,17 @@ The previous table stays current until the new one is stored.
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 import click
+import msgspec
 import trio
 
 from consensus.protocol.validators import faults_tolerated
 from node import system
 from node.cli.bluetooth import open_bluetooth
+from node.cli.options import print_notice
 from node.cli.play import SeatOptions
 from node.client.terminal import fault_tolerance_text
 from node.errors import OperatorError, printable_line
@@ -22,6 +24,7 @@ from node.game.registry import validate_offered_params
 from node.group.result_store import ResultStore
 from node.group.summary import PlayerResult
 from node.network.address_book import load_address_book
+from node.network.broker_links import open_rendezvous
 from node.network.interfaces import announced_addresses
 from node.network.invite import TABLE_INVITE, Invite, format_invite
 from node.network.join import join as join_lobby, join_running_table
@@ -36,11 +39,13 @@ from node.storage.config import (
     OLD_LAYOUT,
     Config,
     DataDir,
+    load_internet,
     reserve_port,
     saved_port,
 )
 from node.storage.files import LOCK_FILE, lock_data_dir, status_file, write_file
-from node.storage.keystore import Keys
+from node.storage.internet import InternetSettings, choose_internet, public_hosts, write_internet
+from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
 from transport.base import Address
 
@@ -59,11 +64,15 @@ class LocalPlayer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NewTable:
-    """The settings of a lobby. `stacks` is None if everyone starts with the buy-in."""
+    """The settings of a lobby. `stacks` is None if everyone starts with the buy-in.
+
+    `previous` is the chain id of the group's last game, whose internet settings are inherited.
+    """
 
     name: str
     params: bytes
     group: bytes | None = None
+    previous: bytes = b""
     stacks: Mapping[bytes, int] | None = None
     notes: tuple[str, ...] = ()
 
@@ -116,13 +125,24 @@ def invited_table(games: Sequence[StoredGame], invite: Invite) -> Table | None:
 def make_current(
     data_dir: DataDir, table: Table, invite: Invite | None = None, keys: Keys | None = None
 ) -> None:
-    """Make a stored table current, and prefer the addresses in another member's invite."""
+    """Make a stored table current, and use the addresses and relays of another member's invite."""
     with lock_data_dir(data_dir.root):
         if invite is not None and keys is not None and invite.host != keys.identity.public_key:
             book = load_address_book(data_dir.table_dir(table.chain_id).address_book, table)
             book.prefer_addresses(invite.host, invite.addresses)
+            _adopt_relays(data_dir, table, invite)
         if data_dir.current() != data_dir.table_dir(table.chain_id):
             data_dir.make_current(table.chain_id)
+
+
+def _adopt_relays(data_dir: DataDir, table: Table, invite: Invite) -> None:
+    """Store the servers and the secret of an invite, and keep the player's own choices."""
+    table_dir = data_dir.table_dir(table.chain_id)
+    if (internet := invite.internet) is None:
+        return
+    if (own := load_internet(table_dir)) is not None:
+        internet = msgspec.structs.replace(internet, site=own.site, relay_only=own.relay_only)
+    write_internet(table_dir.internet, internet)
 
 
 async def host_table(
@@ -140,7 +160,7 @@ async def host_table(
     Args:
         player: The host.
         plan: The table's settings.
-        seat: Whether the host votes and uses Bluetooth.
+        seat: Whether the host votes, and uses Bluetooth and the internet.
         seats: The game starts by itself once this many computers are in the lobby.
         on_change: Called with each state of the lobby.
         start: Carries out `bitcraps start`.
@@ -151,18 +171,25 @@ async def host_table(
         OperatorError: The data directory is in use, listening fails, or a file cannot be written.
     """
     data_dir, keys, config = player.data_dir, player.keys, player.config
+    known = load_internet(data_dir.table_dir(plan.previous)) if plan.previous else None
+    internet = choose_internet(seat.internet, config.internet, known, is_new_table=True)
     latest: LobbyView | None = None
 
     def show(view: LobbyView) -> None:
         nonlocal latest
-        latest = view
+        latest = view = replace(view, internet=internet)
         on_change(view)
         set_status(_lobby_status(view))
 
     with _lock_for_lobby(data_dir) as set_status:
         with reserve_port(config.listen, saved_port(data_dir)) as address:
             pass
-        hosts = await _invite_hosts(address, config.public, seats)
+        if internet is None:
+            hosts = await _invite_hosts(address, config.public, seats)
+        else:
+            print_notice(internet.notice)
+            public = public_hosts(config.public, internet)
+            hosts = [own.host for own in announced_addresses(address, public)]
         for note in plan.notes:
             click.echo(printable_line(note), err=True)
         async with (
@@ -172,7 +199,8 @@ async def host_table(
             nursery.start_soon(serve_lobby_control, data_dir.root, lambda: latest, start)
             table = await run_lobby(
                 keys, config.nickname, plan.name, plan.params, seats, address,
-                on_change=show, save=partial(store_new_table, data_dir), public_hosts=hosts,
+                on_change=show, save=partial(store_new_table, data_dir, internet=internet),
+                public_hosts=hosts, internet=internet,
                 group=plan.group, stacks=plan.stacks, bluetooth=bluetooth, votes=seat.votes,
             )  # fmt: skip
             nursery.cancel_scope.cancel()
@@ -197,7 +225,7 @@ async def join_table(
     Args:
         player: The joiner.
         invite: The invite for a table that the player does not have yet.
-        seat: Whether the player votes and uses Bluetooth.
+        seat: Whether the player votes, and uses Bluetooth and the internet.
         results: The player's results, with which the opening stacks are compared.
         on_change: Called with each state of a lobby.
         on_wait: Called with a sentence about the approvals that a running table has given so far.
@@ -206,9 +234,14 @@ async def join_table(
         OperatorError: The data directory is in use, or the table is unreachable or refuses.
     """
     data_dir, keys, config = player.data_dir, player.keys, player.config
+    identity, internet = keys.identity.public_key, _joiner_internet(invite, seat, config)
+    if internet is not None:
+        print_notice(internet.notice)
+    meeting = internet if invite.relays else None
+    invite = invite.with_internet(meeting)
 
     def show(view: LobbyView) -> None:
-        on_change(view)
+        on_change(replace(view, internet=internet))
         set_status(_lobby_status(view))
 
     def show_approvals(waiting: AwaitingApproval) -> None:
@@ -225,26 +258,43 @@ async def join_table(
         _lock_for_lobby(data_dir) as set_status,
         reserve_port(config.listen, saved_port(data_dir)) as address,
     ):
-        addresses = announced_addresses(address, config.public)
-        async with open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth:
+        addresses = announced_addresses(address, public_hosts(config.public, internet))
+        async with (
+            open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth,
+            open_rendezvous(meeting, credentials_of(keys)) as rendezvous,
+        ):
             if invite.version == TABLE_INVITE:
                 admitted = await join_running_table(
                     keys, config.nickname, invite, tuple(map(str, addresses)),
-                    on_wait=show_approvals,
-                    save=partial(store_admitted, data_dir, keys.identity.public_key),
+                    on_wait=show_approvals, rendezvous=rendezvous,
+                    save=partial(store_admitted, data_dir, identity, internet=internet),
                     validate_params=validate_offered_params, bluetooth=bluetooth,
                 )  # fmt: skip
                 table = admitted.table
             else:
                 table = await join_lobby(
                     keys, config.nickname, format_invite(invite), addresses,
-                    on_change=show, on_descriptor=show_stacks,
-                    save=partial(store_new_table, data_dir), votes=seat.votes,
+                    on_change=show, on_descriptor=show_stacks, rendezvous=rendezvous,
+                    save=partial(store_new_table, data_dir, internet=internet), votes=seat.votes,
                     validate_params=validate_offered_params, bluetooth=bluetooth,
                 )  # fmt: skip
                 _print_fault_tolerance(table)
     _save_port(data_dir, config, address)
     return table
+
+
+def _joiner_internet(invite: Invite, seat: SeatOptions, config: Config) -> InternetSettings | None:
+    """Return a joiner's settings. Raises `OperatorError` if they rule out reaching the host."""
+    options = seat.internet
+    relay_only = config.internet.relay_only if options.relay_only is None else options.relay_only
+    if relay_only and not invite.relays:
+        raise OperatorError(
+            "this invite names no relay, so joining would reveal your IP address: ask for an "
+            "invite with internet play, or add --direct"
+        )
+    if options.enabled is False and not invite.addresses:
+        raise OperatorError("this host can be reached only through a relay: omit --no-internet")
+    return choose_internet(options, config.internet, invite.internet)
 
 
 def _lobby_status(lobby: LobbyView) -> str:

@@ -371,3 +371,8 @@ def load_address_book(path: Path, table: Table) -> AddressBook:
         return AddressBook(table.chain_id, record.entries, path, record.verified)
     except DecodeError as error:
         raise OperatorError(f"{path} is not a valid address book: {error}") from None
+
+
+def dialable(addresses: Iterable[str]) -> list[str]:
+    """Return `addresses` without the wildcard that a node announces in order to hide its own."""
+    return [text for text in addresses if not parse_address(text).is_wildcard]

@@ -41,6 +41,7 @@ from node.replica.execution import approvals_needed
 from node.replica.genesis import NO_INVITE, RULES_VERSION, SECRET_BYTES, Join
 from node.replica.membership import Member, Membership, majority, new_member, verify_join_request
 from node.replica.names import name_key, validate_name
+from node.storage.internet import InternetSettings
 from node.storage.table_file import Table, params_of, validate_addresses, verify_join
 from node.views.table import JoinRequestView
 from node.views.versions import OTHER_RULES_REFUSAL, Version
@@ -154,10 +155,17 @@ class AdmissionServer:
         self._on_requests_changed()
         self._notify()
 
-    def invite(self, membership: Membership, me: int | None, wall_ms: int) -> str:
+    def invite(
+        self,
+        membership: Membership,
+        me: int | None,
+        wall_ms: int,
+        internet: InternetSettings | None = None,
+    ) -> str:
         """Return a single-use invite that is valid for one day.
 
-        If this node has no public address, the invite points to a reachable member where possible.
+        With `internet`, the invite names its servers. Otherwise, if this node has no public
+        address, the invite points to a reachable member where possible.
 
         Raises:
             OperatorError: The table admits nobody, the local player is not a member, or this node
@@ -175,15 +183,14 @@ class AdmissionServer:
         self._add_invite(secret, b"", INVITES_MAX)
         expires_s = wall_ms // 1000 + INVITE_SECONDS
         host = self._identity
-        if not any(parse_address(text).is_public for text in addresses):
+        if internet is None and not any(parse_address(text).is_public for text in addresses):
             for member, address in self._public_peers():
                 if self._send_now(member, bytes((DELEGATED_INVITE_FRAME,)) + secret):
                     host, addresses = member, (address,)
                     break
         chain_id, group = self._table.chain_id, self._table.descriptor.group
-        return format_invite(
-            Invite(TABLE_INVITE, chain_id, host, secret, addresses, expires_s, group)
-        )
+        invite = Invite(TABLE_INVITE, chain_id, host, secret, addresses, expires_s, group)
+        return format_invite(invite.with_internet(internet))
 
     def _add_invite(self, secret: bytes, inviter: bytes, limit: int) -> None:
         """Accept an invite secret, dropping the inviter's oldest one if it already has `limit`."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import trio
 
 from node.network.relay import RELAY_FRAME
-from transport.base import LinkClosed, LinkFault
+from transport.base import BROKER_PATH, LinkClosed, LinkFault
 from transport.link import IDLE_TIMEOUT_SECONDS, TIMEOUT_POLL_SECONDS, Link
 
 log = logging.getLogger(__name__)
@@ -45,13 +45,17 @@ class PathRank(enum.IntEnum):
     """Quality of the network path to a member. A link with a higher rank replaces a lower one."""
 
     NONE = 0
-    RELAYED = 1
-    BLUETOOTH = 2
+    BROKERED = 1
+    RELAYED = 2
+    BLUETOOTH = 3
+    DIRECT = 4
 
-    DIRECT = 3
 
-
-_RANK_BY_TRANSPORT = {"relay": PathRank.RELAYED, "bluetooth": PathRank.BLUETOOTH}
+_RANK_BY_TRANSPORT = {
+    BROKER_PATH: PathRank.BROKERED,
+    "relay": PathRank.RELAYED,
+    "bluetooth": PathRank.BLUETOOTH,
+}
 """Path rank by transport name. All other transports are direct."""
 
 

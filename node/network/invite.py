@@ -9,7 +9,8 @@ import msgspec
 from consensus.crypto.signing import is_acceptable_key
 from consensus.encoding import Bytes32, DecodeError, Record, convert_as, decode, digest, encode
 from node.errors import OperatorError
-from node.replica.genesis import ADDRESSES_MAX, RULES_VERSION, AddressText, Bytes16
+from node.replica.genesis import ADDRESSES_MAX, RULES_VERSION, SECRET_BYTES, AddressText, Bytes16
+from node.storage.internet import InternetSettings, Servers, validate_servers
 from node.storage.table_file import validate_addresses
 
 LOBBY_INVITE, TABLE_INVITE = 1, 2
@@ -33,17 +34,37 @@ class Invite(Record, frozen=True):
     Version 1 is for a lobby and is valid while the lobby is open; `expires_s` is 0. Version 2 is
     for a running table: `lobby_id` is the chain ID, `host` is the identity key of the member to
     dial, `expires_s` is a Unix time, and `group` is the table's group id.
+
+    An invite for internet play also has `relays`, `stun` servers and the group's `rendezvous`
+    secret. Only such an invite may lack addresses.
     """
 
     version: Annotated[int, msgspec.Meta(ge=LOBBY_INVITE, le=TABLE_INVITE)]
     lobby_id: Bytes32
     host: Bytes32
     secret: Bytes16
-    addresses: Annotated[
-        tuple[AddressText, ...], msgspec.Meta(min_length=1, max_length=ADDRESSES_MAX)
-    ]
+    addresses: Annotated[tuple[AddressText, ...], msgspec.Meta(max_length=ADDRESSES_MAX)]
     expires_s: Annotated[int, msgspec.Meta(ge=0, le=EXPIRES_S_MAX)]
     group: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
+    relays: Servers = ()
+    stun: Servers = ()
+    rendezvous: Annotated[bytes, msgspec.Meta(max_length=SECRET_BYTES)] = b""
+
+    @property
+    def internet(self) -> InternetSettings | None:
+        """The settings for internet play, or None if the invite names no relay."""
+        if not self.relays:
+            return None
+        return InternetSettings(self.relays, self.stun, "", self.rendezvous)
+
+    def with_internet(self, internet: InternetSettings | None) -> "Invite":
+        """Return this invite with the servers and the secret of `internet`, or without any."""
+        if internet is None:
+            return msgspec.structs.replace(self, relays=(), stun=(), rendezvous=b"")
+        return msgspec.structs.replace(
+            self, addresses=() if internet.relay_only else self.addresses,
+            relays=internet.relays, stun=internet.stun, rendezvous=internet.secret,
+        )  # fmt: skip
 
     @property
     def prologue(self) -> bytes:
@@ -125,7 +146,13 @@ def _decode_fields(text: str) -> Invite:
         raise OperatorError("the invite is invalid: its expiry time does not match its type")
     if len(invite.group) != (0 if invite.version == LOBBY_INVITE else 16):
         raise OperatorError("the invite is invalid: its group id does not match its type")
-    if problem := validate_addresses(invite.addresses):
+    if not (invite.addresses or invite.relays):
+        raise OperatorError("the invite is invalid: it has neither an address nor a relay")
+    if len(invite.rendezvous) != (SECRET_BYTES if invite.relays else 0):
+        raise OperatorError("the invite is invalid: its relays and their secret do not match")
+    if problem := validate_addresses(invite.addresses) or validate_servers(
+        invite.relays, invite.stun
+    ):
         raise OperatorError(f"the invite is invalid: {problem}")
     if not is_acceptable_key(invite.host):
         raise OperatorError("the invite is invalid: its host key is not a valid public key")

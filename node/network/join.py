@@ -11,13 +11,20 @@ import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TypeAlias, TypeVar
 
 import trio
 
 from consensus.encoding import DecodeError, decode_as
 from node.errors import OperatorError
-from node.network.address_book import AddressEntry, genesis_entries, validate_address_entry
+from node.network.address_book import (
+    AddressEntry,
+    dialable,
+    genesis_entries,
+    validate_address_entry,
+)
+from node.network.broker_links import dial_brokered, relay_outage
 from node.network.invite import Invite, parse_invite
 from node.network.lobby_messages import (
     HANDOVER_TIMEOUT_SECONDS,
@@ -49,6 +56,7 @@ from node.storage.keystore import VERSION, Keys, credentials_of
 from node.storage.table_file import Table, member_of, sign_accept, sign_join
 from node.views.versions import versions_text
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused, parse_address
+from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import dial, dial_first
 from transport.link import NO_CHAIN, Link
 
@@ -86,6 +94,7 @@ async def join(
     validate_params: Callable[[bytes], str | None] | None = None,
     on_descriptor: Callable[[Descriptor], None] = lambda _: None,
     bluetooth: LocalLinkFactory | None = None,
+    rendezvous: Rendezvous | None = None,
 ) -> Table:
     """Join a lobby and return the table once all members have signed its descriptor.
 
@@ -105,6 +114,7 @@ async def join(
             runs in a thread.
         on_descriptor: Called with each valid descriptor, before this node signs it.
         bluetooth: Used to reach the host if its addresses fail.
+        rendezvous: Used to reach the host through a broker, in a race with its addresses.
 
     Raises:
         OperatorError: The invite is invalid, or the host is unreachable, refuses, or sends invalid
@@ -118,7 +128,7 @@ async def join(
     while True:
         dialed_at = trio.current_time()
         try:
-            link = await _dial_inviter(keys, parsed, bluetooth)
+            link = await _dial_inviter(keys, parsed, bluetooth, rendezvous)
         except OperatorError:
             if not trio.current_time() < deadline < math.inf:
                 raise
@@ -172,6 +182,7 @@ async def join_running_table(
     save: Callable[[Admitted], None],
     validate_params: Callable[[bytes], str | None],
     bluetooth: LocalLinkFactory | None = None,
+    rendezvous: Rendezvous | None = None,
 ) -> Admitted:
     """Request a seat at a running table, and return the data needed to start a node.
 
@@ -191,7 +202,7 @@ async def join_running_table(
 
     while True:
         try:
-            link = await _dial_inviter(keys, invite, bluetooth)
+            link = await _dial_inviter(keys, invite, bluetooth, rendezvous)
         except OperatorError as error:
             failure = error
         else:
@@ -226,8 +237,13 @@ async def report_version(nickname: str, invite: Invite) -> None:
                 await link.receive()
 
 
-async def _dial_inviter(keys: Keys, invite: Invite, bluetooth: LocalLinkFactory | None) -> Link:
-    """Dial the invite's addresses, then try Bluetooth. Raises `OperatorError`."""
+async def _dial_inviter(
+    keys: Keys,
+    invite: Invite,
+    bluetooth: LocalLinkFactory | None,
+    rendezvous: Rendezvous | None = None,
+) -> Link:
+    """Race the invite's addresses and the broker, then try Bluetooth. Raises `OperatorError`."""
     failures, may_be_host = [], True
     chain_id = invite.lobby_id if invite.group else NO_CHAIN
 
@@ -246,14 +262,27 @@ async def _dial_inviter(keys: Keys, invite: Invite, bluetooth: LocalLinkFactory 
             may_be_host = may_be_host and error.fault is not LinkFault.HANDSHAKE
             raise
 
+    attempts = [partial(dial_first, dialable(invite.addresses), dial_one)]
+    if rendezvous is not None:
+        credentials = credentials_of(keys, chain_id)
+        attempts.append(
+            partial(
+                dial_brokered, rendezvous, invite.host, credentials, invite.prologue, Counters()
+            )
+        )
     with suppress(LinkRefused):
-        return await dial_first(invite.addresses, dial_one)
+        return await dial_first(attempts, lambda attempt: attempt())
     if bluetooth is not None:
         try:
             return await bluetooth(invite.prologue, chain_id).dial(invite.host)
         except LinkRefused as error:
             failures.append(f"Bluetooth: {error.fault}")
             may_be_host = True
+    if rendezvous is not None:
+        raise OperatorError(
+            relay_outage(rendezvous)
+            or "the host is not responding through the relay: ask whether the table is still open"
+        )
     addresses = " or ".join(invite.addresses)
     if not may_be_host:
         raise OperatorError(
@@ -262,7 +291,7 @@ async def _dial_inviter(keys: Keys, invite: Invite, bluetooth: LocalLinkFactory 
         )
     advice = "ask whether the table is still open"
     if are_private_addresses([parse_address(text) for text in invite.addresses]):
-        advice += " and reachable by remote players"
+        advice += "; from another network, you need an invite for internet play (`host --internet`)"
     raise OperatorError(f"the host is not responding ({'; '.join(failures)}): {advice}")
 
 

@@ -49,6 +49,7 @@ from node.replica.genesis import (
     validate_members,
 )
 from node.replica.names import name_key, normalize_name, validate_name
+from node.storage.internet import InternetSettings
 from node.storage.keystore import VERSION, Keys, credentials_of
 from node.storage.table_file import (
     Table,
@@ -60,6 +61,7 @@ from node.storage.table_file import (
 )
 from node.views.versions import OTHER_RULES_REFUSAL, Version, versions_text
 from transport.base import Address, Counters, LinkClosed
+from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import LinkListener
 from transport.link import NO_CHAIN, Link
 
@@ -109,6 +111,7 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
     next_approval: Callable[[], Awaitable[str]] | None = None,
     on_open: "Callable[[OpenLobby], None] | None" = None,
     bluetooth: LocalLinkFactory | None = None,
+    internet: InternetSettings | None = None,
 ) -> Table:
     """Host a lobby until it is full or started, and return the table that everyone signed.
 
@@ -132,6 +135,7 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
         on_open: Receives the lobby before the first `on_change`, for a caller that starts it and
             decides its requests directly. If set, the lobby is advertised too.
         bluetooth: Lets players connect over Bluetooth, without a network address.
+        internet: Lets players who have the invite connect through a broker.
 
     Raises:
         OperatorError: A name or count is invalid, listening fails, or the table cannot be saved.
@@ -141,17 +145,23 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
         raise OperatorError(problem)
     if not 1 <= seats <= MEMBERS_MAX:
         raise OperatorError(f"a table needs 1 to {MEMBERS_MAX} seats, not {seats}")
-    lobby = OpenLobby(keys, own_keys, name, params, seats, on_change, group, stacks, votes)
+    lobby = OpenLobby(
+        keys, own_keys, name, params, seats, on_change, group, stacks, votes, internet
+    )
     if on_open is not None:
         on_open(lobby)
-    is_advertised = next_approval is not None or on_open is not None
+    is_hidden = internet is not None and internet.relay_only
+    is_advertised = not is_hidden and (next_approval is not None or on_open is not None)
     listener = LinkListener(
         credentials_of(keys), lobby.lobby_id, lambda _: True, Counters(), lobby.serve_joiner
     )
     outcome: Table | OperatorError | None = None
     async with trio.open_nursery() as nursery:
         try:
-            bound = await nursery.start(listener.serve, listen)
+            bound = [listen] if is_hidden else await nursery.start(listener.serve, listen)
+            if internet is not None:
+                rendezvous = Rendezvous(internet.brokers, internet.secret, credentials_of(keys))
+                nursery.start_soon(rendezvous.run, listener.accept_brokered)
             if bluetooth is not None:
                 local_links = bluetooth(lobby.lobby_id, NO_CHAIN)
                 if is_advertised:
@@ -196,6 +206,7 @@ class OpenLobby:
     group: bytes | None = None
     stacks: Mapping[bytes, int] | None = None
     votes: bool = True
+    internet: InternetSettings | None = None
     is_starting: bool = False
     nonce: bytes = field(default_factory=lambda: os.urandom(NONCE_BYTES))
     secret: bytes = field(default_factory=lambda: os.urandom(SECRET_BYTES))
@@ -249,9 +260,8 @@ class OpenLobby:
     async def run(self, host_addresses: Sequence[Address]) -> Table:
         """Wait until the lobby is full or started, and all who are in it have signed."""
         addresses = tuple(map(str, host_addresses))
-        self.invite = format_invite(
-            Invite(1, self.lobby_id, self.own_keys.identity, self.secret, addresses, 0)
-        )
+        invite = Invite(1, self.lobby_id, self.own_keys.identity, self.secret, addresses, 0)
+        self.invite = format_invite(invite.with_internet(self.internet))
         self.joiners[self.own_keys.identity] = _Joiner(
             self.own_keys, addresses, None, self.votes, saved=True
         )

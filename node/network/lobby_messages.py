@@ -10,6 +10,7 @@ from consensus.encoding import Bytes32, Record, Uint, encode
 from node.game.params import PLAYERS_MAX
 from node.network.address_book import AddressEntry
 from node.replica.genesis import ACCEPT_BYTES_MAX, MEMBERS_MAX, Addresses, Descriptor, Text
+from node.storage.internet import InternetSettings
 
 JOIN_TIMEOUT_SECONDS = 10
 """Timeout for the join request on a new link, and for the first response to that request."""
@@ -118,6 +119,7 @@ class LobbyView:
         version_text: A notice that players use different versions of BitCraps, or "".
         guests: The guests who wait at the host's guest server.
         preview: A descriptor with the table's name and parameters, or None if they are unknown.
+        internet: This node's settings for internet play, or None.
     """
 
     invite: str
@@ -127,6 +129,7 @@ class LobbyView:
     version_text: str = ""
     guests: tuple[str, ...] = ()
     preview: Descriptor | None = None
+    internet: InternetSettings | None = None
 
 
 def lobby_frame(frame_type: LobbyFrameType, body: Record | bytes) -> bytes:

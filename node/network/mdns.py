@@ -207,7 +207,9 @@ def parse_advertisement(invite: str, name: str, member: str) -> Iterator[Discove
     if validate_name("table name", name) or validate_name("nickname", member):
         return
     with suppress(OperatorError):
-        yield DiscoveredTable(name, member, parse_invite(invite))
+        # Anyone nearby can advertise, and must not be able to make this node contact a server.
+        if (parsed := parse_invite(invite).with_internet(None)).addresses:
+            yield DiscoveredTable(name, member, parsed)
 
 
 def multicast_works() -> bool:

@@ -22,8 +22,9 @@ from consensus.protocol.messages import FrameType
 from node.errors import OperatorError
 from node.group.next_game import NEXT_GAME_FRAME
 from node.network import backoff
-from node.network.address_book import AddressBook
+from node.network.address_book import AddressBook, dialable
 from node.network.admission import DELEGATED_INVITE_FRAME
+from node.network.broker_links import BrokerLinks
 from node.network.channel import FRAME_COST_BYTES, PROBE_TIMEOUT_SECONDS, Channel, PathRank
 from node.network.group_links import GroupLinks
 from node.network.hole_punching import OBSERVED_ADDRESSES_FRAME, parse_observed_addresses
@@ -33,6 +34,7 @@ from node.network.peer import INBOX_BYTES_MAX, INBOX_FRAMES_MAX, PeerState, Peer
 from node.network.relay import BYTES_PER_SECOND, QUEUE_BYTES_MAX, RELAY_FRAME
 from node.network.result_exchange import CHUNK_BYTES, RESULT_FRAME, ResultExchange, ResultSession
 from node.replica.effects import PeerId
+from node.storage.internet import InternetSettings
 from node.storage.table_file import Table
 from transport.base import (
     Address,
@@ -43,6 +45,9 @@ from transport.base import (
     PathInfo,
     parse_address,
 )
+from transport.broker.mqtt import connect_broker
+from transport.broker.rendezvous import Rendezvous
+from transport.broker.session import ConnectBroker
 from transport.endpoint import LinkListener, dial, dial_first
 from transport.link import MESSAGE_BYTES_MAX, Credentials, DirectReader, Link
 from transport.wakeup import Wakeup
@@ -174,7 +179,7 @@ async def _send_when_free(channel: Channel, frame: bytes) -> None:
 
 
 class Mesh:
-    """Maintains one link to every other reachable member: direct, Bluetooth or relayed."""
+    """Maintains one link to every other reachable member: the best of those in `PathRank`."""
 
     def __init__(  # noqa: PLR0917  (independent dependencies)
         self,
@@ -202,6 +207,8 @@ class Mesh:
         """Handles links from newcomers. If None, only members may connect."""
         self.next_game: NextGameReceiver | None = None
         self.local_links: LocalLinkProvider | None = None
+        self.internet: InternetSettings | None = None
+        self.broker_links: BrokerLinks | None = None
         self.results: ResultExchange | None = None
         """Exchanges the group's results on every link. If None, such frames are dropped."""
         self._result_sessions: dict[Link, ResultSession] = {}
@@ -233,6 +240,27 @@ class Mesh:
         )  # fmt: skip
         self.nat = NatTraversal(self, self._listener, credentials, self._group)
         self.update(contacts)
+
+    def use_internet(
+        self, internet: InternetSettings, connect: ConnectBroker = connect_broker
+    ) -> None:
+        """Also reach the members through the brokers of `internet`. Call this before `run`."""
+        rendezvous = Rendezvous(
+            internet.brokers,
+            internet.secret,
+            self._credentials,
+            connect,
+            self.peers_by_identity.__contains__,
+        )
+        self.internet = internet
+        self.broker_links = BrokerLinks(
+            rendezvous, self, self.nat, self.group_links, self._credentials, self._group
+        )
+
+    @property
+    def is_relay_only(self) -> bool:
+        """True if this node hides its address, and so neither listens nor dials directly."""
+        return self.internet is not None and bool(self.internet.relay_only)
 
     def update(self, contacts: Sequence[Contact]) -> None:
         """Set the member list, and close the link to any peer that no longer has its slot."""
@@ -284,17 +312,24 @@ class Mesh:
         """
         async with trio.open_nursery() as nursery:
             try:
-                bound = await nursery.start(self._listener.serve, listen)
+                bound = [Address("127.0.0.1", listen.port)]
+                if not self.is_relay_only:
+                    bound = await nursery.start(self._listener.serve, listen)
             except OSError as error:
                 raise OperatorError(f"cannot listen on {listen}: {error.strerror}") from None
             task_status.started(bound)
             if self.local_links is not None:
                 nursery.start_soon(self.local_links.run, self, self._listener)
+            if self.broker_links is not None:
+                nursery.start_soon(self.broker_links.rendezvous.run, self._listener.accept_brokered)
             while True:
                 for peer in self._new_peers:
-                    nursery.start_soon(self._keep_linked, peer)
-                    nursery.start_soon(self.nat.keep_relayed, peer)
-                    nursery.start_soon(self.nat.keep_punching, peer)
+                    if not self.is_relay_only:
+                        nursery.start_soon(self._keep_linked, peer)
+                        nursery.start_soon(self.nat.keep_relayed, peer)
+                        nursery.start_soon(self.nat.keep_punching, peer)
+                    if self.broker_links is not None:
+                        nursery.start_soon(self.broker_links.keep_linked, peer)
                 self._new_peers.clear()
                 self.nat.accept_relayed_links(nursery)
                 while self._queued_tasks:
@@ -519,7 +554,7 @@ class Mesh:
             trio.current_time(),
             are_announced=are_announced,
         )
-        addresses = [verified, *others] if verified else others
+        addresses = dialable([verified, *others] if verified else others)
         if peer.is_removed or not addresses:
             return 0.0
 
@@ -646,7 +681,7 @@ class Mesh:
             channel.queue(frame)
         if channel.rank is not PathRank.DIRECT:
             peer.unreachable_since = -math.inf
-        if channel.rank is PathRank.RELAYED:
+        if channel.rank <= PathRank.RELAYED:
             peer.relayed.set()
         elif channel.rank is PathRank.DIRECT:
             peer.unreachable_since = math.inf
@@ -661,6 +696,8 @@ class Mesh:
                     nursery.start_soon(link.keep_alive)
                     nursery.start_soon(channel.run)
                     nursery.start_soon(self.nat.watch_link, peer, channel)
+                    if self.broker_links is not None:
+                        nursery.start_soon(self.broker_links.watch_link, peer, channel)
                     self._start_result_session(nursery, channel)
                     await self._read_link(peer, link, first_frames)
                     nursery.cancel_scope.cancel()

@@ -18,7 +18,7 @@ from node.network.channel import PROBE_TIMEOUT_SECONDS, Channel, PathRank
 from node.network.hole_punching import OBSERVED_ADDRESSES_MAX, ObservedAddresses, public_first
 from node.network.peer import PeerState
 from node.network.relay import RelayedCarrier, Relays
-from transport.base import Address, Counters, parse_address
+from transport.base import BROKER_PATH, Address, Counters, parse_address
 from transport.endpoint import LinkListener
 from transport.link import Credentials, Link, open_link
 
@@ -128,15 +128,24 @@ class NatTraversal:
             if trio.current_time() < peer.unreachable_since + UNREACHABLE_SECONDS:
                 continue
             await trio.sleep(max(0.0, peer.banned_until - trio.current_time()))
-            for relay in sorted(self._mesh.other_peers, key=lambda candidate: -candidate.rank):
-                if peer.channel is None and relay.channel is not None and not peer.left:
-                    carrier = self.relays.open(relay.channel.link, relay.name, peer.identity)
-                    if await self._link_via_relay(peer, carrier, initiator=True):
-                        delay = backoff.SECONDS_MIN
+            if await self.try_relays(peer):
+                delay = backoff.SECONDS_MIN
             await trio.sleep(backoff.jittered(delay))
             delay = min(2 * delay, RELAY_BACKOFF_SECONDS_MAX)
             if peer.is_follower and peer.channel is None:
                 await self._follower_relays.wait_turn()
+
+    async def try_relays(self, peer: PeerState) -> bool:
+        """Try each member as a relay while a peer has no link, or only a brokered one.
+
+        A member that is itself behind the broker is skipped. Return True if a link was opened.
+        """
+        has_linked = False
+        for relay in sorted(self._mesh.other_peers, key=lambda candidate: -candidate.rank):
+            if relay.channel and peer.rank <= PathRank.BROKERED < relay.rank and not peer.left:
+                carrier = self.relays.open(relay.channel.link, relay.name, peer.identity)
+                has_linked |= bool(await self._link_via_relay(peer, carrier, initiator=True))
+        return has_linked
 
     async def _link_via_relay(
         self, peer: PeerState, carrier: RelayedCarrier, *, initiator: bool
@@ -150,10 +159,14 @@ class NatTraversal:
 
     async def _accept_relayed(self, identity: bytes, carrier: RelayedCarrier) -> None:
         """Accept an incoming link that a relay has forwarded from the member `identity`."""
-        if (peer := self._mesh.peers_by_identity.get(identity)) is not None:
-            await self._link_via_relay(peer, carrier, initiator=False)
-        else:  # The member was removed in the meantime.
+        peer = self._mesh.peers_by_identity.get(identity)  # It may have been removed meanwhile.
+        # A path through both a member and the broker is worse than the broker alone.
+        if peer is None or (
+            peer.rank is PathRank.BROKERED and carrier.relay.path.name == BROKER_PATH
+        ):
             await carrier.aclose()
+        else:
+            await self._link_via_relay(peer, carrier, initiator=False)
 
     async def watch_link(self, peer: PeerState, channel: Channel) -> None:
         """Start a failover to a relay each time that a peer's link becomes unresponsive."""
@@ -180,6 +193,8 @@ class NatTraversal:
                 if peer.channel is not idle_channel or channel in {None, idle_channel}:
                     continue
                 assert channel is not None, "None is skipped above"
+                if channel.rank is PathRank.BROKERED:
+                    continue
                 if (
                     channel.link.idle_seconds + RELAY_ACTIVITY_MARGIN_SECONDS
                     < idle_channel.link.idle_seconds
@@ -198,7 +213,7 @@ class NatTraversal:
         dials_first = self._credentials.identity < peer.identity
         delay = backoff.DIRECT_RETRY_SECONDS
         while not peer.is_removed:
-            if peer.rank is not PathRank.RELAYED:
+            if peer.rank not in {PathRank.RELAYED, PathRank.BROKERED}:
                 peer.relayed = trio.Event()
                 await peer.relayed.wait()
                 await trio.sleep(0 if dials_first else backoff.SECOND_DIAL_SECONDS)

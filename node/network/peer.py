@@ -31,7 +31,9 @@ class PeerStatus:
     up: bool
     remote: str
     transport: str
-    """`tcp`, `udp`, `punched` (hole-punched UDP), `bluetooth`, `relay`, or "" without a link."""
+    """`tcp`, `udp`, `punched` (hole-punched UDP), `bluetooth`, `relay` (through a member),
+    `broker`, or "" without a link.
+    """
     round_trip_ms: int
     loss_percent: int
     """Packet loss: over the whole life of a TCP link, or over the recent past of a UDP link."""
@@ -82,7 +84,7 @@ class PeerState:
     dial_schedule: DialSchedule = field(default_factory=DialSchedule)
     banned_until: float = 0.0
     relayed: trio.Event = field(default_factory=trio.Event)
-    """Set when a relayed link to this peer is established."""
+    """Set when a relayed or brokered link to this peer is established."""
     observed_addresses: tuple[Address, ...] = ()
     """The addresses at which other nodes see this peer's UDP port, as reported by the peer."""
     addresses_received: trio.Event = field(default_factory=trio.Event)

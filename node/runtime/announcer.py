@@ -33,7 +33,7 @@ class AddressAnnouncer:
 
     def set_guest_address(self, address: str) -> None:
         """Announce this node's guest server, so that other members' guests can fail over to it."""
-        self._book.guest_address = address
+        self._book.guest_address = "" if self._mesh.is_relay_only else address
         self._changed.set()
 
     def set_external_address(self, address: Address | None) -> None:

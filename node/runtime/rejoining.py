@@ -193,7 +193,8 @@ class Rejoining:
             TABLE_INVITE, held.chain_id, sender, os.urandom(SECRET_BYTES),
             tuple(dict.fromkeys(candidates))[:ADDRESSES_MAX], EXPIRES_S_MAX,
             runtime.table.descriptor.group,
-        )  # fmt: skip
+        ).with_internet(runtime.mesh.internet)  # fmt: skip
+        broker_links = runtime.mesh.broker_links
         own = AddressEntry(
             identity, dict(runtime.book.members)[identity], runtime.book.addresses_of(identity)
         )
@@ -211,6 +212,7 @@ class Rejoining:
             await join_running_table(
                 self._keys, own.nickname, invite, own.addresses, on_wait=lambda _: None, save=save,
                 validate_params=validate_offered_params, bluetooth=self._bluetooth,
+                rendezvous=broker_links.rendezvous if broker_links else None,
             )  # fmt: skip
         if not saved:
             raise OperatorError(

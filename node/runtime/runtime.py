@@ -365,7 +365,7 @@ class ProtocolRuntime:
     def invite(self) -> str:
         """Return a single-use invite to this table. Raises `OperatorError` if not allowed."""
         return self.admission.invite(
-            self.replica.final.membership, self.replica.player, self._wall_ms()
+            self.replica.final.membership, self.replica.player, self._wall_ms(), self.mesh.internet
         )
 
     def nearby_invite(self, address: str) -> Invite | None:

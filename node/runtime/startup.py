@@ -39,9 +39,17 @@ from node.runtime.saved_statistics import (
     save_statistics_periodically,
 )
 from node.runtime.status_log import CLEAN_SHUTDOWN, is_blocked, log_start, run_status_log
-from node.storage.config import Config, DataDir
+from node.storage.config import Config, DataDir, TableDir, load_internet
 from node.storage.encryption import EncryptedJournal, read_own_shares, without_secrets
 from node.storage.files import lock_data_dir, make_directory, restrict_directory
+from node.storage.internet import (
+    NO_OPTIONS,
+    InternetOptions,
+    InternetSettings,
+    choose_internet,
+    public_hosts,
+    write_internet,
+)
 from node.storage.journal import NodeJournal, open_for_reading
 from node.storage.keystore import Keys, credentials_of
 from node.storage.store import Store
@@ -89,10 +97,17 @@ def announced_port(table: Table, book: AddressBook, keys: Keys) -> int:
     return parse_address(addresses[0]).port
 
 
-def store_new_table(data_dir: DataDir, table: Table, may_have_voted: bool = False) -> None:
+def store_new_table(
+    data_dir: DataDir,
+    table: Table,
+    may_have_voted: bool = False,
+    *,
+    internet: InternetSettings | None = None,
+) -> None:
     """Store a table and, as the last and atomic step, make it the current one.
 
     If this node has been at the table before, it keeps its signing watermark and its store.
+    `internet` is stored with the table, unless it is None.
 
     Pass `may_have_voted` if the table may have run before this call. If the directory may come
     from a backup, the node then runs the recovery check before it votes (PROTOCOL 9.2).
@@ -111,6 +126,8 @@ def store_new_table(data_dir: DataDir, table: Table, may_have_voted: bool = Fals
         elif not (table_dir.root / WATERMARK_FILE).exists():
             watermark.initialize()
         save_table(table_dir.table, table)
+    if internet is not None:
+        write_internet(table_dir.internet, internet)
     data_dir.make_current(table.chain_id)
 
 
@@ -174,7 +191,13 @@ def _keep_results(
     return partial(keeper.run, exchange, partial(is_blocked, runtime))
 
 
-def store_admitted(data_dir: DataDir, identity: bytes, admitted: Admitted) -> None:
+def store_admitted(
+    data_dir: DataDir,
+    identity: bytes,
+    admitted: Admitted,
+    *,
+    internet: InternetSettings | None = None,
+) -> None:
     """Store the address book of a table that this node has joined, and then the table.
 
     A directory without any table counts as new, unless its player is a founder.
@@ -183,7 +206,7 @@ def store_admitted(data_dir: DataDir, identity: bytes, admitted: Admitted) -> No
     table_dir = data_dir.table_dir(table.chain_id)
     AddressBook(table.chain_id, admitted.entries, table_dir.address_book).save()
     has_played = table.slot_of(identity) is not None or data_dir.current() is not None
-    store_new_table(data_dir, table, may_have_voted=has_played)
+    store_new_table(data_dir, table, may_have_voted=has_played, internet=internet)
 
 
 def _is_original(data_dir: DataDir) -> bool:
@@ -203,12 +226,14 @@ async def serve_node(
     *,
     json_log: bool = False,
     bluetooth: LocalLinkFactory | None = None,
+    internet: InternetOptions = NO_OPTIONS,
 ) -> None:
     """Run the node in a data directory until it is stopped.
 
     Reports the runtime through `task_status` once the control socket accepts clients. If the
     configured port is 0, the node listens on the port that it announced earlier. It announces its
-    current addresses to its peers; links over `bluetooth` need no address.
+    current addresses to its peers; links over `bluetooth` need no address. `internet` changes
+    the table's stored settings for internet play.
 
     Raises:
         OperatorError: Another node is using the directory, a file is invalid, or listening or a
@@ -246,10 +271,15 @@ async def serve_node(
             counters=restored.counters, rolls=restored.rolls,
         )  # fmt: skip
         runtime.mesh.local_links = bluetooth and bluetooth(table.descriptor.group, table.chain_id)
-        next_game = NextGameService(runtime, keys, partial(store_new_table, data_dir))
+        inherited = _use_internet(runtime, table_dir, internet, config)
+        public = public_hosts(config.public, runtime.mesh.internet)
+        store_next = partial(store_new_table, data_dir, internet=inherited)
+        next_game = NextGameService(runtime, keys, store_next)
         runtime.next_game = runtime.mesh.next_game = next_game
         runtime.sync_members()
-        store_joined = partial(store_admitted, data_dir, keys.identity.public_key)
+        store_joined = partial(
+            store_admitted, data_dir, keys.identity.public_key, internet=inherited
+        )
         rejoining = Rejoining(runtime, data_dir, keys, store_joined, bluetooth)
         if table.slot_of(keys.identity.public_key) is None:
             # So far only the inviting member has this newcomer's address.
@@ -259,8 +289,8 @@ async def serve_node(
         keep_results = _keep_results(runtime, data_dir, keys, store)
         async with _recording_shutdown(tape, runtime), trio.open_nursery() as nursery:
             nursery.start_soon(ring.run)
-            nursery.start_soon(runtime.announcer.run, keys.identity, listen, config.public)
-            if not config.public:
+            nursery.start_soon(runtime.announcer.run, keys.identity, listen, public)
+            if not public:
                 nursery.start_soon(
                     maintain_port_mapping, listen, runtime.announcer.set_external_address
                 )
@@ -274,6 +304,22 @@ async def serve_node(
             task_status.started(runtime)
             await runtime.ended.wait()
             nursery.cancel_scope.cancel()
+
+
+def _use_internet(
+    runtime: ProtocolRuntime, table_dir: TableDir, options: InternetOptions, config: Config
+) -> InternetSettings | None:
+    """Apply and store the table's internet settings, and return those for its successors.
+
+    Turning internet play off lasts for one run, so that the group's secret is not lost.
+    """
+    stored = load_internet(table_dir)
+    if (internet := choose_internet(options, config.internet, stored)) is None:
+        return stored
+    if internet != stored:
+        write_internet(table_dir.internet, internet)
+    runtime.mesh.use_internet(internet)
+    return internet
 
 
 def _now() -> Now:

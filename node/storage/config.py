@@ -21,6 +21,14 @@ from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from node.replica.names import normalize_name, validate_name
 from node.storage.files import open_regular, read_status_file, require_regular, write_file
+from node.storage.internet import (
+    INTERNET_KEYS,
+    NO_OPTIONS,
+    InternetOptions,
+    InternetSettings,
+    parse_internet_options,
+    read_internet,
+)
 from node.storage.toml import parse_toml
 from transport.base import Address, parse_address
 from transport.features import ignore_closing_connections
@@ -47,7 +55,7 @@ APP_FILES = ("bitcraps-app.bin", "bitcraps-app.lock")
 """The files of the app. They do not move with a seat, and may exist before the player does."""
 TABLE_FILES = (
     "table.bin", "peers.bin", "store.db", "store.db-wal", "steps.bin", "sign.mark",
-    "statistics.json",
+    "statistics.json", "internet.bin",
 )  # fmt: skip
 """The files of a table directory that move with a seat."""
 LOCAL_TABLE_FILES = ("store.db-shm", "store.db-journal", "store.lock")
@@ -71,6 +79,16 @@ class TableDir:
     def address_book(self) -> Path:
         """The path of the address book, which updates the addresses in the table file."""
         return self.root / "peers.bin"
+
+    @property
+    def internet(self) -> Path:
+        """The path of the settings for internet play, which are private. It may be missing."""
+        return self.root / "internet.bin"
+
+
+def load_internet(table_dir: TableDir) -> InternetSettings | None:
+    """Return a table's settings for internet play, if it has any. Raises `OperatorError`."""
+    return read_internet(table_dir.internet)
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,6 +252,7 @@ class Config:
     nickname: str
     listen: Address
     public: tuple[str, ...] = ()
+    internet: InternetOptions = NO_OPTIONS
 
 
 def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
@@ -316,7 +335,7 @@ def parse_config(settings: dict[str, object]) -> Config:
     Raises:
         OperatorError: A setting is missing, unknown or invalid. The message names the setting.
     """
-    valid_keys = ("nickname", "listen", "public")
+    valid_keys = ("nickname", "listen", "public", *INTERNET_KEYS)
     for key in settings:
         if key not in valid_keys:
             matches = difflib.get_close_matches(key, valid_keys, 1)
@@ -340,7 +359,12 @@ def parse_config(settings: dict[str, object]) -> Config:
     public = settings.get("public", [])
     if not isinstance(public, list) or not all(isinstance(host, str) for host in public):
         raise OperatorError(f"public = {public!r} must be a list of host names or IP addresses")
-    return Config(nickname=nickname, listen=parse_listen(listen), public=parse_public(public))
+    return Config(
+        nickname=nickname,
+        listen=parse_listen(listen),
+        public=parse_public(public),
+        internet=parse_internet_options(settings),
+    )
 
 
 def parse_listen(text: str) -> Address:
@@ -379,6 +403,10 @@ def write_config(data_dir: DataDir, nickname: str, listen: str = DEFAULT_LISTEN)
         f"listen = {_quoted(listen)}\n"
         "# Host names or IP addresses at which other players can reach this node.\n"
         '# public = ["203.0.113.7"]\n'
+        "# Play over the internet by default, and through your own servers.\n"
+        "# internet = true\n"
+        '# relays = ["wss://user:password@example.org:8884"]\n'
+        '# stun = ["example.org:3478"]\n'
     )
     write_file(data_dir.config, text.encode(), replace=True)
 

@@ -116,7 +116,8 @@ class DatagramStream(trio.abc.AsyncResource):
     async def wait_unresponsive(self) -> None:
         """Wait until the peer's response is overdue by more than packet loss can explain."""
         while not self._reliable.is_unresponsive(trio.current_time()):
-            self._unresponsive = trio.Event()
+            if self._unresponsive.is_set():  # Otherwise another task may be waiting for it.
+                self._unresponsive = trio.Event()
             await self._unresponsive.wait()
 
     def send_probe(self) -> None:

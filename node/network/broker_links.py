@@ -1,0 +1,153 @@
+"""Links through an MQTT broker, for nodes that cannot reach each other (PROTOCOL 14.6).
+
+A brokered link has the lowest rank. `nat_traversal.py` tries to replace it with a direct link, and
+this module with a link through a member. A node stays subscribed while its table runs, even if all
+of its links are direct, because a newcomer or a member who missed a game may dial it at any time.
+"""
+
+import operator
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+
+import trio
+
+from node.errors import OperatorError, printable_line
+from node.network import backoff
+from node.network.channel import Channel, PathRank
+from node.network.group_links import GroupLinks
+from node.network.nat_traversal import LinkOwner, NatTraversal
+from node.network.peer import PeerState
+from node.storage.internet import InternetSettings
+from transport.base import Counters
+from transport.broker.rendezvous import Rendezvous
+from transport.link import Credentials, Link, open_link
+
+FIRST_DIAL_SECONDS = 0.2
+"""Head start of a direct dial or of a link through a member. It is enough on a LAN."""
+SECOND_DIAL_SECONDS = 1.0
+"""How long the peer with the greater identity key waits before it also dials."""
+FAILOVER_SECONDS = 1.0
+"""How long a better link may be unresponsive before the broker is tried."""
+BACKOFF_SECONDS_MAX = 30.0
+ABSENT_DIAL_SECONDS = 10.0
+"""Minimum interval between dials to all absent members together, which limits idle publishes.
+
+A member that returns dials by itself.
+"""
+MEMBER_RELAY_SECONDS = (8.0, 600.0)
+"""First and longest wait before a member is asked to relay. Hole punching has its turn first."""
+
+
+@asynccontextmanager
+async def open_rendezvous(
+    internet: InternetSettings | None, credentials: Credentials
+) -> AsyncIterator[Rendezvous | None]:
+    """Yield a running `Rendezvous` for a node that only dials, or None without `internet`."""
+    if internet is None:
+        yield None
+        return
+    rendezvous = Rendezvous(internet.brokers, internet.secret, credentials)
+    failure = None
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(rendezvous.run, _refuse)
+        try:
+            yield rendezvous
+        except OperatorError as error:  # The nursery would wrap it in an exception group.
+            failure = error
+        nursery.cancel_scope.cancel()
+    if failure is not None:
+        raise failure
+
+
+async def _refuse(*_: object) -> None:
+    """Return at once, which closes an incoming stream."""
+
+
+def relay_outage(rendezvous: Rendezvous) -> str:
+    """Return a message for the player if no broker is connected, and otherwise ""."""
+    if any(broker.is_connected for broker in rendezvous.status):
+        return ""
+    errors = (f"{b.url.host}: {b.error or 'it did not respond'}" for b in rendezvous.status)
+    return (
+        f"no relay can be reached ({printable_line('; '.join(errors))}): check your internet "
+        "connection, or have the host choose another with --relay"
+    )
+
+
+async def dial_brokered(
+    rendezvous: Rendezvous,
+    identity: bytes,
+    credentials: Credentials,
+    prologue: bytes,
+    counters: Counters,
+) -> Link:
+    """Open a link through a broker to the node with this identity key. Raises `LinkRefused`."""
+    return await open_link(
+        await rendezvous.dial(identity), credentials, prologue, partial(operator.eq, identity),
+        counters, initiator=True,
+    )  # fmt: skip
+
+
+class BrokerLinks:
+    """Dials the members of a mesh through a broker while they have no better link."""
+
+    def __init__(  # noqa: PLR0917  (independent dependencies)
+        self,
+        rendezvous: Rendezvous,
+        mesh: LinkOwner,
+        nat: NatTraversal,
+        group_links: GroupLinks,
+        credentials: Credentials,
+        prologue: bytes,
+    ) -> None:
+        """Hand new links to `mesh`, which must also run `rendezvous`."""
+        self.rendezvous = rendezvous
+        self._mesh, self._nat, self._group_links = mesh, nat, group_links
+        self._credentials, self._prologue = credentials, prologue
+        self._absent_dials = backoff.Pacer(ABSENT_DIAL_SECONDS)
+
+    async def keep_linked(self, peer: PeerState) -> None:
+        """Dial a peer, with exponential backoff, whenever it has no link."""
+        delay = backoff.SECONDS_MIN
+        while not peer.is_removed:
+            if peer.channel is not None:
+                await peer.wait_unlinked()
+                delay = backoff.SECONDS_MIN
+            await trio.sleep(max(self._head_start(peer), peer.banned_until - trio.current_time()))
+            if await self._group_links.wait_closed(peer.identity) or peer.channel is not None:
+                continue
+            if peer.left:
+                return
+            if await self._dial(peer) >= backoff.SECONDS_MAX:
+                delay = backoff.SECONDS_MIN
+                continue
+            await trio.sleep(backoff.jittered(delay))
+            delay = min(4 * delay, BACKOFF_SECONDS_MAX)
+            if delay > backoff.SECONDS_MAX and peer.channel is None:
+                await self._absent_dials.wait_turn()
+
+    async def watch_link(self, peer: PeerState, channel: Channel) -> None:
+        """Try to replace a link: a brokered one at intervals, another one if it stops answering."""
+        if channel.rank is not PathRank.BROKERED:
+            while True:
+                await channel.link.wait_unresponsive()
+                await trio.sleep(FAILOVER_SECONDS + self._head_start(peer))
+                if channel.link.idle_seconds >= FAILOVER_SECONDS:
+                    self._mesh.spawn(partial(self._dial, peer))
+                    await trio.sleep(backoff.SECONDS_MAX)
+        delay, delay_max = MEMBER_RELAY_SECONDS
+        while self._credentials.identity < peer.identity:
+            await trio.sleep(delay)
+            self._mesh.spawn(partial(self._nat.try_relays, peer))
+            delay = min(2 * delay, delay_max)
+
+    def _head_start(self, peer: PeerState) -> float:
+        dials_first = self._credentials.identity < peer.identity
+        return FIRST_DIAL_SECONDS if dials_first else SECOND_DIAL_SECONDS
+
+    async def _dial(self, peer: PeerState) -> float:
+        opening = dial_brokered(
+            self.rendezvous, peer.identity, self._credentials, self._prologue, self._mesh.counters
+        )
+        return await self._mesh.run_link_attempt(peer, opening, dialed=True)

@@ -1,0 +1,245 @@
+"""Settings for internet play: the servers through which a group's nodes meet (PROTOCOL 14.6).
+
+`InternetOptions` is what a player has asked for, and `InternetSettings` is what a table uses. Each
+table stores its settings, and the group's next table inherits them. A table without settings
+contacts no server.
+"""
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated
+from urllib.parse import urlsplit
+
+import msgspec
+
+from consensus.encoding import DecodeError, Record, decode_as, encode
+from node.errors import OperatorError
+from node.replica.genesis import SECRET_BYTES, Bytes16
+from node.storage.files import read_checksummed, write_atomic
+from transport.base import Address, parse_address
+from transport.broker.session import BROKERS_MAX, BrokerUrl, parse_broker_url
+
+PUBLIC_RELAYS = {
+    "wss://broker.emqx.io:8084/mqtt": "EMQ",
+    "wss://broker.hivemq.com:8884/mqtt": "HiveMQ",
+    "wss://test.mosquitto.org:8081/mqtt": "the Eclipse Mosquitto project",
+}
+PUBLIC_STUN_SERVERS = {
+    "stun.cloudflare.com:3478": "Cloudflare",
+    "stun.l.google.com:19302": "Google",
+}
+"""The built-in servers with their operators, who offer them to anyone and promise nothing."""
+NO_PUBLIC_SERVERS_VARIABLE = "BITCRAPS_NO_PUBLIC_SERVERS"
+"""If this environment variable is set, the built-in lists count as empty. The tests set it."""
+SERVERS_MAX = BROKERS_MAX
+"""Most relays, and most STUN servers. An invite names them all, and must fit a QR code."""
+SERVER_CHARS_MAX = 128
+INTERNET_KEYS = ("internet", "relays", "stun", "site", "relay_only")
+"""The keys of the configuration file that `parse_internet_options` reads."""
+SETTINGS_BYTES_MAX = 4 << 10
+_TAG = "internet-settings"
+_VISIBLE_ASCII = re.compile(r"[!-~]+")
+
+Servers = Annotated[
+    tuple[Annotated[str, msgspec.Meta(max_length=SERVER_CHARS_MAX)], ...],
+    msgspec.Meta(max_length=SERVERS_MAX),
+]
+
+
+class InternetSettings(Record, frozen=True):
+    """How the nodes of a group meet over the internet.
+
+    Attributes:
+        relays: The URLs of the MQTT brokers, in order of preference. They may contain passwords.
+        stun: The STUN servers, as `HOST:PORT`.
+        site: The https address of the guest page, or "".
+        secret: The group's rendezvous secret, from which its topic and its keys are derived.
+        relay_only: 1 if this node hides its IP address from the other members.
+    """
+
+    relays: Servers
+    stun: Servers
+    site: str
+    secret: Bytes16
+    relay_only: Annotated[int, msgspec.Meta(ge=0, le=1)] = 0
+
+    @property
+    def brokers(self) -> tuple[BrokerUrl, ...]:
+        """The parsed `relays`."""
+        return tuple(map(parse_broker_url, self.relays))
+
+    @property
+    def stun_servers(self) -> tuple[Address, ...]:
+        """The STUN servers that this node may contact."""
+        return () if self.relay_only else tuple(map(parse_address, self.stun))
+
+    @property
+    def notice(self) -> str:
+        """The sentences that tell a player which servers their computer contacts."""
+        operators = PUBLIC_RELAYS | PUBLIC_STUN_SERVERS
+        servers = [
+            *zip(self.relays, (url.host for url in self.brokers), strict=True),
+            *zip(self.stun, (address.host for address in self.stun_servers), strict=False),
+        ]
+        names = dict.fromkeys(
+            f"{host} (run by {operators[text]})" if text in operators else host
+            for text, host in servers
+        )
+        return (
+            f"Internet play uses {', '.join(names)}. Whoever runs such a server sees your IP "
+            "address, but cannot read or change the game."
+        )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InternetOptions:
+    """A player's choices on the command line or in the configuration file. Empty means unset."""
+
+    enabled: bool | None = None
+    relays: tuple[str, ...] = ()
+    stun: tuple[str, ...] = ()
+    site: str = ""
+    relay_only: bool | None = None
+
+
+NO_OPTIONS = InternetOptions()
+
+
+def validate_servers(relays: Sequence[str], stun: Sequence[str]) -> str | None:
+    """Return an error message for the first invalid relay or STUN server, or None."""
+    for kind, texts, parse in (
+        ("relay", relays, parse_broker_url),
+        ("STUN server", stun, parse_address),
+    ):
+        if len(texts) > SERVERS_MAX:
+            return f"{len(texts)} {kind}s; the limit is {SERVERS_MAX}"
+        for text in texts:
+            if len(text) > SERVER_CHARS_MAX:
+                return f"a {kind} has {len(text)} characters; the limit is {SERVER_CHARS_MAX}"
+            if not _VISIBLE_ASCII.fullmatch(text):
+                return f"a {kind} must be written in ASCII, without spaces"
+            try:
+                parse(text)
+            except ValueError as error:
+                return f"invalid {kind}: {error}"
+    return None
+
+
+def parse_internet_options(settings: Mapping[str, object]) -> InternetOptions:
+    """Validate the values of `INTERNET_KEYS`, which are all optional. Raises `OperatorError`."""
+
+    def flag(key: str) -> bool | None:
+        if not isinstance(value := settings.get(key), bool | None):
+            raise OperatorError(f"{key} = {value!r} must be true or false")
+        return value
+
+    def texts(key: str) -> tuple[str, ...]:
+        value = settings.get(key, ())
+        if not isinstance(value, list | tuple) or not all(isinstance(v, str) for v in value):
+            raise OperatorError(f"{key} must be a list of strings")
+        return tuple(dict.fromkeys(value))
+
+    relays, stun, site = texts("relays"), texts("stun"), settings.get("site", "")
+    if problem := validate_servers(relays, stun):
+        raise OperatorError(problem)
+    if not isinstance(site, str) or (site and not _is_site(site)):
+        raise OperatorError(
+            f"site {str(site)[:80]!r} must be an https address of at most {SERVER_CHARS_MAX} "
+            "characters, without `@`, `?` or `#`"
+        )
+    return InternetOptions(
+        enabled=flag("internet"), relays=relays, stun=stun, site=site,
+        relay_only=flag("relay_only"),
+    )  # fmt: skip
+
+
+def _is_site(text: str) -> bool:
+    if len(text) > SERVER_CHARS_MAX or not _VISIBLE_ASCII.fullmatch(text) or {*"@?#"} & {*text}:
+        return False
+    try:
+        parts = urlsplit(text)
+        return parts.scheme == "https" and bool(parts.hostname) and parts.port != 0
+    except ValueError:
+        return False
+
+
+def choose_internet(
+    options: InternetOptions,
+    saved: InternetOptions,
+    known: InternetSettings | None = None,
+    *,
+    is_new_table: bool = False,
+) -> InternetSettings | None:
+    """Return the settings for a table, or None if it is to contact no server.
+
+    Args:
+        options: The command line, which overrides everything else. Naming a relay or asking for
+            `relay_only` there turns internet play on.
+        saved: The configuration file. Its servers replace the built-in ones, but not those of
+            `known`, at which the other members wait.
+        known: The settings from the invite, from this table, or from the group's last table.
+        is_new_table: True for the host of a lobby. Only then can `saved` turn internet play on,
+            because the other members must get the secret from an invite.
+
+    Raises:
+        OperatorError: Internet play is on, but there is no relay.
+    """
+    is_asked_for = (
+        options.enabled or options.relays or options.relay_only or (is_new_table and saved.enabled)
+    )
+    if options.enabled is False or not (known or is_asked_for):
+        return None
+    if known is None:
+        has_public = not os.environ.get(NO_PUBLIC_SERVERS_VARIABLE)
+        known = InternetSettings(
+            saved.relays or tuple(PUBLIC_RELAYS if has_public else ()),
+            saved.stun or tuple(PUBLIC_STUN_SERVERS if has_public else ()),
+            "",
+            os.urandom(SECRET_BYTES),
+        )
+    if not (relays := options.relays or known.relays):
+        raise OperatorError(
+            f"{NO_PUBLIC_SERVERS_VARIABLE} turns the built-in relays off: name one with --relay"
+        )
+    relay_only = saved.relay_only or known.relay_only
+    return InternetSettings(
+        relays,
+        options.stun or known.stun,
+        options.site or saved.site or known.site,
+        known.secret,
+        int(relay_only if options.relay_only is None else options.relay_only),
+    )
+
+
+def public_hosts(configured: Sequence[str], internet: InternetSettings | None) -> Sequence[str]:
+    """Return the hosts to announce: those configured, or a wildcard that hides the real ones."""
+    return ("0.0.0.0",) if internet is not None and internet.relay_only else configured  # noqa: S104
+
+
+def read_internet(path: Path) -> InternetSettings | None:
+    """Return a table's stored settings, or None if it has none.
+
+    Raises:
+        OperatorError: The file is unreadable or damaged.
+    """
+    if not path.exists():
+        return None
+    try:
+        settings = decode_as(read_checksummed(path, _TAG, SETTINGS_BYTES_MAX), InternetSettings)
+        parse_internet_options(
+            {"relays": settings.relays, "stun": settings.stun, "site": settings.site}
+        )
+    except (DecodeError, OperatorError) as error:
+        raise OperatorError(
+            f"the internet settings cannot be used ({error}): delete {path}, then `join` with a "
+            "new invite"
+        ) from None
+    return settings
+
+
+def write_internet(path: Path, settings: InternetSettings) -> None:
+    """Store a table's settings atomically. Raises `OperatorError`."""
+    write_atomic(path, _TAG, encode(settings), replace=True)
