@@ -21,12 +21,14 @@ NONCE_BYTES = 12
 STREAM_ID_BYTES = 8
 SEGMENTS_MAX = 512
 """Maximum number of segments in a publish. It exceeds the number of streams that a node keeps."""
+PADDING_BYTES = 128
+"""The plaintext is padded to a multiple of this, so that its size does not identify a bet."""
 
 OPEN, RESEND, CLOSE = 1, 2, 4
 """Flags of a segment: it requests a stream, requests a retransmission, or is the last one."""
 
-_HEADER = struct.Struct(">64s32sQ")
-"""Signature, the sender's identity key, and the sender's count of publishes."""
+_HEADER = struct.Struct(">64s32sQH")
+"""Signature, the sender's identity key, its count of publishes, and the number of segments."""
 _SEGMENT = struct.Struct(">B8s8sQQH")
 _SIGNATURE_BYTES = 64
 
@@ -69,12 +71,13 @@ class GroupCipher:
 
     def encrypt(self, nonce: bytes, number: int, segments: Sequence[Segment]) -> bytes:
         """Return the payload of this node's publish `number`. `nonce` must be random."""
-        parts = [_HEADER.pack(b"", self._credentials.identity, number)[_SIGNATURE_BYTES:]]
+        parts = [_HEADER.pack(b"", self._credentials.identity, number, len(segments))]
         for segment in segments:
             ids, data = (segment.destination, segment.source), segment.data
             positions = segment.offset, segment.acknowledged
             parts += _SEGMENT.pack(segment.flags, *ids, *positions, len(data)), data
-        signed = b"".join(parts)
+        unsigned = b"".join(parts)
+        signed = unsigned[_SIGNATURE_BYTES:] + bytes(-len(unsigned) % PADDING_BYTES)
         signature = self._credentials.sign(self._digest(signed))
         return nonce + self._cipher.encrypt(nonce, signature + signed, None)
 
@@ -83,9 +86,9 @@ class GroupCipher:
         segments: list[Segment] = []
         try:
             plaintext = self._cipher.decrypt(payload[:NONCE_BYTES], payload[NONCE_BYTES:], None)
-            _, sender, number = _HEADER.unpack_from(plaintext)
+            _, sender, number, count = _HEADER.unpack_from(plaintext)
             end = _HEADER.size
-            while end < len(plaintext) and len(segments) < SEGMENTS_MAX:
+            for _ in range(min(count, SEGMENTS_MAX)):
                 flags, destination, source, offset, read, size = _SEGMENT.unpack_from(
                     plaintext, end
                 )
@@ -94,7 +97,7 @@ class GroupCipher:
                 segments.append(Segment(flags, destination, source, offset, read, data))
         except (InvalidTag, ValueError, struct.error):  # ValueError: the nonce is incomplete.
             return None
-        if end != len(plaintext):
+        if end > len(plaintext):
             return None
         return Publish(sender, number, tuple(segments), plaintext)
 

@@ -65,11 +65,11 @@ OFFLINE_RECONNECT_SECONDS = 2
 RECEIVED_PER_SECOND, RECEIVED_BURST = 2_000, 200
 """Reading from a broker pauses above this rate of messages. A table of 8 sends at most 176."""
 SIGNATURE_COST, SEGMENT_COST = 3, 1 / 16
-"""Further charges against that rate, for verifying a signature and for parsing a segment."""
+"""Further charges against that rate, for a signature, and for each segment or stream."""
 STREAMS_PER_PEER_MAX = 3
 """Incoming streams of one identity. A new one ends the oldest, which a restart left behind."""
-NON_MEMBER_STREAMS_MAX = 48
-"""Incoming streams of all non-members together. Further ones are refused."""
+NON_MEMBER_STREAMS_MAX = 64
+"""Incoming streams of all non-members together. It is above what a `LinkListener` keeps open."""
 REQUESTS_MAX = 64
 """Unconfirmed requests from members, and as many from others. A new one replaces the oldest."""
 SEEN_REQUESTS_MAX = 4_096
@@ -201,12 +201,17 @@ class Rendezvous:
             finally:
                 stream.close()
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._send)
-            for broker in self._brokers:
-                nursery.start_soon(
-                    self._stay_connected, broker, lambda stream: nursery.start_soon(serve, stream)
-                )
+        def accept(stream: BrokeredStream) -> None:
+            nursery.start_soon(serve, stream)
+
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._send)
+                for broker in self._brokers:
+                    nursery.start_soon(self._stay_connected, broker, accept)
+        finally:
+            for stream in list(self._streams.values()):
+                self._remove(stream)
 
     async def dial(self, identity: bytes) -> StreamCarrier:
         """Open a stream to the node with this identity key. `run` must be running.
@@ -328,7 +333,7 @@ class Rendezvous:
         if self._cipher.is_authentic(publish):
             for segment in segments.values():
                 self._handle_segment(broker, publish, segment, accept)
-        return cost + SIGNATURE_COST
+        return cost + SIGNATURE_COST + len(self._streams) * SEGMENT_COST
 
     def _is_for_me(self, publish: Publish, segment: Segment) -> bool:
         if segment.flags & OPEN:
@@ -391,8 +396,13 @@ class Rendezvous:
         if len(own) >= STREAMS_PER_PEER_MAX:
             self._remove(own[0])
             return True
-        non_members = sum(not self.is_member(stream.peer) for stream in peers)
-        return self.is_member(new.peer) or non_members <= NON_MEMBER_STREAMS_MAX
+        others = [stream for stream in peers if not self.is_member(stream.peer)]
+        if self.is_member(new.peer) or len(others) <= NON_MEMBER_STREAMS_MAX:
+            return True
+        closed = next((stream for stream in others if stream.expires_at < math.inf), None)
+        if closed is not None:
+            self._remove(closed)
+        return closed is not None
 
     def _wake(self) -> None:
         self._sleep.cancel()

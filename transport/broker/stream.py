@@ -29,7 +29,7 @@ RESEND_SECONDS = 0.5
 """Minimum interval between retransmissions, and between requests for them."""
 OPEN_TIMEOUT_SECONDS = 5
 OPEN_RETRY_SECONDS = 1
-"""Delay before the first repetition of a request for a stream. It doubles each time."""
+"""Delay before the first repetition of a request for a stream. The second is after 3 s."""
 LINGER_SECONDS = 4
 """How long a closed stream still tries to deliver its last data."""
 PING_BYTES = 2 * LENGTH_PREFIX_BYTES + TAG_BYTES
@@ -67,7 +67,6 @@ class BrokeredStream:
         self._is_closed = self._is_peer_closed = False
         self._number, self._received_at = -1, now  # Of the peer's latest publish.
         self._request_at = math.inf  # When to send the next OPEN or RESEND.
-        self._open_retry_seconds = OPEN_RETRY_SECONDS
         # Sending: `_outgoing` starts at position `_acknowledged`, and is sent up to `_sent`.
         self._outgoing = bytearray()
         self._acknowledged = self._sent = 0
@@ -189,8 +188,7 @@ class BrokeredStream:
         if self.remote_id is None:
             flags |= OPEN
             if self.needs_all_brokers:
-                self._request_at = now + self._open_retry_seconds
-                self._open_retry_seconds *= 2
+                self._request_at = now + max(OPEN_RETRY_SECONDS, 2 * self.idle_seconds)
         if self._is_closed and self._sent == self._acknowledged + len(self._outgoing):
             flags |= CLOSE
         self._is_urgent, self._reported = self.sendable_bytes > 0, self._read
@@ -203,10 +201,12 @@ class BrokeredStream:
         Returns:
             True if the segment shows that this node's publishes were lost or held back.
         """
+        now = trio.current_time()
+        if now >= self.expires_at:
+            return False
         if number <= self._number:  # A copy from another broker, or a replay.
             self._add_broker(broker)
             return False
-        now = trio.current_time()
         self._number, self._received_at = number, now
         if segment.flags & OPEN:
             if not self.is_established:

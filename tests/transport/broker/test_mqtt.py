@@ -1,0 +1,198 @@
+"""The MQTT client against two real brokers and a hostile one (PROTOCOL 14.6)."""
+
+import os
+import tracemalloc
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+from itertools import chain, repeat
+
+import pytest
+import trio
+from hypothesis import given, strategies as st
+from trio.testing import MockClock
+from wsproto import ConnectionType, WSConnection, events
+
+from bench.servers import BROKERS, Authority, Server
+from tests.transport.links import TABLE, A, B, accept_any, credentials
+from transport.base import Counters
+from transport.broker import mqtt
+from transport.broker.mqtt import PacketReader, connect_broker, encode_packet
+from transport.broker.rendezvous import Rendezvous
+from transport.broker.session import PAYLOAD_BYTES_MAX, BrokerError, BrokerUrl, parse_broker_url
+from transport.endpoint import LinkListener
+from transport.link import Link, open_link
+
+CONNACK = encode_packet(0x20, b"\0\0")
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("wss://relay.example", "wss://relay.example"),
+        ("wss://al:p%40ss%3A@relay.example:8884/mqtt", "wss://relay.example:8884/mqtt"),
+        ("ws://al@[::1]:443", "ws://[::1]:443"),
+    ],
+)
+def test_url_round_trips_and_is_shown_without_its_password(text: str, shown: str) -> None:
+    url = parse_broker_url(text)
+    assert (url.text, str(url)) == (text, shown)
+    assert "p@ss" not in repr(url)
+
+
+@pytest.mark.parametrize(
+    "rest", ["", "a:0", "a:65536", "a b", "a/\r\nHost: b", "a/?b", "[a]", "é", "a" * 200]
+)
+def test_malformed_url_is_refused_without_quoting_its_password(rest: str) -> None:
+    with pytest.raises(ValueError, match="relay's URL") as error:
+        parse_broker_url(f"wss://al:hunter2@{rest}")
+    assert "hunter2" not in str(error.value)
+
+
+def test_unencrypted_url_is_refused_outside_loopback() -> None:
+    with pytest.raises(ValueError, match="use wss://"):
+        parse_broker_url("ws://relay.example")
+
+
+@given(
+    st.lists(st.sampled_from([0, 1, 127, 128, 16_384, mqtt.PACKET_BYTES_MAX + 1]), max_size=4),
+    st.integers(1, 300),
+)
+def test_reader_returns_the_packets_within_the_limit_however_they_are_split(
+    sizes: list[int], step: int
+) -> None:
+    data, reader = b"".join(encode_packet(0x30, bytes(size)) for size in sizes), PacketReader()
+    step *= 1 + len(data) // 1_000
+    chunks = [data[start : start + step] for start in range(0, len(data), step)]
+    received = [len(body) for chunk in chunks for _, body in reader.feed(chunk)]
+    assert received == [size for size in sizes if size <= mqtt.PACKET_BYTES_MAX]
+
+
+@pytest.mark.process
+async def test_real_broker_delivers_messages_and_its_death_is_reported(each_broker: Server) -> None:
+    async with connect_broker(parse_broker_url(each_broker.url)) as session:
+        await session.subscribe("topic")
+        for payload in (b"x", os.urandom(PAYLOAD_BYTES_MAX)):
+            session.publish("topic", payload)
+            assert await session.receive() == ("topic", payload)
+        each_broker.kill()
+        with pytest.raises(BrokerError):
+            await session.receive()
+        session.publish("topic", b"dropped")
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("name", BROKERS)
+async def test_real_broker_needs_the_password_and_a_trusted_certificate(
+    name: str, authority: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with BROKERS[name](authority, password="right") as server:
+        async with connect_broker(parse_broker_url(server.url)):
+            pass
+        with pytest.raises(BrokerError, match="user name or password"):
+            await connect_broker(parse_broker_url(server.url.replace("right", "no"))).__aenter__()
+        monkeypatch.delenv("SSL_CERT_FILE")
+        with pytest.raises(BrokerError, match="certificate is not trusted"):
+            await connect_broker(parse_broker_url(server.url)).__aenter__()
+
+
+@pytest.mark.process
+async def test_link_carries_large_frames_on_when_its_real_broker_is_killed(
+    authority: Authority, nursery: trio.Nursery
+) -> None:
+    async def echo(link: Link) -> None:
+        while True:
+            await link.send(await link.receive())
+
+    with BROKERS["mosquitto"](authority) as first, BROKERS["nats"](authority) as second:
+        urls = [parse_broker_url(server.url) for server in (first, second)]
+        ends = [Rendezvous(urls, bytes(16), credentials(keys)) for keys in (A, B)]
+        listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), echo)
+        for end in ends:
+            nursery.start_soon(end.run, listener.accept_brokered)
+        carrier = await ends[0].dial(B.identity.public_key)
+        link = await open_link(
+            carrier, credentials(A), TABLE, accept_any, Counters(), initiator=True
+        )
+        frame = os.urandom(200_000)
+        await link.send([b"first", frame])
+        assert await link.receive() == [b"first"]
+        first.kill()
+        assert await link.receive() == [frame]
+        assert [status.is_in_use for status in ends[0].status] == [False, True]
+
+
+async def serve(nursery: trio.Nursery, chunks: Iterable[bytes]) -> BrokerUrl:
+    """Start a WebSocket server that answers CONNECT with `chunks`, and then stays silent."""
+
+    async def handle(stream: trio.SocketStream) -> None:
+        websocket = WSConnection(ConnectionType.SERVER)
+        with suppress(trio.BrokenResourceError):
+            websocket.receive_data(bytes(await stream.receive_some()))
+            await stream.send_all(websocket.send(events.AcceptConnection("mqtt")))
+            await stream.receive_some()
+            for chunk in chunks:
+                await stream.send_all(websocket.send(events.BytesMessage(chunk)))
+            await trio.sleep_forever()
+
+    (listener,) = await nursery.start(partial(trio.serve_tcp, handle, 0, host="127.0.0.1"))
+    return BrokerUrl("127.0.0.1", listener.socket.getsockname()[1], is_secure=False)
+
+
+@pytest.mark.slow
+async def test_huge_packet_is_skipped_without_being_buffered(nursery: trio.Nursery) -> None:
+    huge = chain([b"\x30\x80\x80\x80\x01"], repeat(bytes(1 << 14), 1 << 7))  # 2 MiB
+    url = await serve(nursery, chain([CONNACK], huge, [encode_packet(0x30, b"\0\1tnext")]))
+    tracemalloc.start()
+    try:
+        async with connect_broker(url) as session:
+            assert await session.receive() == ("t", b"next")
+        assert tracemalloc.get_traced_memory()[1] < 1 << 20
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize(
+    ("chunks", "reason"),
+    [
+        ([CONNACK, b"\x30\xff\xff\xff\xff"], "malformed MQTT packet"),
+        ([CONNACK, encode_packet(0x32, b"\0\1t\0\1")], "unexpected MQTT packet"),
+        ([encode_packet(0x20, b"\0\3")], "MQTT code 03"),
+        ([CONNACK, encode_packet(0x30, b"\xff"), b"\xf0\0"], "unexpected MQTT packet"),
+    ],
+)
+async def test_protocol_violation_ends_the_session(
+    nursery: trio.Nursery, chunks: list[bytes], reason: str
+) -> None:
+    async def receive() -> None:
+        async with connect_broker(await serve(nursery, chunks)) as session:
+            await session.receive()
+
+    with pytest.raises(BrokerError, match=reason):
+        await receive()
+
+
+async def test_broker_that_ignores_pings_is_given_up(
+    nursery: trio.Nursery, mock_clock: MockClock
+) -> None:
+    async with connect_broker(await serve(nursery, [CONNACK])) as session:
+        mock_clock.autojump_threshold = 0
+        with pytest.raises(BrokerError, match="did not respond"):
+            await session.receive()
+
+
+@pytest.mark.parametrize(
+    "response",
+    [b"HTTP/1.1 404 No\r\n\r\n", b"\xff\r\n\r\n", b"HTTP/1.1 101 OK\r\nUpgrade: \xff\r\n\r\n", b""],
+)
+async def test_server_that_is_no_websocket_server_is_reported(
+    nursery: trio.Nursery, response: bytes
+) -> None:
+    async def handle(stream: trio.SocketStream) -> None:
+        await stream.receive_some()
+        await stream.send_all(response)
+
+    (listener,) = await nursery.start(partial(trio.serve_tcp, handle, 0, host="127.0.0.1"))
+    url = BrokerUrl("127.0.0.1", listener.socket.getsockname()[1], is_secure=False)
+    with pytest.raises(BrokerError, match=r"HTTP status 404|WebSocket protocol|connection"):
+        await connect_broker(url).__aenter__()
