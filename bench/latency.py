@@ -7,7 +7,7 @@ Complete nodes run in the simulator, where computing and disk writes take no tim
 player bets and rolls at a human pace, while the leader changes with every block.
 
 - Bet-to-final ends when the player's node reports that the bet is final.
-- Tap-to-dice starts with the `roll` operation, and ends when every node has the dice.
+- Tap-to-dice starts with the `roll` operation, and ends when every node's view has the dice.
 - Tap-to-payout ends when every node has settled the roll.
 """
 
@@ -31,6 +31,7 @@ from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.receipts import DONE
 from node.game.registry import CRAPS
 from node.replica.effects import BlockExecuted, DiceRevealed
+from node.runtime.reporting import table_view
 from node.runtime.runtime import ProtocolRuntime
 
 DELAY_MS = 100
@@ -96,7 +97,7 @@ async def _time_roll(runtime: ProtocolRuntime, waits: list[tuple[float, float]])
     with runtime.events.subscribe(DiceRevealed, BlockExecuted) as events:
         while True:
             match await events.receive():
-                case DiceRevealed():
+                case DiceRevealed() if table_view(runtime).early_roll is not None:
                     dice = _delays_since(started)
                 case BlockExecuted(result=result) if result.rolls:
                     waits.append((dice or _delays_since(started), _delays_since(started)))

@@ -92,6 +92,7 @@ class StoppingRun:
         own, others = self._result_of(ATTACKER), self._honest_results()
         assert not own.summary.on_hold, "the attacker knows the dice"
         assert len(cluster.rolls) == rolls, "the others do not know the dice"
+        self._check_early_dice(own)
         if all(result.summary.height < own.summary.height for result in others):
             raise InvariantViolationError("reveal: only the attacker has stored the closing block")
         net = self._best_net(others, own)
@@ -177,6 +178,17 @@ class StoppingRun:
         )
         proved = evidence.read_evidence(data, cluster.verify, is_trusted=True)
         return _checked(evidence.merge_result(proved, None, cluster.identity_of(host), disk.load))
+
+    def _check_early_dice(self, own: Result) -> None:
+        """Check that the attacker's result settles its pending roll with the dice that it shows."""
+        cluster = self._cluster
+        proved = evidence.read_evidence(own.evidence, cluster.verify, is_trusted=True)
+        settled = [roll.dice for roll in evidence.settle_offline(proved)[1]]
+        shown = [roll.dice for roll in cluster.replicas[ATTACKER].early_dice.by_session.values()]
+        if shown != settled:
+            raise InvariantViolationError(
+                f"early-dice: a node shows {shown}, but its result settles {settled}"
+            )
 
     def _honest_results(self) -> list[Result]:
         return [self._result_of(host) for host in self._honest]
