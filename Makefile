@@ -39,7 +39,8 @@ coverage: $(VENV)/.dev
 
 sweep: $(VENV)/.dev
 	for scenario in swarm-short swarm wipes disk-and-version-faults partition crashes equivocator coalition flood churn \
-	    lifecycle departures cities party twins coalition-over-limit nodes small-queues lossy-udp chain-topology nat; do \
+	    lifecycle departures cities party twins coalition-over-limit nodes small-queues lossy-udp chain-topology nat \
+	    relay; do \
 	  $(BIN)/netsim sweep $$scenario --seeds 0..$(or $(SEEDS),1999) || exit 1; \
 	done
 	$(BIN)/netsim stress stopping

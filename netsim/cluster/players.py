@@ -3,6 +3,8 @@
 import random
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from netsim.scenario.schema import ScriptedOperation, WorkloadSection
 from node.game.craps.board import POINT
 from node.game.operations import (
@@ -155,6 +157,35 @@ class BetsOnlyPlayer:
             if _PLACE_SIX in seat.bets
             else (PlaceBet(0, *_PLACE_SIX, 6),)
         )
+
+
+class PacedPlayer(BetsOnlyPlayer):
+    """A player whose every decision is one action, and who keeps a line bet in order to shoot."""
+
+    def is_seated(self, replica: Replica) -> bool:
+        """Return True if the player has a seat in the first session."""
+        sessions = replica.final.game.sessions
+        return bool(sessions) and sessions[0] is not None and self.slot in sessions[0].seat_of
+
+    def bet(self, replica: Replica) -> Sequence[AnyOperation]:
+        """Return a pass line bet if one is due, and otherwise the next of `next_operations`."""
+        session = replica.final.game.sessions[0] if self.is_seated(replica) else None
+        if session is not None and not session.board[POINT]:
+            seat = session.seats[session.seat_of[self.slot]]
+            if seat is not None and (_PASS, 0) not in seat.bets:
+                return (PlaceBet(0, _PASS, 0, 10),)
+        return self.next_operations(replica)
+
+    def roll(self, replica: Replica) -> Sequence[AnyOperation]:
+        """Return a roll if the player is the shooter."""
+        is_shooter = self.is_seated(replica) and replica.final.game.shooter(0) == self.slot
+        return (Roll(0),) if is_shooter else ()
+
+
+def table_params(workload: WorkloadSection) -> GameParams:
+    """Return table parameters with which the automatic roll does not precede the shooter's."""
+    betting_max_ms = max(PLAYER_PARAMS.betting_max_ms, 2 * workload.roll_every.ms)
+    return replace(PLAYER_PARAMS, betting_max_ms=betting_max_ms)
 
 
 def operation_of(scripted: ScriptedOperation) -> AnyOperation:

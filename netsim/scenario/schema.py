@@ -27,6 +27,7 @@ from netsim.model.nat import NatKind
 from netsim.model.topology import CITIES
 from netsim.scenario.toml_errors import explain_validation_error, format_error
 from node.storage.toml import parse_toml
+from transport.broker.session import BROKERS_MAX
 
 NODES_MAX = 100_000
 TABLE_MAX = 64
@@ -68,7 +69,8 @@ COUNTERS = (
     "required_convictions", "convicted_for_votes", "convicted_for_dealings", "convicted_for_shares",
     "convicted_for_false_dealings", "stalls", "quarantines", "mtu_drops", "skewed_messages",
     "hole_punches", "flood_responses", "rebuys", "table_pauses", "locks", "returns", "removals",
-    "endings", "provisional_stacks",
+    "endings", "provisional_stacks", "relay_messages", "relay_drops", "relay_corruptions",
+    "relay_rate_drops", "relay_disconnects",
 )  # fmt: skip
 """Names of the coverage counters that a scenario can require in `expect.counters`."""
 
@@ -148,6 +150,22 @@ class LinkSection(_Section, frozen=True):
     queue: Count = 262_144
 
 
+class RelaysSection(_Section, frozen=True):
+    """The `[relays]` section: simulated MQTT brokers. With any, the table plays over the internet.
+
+    Attributes:
+        count: The number of relays. All nodes list them in the same order.
+        only: If true, the nodes open no direct links, as with `--relay-only`.
+        latency: The one-way delay between a node and a relay. A message takes two of these.
+        rate: Messages that a connection may publish within any second; 0 is unlimited.
+    """
+
+    count: Annotated[int, msgspec.Meta(ge=0, le=BROKERS_MAX)] = 0
+    only: bool = False
+    latency: DurationDistribution = DurationDistribution("uniform(10ms,30ms)")
+    rate: Count = 0
+
+
 class WorkloadSection(_Section, frozen=True):
     """The `[workload]` section: what the simulated players do.
 
@@ -167,6 +185,8 @@ class WorkloadSection(_Section, frozen=True):
     """How often each player rebuys or locks the table. If set, closing stacks are checked too."""
     bank: Annotated[int, msgspec.Meta(ge=0, le=10**9)] = 1_000_000
     """Chips in the table's bank. A small bank has to reject bets that it could not pay."""
+    roll_every: Duration = Duration(0)
+    """If set, `play` has a human pace: one roll in this time, and two actions by each player."""
 
 
 class Fault(_Section, tag_field="kind", frozen=True):
@@ -256,6 +276,33 @@ class Throttle(Fault, tag="throttle", frozen=True):
     nodes: Nodes = "random"
     up: Count = 8_192
     down: Count = 8_192
+
+
+class RelayFault(Fault, frozen=True):
+    """Base class of faults that affect the relay with the index `relay`."""
+
+    relay: Count = 0
+
+
+class DegradedRelay(RelayFault, tag="degraded-relay", frozen=True):
+    """A relay delays messages, and drops or corrupts each subscriber's copy at random."""
+
+    latency: DurationDistribution | None = None
+    loss: Probability = 0.0
+    corruption: Probability = 0.0
+
+
+class RelayDown(RelayFault, tag="relay-down", frozen=True):
+    """A relay closes all connections and refuses new ones, or stops responding if `silent`."""
+
+    silent: bool = False
+
+
+class RelayDisconnect(RelayFault, tag="relay-disconnect", frozen=True):
+    """A relay closes the connections of some nodes. With `silent`, the nodes are not told."""
+
+    nodes: Nodes = "random"
+    silent: bool = False
 
 
 class Crash(Fault, tag="crash", frozen=True):
@@ -401,7 +448,8 @@ class FollowerFlood(Fault, tag="follower-flood", frozen=True):
 AnyFault: TypeAlias = (
     DegradedLinks | Partition | Clog | BlackHole | Reset | LatencySpike | Throttle | Crash | Pause
     | SlowHost | ClockStep | DiskFull | LyingDisk | BitRot | MisdirectedWrite | Wipe | Restore
-    | VersionChange | NewMember | Departure | Removal | GameEnd | FollowerFlood
+    | VersionChange | NewMember | Departure | Removal | GameEnd | FollowerFlood | DegradedRelay
+    | RelayDown | RelayDisconnect
 )  # fmt: skip
 
 
@@ -498,6 +546,7 @@ class Scenario(_Section, frozen=True):
     clocks: ClocksSection = ClocksSection()
     topology: TopologySection = TopologySection()
     link: LinkSection = LinkSection()
+    relays: RelaysSection = RelaysSection()
     workload: WorkloadSection = WorkloadSection()
     operation: tuple[ScriptedOperation, ...] = ()
     fault: tuple[AnyFault, ...] = ()
@@ -643,12 +692,24 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
                 f"$.operation[{index}].at",
                 f"{operation.at} is after the end at {scenario.duration}",
             )
+    yield from _validate_relays(scenario)
     yield from _validate_tier(scenario)
     yield from _validate_faults(scenario)
     yield from _validate_faulty_hosts(scenario)
     for size in dict.fromkeys(scenario.swarm.table_sizes):
         for path, reason in _validate_drawn_size(with_table_size(scenario, size)):
             yield path, f"{reason}, if the swarm draws table size {size}"
+
+
+def _validate_relays(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    count = scenario.relays.count
+    if count and scenario.tier != "node":
+        yield "$.relays.count", "relays need tier node"
+    if not count and scenario.relays != RelaysSection():
+        yield "$.relays", "these settings need a count of at least 1"
+    for index, fault in enumerate(scenario.fault):
+        if isinstance(fault, RelayFault) and fault.relay >= count:
+            yield f"$.fault[{index}]", f"there is no relay {fault.relay}; relays.count is {count}"
 
 
 def _validate_drawn_size(scenario: Scenario) -> Iterator[tuple[str, str]]:
@@ -672,7 +733,7 @@ def with_table_size(scenario: Scenario, size: int) -> Scenario:
 
 _NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike, Throttle)
 _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
-    "node": (*_NETWORK_FAULTS, Crash, Pause, VersionChange),
+    "node": (*_NETWORK_FAULTS, Crash, Pause, VersionChange, RelayFault),
     "process": (*_NETWORK_FAULTS, Crash, Pause, Wipe),
 }
 """Fault kinds that the node and process tiers support.
@@ -687,6 +748,8 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
     tier = scenario.tier
     if scenario.link.transport == "udp" and tier != "node":
         yield "$.link.transport", "transport udp needs tier node"
+    if scenario.workload.roll_every.us and tier != "node":
+        yield "$.workload.roll_every", "roll_every needs tier node"
     if scenario.link.nat and scenario.link.transport != "udp":
         yield "$.link.nat", "NAT hole punching needs transport udp"
     if tier == "core":

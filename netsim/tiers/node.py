@@ -5,6 +5,7 @@ deterministic, its clock skips idle time, and system randomness comes from the s
 the same seed therefore send exactly the same bytes on every connection.
 """
 
+import itertools
 import logging
 import math
 import os
@@ -28,7 +29,7 @@ from consensus.protocol.effects import FinalLogged, LogRecord, Persist, SealLogg
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.cluster.network_faults import build_network_model, inject_network_fault
-from netsim.cluster.players import PLAYER_PARAMS, Player
+from netsim.cluster.players import PacedPlayer, Player, table_params
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard
 from netsim.model.distributions import US_PER_MS
@@ -40,10 +41,12 @@ from netsim.scenario import schema as s
 from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, describe_fault
 from netsim.tiers.frame_capture import CapturingReplica, FrameCapture
 from netsim.tiers.outcome import Run, RunResult, Violation, rule_of
+from netsim.tiers.relays import Relays
 from node.errors import OperatorError
 from node.game.params import encode_params
 from node.recording.recorder import RecordingTape
 from node.recording.ring_buffer import RecordingRing
+from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.startup import replica_setup
@@ -52,6 +55,8 @@ from node.storage.keystore import credentials_of
 from transport.base import Address
 
 POLL_SECONDS = 0.5
+PACED_ACTIONS = 2
+"""Actions of each player per roll if the workload sets `roll_every`, besides the roll itself."""
 
 
 @contextmanager
@@ -165,7 +170,7 @@ class NodeTierRun:
         )
         self.table = build_signed_table(
             self._keys,
-            encode_params(PLAYER_PARAMS),
+            encode_params(table_params(scenario.workload)),
             name="simulated",
             addresses=[(f"{address_of(i)}:{PORT}",) for i in range(n)],
         )
@@ -174,6 +179,7 @@ class NodeTierRun:
         self.network = VirtualNetwork(
             self._model, datagrams=link.transport == "udp", routers=link.nat
         )
+        self.relays = Relays(scenario.relays, random.Random(f"relays {self._run_label}"))
         self._nodes = [_Node(i, root / f"{table}-{i}") for i in range(n)]
         self.invariants = Invariants(
             self.table.validators(),
@@ -200,7 +206,8 @@ class NodeTierRun:
                 nursery.start_soon(self._report_progress, progress)
                 for node in self._nodes:
                     nursery.start_soon(self._supervise, node)
-                    nursery.start_soon(self._play, node.index)
+                    is_paced = self.scenario.workload.roll_every.us
+                    nursery.start_soon(self._play_paced if is_paced else self._play, node.index)
                 for fault in self.scenario.fault:
                     if not fault.tables or self._table_index in fault.tables:
                         nursery.start_soon(self._inject, fault)
@@ -217,6 +224,7 @@ class NodeTierRun:
             self._record_violation("raised", f"raised {group.exceptions!r}"[:500])
         if self._capture is not None:
             self._capture.flush()
+        self.trace.counters.update(self.relays.counters())
 
     async def _report_progress(self, progress: Callable[[int], None]) -> None:
         while True:
@@ -273,6 +281,7 @@ class NodeTierRun:
             runtime = node.runtime = ProtocolRuntime(
                 replica, _ObservedJournal(journal, on_durable), self.table, credentials_of(keys)
             )
+            self.relays.attach(runtime.mesh)
             await runtime.run(Address(address_of(node.index), PORT))
         finally:
             ring.close()
@@ -290,11 +299,31 @@ class NodeTierRun:
         think_seconds = self.scenario.workload.think.us / 1_000_000
         while self.scenario.workload.kind != "idle":
             await trio.sleep(think_seconds * (0.5 + rng.random()))
-            node = self._nodes[index]
-            if self._is_playing and node.replica is not None and node.runtime is not None:
-                for operation in player.next_operations(node.replica):
-                    with suppress(OperatorError):
-                        node.runtime.submit_nowait(operation, lambda _answer: None)
+            self._act(index, player.next_operations)
+
+    async def _play_paced(self, index: int) -> None:
+        """Act at random times between rolls, so that few actions share a block."""
+        rng = random.Random(f"player {self._run_label} {index}")
+        player, node = PacedPlayer(index), self._nodes[index]
+        period = self.scenario.workload.roll_every.us / 1_000_000
+        while node.replica is None or not player.is_seated(node.replica):
+            await trio.sleep(POLL_SECONDS)
+            if index == 0 or (node.replica is not None and node.replica.final.game.sessions):
+                self._act(index, player.next_operations)
+        for roll in itertools.count(int(trio.current_time() // period) + 1):
+            # The first tenth of the period is left for settling the previous roll.
+            for fraction in sorted(rng.uniform(0.1, 0.9) for _ in range(PACED_ACTIONS)):
+                await trio.sleep_until((roll - 1 + fraction) * period)
+                self._act(index, player.bet)
+            await trio.sleep_until(roll * period)
+            self._act(index, player.roll)
+
+    def _act(self, index: int, decide: Callable[[Replica], Sequence[AnyOperation]]) -> None:
+        node = self._nodes[index]
+        if self._is_playing and node.replica is not None and node.runtime is not None:
+            for operation in decide(node.replica):
+                with suppress(OperatorError):
+                    node.runtime.submit_nowait(operation, lambda _answer: None)
 
     # Faults.
 
@@ -309,6 +338,7 @@ class NodeTierRun:
                 # A suspended process keeps its connections open, but no data flows on them.
                 end_us = self.network.now_us + fault.duration.mean_us
                 self._model.clog(pairs_of(nodes, self._model.nodes), end_us)
+                self.relays.hold(nodes, end_us / 1_000_000)
                 self.trace.count("pauses")
             case s.Crash():
                 for index in nodes:
@@ -324,6 +354,9 @@ class NodeTierRun:
                     await self._restart_as(nodes, [None] * len(nodes))
             case s.Reset():
                 self.trace.count("resets", self.network.reset_connections(nodes))
+                self.relays.disconnect(nodes)
+            case s.RelayFault():
+                await self.relays.inject(fault)
             case _:
                 if isinstance(fault, s.Partition):
                     self.trace.count("partitions")
@@ -352,6 +385,7 @@ class NodeTierRun:
         self.trace.count("crashes")
         self.trace.note(self._now_ms(), node.index, "crash", "power")
         self.network.kill(node.index)
+        self.relays.disconnect([node.index])
         if node.scope is not None:
             node.scope.cancel()
 
@@ -368,6 +402,7 @@ class NodeTierRun:
             [pair for pair, cuts in self._model.blocked.items() for _ in range(cuts)]
         )
         self._model.heal()
+        self.relays.heal()
         self.trace.note(self._now_ms(), -1, "heal")
         for node in self._nodes:
             node.restart.set()
@@ -431,9 +466,13 @@ class NodeTierRun:
     def _has_expected_nat_paths(self) -> bool:
         """Return True if each pair of nodes behind NAT uses the best path that is possible.
 
-        That is a relay if either NAT is symmetric, and a hole-punched path otherwise.
+        That is a relaying member if either NAT is symmetric, and a hole-punched path otherwise.
+        Both need a member without NAT. If there is none, all links must go through a broker.
         """
-        kinds = self.scenario.link.nat
+        kinds, relays = self.scenario.link.nat, self.scenario.relays
+        is_unreachable = len(kinds) >= len(self._nodes) and "none" not in kinds
+        if relays.only or (relays.count and is_unreachable):
+            return all(path == "broker" for path in self._link_paths().values())
         return all(
             path == ("relay" if "symmetric" in {kinds[a], kinds[b]} else "punched")
             for (a, b), path in self._link_paths().items()
@@ -475,6 +514,8 @@ def run_node_tier(
 
             seconds = max(seconds, trio.run(run_table, clock=clock))
         digest.update(table.network.digest.digest())
+        for message in table.relays.published():
+            digest.update(f"{round(message.at * 1e6)} {message.host} ".encode() + message.payload)
         tables.append(table)
         run.traces[number] = table.trace.retained_events()
         for name, count in table.trace.counters.items():
@@ -484,7 +525,8 @@ def run_node_tier(
             table_run.violation for table_run in tables if table_run.violation is not None
         ),
         digest=digest.hexdigest(),
-        events=sum(table_run.network.segments for table_run in tables),
+        events=sum(table_run.network.segments for table_run in tables)
+        + counters.get("relay_messages", 0),
         sim_seconds=round(seconds, 3),
         counters=counters,
         done=all(table_run.done or table_run.violation is not None for table_run in tables),

@@ -1,0 +1,94 @@
+"""The relays of one node-tier table: simulated brokers, configured and faulted by a scenario."""
+
+import random
+from collections.abc import Sequence
+from dataclasses import replace
+
+import trio
+
+from netsim.model.broker import BrokerConditions, Publication, SimulatedBrokers
+from netsim.model.distributions import US_PER_S
+from netsim.scenario import schema as s
+from node.network.mesh import Mesh
+from node.storage.internet import InternetSettings
+
+
+class Relays:
+    """Connects a table's nodes to simulated brokers. Does nothing if the scenario has none."""
+
+    def __init__(self, section: s.RelaysSection, rng: random.Random) -> None:
+        """Create the brokers and the table's rendezvous secret."""
+        self._normal = BrokerConditions(latency=section.latency, rate=section.rate)
+        self.brokers = SimulatedBrokers(section.count, rng, self._normal)
+        self._secret = rng.randbytes(16)
+        self._is_relay_only = section.only
+
+    def attach(self, mesh: Mesh) -> None:
+        """Make a mesh that is not running yet use the brokers."""
+        if self.brokers:
+            settings = InternetSettings(
+                relays=self.brokers.addresses,
+                stun=(),
+                site="",
+                secret=self._secret,
+                relay_only=int(self._is_relay_only),
+            )
+            mesh.use_internet(settings, connect=self.brokers.connect)
+
+    async def inject(self, fault: s.RelayFault) -> None:
+        """Inject a fault, and undo it at its end."""
+        broker, seconds = self.brokers[fault.relay], fault.duration.mean_us / US_PER_S
+        match fault:
+            case s.DegradedRelay():
+                degraded = broker.conditions = replace(
+                    self._normal,
+                    latency=fault.latency or self._normal.latency,
+                    loss=fault.loss,
+                    corruption=fault.corruption,
+                )
+                await trio.sleep(seconds)
+                if broker.conditions is degraded:  # A later fault may have replaced this one.
+                    broker.conditions = self._normal
+            case s.RelayDown():
+                broker.stop(silent=fault.silent)
+                outages = broker.outages
+                await trio.sleep(seconds)
+                if broker.outages == outages:  # A later fault may have replaced this one.
+                    broker.start()
+            case s.RelayDisconnect():
+                broker.disconnect(s.listed_nodes(fault), silent=fault.silent)
+            case _:
+                raise AssertionError(f"{fault} is not a known relay fault")
+
+    def hold(self, nodes: Sequence[int], until: float) -> None:
+        """Delay the traffic of `nodes` until the trio time `until`."""
+        for broker in self.brokers:
+            for node in nodes:
+                broker.hold(node, until)
+
+    def disconnect(self, nodes: Sequence[int]) -> None:
+        """Close all connections of `nodes`."""
+        for broker in self.brokers:
+            broker.disconnect(nodes)
+
+    def heal(self) -> None:
+        """End all faults."""
+        for broker in self.brokers:
+            broker.conditions = self._normal
+            broker.start()
+
+    def published(self) -> list[Publication]:
+        """Return all messages that the nodes have published, one broker after another."""
+        return [message for broker in self.brokers for message in broker.published]
+
+    def counters(self) -> dict[str, int]:
+        """Return the coverage counters."""
+        if not self.brokers:
+            return {}
+        return {
+            "relay_messages": len(self.published()),
+            "relay_drops": sum(broker.drops for broker in self.brokers),
+            "relay_corruptions": sum(broker.corruptions for broker in self.brokers),
+            "relay_rate_drops": sum(broker.rate_drops for broker in self.brokers),
+            "relay_disconnects": sum(broker.disconnects for broker in self.brokers),
+        }
