@@ -35,6 +35,11 @@ BLUETOOTH_GRACE_SECONDS = 3.0
 """Extra delay before relaying to a never-linked peer, because Bluetooth connects slowly."""
 PUNCH_BACKOFF_SECONDS_MAX = 600.0
 """Maximum interval between hole-punching attempts after repeated failures."""
+BROKERED_PUNCH_SECONDS = 8.0
+"""Minimum interval between repeated attempts for all brokered links together.
+
+Each attempt costs both nodes a publish, and an idle node publishes less than once a second.
+"""
 RESPONSE_TIMEOUT_SECONDS = 3.0
 """How long to wait for a peer to respond with its observed addresses."""
 DISCOVERY_PEERS_MAX = 4
@@ -88,6 +93,7 @@ class NatTraversal:
         """The addresses at which peers last saw this node's UDP port, public ones first."""
         self._mesh = mesh
         self._follower_relays = backoff.Pacer(backoff.FOLLOWER_RELAY_SECONDS)
+        self._brokered_punches = backoff.Pacer(BROKERED_PUNCH_SECONDS)
         self._listener = listener
         self._credentials = credentials
         self._prologue = prologue
@@ -233,6 +239,8 @@ class NatTraversal:
             else:
                 await trio.sleep(backoff.jittered(delay))
                 delay = min(2 * delay, PUNCH_BACKOFF_SECONDS_MAX)
+                if peer.rank is PathRank.BROKERED:
+                    await self._brokered_punches.wait_turn()
 
     async def _answer_punch(self, peer: PeerState) -> None:
         """Answer a peer's hole-punching request: send the local addresses and probe its own.
