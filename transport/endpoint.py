@@ -43,6 +43,8 @@ HEAD_START_SECONDS = 0.25
 """Delay before a dial also tries TCP. The first transport to connect is used."""
 UDP_GRACE_SECONDS = 1
 """How long a dial keeps trying UDP after the TCP attempt has failed."""
+STUN_GRACE_SECONDS = 0.1
+"""How long to wait for an address of the other family after the first STUN response."""
 TCP_SEGMENT_BYTES_MAX = 512
 """TCP segment size outside loopback. With headers, it fits into a packet of 576 bytes.
 
@@ -309,6 +311,25 @@ class LinkListener:
             for address in addresses:
                 nursery.start_soon(probe, address)
         return tuple(observed)
+
+    async def query_stun(self, servers: Sequence[Address]) -> tuple[Address, ...]:
+        """Return the listening port's address as STUN servers see it, at most one for each family.
+
+        All servers are queried at once, so one that is down causes no delay.
+        """
+        mapped: dict[int, Address] = {}
+
+        async def query(udp_listener: UdpListener, server: Address) -> None:
+            if (binding := await udp_listener.query_stun(server)) is not None:
+                if not mapped:
+                    queries.cancel_scope.deadline = trio.current_time() + STUN_GRACE_SECONDS
+                mapped.setdefault(udp_listener.family, binding.mapped)
+
+        async with trio.open_nursery() as queries:
+            for udp_listener in self._udp_listeners.values():
+                for server in servers:
+                    queries.start_soon(query, udp_listener, server)
+        return tuple(mapped.values())
 
     async def dial_through_nat(
         self, addresses: Sequence[Address], roster: Callable[[bytes], bool]

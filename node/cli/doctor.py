@@ -10,12 +10,14 @@ from typing import Any
 import click
 import trio
 
-from node.cli.options import data_option, input_validation
+from node.cli.options import data_option, input_validation, internet_options
 from node.cli.status import query_status
 from node.client.status_text import as_sentence
 from node.network.address_book import load_address_book
 from node.network.diagnostics import DiagnosticResult, check_paths, run_diagnostics
-from node.storage.config import Config, DataDir, parse_config, read_config
+from node.network.server_checks import check_servers
+from node.storage.config import Config, DataDir, load_internet, parse_config, read_config
+from node.storage.internet import InternetOptions, InternetSettings, choose_internet
 from node.storage.table_file import load_table
 from transport.base import parse_address
 
@@ -25,20 +27,31 @@ COLUMNS = 100
 @click.command()
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per check.")
-def doctor(data_dir: DataDir, as_json: bool) -> int:
+@internet_options
+def doctor(data_dir: DataDir, as_json: bool, internet: InternetOptions) -> int:
     """Check whether other players can reach this computer.
 
     Tests each connection method, queries the node if it is running, and suggests a fix for each
     failure. Works without a data directory. The exit code is 1 if no other player could connect to
     this computer.
+
+    Relays and STUN servers are tested only if you ask for internet play, here or in the
+    configuration file, or if your current table uses it.
     """
     with input_validation():
         is_initialized = data_dir.config.exists()
         config = read_config(data_dir) if is_initialized else parse_config({"nickname": "you"})
-    return trio.run(_run_checks, data_dir, config, as_json)
+        table_dir = data_dir.current()
+        known = None if table_dir is None else load_internet(table_dir)
+        settings = choose_internet(internet, config.internet, known, is_new_table=True)
+    if settings is None and internet.stun:
+        raise click.UsageError("--stun applies to internet play: add --internet or --relay")
+    return trio.run(_run_checks, data_dir, config, settings, as_json)
 
 
-async def _run_checks(data_dir: DataDir, config: Config, as_json: bool) -> int:
+async def _run_checks(
+    data_dir: DataDir, config: Config, internet: InternetSettings | None, as_json: bool
+) -> int:
     live = await query_status(data_dir)
     observed_addresses = None if live is None else live["observed_addresses"]
     is_reachable = False
@@ -46,6 +59,11 @@ async def _run_checks(data_dir: DataDir, config: Config, as_json: bool) -> int:
         run_diagnostics(config, _listen_port(data_dir, config, live), observed_addresses)
     ) as results:
         async for result in results:
+            _print_result(result, as_json)
+            is_reachable |= result.is_sufficient and result.works
+    if internet is not None:
+        click.echo(internet.notice, err=True)
+        for result in await check_servers(internet.brokers, internet.stun_servers):
             _print_result(result, as_json)
             is_reachable |= result.is_sufficient and result.works
     for result in check_paths(() if live is None else live["peers"]):

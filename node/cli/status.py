@@ -31,6 +31,7 @@ from node.storage.config import DataDir, TableDir
 from node.storage.table_file import Table, load_table, params_of, rules_of
 from node.views.diagnosis import diagnosis_to_dict, pause_text
 from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
+from transport.base import BROKER_PATH
 
 
 @contextmanager
@@ -218,7 +219,7 @@ def link_text(peer: Mapping[str, Any]) -> str:
     """Describe the link to a peer: its transport, address, round-trip time and packet loss."""
     if not peer["transport"]:
         return f"{peer['name']} is not connected"
-    if peer["transport"] == "relay":
+    if peer["transport"] in {"relay", BROKER_PATH}:
         return f"{peer['name']} {peer['remote']} (no direct connection)"
     if peer["transport"] == "bluetooth":
         return f"{peer['name']} via Bluetooth"

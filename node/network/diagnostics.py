@@ -172,7 +172,7 @@ async def _check_internet(
     return DiagnosticResult(
         "internet", False,
         "your router (NAT) blocks incoming connections from remote players",
-        "this is fine if everyone can reach at least one other player. Otherwise, "
+        "this is fine if the host chooses internet play (`--internet`). Otherwise, "
         f"forward {port} to {address.host} on your router and pass its public address with "
         "`--public`",
     )  # fmt: skip

@@ -253,6 +253,7 @@ class Mesh:
             self.peers_by_identity.__contains__,
         )
         self.internet = internet
+        self.nat.stun_servers = internet.stun_servers
         self.broker_links = BrokerLinks(
             rendezvous, self, self.nat, self.group_links, self._credentials, self._group
         )
@@ -593,6 +594,8 @@ class Mesh:
 
     async def dial_group_member(self, identity: bytes, address: Address) -> None:
         """Dial a known member of the group at an unverified address, and run a group link."""
+        if self.is_relay_only:
+            return
         try:
             link = await dial(
                 address, self._credentials, self._group, partial(operator.eq, identity),

@@ -6,8 +6,9 @@ relayed link and try to open a direct UDP link by hole punching. `Mesh` runs the
 decides which one to keep.
 """
 
+import math
 import operator
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Protocol
 
@@ -44,6 +45,8 @@ RESPONSE_TIMEOUT_SECONDS = 3.0
 """How long to wait for a peer to respond with its observed addresses."""
 DISCOVERY_PEERS_MAX = 4
 """Maximum number of peers that are queried for this node's observed address."""
+STUN_INTERVAL_SECONDS = 5.0
+"""Minimum interval between queries to the STUN servers, however many peers ask for addresses."""
 PROBE_INTERVAL_SECONDS = 5.0
 """Minimum interval between rounds of hole-punching probes that one peer can trigger."""
 FAILOVER_POLL_SECONDS = 0.25
@@ -90,7 +93,11 @@ class NatTraversal:
         """Hand new links to `mesh`. All UDP probes leave through the socket of `listener`."""
         self.relays = Relays(mesh.send_now, mesh.peers_by_identity.__contains__)
         self.observed_addresses: tuple[Address, ...] = ()
-        """The addresses at which peers last saw this node's UDP port, public ones first."""
+        """Where peers and STUN servers last saw this node's UDP port, public addresses first."""
+        self.stun_servers: Sequence[Address] = ()
+        self._stun_lock = trio.Lock()
+        self._stun_addresses: tuple[Address, ...] = ()
+        self._stun_queried_at = -math.inf
         self._mesh = mesh
         self._follower_relays = backoff.Pacer(backoff.FOLLOWER_RELAY_SECONDS)
         self._brokered_punches = backoff.Pacer(BROKERED_PUNCH_SECONDS)
@@ -254,9 +261,9 @@ class NatTraversal:
         await self._listener.discover_address(peer.observed_addresses)
 
     async def discover_addresses(self) -> tuple[Address, ...]:
-        """Query peers for the addresses at which they see this node's UDP port, and return them.
+        """Return the addresses at which STUN servers and peers see this node's UDP port.
 
-        Returns the previous result if no peer responds. Peers linked over TCP are queried too, but
+        Returns the previous result if nobody responds. Peers linked over TCP are queried too, but
         last, because UDP may work for them and merely have lost the race when dialing.
         """
         channels = (peer.channel for peer in self._mesh.other_peers)
@@ -267,11 +274,23 @@ class NatTraversal:
         ]
         links.sort(key=lambda link: link.path.name != "udp")
         targets = [parse_address(link.remote) for link in links]
-        if responses := await self._listener.discover_address(
-            public_first(targets)[:DISCOVERY_PEERS_MAX]
-        ):
+        targets = public_first(targets)[:DISCOVERY_PEERS_MAX]
+        if self.stun_servers:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._query_stun)
+                from_peers = await self._listener.discover_address(targets)
+        else:
+            from_peers = await self._listener.discover_address(targets)
+        # STUN comes first, so that members cannot displace its answer with false addresses.
+        if responses := list(dict.fromkeys((*self._stun_addresses, *from_peers))):
             self.observed_addresses = tuple(public_first(responses)[:OBSERVED_ADDRESSES_MAX])
         return self.observed_addresses
+
+    async def _query_stun(self) -> None:
+        async with self._stun_lock:
+            if trio.current_time() >= self._stun_queried_at + STUN_INTERVAL_SECONDS:
+                self._stun_addresses = await self._listener.query_stun(self.stun_servers)
+                self._stun_queried_at = trio.current_time()
 
     def receive_addresses(self, peer: PeerState, message: ObservedAddresses) -> None:
         """Store a peer's observed addresses, and answer a hole-punching request if allowed."""

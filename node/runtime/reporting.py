@@ -12,6 +12,7 @@ import trio
 from consensus.crypto.signing import key_id
 from node.group.report import StandingsReport, build_report
 from node.group.summary import summarize
+from node.network.channel import PathRank
 from node.replica.effects import PeerId
 from node.replica.membership import member_to_dict
 from node.runtime.game_report import GameReport, build_game_report
@@ -26,6 +27,14 @@ from node.views.next_game import NextGameView, OfferView
 from node.views.players import PlayerLink, PlayerSession, replicated_player
 from node.views.table import RollView, TableView, build_view, games_of
 from node.views.versions import versions_text
+
+_CONNECTIONS = {
+    PathRank.NONE: "",
+    PathRank.BROKERED: "relay",
+    PathRank.RELAYED: "member",
+    PathRank.BLUETOOTH: "bluetooth",
+    PathRank.DIRECT: "direct",
+}
 
 
 def table_view(
@@ -86,7 +95,15 @@ def table_view(
         offer=None if member else next(offers, None),
         guest_seats=runtime.guest_admission.seats,
         returning_name=returning_name,
+        connections=_connections(runtime),
     )
+
+
+def _connections(runtime: ProtocolRuntime) -> tuple[str, ...]:
+    """Return `TableView.connections`. Guests see it too, so it has no addresses."""
+    ranks = {peer.identity: peer.rank for peer in runtime.mesh.other_peers}
+    members = runtime.replica.final.membership.members
+    return tuple(_CONNECTIONS[ranks.get(member.identity, PathRank.NONE)] for member in members)
 
 
 def _next_game(runtime: ProtocolRuntime, member: bytes = b"") -> NextGameView:

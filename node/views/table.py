@@ -192,6 +192,8 @@ class TableView:
         games: All open games at the table.
         quorum_shortfall: How many more validators must connect before a block can be finalized.
         offline: The names of the validators to which this node has no link.
+        connections: How this node is connected to each of `players`: `direct`, `bluetooth`,
+            `member` (through another player's node), `relay`, or "" if it has no link.
         no_vote_text: The reason why this node is not voting although it is a validator, or "".
         clock_text: A warning that this computer's clock is wrong, or "".
         version_text: A notice that players use different versions of BitCraps, or "".
@@ -244,6 +246,7 @@ class TableView:
     games: tuple[GameView, ...] = ()
     quorum_shortfall: int = 0
     offline: tuple[str, ...] = ()
+    connections: tuple[str, ...] = ()
     no_vote_text: str = ""
     clock_text: str = ""
     version_text: str = ""

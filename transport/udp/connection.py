@@ -19,7 +19,7 @@ import trio
 
 from transport import features
 from transport.base import PACKED_ADDRESS_BYTES, Address, PathInfo, pack_address
-from transport.udp import sockets
+from transport.udp import sockets, stun
 from transport.udp.path_mtu import DATAGRAM_SIZES
 from transport.udp.reliability import ACK_DELAY_SECONDS, PREFIX_BYTES, ReliableStream
 from transport.udp.sockets import BATCH_DATAGRAMS, BorrowedSocket, SocketAddress, UdpSocket
@@ -390,6 +390,15 @@ class _PendingHello:
     answered: trio.Event = field(default_factory=trio.Event)
 
 
+@dataclass(slots=True)
+class _PendingBinding:
+    """A STUN request that waits for the response of `server`."""
+
+    server: Address
+    mapped: Address | None = None
+    answered: trio.Event = field(default_factory=trio.Event)
+
+
 class UdpListener:
     """UDP listener that keeps no state for a client until its source address is validated.
 
@@ -418,6 +427,7 @@ class UdpListener:
         self._secret = os.urandom(16)
         self._streams: dict[bytes, DatagramStream] = {}
         self._pending_hellos: dict[bytes, _PendingHello] = {}
+        self._pending_bindings: dict[bytes, _PendingBinding] = {}
 
     async def serve(self) -> None:
         """Answer handshakes and accept streams until cancelled."""
@@ -453,6 +463,45 @@ class UdpListener:
             del self._pending_hellos[nonce]
         return pending.welcome
 
+    async def query_stun(self, server: Address) -> stun.Binding | None:
+        """Ask a STUN server at which address it sees the listening port.
+
+        Returns:
+            None if the server has no address in this listener's family, or if no valid response
+            arrives within `stun.TIMEOUT_SECONDS`.
+        """
+        transaction = os.urandom(stun.TRANSACTION_BYTES)
+        with trio.move_on_after(stun.TIMEOUT_SECONDS):
+            try:
+                results = await trio.socket.getaddrinfo(
+                    *server, self.family, trio.socket.SOCK_DGRAM
+                )
+            except (OSError, UnicodeError):
+                return None
+            sockaddr = results[0][4]
+            assert isinstance(sockaddr[0], str), "getaddrinfo returned an unsupported family"
+            pending = self._pending_bindings[transaction] = _PendingBinding(Address(*sockaddr[:2]))
+            try:
+                for _ in range(stun.ATTEMPTS_MAX):
+                    self._socket.send(stun.binding_request(transaction), sockaddr)
+                    with trio.move_on_after(stun.RETRANSMIT_SECONDS):
+                        await pending.answered.wait()
+                    if pending.mapped is not None:
+                        return stun.Binding(pending.server, pending.mapped)
+            finally:
+                del self._pending_bindings[transaction]
+        return None
+
+    def _receive_stun(self, transaction: bytes, datagram: bytes, source: SocketAddress) -> None:
+        """Accept the first valid response from the server that was asked, and ignore all others."""
+        pending = self._pending_bindings.get(transaction)
+        if pending is None or pending.mapped is not None or pending.server != source[:2]:
+            return
+        mapped = stun.parse_mapped_address(datagram)
+        if mapped is not None and mapped.family == self.family:
+            pending.mapped = mapped
+            pending.answered.set()
+
     async def dial(self, address: SocketAddress) -> DatagramStream | None:
         """Open a stream from the listening port to an address that has answered a probe.
 
@@ -465,7 +514,10 @@ class UdpListener:
         )
 
     def _handle_datagram(self, datagram: bytes, source: SocketAddress, called_host: str) -> None:
-        if reply := self._process_datagram(datagram, source, called_host):
+        # A STUN response starts with the same byte as a HELLO, so it must be recognized first.
+        if transaction := stun.response_transaction(datagram):
+            self._receive_stun(transaction, datagram, source)
+        elif reply := self._process_datagram(datagram, source, called_host):
             self._socket.reply(reply, source, called_host)
 
     def _process_datagram(

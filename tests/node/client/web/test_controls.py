@@ -104,6 +104,7 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     stranger.close()
 
     open_players(ben)
+    expect(ben.locator(".roster li", has_text="Direct")).to_have_count(2, timeout=TIMEOUT_MS)
     press(ben, "End game")  # The request has to be reachable above two dialogs.
     phone = ask_to_join(visit, f"{guest_url}#invite={GUEST_INVITES[guest_url]}", "Dev")
     shows(anna, "1 of 2")

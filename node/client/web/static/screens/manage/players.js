@@ -53,6 +53,8 @@ function playerRow(player, index) {
     ? WORDS.cheated
     : view.offline.includes(player.name) && WORDS.offline;
   const role = index === view.shooter ? WORDS.shooter : !player.seated && WORDS.away;
+  const connection = WORDS.connections[view.connections[index]];
+  const state = problem || [role, connection].filter(Boolean).join(" · ");
   const summary = [
     avatar(player.name, index),
     h(
@@ -61,8 +63,8 @@ function playerRow(player, index) {
       h(
         "small",
         icon(player.guest ? "phone" : "laptop"),
-        h(problem || role ? "span.device" : "span", player.guest ? WORDS.phone : WORDS.computer),
-        problem ? h("span.down", problem) : role,
+        h(state ? "span.device" : "span", player.guest ? WORDS.phone : WORDS.computer),
+        problem ? h("span.down", problem) : state,
       ),
     ),
     h("span.amount", h("span.visually-hidden", WORDS.stack), chips(player.bought_in + player.net)),

@@ -43,6 +43,12 @@ export const TEXT = {
     you: "{name} (you)",
     computer: "Computer",
     phone: "Phone",
+    connections: {
+      direct: "Direct",
+      bluetooth: "Bluetooth",
+      member: "Via a player",
+      relay: "Via relay",
+    },
     shooter: "Shooter",
     offline: "Offline",
     away: "Not seated",
