@@ -16,7 +16,7 @@ import trio
 
 from node.cli.launcher import Launcher
 from node.cli.lifecycle import run_until_ended
-from node.cli.options import data_option, input_validation, unlock
+from node.cli.options import data_option, input_validation, internet_options, unlock
 from node.cli.web import has_local_browser, open_browser, print_link
 from node.client.web.server import listen_on_loopback, new_token, page_link
 from node.errors import OperatorError
@@ -24,6 +24,7 @@ from node.runtime.clock import wall_clock_ms
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.storage.files import announce_in_lock, read_status_file, try_lock_file
+from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys, is_encrypted
 from node.system import is_terminal
 
@@ -43,14 +44,18 @@ survive a restart during one evening, but a link that has leaked should not work
     help="Serve the page on this loopback port. Default: the same port as last time.",
 )  # fmt: skip
 @click.option("--no-browser", is_flag=True, help="Only print the link.")
-def app(data_dir: DataDir, *, port: int | None, no_browser: bool) -> None:
+@internet_options
+def app(
+    data_dir: DataDir, *, port: int | None, no_browser: bool, internet: InternetOptions
+) -> None:
     """Open the app in your browser. This is what plain `bitcraps` does.
 
     Create or join a table there, or practice with bots. Keep this command running while you play.
     If it is stopped during a game, the next start returns to that game, in the same browser tab. If
     the app is already running, this command only opens it.
     """
-    run_app(data_dir, port=port, opens_browser=not no_browser and has_local_browser())
+    opens_browser = not no_browser and has_local_browser()
+    run_app(data_dir, port=port, opens_browser=opens_browser, internet=internet)
 
 
 def run_app(
@@ -58,6 +63,7 @@ def run_app(
     *,
     port: int | None = None,
     opens_browser: bool,
+    internet: InternetOptions = NO_OPTIONS,
     first: Callable[[Launcher, Callable[[], None]], Awaitable[str]] | None = None,
 ) -> None:
     """Run the app until the process is stopped, or show the app that is already running.
@@ -66,6 +72,7 @@ def run_app(
         data_dir: The player's data directory.
         port: The page's loopback port. By default, it is the previous one if that is free.
         opens_browser: Whether to open the link as well as print it.
+        internet: Overrides the configuration file's settings for internet play.
         first: The activity to start with. It gets the launcher and a function that stops the app.
 
     Raises:
@@ -80,7 +87,7 @@ def run_app(
     async def serve(lock: IO[bytes], keys: Keys | None) -> None:
         listener, token = await _listen(data_dir, port)
         link = page_link(listener.socket.getsockname()[1], token)
-        launcher = Launcher(data_dir, token, keys)
+        launcher = Launcher(data_dir, token, keys, internet)
         async with trio.open_nursery() as nursery:
             activity = first and partial(first, launcher, nursery.cancel_scope.cancel)
             await nursery.start(launcher.run, activity)

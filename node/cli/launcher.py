@@ -50,6 +50,7 @@ from node.runtime.stored_reports import StoredReports
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir, require_no_links, require_not_exported
 from node.storage.files import is_locked
+from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
 
@@ -67,10 +68,12 @@ UNEXPECTED_ERROR = "BitCraps stopped because of a bug; the terminal has the deta
 class Launcher:
     """Carries out the page's `AppActions` for the player in one data directory."""
 
-    def __init__(self, data_dir: DataDir, token: str, keys: Keys | None) -> None:
+    def __init__(
+        self, data_dir: DataDir, token: str, keys: Keys | None, internet: InternetOptions
+    ) -> None:
         """Create the app and its server. Pass `keys` if the player has typed their passphrase."""
         self._data_dir = data_dir
-        self._unlocked_keys = keys
+        self._unlocked_keys, self._internet = keys, internet
         self._app = AppFeed()
         self._app.update(stage="joining", has_home=True, nickname=_saved_nickname(data_dir))
         self.server = AppServer(
@@ -157,6 +160,7 @@ class Launcher:
     def _player(self, nickname: str | None) -> LocalPlayer:
         """Return the player, creating one if necessary, and remember their nickname."""
         config = player_config(self._data_dir, nickname, None, (), ask=False)
+        config = replace(config, internet=self._internet.over(config.internet))
         player = LocalPlayer(self._data_dir, self._keys(nickname), config)
         if nickname is not None:
             self._remember(config.nickname)

@@ -354,7 +354,7 @@ class _LobbyConsole:
     ) -> None:
         self._invite_printed = False
         self._qr = qr
-        self._version_text = ""
+        self._version_text = self._relay_warning = ""
         self._admits_all = admits_all
         self._how_to_start = how_to_start
         self._requests: tuple[str, ...] = ()
@@ -392,6 +392,10 @@ class _LobbyConsole:
         if lobby.version_text not in {"", self._version_text}:
             self._version_text = lobby.version_text
             click.echo(as_sentence(lobby.version_text), err=True)
+        if lobby.relay_warning != self._relay_warning:
+            self._relay_warning = lobby.relay_warning
+            click.echo(as_sentence(lobby.relay_warning or "a relay is connected again"), err=True)
+            return
         previous, self._requests = self._requests, lobby.awaiting_approval
         if lobby.invite and previous != lobby.awaiting_approval:
             self._show_requests([name for name in lobby.awaiting_approval if name not in previous])

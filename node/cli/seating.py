@@ -177,7 +177,7 @@ async def host_table(
 
     def show(view: LobbyView) -> None:
         nonlocal latest
-        latest = view = replace(view, internet=internet)
+        latest = view
         on_change(view)
         set_status(_lobby_status(view))
 

@@ -18,6 +18,7 @@ import trio
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import DecodeError, decode_as
 from node.errors import OperatorError
+from node.network.broker_links import relay_outage
 from node.network.invite import Invite, format_invite
 from node.network.lobby_messages import (
     HANDOVER_TIMEOUT_SECONDS,
@@ -72,6 +73,8 @@ SIGN_TIMEOUT_SECONDS = 30
 
 The remaining joiners later receive a new descriptor.
 """
+RELAY_CHECK_SECONDS = 5
+"""Interval between checks that a relay is connected. A slow connection takes a few seconds."""
 
 AWAITING_APPROVAL_MAX = 8
 """Maximum number of nearby players that may wait for the host's approval at once."""
@@ -160,8 +163,7 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
         try:
             bound = [listen] if is_hidden else await nursery.start(listener.serve, listen)
             if internet is not None:
-                rendezvous = Rendezvous(internet.brokers, internet.secret, credentials_of(keys))
-                nursery.start_soon(rendezvous.run, listener.accept_brokered)
+                nursery.start_soon(lobby.accept_brokered, internet, listener)
             if bluetooth is not None:
                 local_links = bluetooth(lobby.lobby_id, NO_CHAIN)
                 if is_advertised:
@@ -227,6 +229,7 @@ class OpenLobby:
     table: Table | None = None
     changed: trio.Event = field(default_factory=trio.Event)
     invite: str = ""
+    relay_warning: str = ""
 
     def __post_init__(self) -> None:
         """Derive the lobby ID, which commits to the settings that the host may not change."""
@@ -238,6 +241,20 @@ class OpenLobby:
             self.name, self.nonce, members, self.params, validator_count,
             group=self.group, stacks=self.stacks, keeps_stacks=self.stacks is not None,
         )  # fmt: skip
+
+    async def accept_brokered(self, internet: InternetSettings, listener: LinkListener) -> None:
+        """Accept joiners through the brokers, and warn while none works, until cancelled."""
+        rendezvous = Rendezvous(
+            internet.brokers, internet.secret, credentials_of(self.keys),
+            is_member=self.joiners.__contains__,
+        )  # fmt: skip
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(rendezvous.run, listener.accept_brokered)
+            while True:
+                await trio.sleep(RELAY_CHECK_SECONDS)
+                if bool(warning := relay_outage(rendezvous)) != bool(self.relay_warning):
+                    self.relay_warning = warning
+                    self._publish_view()
 
     async def process_starts(self, next_start: Callable[[], Awaitable[object]]) -> None:
         """Start with the seated players whenever the host asks, until cancelled."""
@@ -572,9 +589,11 @@ class OpenLobby:
         names = tuple(joiner.member.nickname for joiner in self.joiners.values())
         waiting = tuple(self.awaiting_approval.values())
         notice = versions_text(self.other_versions | {self.own_keys.nickname: VERSION})
-        self.on_change(
-            LobbyView(self.invite, self.seats, names, waiting, notice, self.guests, self.preview)
-        )
+        view = LobbyView(
+            self.invite, self.seats, names, waiting, notice, self.guests, self.preview,
+            self.internet, self.relay_warning,
+        )  # fmt: skip
+        self.on_change(view)
 
     def _notify(self) -> None:
         self.changed.set()

@@ -120,6 +120,7 @@ class LobbyView:
         guests: The guests who wait at the host's guest server.
         preview: A descriptor with the table's name and parameters, or None if they are unknown.
         internet: This node's settings for internet play, or None.
+        relay_warning: On the host's side, why no relay can be reached, or "".
     """
 
     invite: str
@@ -130,6 +131,7 @@ class LobbyView:
     guests: tuple[str, ...] = ()
     preview: Descriptor | None = None
     internet: InternetSettings | None = None
+    relay_warning: str = ""
 
 
 def lobby_frame(frame_type: LobbyFrameType, body: Record | bytes) -> bytes:

@@ -104,6 +104,17 @@ class InternetOptions:
     site: str = ""
     relay_only: bool | None = None
 
+    def over(self, saved: "InternetOptions") -> "InternetOptions":
+        """Return these command-line options, with those of `saved` wherever they are unset."""
+        enabled = bool(self.relays or self.relay_only) or saved.enabled
+        return InternetOptions(
+            enabled=enabled if self.enabled is None else self.enabled,
+            relays=self.relays or saved.relays,
+            stun=self.stun or saved.stun,
+            site=self.site or saved.site,
+            relay_only=saved.relay_only if self.relay_only is None else self.relay_only,
+        )
+
 
 NO_OPTIONS = InternetOptions()
 

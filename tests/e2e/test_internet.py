@@ -1,0 +1,72 @@
+"""A group that meets only through a real broker: lobby, newcomer, next game and rejoining.
+
+Every node has `relay_only`, so none of them listens or knows an address of another.
+"""
+
+from pathlib import Path
+
+import pytest
+
+from bench.servers import Authority, running_mosquitto
+from node.network.invite import parse_invite
+from node.storage.config import DataDir, load_internet
+from node.views.table import TableView
+from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
+from tests.e2e.test_next_game import read_until
+from tests.node.processes import TIMEOUT_SECONDS, read_files, run_checked, start
+
+pytestmark = pytest.mark.process
+PASSWORD = "correct-horse"
+BOT = ("--bot", "pass", "--rolls", "0")
+"""Admits newcomers, and agrees to the next game and to rejoining."""
+
+
+def test_group_plays_on_through_a_relay_without_a_new_invite(
+    nodes: NodeProcesses,  # noqa: F811
+    authority: Authority,
+    tmp_path: Path,
+) -> None:
+    def has_three_voters(view: TableView) -> bool:
+        return len(view.voters) == 3 and not view.quorum_shortfall
+
+    with running_mosquitto(authority, password=PASSWORD) as relay:
+        anna = nodes.start(
+            "anna", "host", "--seats", "2", "--relay", relay.url, "--relay-only", *BOT
+        )
+        invite = read_until(anna.stdout, r"bitcraps\S+")[0]
+        assert parse_invite(invite).addresses == ()
+        ben = nodes.start("ben", "join", invite, "--relay-only", *BOT)
+        read_until(ben.stderr, r"Internet play uses 127\.0\.0\.1\.")
+        nodes.wait_for("ben", lambda view: view.me >= 0)
+        nodes.start("carla", "join", nodes.cli("ben", "invite"), "--relay-only", *BOT)
+        for name in ("carla", "ben", "anna"):
+            old = nodes.wait_for(name, has_three_voters)
+
+        # Carla moves her seat to another computer, and the others continue without her.
+        carla = nodes.processes.pop("carla")
+        carla.terminate()
+        carla.communicate(timeout=TIMEOUT_SECONDS)
+        nodes.cli("carla", "export", str(tmp_path / "seat.zip"))
+        run_checked("import", tmp_path / "seat.zip", "--data", tmp_path / "laptop")
+        nodes.wait_for("anna", lambda view: view.quorum_shortfall)
+        with start("continue", "--data", nodes.data_dir("anna")) as proposal:
+            proposal.communicate(timeout=TIMEOUT_SECONDS)
+        new = nodes.wait_for("ben", lambda v: v.chain != old.chain and not v.quorum_shortfall)
+        nodes.start("laptop", "run", *BOT)
+        nodes.wait_for("laptop", lambda view: view.chain == new.chain and has_three_voters(view))
+        nodes.stop()
+
+        # The next lobby inherits the relay, the secret and the player's choice.
+        anna = nodes.start("anna", "host", "--new-game", *BOT)
+        next_invite = parse_invite(read_until(anna.stdout, r"bitcraps\S+")[0])
+        assert next_invite.internet == parse_invite(invite).internet
+        assert next_invite.addresses == ()
+
+    settings = load_internet(DataDir(tmp_path / "laptop").require_current())
+    assert settings is not None
+    assert settings.secret == next_invite.rendezvous
+    for name in ("anna", "ben", "laptop"):
+        for path, data in read_files(nodes.data_dir(name)).items():
+            assert (PASSWORD.encode() in data) == (path.name == "internet.bin"), path
+            if path.name in {"table.bin", "peers.bin"}:
+                assert b"127.0.0.1" not in data

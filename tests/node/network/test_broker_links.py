@@ -1,0 +1,107 @@
+"""Which path a mesh uses when it also has a broker, and joining through one (PROTOCOL 14.6)."""
+
+import random
+from collections.abc import Sequence
+
+import pytest
+import trio
+
+from netsim.model.broker import SimulatedBrokers
+from node.errors import OperatorError
+from node.network import broker_links
+from node.network.broker_links import open_rendezvous
+from node.network.channel import PathRank
+from node.network.invite import Invite, format_invite
+from node.network.join import join
+from node.network.lobby import host
+from node.network.lobby_messages import LobbyView
+from node.network.nat_traversal import NatTraversal
+from node.storage.internet import InternetSettings
+from node.storage.keystore import credentials_of
+from tests.node.network.lobbies import KEYS, LOOPBACK, PARAMS, run_in_virtual_time
+from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
+from tests.node.network.test_relay import block_direct_paths, skip_punching
+from tests.node.tables import HOST, free_ports
+
+pytestmark = [pytest.mark.slow, pytest.mark.trio(run=run_in_virtual_time)]
+
+
+@pytest.fixture(autouse=True)
+def disable_hole_punching(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On loopback there is no NAT, so hole punching would always succeed."""
+    monkeypatch.setattr(NatTraversal, "keep_punching", skip_punching)
+
+
+def use_brokers(peers: Sequence[MeshPeer], relay_only: Sequence[int] = ()) -> SimulatedBrokers:
+    brokers = SimulatedBrokers(1, random.Random(1))
+    for peer in peers:
+        settings = InternetSettings(
+            brokers.addresses, (), "", bytes(16), int(peer.index in relay_only)
+        )
+        peer.mesh.use_internet(settings, brokers.connect)
+    return brokers
+
+
+async def until_rank(peer: MeshPeer, other: int, rank: PathRank) -> None:
+    await peer.until(lambda: peer.mesh._peers[other].rank is rank)
+
+
+async def test_direct_link_and_then_a_member_replace_the_broker() -> None:
+    async with running_meshes(3, start=[]) as (peers, nursery):
+        use_brokers(peers)
+        block_direct_paths(peers, (0, 2))
+        for index in (0, 2):
+            await nursery.start(peers[index].run)
+        await until_rank(peers[0], 2, PathRank.BROKERED)
+        await nursery.start(peers[1].run)
+        await until_rank(peers[0], 1, PathRank.DIRECT)
+        await until_rank(peers[0], 2, PathRank.RELAYED)
+
+
+@pytest.mark.parametrize("hidden", range(3))
+async def test_relay_only_node_keeps_brokered_links_although_it_knows_addresses(
+    hidden: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(broker_links, "MEMBER_RELAY_SECONDS", (2.0, 2.0))
+    async with running_meshes(3, start=[]) as (peers, nursery):
+        use_brokers(peers, relay_only=[hidden])
+        for peer in peers:
+            await nursery.start(peer.run)
+        others = [index for index in range(3) if index != hidden]
+        await peers[hidden].until_up(*others)
+        await trio.sleep(6)
+        assert [channel_of(peers[hidden], i).rank for i in others] == [PathRank.BROKERED] * 2
+        with pytest.raises(OSError, match="all attempts to connect"):
+            await trio.open_tcp_stream(*peers[hidden].address)
+
+
+async def test_host_and_joiner_are_told_when_no_relay_can_be_reached() -> None:
+    relay = f"ws://anna:hunter2@{HOST}:{free_ports(1)[0]}"
+    internet = InternetSettings((relay,), (), "", bytes(16), 1)
+    views: list[LobbyView] = []
+    with trio.CancelScope() as lobby:
+
+        def show(view: LobbyView) -> None:
+            views.append(view)
+            if view.relay_warning:
+                lobby.cancel()
+
+        await host(
+            KEYS[0], "anna", "friday", PARAMS, 2, LOOPBACK,
+            on_change=show, save=lambda _: None, internet=internet,
+        )  # fmt: skip
+    with pytest.raises(OperatorError, match=r"no relay can be reached \(127\.0\.0\.1: ") as caught:
+        async with open_rendezvous(internet, credentials_of(KEYS[1])) as rendezvous:
+            await join(
+                KEYS[1], "ben", views[0].invite, [],
+                on_change=views.append, save=lambda _: None, rendezvous=rendezvous,
+            )  # fmt: skip
+    assert views[-1].relay_warning.startswith("no relay can be reached")
+    assert "hunter2" not in views[-1].relay_warning + str(caught.value)
+
+
+async def test_unreachable_private_host_suggests_internet_play() -> None:
+    address = f"{HOST}:{free_ports(1)[0]}"
+    invite = Invite(1, bytes(32), KEYS[0].identity.public_key, bytes(16), (address,), 0)
+    with pytest.raises(OperatorError, match="`host --internet`"):
+        await join(KEYS[1], "ben", format_invite(invite), [], on_change=print, save=lambda _: None)

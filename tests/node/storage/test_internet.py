@@ -1,0 +1,136 @@
+"""Settings for internet play: who may turn it on, which servers it uses, and what invites carry."""
+
+import os
+from pathlib import Path
+
+import msgspec
+import pytest
+import segno
+
+from node.cli.seating import make_current
+from node.errors import OperatorError
+from node.network.invite import Invite, format_invite, parse_invite
+from node.network.lobby import OpenLobby
+from node.network.mdns import parse_advertisement
+from node.runtime.startup import store_new_table
+from node.storage.config import DataDir, load_internet, parse_config
+from node.storage.internet import (
+    NO_OPTIONS,
+    NO_PUBLIC_SERVERS_VARIABLE,
+    PUBLIC_RELAYS,
+    PUBLIC_STUN_SERVERS,
+    InternetOptions,
+    InternetSettings,
+    choose_internet,
+    validate_servers,
+)
+from node.storage.table_file import member_of
+from tests.node.network.lobbies import KEYS, PARAMS
+from tests.node.tables import make_table
+
+PRIVATE = InternetSettings(("wss://anna:hunter2@a.invalid",), ("s.invalid:3478",), "", b"s" * 16)
+PUBLIC = InternetSettings(tuple(PUBLIC_RELAYS), tuple(PUBLIC_STUN_SERVERS), "", b"s" * 16)
+LAN_INVITE = Invite(1, bytes(32), KEYS[0].identity.public_key, bytes(16), ("10.0.0.1:7700",), 0)
+OTHER_RELAYS = ("wss://b.invalid",)
+
+
+def test_saved_servers_alone_do_not_turn_internet_play_on() -> None:
+    saved = InternetOptions(relays=OTHER_RELAYS, stun=PRIVATE.stun, site="https://c.invalid")
+    assert choose_internet(NO_OPTIONS, saved, is_new_table=True) is None
+
+
+def test_saved_choice_applies_only_to_new_tables_and_the_command_line_overrides_it() -> None:
+    saved = InternetOptions(enabled=True, relays=OTHER_RELAYS)
+    first, second = (choose_internet(NO_OPTIONS, saved, is_new_table=True) for _ in range(2))
+    assert first is not None
+    assert second is not None
+    assert first.relays == OTHER_RELAYS
+    assert first.secret != second.secret
+    assert choose_internet(NO_OPTIONS, saved) is None
+    assert choose_internet(InternetOptions(enabled=False), saved, PRIVATE) is None
+
+
+def test_only_the_command_line_replaces_the_relays_of_a_group() -> None:
+    options = InternetOptions(relays=OTHER_RELAYS)
+    assert choose_internet(NO_OPTIONS, options, PRIVATE) == PRIVATE
+    replaced = msgspec.structs.replace(PRIVATE, relays=OTHER_RELAYS)
+    assert choose_internet(options, NO_OPTIONS, PRIVATE) == replaced
+
+
+def test_tests_cannot_use_the_built_in_servers() -> None:
+    assert os.environ[NO_PUBLIC_SERVERS_VARIABLE]
+    with pytest.raises(OperatorError, match="name one with --relay"):
+        choose_internet(InternetOptions(enabled=True), NO_OPTIONS)
+    settings = choose_internet(InternetOptions(relays=OTHER_RELAYS), NO_OPTIONS)
+    assert settings is not None
+    assert settings.stun == ()
+
+
+def test_notice_names_servers_and_their_operators_but_no_password() -> None:
+    assert validate_servers(PUBLIC.relays, PUBLIC.stun) is None
+    for operator in (PUBLIC_RELAYS | PUBLIC_STUN_SERVERS).values():
+        assert f"(run by {operator})" in PUBLIC.notice
+    assert PRIVATE.notice.startswith("Internet play uses a.invalid, s.invalid. ")
+    assert "hunter2" not in PRIVATE.notice
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({"internet": "yes"}, "must be true or false"),
+        ({"relays": "wss://a.invalid"}, "must be a list of strings"),
+        ({"relays": ["ws://a.invalid"]}, "invalid relay"),
+        ({"relays": [f"wss://{n}.invalid" for n in "abcde"]}, "5 relays; the limit is 4"),
+        ({"relays": ["wss://a.invalid/" + "a" * 113]}, "129 characters; the limit is 128"),
+        ({"stun": ["s.invalid"]}, "invalid STUN server"),
+        ({"site": "http://a.invalid"}, "must be an https address"),
+        ({"site": "https://a.invalid/#x"}, "must be an https address"),
+    ],
+)
+def test_invalid_setting_is_refused(settings: dict[str, object], message: str) -> None:
+    with pytest.raises(OperatorError, match=message):
+        parse_config({"nickname": "anna", **settings})
+
+
+def test_invite_with_the_built_in_servers_has_a_qr_code_that_fits_a_terminal() -> None:
+    text = format_invite(LAN_INVITE.with_internet(PUBLIC))
+    assert parse_invite(text).internet == PUBLIC
+    assert segno.make(text, error="l").symbol_size()[0] <= 80
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"addresses": (), "relays": (), "rendezvous": b""}, "neither an address nor a relay"),
+        ({"rendezvous": b"short"}, "do not match"),
+        ({"relays": ("http://a.invalid",)}, "invalid relay"),
+        ({"stun": ("\x1b[2J:1",)}, "without spaces"),
+    ],
+)
+def test_invite_with_invalid_relays_is_refused(changes: dict[str, object], message: str) -> None:
+    invite = msgspec.structs.replace(LAN_INVITE.with_internet(PRIVATE), **changes)
+    with pytest.raises(OperatorError, match=message):
+        parse_invite(format_invite(invite))
+
+
+def test_advertisements_neither_reveal_nor_name_a_relay() -> None:
+    own_keys = member_of(KEYS[0], "anna")
+    lobby = OpenLobby(KEYS[0], own_keys, "friday", PARAMS, 2, print, internet=PRIVATE)
+    advertised = lobby.nearby_invite("10.0.0.1:7700")
+    assert (advertised.relays, advertised.stun, advertised.rendezvous) == ((), (), b"")
+    hostile = format_invite(LAN_INVITE.with_internet(PRIVATE))
+    assert [table.invite for table in parse_advertisement(hostile, "t", "eve")] == [LAN_INVITE]
+
+
+def test_invite_for_a_stored_table_replaces_its_relays_but_not_the_players_choice(
+    tmp_path: Path,
+) -> None:
+    data_dir, (table, keys, _) = DataDir(tmp_path), make_table(2)
+    own = InternetSettings(OTHER_RELAYS, (), "", bytes(16), relay_only=1)
+    store_new_table(data_dir, table, internet=own)
+    invite = msgspec.structs.replace(LAN_INVITE, host=keys[0].identity.public_key)
+    make_current(data_dir, table, invite, keys[1])
+    assert load_internet(data_dir.require_current()) == own
+    make_current(data_dir, table, invite.with_internet(PRIVATE), keys[1])
+    expected = msgspec.structs.replace(PRIVATE, relay_only=1)
+    assert load_internet(data_dir.require_current()) == expected
