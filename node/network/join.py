@@ -41,7 +41,6 @@ from node.network.lobby_messages import (
     lobby_frame,
 )
 from node.network.mesh import LocalLinkFactory
-from node.network.upnp import are_private_addresses
 from node.replica.genesis import (
     RULES_VERSION,
     Descriptor,
@@ -289,10 +288,10 @@ async def _dial_inviter(
             f"the node at {addresses} does not recognize this invite: the table has started, "
             "or the host opened a new one; ask for a new invite"
         )
-    advice = "ask whether the table is still open"
-    if are_private_addresses([parse_address(text) for text in invite.addresses]):
-        advice += "; from another network, you need an invite for internet play (`host --internet`)"
-    raise OperatorError(f"the host is not responding ({'; '.join(failures)}): {advice}")
+    raise OperatorError(
+        f"the host is not responding ({'; '.join(failures)}): ask whether the table is still open; "
+        "from another network, you need an invite for internet play (`host --internet`)"
+    )
 
 
 async def _run_exchange(

@@ -100,7 +100,7 @@ async def test_host_and_joiner_are_told_when_no_relay_can_be_reached() -> None:
     assert "hunter2" not in views[-1].relay_warning + str(caught.value)
 
 
-async def test_unreachable_private_host_suggests_internet_play() -> None:
+async def test_unreachable_host_suggests_internet_play() -> None:
     address = f"{HOST}:{free_ports(1)[0]}"
     invite = Invite(1, bytes(32), KEYS[0].identity.public_key, bytes(16), (address,), 0)
     with pytest.raises(OperatorError, match="`host --internet`"):
