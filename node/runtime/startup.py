@@ -273,14 +273,7 @@ async def serve_node(
         runtime.mesh.local_links = bluetooth and bluetooth(table.descriptor.group, table.chain_id)
         inherited = _use_internet(runtime, table_dir, internet, config)
         public = public_hosts(config.public, runtime.mesh.internet)
-        store_next = partial(store_new_table, data_dir, internet=inherited)
-        next_game = NextGameService(runtime, keys, store_next)
-        runtime.next_game = runtime.mesh.next_game = next_game
-        runtime.sync_members()
-        store_joined = partial(
-            store_admitted, data_dir, keys.identity.public_key, internet=inherited
-        )
-        rejoining = Rejoining(runtime, data_dir, keys, store_joined, bluetooth)
+        next_game, rejoining = _follow_group(runtime, data_dir, keys, inherited, bluetooth)
         if table.slot_of(keys.identity.public_key) is None:
             # So far only the inviting member has this newcomer's address.
             own_addresses = book.addresses_of(keys.identity.public_key)
@@ -320,6 +313,22 @@ def _use_internet(
         write_internet(table_dir.internet, internet)
     runtime.mesh.use_internet(internet)
     return internet
+
+
+def _follow_group(
+    runtime: ProtocolRuntime,
+    data_dir: DataDir,
+    keys: Keys,
+    internet: InternetSettings | None,
+    bluetooth: LocalLinkFactory | None,
+) -> tuple[NextGameService, Rejoining]:
+    """Create the services that move the node to another table, which inherits `internet`."""
+    store_next = partial(store_new_table, data_dir, internet=internet)
+    next_game = NextGameService(runtime, keys, store_next)
+    runtime.next_game = runtime.mesh.next_game = next_game
+    runtime.sync_members()
+    store_joined = partial(store_admitted, data_dir, keys.identity.public_key, internet=internet)
+    return next_game, Rejoining(runtime, data_dir, keys, store_joined, bluetooth)
 
 
 def _now() -> Now:

@@ -8,11 +8,12 @@ from pathlib import Path
 import pytest
 
 from bench.servers import Authority, running_mosquitto
-from node.network.invite import parse_invite
+from node.network.invite import Invite, format_invite, parse_invite
 from node.storage.config import DataDir, load_internet
 from node.views.table import TableView
 from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
 from tests.e2e.test_next_game import read_until
+from tests.node.network.lobbies import KEYS
 from tests.node.processes import TIMEOUT_SECONDS, read_files, run_checked, start
 
 pytestmark = pytest.mark.process
@@ -70,3 +71,11 @@ def test_group_plays_on_through_a_relay_without_a_new_invite(
             assert (PASSWORD.encode() in data) == (path.name == "internet.bin"), path
             if path.name in {"table.bin", "peers.bin"}:
                 assert b"127.0.0.1" not in data
+
+
+def test_relay_only_player_does_not_dial_an_invite_without_a_relay(
+    nodes: NodeProcesses,  # noqa: F811
+) -> None:
+    invite = Invite(1, bytes(32), KEYS[0].identity.public_key, bytes(16), ("127.0.0.1:9",), 0)
+    refusal = nodes.cli("ben", "join", format_invite(invite), "--relay-only", code=1)
+    assert "joining would reveal your IP address" in refusal
