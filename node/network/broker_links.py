@@ -29,11 +29,11 @@ SECOND_DIAL_SECONDS = 1.0
 """How long the peer with the greater identity key waits before it also dials."""
 FAILOVER_SECONDS = 1.0
 """How long a better link may be unresponsive before the broker is tried."""
-BACKOFF_SECONDS_MAX = 30.0
-ABSENT_DIAL_SECONDS = 10.0
-"""Minimum interval between dials to all absent members together, which limits idle publishes.
+ABSENT_DIAL_SECONDS = 15.0
+"""Interval between dials to absent members, multiplied by the number of brokers.
 
-A member that returns dials by itself.
+A dial costs three publishes on each broker. All absent members are dialed at the same time, so that
+they share these. A member that returns dials by itself.
 """
 MEMBER_RELAY_SECONDS = (8.0, 600.0)
 """First and longest wait before a member is asked to relay. Hole punching has its turn first."""
@@ -105,7 +105,7 @@ class BrokerLinks:
         self.rendezvous = rendezvous
         self._mesh, self._nat, self._group_links = mesh, nat, group_links
         self._credentials, self._prologue = credentials, prologue
-        self._absent_dials = backoff.Pacer(ABSENT_DIAL_SECONDS)
+        self._follower_dials = backoff.Pacer(ABSENT_DIAL_SECONDS)
 
     async def keep_linked(self, peer: PeerState) -> None:
         """Dial a peer, with exponential backoff, whenever it has no link."""
@@ -119,13 +119,23 @@ class BrokerLinks:
                 continue
             if peer.left:
                 return
-            if await self._dial(peer) >= backoff.SECONDS_MAX:
+            lifetime = await self._dial(peer)
+            is_offline = not any(broker.is_connected for broker in self.rendezvous.status)
+            # A dial without a broker publishes nothing, and does not show that the peer is absent.
+            if lifetime >= backoff.SECONDS_MAX or is_offline:
                 delay = backoff.SECONDS_MIN
-                continue
-            await trio.sleep(backoff.jittered(delay))
-            delay = min(4 * delay, BACKOFF_SECONDS_MAX)
-            if delay > backoff.SECONDS_MAX and peer.channel is None:
-                await self._absent_dials.wait_turn()
+            elif delay < backoff.SECONDS_MAX:
+                await trio.sleep(backoff.jittered(delay))
+                delay *= 4
+            elif peer.channel is None:
+                await self._wait_for_absent_dial(peer)
+
+    async def _wait_for_absent_dial(self, peer: PeerState) -> None:
+        """Wait until the peer's head start ends at the next dial to all absent members."""
+        if peer.is_follower:  # There may be hundreds, so they take turns.
+            await self._follower_dials.wait_turn()
+        interval = ABSENT_DIAL_SECONDS * len(self.rendezvous.status)
+        await trio.sleep(-(trio.current_time() + self._head_start(peer)) % interval)
 
     async def watch_link(self, peer: PeerState, channel: Channel) -> None:
         """Try to replace a link: a brokered one at intervals, another one if it stops answering."""

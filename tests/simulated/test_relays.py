@@ -45,6 +45,7 @@ def run_table(
 ) -> T:
     """Run a table, and return the result of `script`, which starts after 5 s.
 
+    All links must be brokered when the script starts and when it ends.
     Scripts assert nothing, because pytest cannot explain a failure under the determinism guard.
     """
     text = SCENARIO.format(nodes=nodes, nat=["symmetric"] * nodes, workload=workload)
@@ -108,6 +109,35 @@ def test_node_at_idle_table_of_8_publishes_under_1_message_a_second(tmp_path: Pa
     rate = run_table(tmp_path, 8, IDLE, lambda run: highest_rate(run, 60))
     print(f"{rate} messages a second")
     assert rate < 1
+
+
+def test_idle_node_publishes_under_1_message_a_second_while_members_are_absent(
+    tmp_path: Path,
+) -> None:
+    async def script(run: NodeTierRun) -> float:
+        for node in run._nodes[1:5]:
+            run._crash(node)
+        await trio.sleep(45)
+        rate = await highest_rate(run, 60)
+        for node in run._nodes[1:5]:
+            node.restart.set()
+        await trio.sleep(FAILOVER_SECONDS)
+        return rate
+
+    assert run_table(tmp_path, 6, IDLE, script) < 1
+
+
+def test_links_return_soon_after_a_long_outage_of_all_relays(tmp_path: Path) -> None:
+    async def script(run: NodeTierRun) -> set[str]:
+        for broker in run.relays.brokers:
+            broker.stop()
+        await trio.sleep(60)
+        paths = set(run._link_paths().values())
+        run.relays.heal()
+        await trio.sleep(5)
+        return paths
+
+    assert "broker" not in run_table(tmp_path, 4, IDLE, script)
 
 
 def test_fast_table_keeps_rolling_and_stays_within_a_limit_of_25_a_second(tmp_path: Path) -> None:
