@@ -41,7 +41,10 @@ THINK_SECONDS = 3
 """The player's pause before each operation. The table is idle again after it."""
 ROLL_SECONDS_MAX = 60
 SEED = 1
-LINKS = {"direct": ""}
+LINKS = {
+    "direct": "",
+    "relayed": f'[relays]\ncount = 1\nonly = true\nlatency = "{DELAY_MS // 2}ms"\n',
+}
 """The end of the scenario file for each kind of link."""
 
 
@@ -53,8 +56,7 @@ class LatencyRun(NodeTierRun):
         scenario = parse_scenario(
             f'name = "latency"\ntier = "node"\n[nodes]\ncount = {nodes}\n'
             '[workload]\nkind = "idle"\n'
-            f'[link]\ntransport = "udp"\nlatency = "{DELAY_MS}ms"\n'
-            + LINKS[links].format(nats=json.dumps(["symmetric"] * nodes))
+            f'[link]\ntransport = "udp"\nlatency = "{DELAY_MS}ms"\n{LINKS[links]}'
         )
         super().__init__(scenario, SEED, 0, root)
         self._rolls = rolls
