@@ -48,7 +48,7 @@ from node.runtime.control_socket import open_control
 from node.runtime.stored_games import StoredGame, latest_game
 from node.runtime.stored_reports import StoredReports
 from node.storage.app_settings import load_app_settings, update_app_settings
-from node.storage.config import DataDir, require_no_links, require_not_exported
+from node.storage.config import Config, DataDir, require_no_links, require_not_exported
 from node.storage.files import is_locked
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
@@ -201,7 +201,9 @@ class Launcher:
                 self._nearby.invite(request.nearby) if request.nearby else _parse_link(request.link)
             )
         except OtherRulesError as error:
-            self._begin(partial(_refuse_version, parse_nickname(request.nickname), error), "")
+            config = player_config(self._data_dir, request.nickname, None, (), ask=False)
+            config = replace(config, internet=self._internet.over(config.internet))
+            self._begin(partial(_refuse_version, config, error), "")
             return
         stored = invited_table(self._games, invite)
         player = self._player(request.nickname)
@@ -376,9 +378,10 @@ def _parse_link(text: str) -> Invite:
     return parse_invite(text)
 
 
-async def _refuse_version(nickname: str, error: OtherRulesError) -> str:
+async def _refuse_version(config: Config, error: OtherRulesError) -> str:
     """Let the host know that a player with another version has tried to join, then fail."""
-    await report_version(nickname, error.invite)
+    if not config.internet.relay_only:
+        await report_version(config.nickname, error.invite)
     raise error
 
 

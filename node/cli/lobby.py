@@ -337,7 +337,8 @@ def _choose_table(
             raise
         return current
     except OtherRulesError as error:
-        trio.run(report_version, config.nickname, error.invite)
+        if not seat.internet.over(config.internet).relay_only:
+            trio.run(report_version, config.nickname, error.invite)
         raise
 
 

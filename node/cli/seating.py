@@ -286,8 +286,7 @@ async def join_table(
 def _joiner_internet(invite: Invite, seat: SeatOptions, config: Config) -> InternetSettings | None:
     """Return a joiner's settings. Raises `OperatorError` if they rule out reaching the host."""
     options = seat.internet
-    relay_only = config.internet.relay_only if options.relay_only is None else options.relay_only
-    if relay_only and not invite.relays:
+    if options.over(config.internet).relay_only and not invite.relays:
         raise OperatorError(
             "this invite names no relay, so joining would reveal your IP address: ask for an "
             "invite with internet play, or add --direct"

@@ -225,7 +225,8 @@ async def report_version(nickname: str, invite: Invite) -> None:
     """Try to tell the sender of an invite for other rules why this player does not arrive.
 
     The join request proves that the player has the invite. It is certain to be refused, so it uses
-    temporary keys, which need no passphrase.
+    temporary keys, which need no passphrase. It is sent directly, so a relay-only player must not
+    call this.
     """
     keys = Keys(os.urandom(32))
     envelope = sign_join(keys, invite.lobby_id, Join(invite.secret, member_of(keys, nickname), ()))

@@ -196,8 +196,17 @@ def choose_internet(
             because the other members must get the secret from an invite.
 
     Raises:
-        OperatorError: Internet play is on, but there is no relay.
+        OperatorError: Internet play is on, but there is no relay; or it is turned off for a player
+            who wants to hide their address.
     """
+    is_hidden = known is not None and not is_new_table and (saved.relay_only or known.relay_only)
+    if options.enabled is False and (
+        is_hidden if options.relay_only is None else options.relay_only
+    ):
+        raise OperatorError(
+            "playing without a relay would reveal your IP address: omit --no-internet, or use "
+            "--direct instead of --relay-only"
+        )
     is_asked_for = (
         options.enabled or options.relays or options.relay_only or (is_new_table and saved.enabled)
     )

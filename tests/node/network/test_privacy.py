@@ -1,0 +1,67 @@
+"""What a node reveals: nothing with `--relay-only`, and the kind of its NAT to `doctor`."""
+
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from node.network.invite import INVITE_PREFIX, Invite, format_invite
+from node.replica.genesis import RULES_VERSION
+from tests.namespaces import UNSHARE_PREFIX, needs_nat_routers
+from tests.node.network.lobbies import KEYS
+from tests.node.processes import ROOT, TIMEOUT_SECONDS, new_data_dir, run
+from tests.servers import needs_servers
+
+
+def run_script(mode: str, root: Path) -> list[str]:
+    """Run `netns_privacy` in a new network namespace, and return the lines that it prints."""
+    script = [sys.executable, "-m", "tests.node.network.netns_privacy", mode, str(root)]
+    return subprocess.check_output(
+        [*UNSHARE_PREFIX, *script], cwd=ROOT, text=True, timeout=TIMEOUT_SECONDS
+    ).splitlines()
+
+
+@pytest.mark.namespace
+@needs_nat_routers
+@needs_servers
+def test_doctor_names_the_kind_of_a_real_nat(tmp_path: Path) -> None:
+    cone, symmetric, blocked = run_script("doctor", tmp_path)
+    assert "cone NAT" in cone
+    assert "symmetric NAT" in symmetric
+    assert "blocks UDP" in blocked
+
+
+@pytest.mark.namespace
+@needs_nat_routers
+@needs_servers
+def test_relay_only_player_sends_packets_only_to_the_relay_and_announces_no_address(
+    tmp_path: Path,
+) -> None:
+    run_script("hidden", tmp_path)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("version", "options", "refusal"),
+    [
+        (RULES_VERSION + 1, (), "update BitCraps"),
+        (RULES_VERSION, ("--no-internet",), "would reveal your IP address"),
+    ],
+)
+def test_relay_only_player_never_dials_the_address_in_an_invite(
+    tmp_path: Path, version: int, options: tuple[str, ...], refusal: str
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as host:
+        invite = Invite(
+            1, bytes(32), KEYS[0].identity.public_key, bytes(16),
+            (f"127.0.0.1:{host.getsockname()[1]}",), 0,
+            relays=("wss://127.0.0.1:9",), rendezvous=bytes(16),
+        )  # fmt: skip
+        text = format_invite(invite).replace(INVITE_PREFIX, f"bitcraps{version}:")
+        data = new_data_dir(tmp_path / "ben")
+        assert refusal in run("join", text, "--data", data, "--relay-only", *options).stderr
+        host.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            host.accept()[0].close()
