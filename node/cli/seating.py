@@ -285,15 +285,15 @@ async def join_table(
 
 def _joiner_internet(invite: Invite, seat: SeatOptions, config: Config) -> InternetSettings | None:
     """Return a joiner's settings. Raises `OperatorError` if they rule out reaching the host."""
-    options = seat.internet
-    if options.over(config.internet).relay_only and not invite.relays:
+    options = seat.internet.over(config.internet)
+    if options.relay_only and not invite.relays:
         raise OperatorError(
             "this invite names no relay, so joining would reveal your IP address: ask for an "
             "invite with internet play, or add --direct"
         )
     if options.enabled is False and not invite.addresses:
-        raise OperatorError("this host can be reached only through a relay: omit --no-internet")
-    return choose_internet(options, config.internet, invite.internet)
+        raise OperatorError("this host can be reached only through a relay: add --internet")
+    return choose_internet(seat.internet, config.internet, invite.internet)
 
 
 def _lobby_status(lobby: LobbyView) -> str:

@@ -190,7 +190,7 @@ def choose_internet(
         options: The command line, which overrides everything else. Naming a relay or asking for
             `relay_only` there turns internet play on.
         saved: The configuration file. Its servers replace the built-in ones, but not those of
-            `known`, at which the other members wait.
+            `known`, at which the other members wait. It can turn internet play off everywhere.
         known: The settings from the invite, from this table, or from the group's last table.
         is_new_table: True for the host of a lobby. Only then can `saved` turn internet play on,
             because the other members must get the secret from an invite.
@@ -199,18 +199,15 @@ def choose_internet(
         OperatorError: Internet play is on, but there is no relay; or it is turned off for a player
             who wants to hide their address.
     """
+    enabled = options.over(saved).enabled
     is_hidden = known is not None and not is_new_table and (saved.relay_only or known.relay_only)
-    if options.enabled is False and (
-        is_hidden if options.relay_only is None else options.relay_only
-    ):
+    if enabled is False and (is_hidden if options.relay_only is None else options.relay_only):
         raise OperatorError(
-            "playing without a relay would reveal your IP address: omit --no-internet, or use "
+            "playing without a relay would reveal your IP address: use --internet, or use "
             "--direct instead of --relay-only"
         )
-    is_asked_for = (
-        options.enabled or options.relays or options.relay_only or (is_new_table and saved.enabled)
-    )
-    if options.enabled is False or not (known or is_asked_for):
+    is_asked_for = enabled if is_new_table else options.over(NO_OPTIONS).enabled
+    if enabled is False or not (known or is_asked_for):
         return None
     if known is None:
         has_public = not os.environ.get(NO_PUBLIC_SERVERS_VARIABLE)

@@ -7,12 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from bench.servers import Authority, running_mosquitto
+from bench.servers import Authority, Server, running_mosquitto
 from node.network.invite import Invite, format_invite, parse_invite
 from node.storage.config import DataDir, load_internet
 from node.views.table import TableView
 from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
 from tests.e2e.test_next_game import read_until
+from tests.node.client.web.apps import running_app
 from tests.node.network.lobbies import KEYS
 from tests.node.processes import TIMEOUT_SECONDS, read_files, run_checked, start
 
@@ -71,6 +72,19 @@ def test_group_plays_on_through_a_relay_without_a_new_invite(
             assert (PASSWORD.encode() in data) == (path.name == "internet.bin"), path
             if path.name in {"table.bin", "peers.bin"}:
                 assert b"127.0.0.1" not in data
+
+
+def test_app_joins_through_the_relay_of_an_invite(
+    nodes: NodeProcesses,  # noqa: F811
+    mosquitto: Server,
+    tmp_path: Path,
+) -> None:
+    anna = nodes.start("anna", "host", "--seats", "2", "--relay", mosquitto.url, "--relay-only")
+    with running_app(tmp_path / "Ben") as ben:
+        ben.call("app/join", {"nickname": "Ben", "link": read_until(anna.stdout, r"\S+")[0]})
+        ben.wait_for_stage("table")
+        ben.wait_for_view(lambda view: not view["quorum_shortfall"])
+        nodes.wait_for("anna", lambda view: not view.quorum_shortfall)
 
 
 def test_relay_only_player_does_not_dial_an_invite_without_a_relay(

@@ -48,6 +48,7 @@ def test_saved_choice_applies_only_to_new_tables_and_the_command_line_overrides_
     assert first.secret != second.secret
     assert choose_internet(NO_OPTIONS, saved) is None
     assert choose_internet(InternetOptions(enabled=False), saved, PRIVATE) is None
+    assert choose_internet(NO_OPTIONS, InternetOptions(enabled=False), PRIVATE) is None
 
 
 def test_only_the_command_line_replaces_the_relays_of_a_group() -> None:
