@@ -34,8 +34,7 @@ from node.client.status_text import as_sentence
 from node.client.web.app_server import AppServer, JoinTableRequest, PracticeRequest, ResumeRequest
 from node.client.web.app_state import AppFeed, EarlierGame
 from node.client.web.feed import TableFeed
-from node.client.web.guests import GuestServer
-from node.client.web.server import DEFAULT_GUEST_SEATS
+from node.client.web.guests import DEFAULT_GUEST_SEATS, GuestServer
 from node.errors import OperatorError, printable_line
 from node.group.new_table import TableRequest, table_settings
 from node.group.result_store import ResultStore
@@ -51,7 +50,7 @@ from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
 from node.storage.files import is_locked
 from node.storage.internet import InternetOptions
-from node.storage.keystore import Keys
+from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
 
 Activity: TypeAlias = Callable[[], Awaitable[str]]
@@ -257,6 +256,10 @@ class Launcher:
             if (state := lobby.state()) is not None:
                 self._app.update(stage="lobby", lobby=state, progress="")
 
+        def on_change(view: LobbyView) -> None:
+            guests.use_internet(view.internet, credentials_of(player.keys))
+            lobby.show(view)
+
         async with offer_guests(self.server, self._data_dir) as guests:
             guests.app.update(stage="lobby")
             await self._start_guest_server()
@@ -265,7 +268,7 @@ class Launcher:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(lobby.run)
                     table = await host_table(
-                        player, plan, DEFAULT_SEAT, on_change=lobby.show, start=lobby.start,
+                        player, plan, DEFAULT_SEAT, on_change=on_change, start=lobby.start,
                         run_lobby=partial(host_lobby, on_open=lobby.attach),
                     )  # fmt: skip
                     nursery.cancel_scope.cancel()
@@ -317,7 +320,7 @@ class Launcher:
                 await _connect(guests.feed, self._data_dir)
             guests.app.update(stage="table")
             self._app.update(stage="table", lobby=None, progress="")
-            await guests.feed.started.wait()  # The player may start the guest server at any time.
+            await guests.is_open.wait()  # The player may start the guest server at any time.
             with suppress(OperatorError):
                 update_app_settings(self._data_dir, guest_group=table.descriptor.group)
 
@@ -326,6 +329,7 @@ class Launcher:
             await run_seat(
                 self._data_dir, table, player.keys, player.config, seat,
                 interactive=False, on_started=partial(nursery.start_soon, show_table),
+                guest_server=guests,
             )  # fmt: skip
             nursery.cancel_scope.cancel()
         return f"You have left {table.descriptor.name}."

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial, wraps
-from typing import TypeAlias, TypeVar
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 import click
 import trio
@@ -25,7 +25,7 @@ from node.cli.options import (
     unlock,
 )
 from node.cli.standby import fork_standby
-from node.cli.web import guests_option, page_options, serve_web_ui
+from node.cli.web import guests_option, new_guest_server, page_options, serve_web_ui
 from node.client.commands import LINE_CHARS_MAX
 from node.client.play import AutoApprover, Bot, Terminal, agree_to_offers
 from node.client.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts
@@ -41,10 +41,13 @@ from node.runtime.next_game import hand_over
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.startup import serve_node
 from node.storage.config import Config, DataDir, read_config
-from node.storage.internet import NO_OPTIONS, InternetOptions
-from node.storage.keystore import Keys
+from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings
+from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, params_of, rules_of
 from node.system import is_terminal
+
+if TYPE_CHECKING:
+    from node.client.web.guests import GuestServer
 
 R = TypeVar("R")
 ReadLine: TypeAlias = Callable[[], Awaitable[str]]
@@ -252,21 +255,23 @@ def play(
     with input_validation():
         table = require_table(data_dir)
 
-    async def attach() -> int:
+    async def attach(guest_server: "GuestServer | None" = None) -> int:
         try:
             client = await open_control(data_dir.root)
         except OperatorError:
             with input_validation():
                 _, keys, config = _load(data_dir)
             seat = replace(DEFAULT_SEAT, bluetooth=bluetooth, votes=not no_vote)
-            return await run_seat(data_dir, table, keys, config, seat, interactive=True)
+            return await run_seat(
+                data_dir, table, keys, config, seat, interactive=True, guest_server=guest_server
+            )
         farewell = QUIT_DETACHES.farewell.replace("`bitcraps play`", command_text(data_dir, "play"))
         await attach_terminal(data_dir, client, replace(QUIT_DETACHES, farewell=farewell))
         return 0
 
     async def attach_with_page() -> int:
-        async with serve_web_ui(data_dir, guests, page_port):
-            return await attach()
+        async with serve_web_ui(data_dir, guests, page_port) as guest_server:
+            return await attach(guest_server)
 
     return run_until_ended(attach_with_page if page_port is not None or guests else attach)
 
@@ -305,6 +310,7 @@ async def run_seat(
     interactive: bool | None = None,
     read: ReadLine | None = None,
     on_started: Callable[[], None] = lambda: None,
+    guest_server: "GuestServer | None" = None,
 ) -> int:
     """Run the node and its player until the user quits or the node is stopped.
 
@@ -320,6 +326,7 @@ async def run_seat(
         interactive: Whether to run the terminal UI. None means: if standard input is a terminal.
         read: The source of input lines, if the caller is already reading standard input.
         on_started: Called once the node is running.
+        guest_server: The guest server of the caller's own web UI, if it has one.
 
     Returns:
         The exit code.
@@ -346,7 +353,11 @@ async def run_seat(
                 if monitored is None:
                     on_started()
                     monitored = Control(runtime)
-                    _start_services(services, data_dir, seat, monitored)
+                    if seat.metrics is not None:
+                        services.start_soon(_serve_metrics, monitored, seat.metrics)
+                    services.start_soon(
+                        _serve_browsers, data_dir, seat, keys, runtime.mesh.internet, guest_server
+                    )
                 monitored.follow(runtime)
                 if previous is not None:
                     hand_over(previous, runtime, nursery)
@@ -359,16 +370,6 @@ async def run_seat(
             seat = replace(seat, lobby_guests=())  # At the next table, anyone can take these names.
         services.cancel_scope.cancel()
     return 0
-
-
-def _start_services(
-    nursery: trio.Nursery, data_dir: DataDir, seat: SeatOptions, node: NodeAccess
-) -> None:
-    """Start the servers that outlive a move to another table."""
-    if seat.metrics is not None:
-        nursery.start_soon(_serve_metrics, node, seat.metrics)
-    if seat.page_port is not None or seat.guests is not None:
-        nursery.start_soon(_serve_page, data_dir, seat)
 
 
 def _start_table_tasks(
@@ -444,9 +445,26 @@ async def _serve_metrics(node: NodeAccess, port: int) -> None:
         click.echo(f"Metrics: http://127.0.0.1:{bound_port}/metrics", err=True)
 
 
-async def _serve_page(data_dir: DataDir, seat: SeatOptions) -> None:
-    async with serve_web_ui(data_dir, seat.guests, seat.page_port):
-        await trio.sleep_forever()
+async def _serve_browsers(
+    data_dir: DataDir,
+    seat: SeatOptions,
+    keys: Keys,
+    settings: InternetSettings | None,
+    guest_server: "GuestServer | None",
+) -> None:
+    """Serve the web UI if the player asked for it. With internet play, serve remote guests."""
+
+    def use_internet(server: "GuestServer") -> None:
+        server.use_internet(settings, credentials_of(keys))
+
+    if guest_server is not None:
+        use_internet(guest_server)
+    elif seat.page_port is not None or seat.guests is not None:
+        async with serve_web_ui(data_dir, seat.guests, seat.page_port, use_internet):
+            await trio.sleep_forever()
+    elif settings is not None:
+        use_internet(guest_server := new_guest_server(data_dir))
+        await guest_server.serve_remote_guests()
 
 
 async def _run_until_node_stops(client: Callable[[], Awaitable[None]]) -> None:

@@ -57,12 +57,16 @@ def guests_option(command: C) -> C:
 
 @asynccontextmanager
 async def serve_web_ui(
-    data_dir: DataDir, guests: int | None, port: int | None = None
-) -> AsyncIterator[None]:
+    data_dir: DataDir,
+    guests: int | None,
+    port: int | None = None,
+    prepare: "Callable[[GuestServer], None]" = lambda _guest_server: None,
+) -> "AsyncIterator[GuestServer]":
     """Serve the web UI for the node in `data_dir` and print the player's private link.
 
     If `guests` is not None, also admit that many browser guests and print their link. The
-    player's page is served on `port`, or on any free port.
+    player's page is served on `port`, or on any free port. `prepare` gets the guest server before
+    that starts.
     """
     # Imported here so that a node without the web UI starts faster.
     from node.client.web.server import OwnerServer, listen_on_loopback, new_token, page_link
@@ -70,14 +74,15 @@ async def serve_web_ui(
     listener, token = await listen_on_loopback(port or 0, "--page-port"), new_token()
     link = page_link(listener.socket.getsockname()[1], token)
     server = OwnerServer(table_feed(data_dir), token)
-    async with trio.open_nursery() as nursery, offer_guests(server, data_dir, guests):
+    async with trio.open_nursery() as nursery, offer_guests(server, data_dir, guests) as offer:
+        prepare(offer)
         nursery.start_soon(server.run, listener)
         print_link(link)
         if guests is not None:
             await invite_guests(server, guests)
         if is_terminal(sys.stdout) and has_local_browser():
             await open_browser(link)
-        yield
+        yield offer
         nursery.cancel_scope.cancel()
 
 
@@ -103,6 +108,16 @@ def table_feed(data_dir: DataDir) -> "TableFeed":
     return TableFeed(data_dir.root, partial(served_table, data_dir))
 
 
+def new_guest_server(data_dir: DataDir) -> "GuestServer":
+    """Return a guest server for the node in `data_dir`. It does not listen yet."""
+    from node.client.web.guests import GuestServer
+
+    return GuestServer(
+        table_feed(data_dir), _lan_host, data_dir.guest_port, partial(click.echo, err=True),
+        partial(load_guest_invite, data_dir), allows_address=is_on_local_network,
+    )  # fmt: skip
+
+
 @asynccontextmanager
 async def offer_guests(
     server: "OwnerServer", data_dir: DataDir, guests: int | None = None
@@ -111,13 +126,8 @@ async def offer_guests(
 
     If `guests` is not None, each new link is printed with that number of seats.
     """
-    from node.client.web.guests import GuestServer
-
     notify = partial(click.echo, err=True)
-    guest_server = GuestServer(
-        table_feed(data_dir), _lan_host, data_dir.guest_port, notify,
-        partial(load_guest_invite, data_dir), allows_address=is_on_local_network,
-    )  # fmt: skip
+    guest_server = new_guest_server(data_dir)
 
     async def follow_address() -> None:
         while True:

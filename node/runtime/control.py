@@ -553,7 +553,8 @@ class Control(NodeAccess):
 
     def _set_guest_seats(self, seats: int) -> GuestSeatsReply:
         runtime = self._runtime
-        if not runtime.book.guest_address:
+        has_site = runtime.mesh.internet is not None and runtime.mesh.internet.site
+        if not (runtime.book.guest_address or has_site):
             raise OperatorError(
                 "this computer does not host guests: start it with --guests N, or press Invite "
                 "and then Let phones join on your page"

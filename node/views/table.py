@@ -202,6 +202,8 @@ class TableView:
         welcome_text: A greeting with their stack for a player who has just returned, or "".
         next_game: The state of `continue` and `new game`.
         pending: The local player's bets that are not finalized yet, as terminal commands.
+        member_keys: The identity key of each of `players` in hexadecimal. A remote guest's page
+            needs it to reach that member's node.
         guest_servers: The name and address of each member that admits browser guests.
         guest_seats: The number of guests up to which this node admits more, or 0 if it hosts none.
         returning_name: The name of a viewer who is not a member yet, but was a guest in an earlier
@@ -256,6 +258,7 @@ class TableView:
     next_game: NextGameView = field(default_factory=NextGameView)
     pending: tuple[str, ...] = ()
     guest_servers: tuple[tuple[str, str], ...] = ()
+    member_keys: tuple[str, ...] = ()
     guest_seats: int = 0
     returning_name: str = ""
     roll_allowed_ms: int = 0
@@ -304,6 +307,8 @@ class PlayerViews:
         self._members: object = None
         self._accounts: Sequence[Account] = ()
         self._unseated: list[PlayerView] = []
+        self.member_keys: tuple[str, ...] = ()
+        """The identity keys of the last result of `build`, in hexadecimal."""
 
     def build(
         self,
@@ -330,6 +335,8 @@ class PlayerViews:
         if membership is None or membership.members is not self._members:
             self._members = membership and membership.members
             self._unseated = [*map(unseated, range(len(names)))]
+            members = membership.members if membership else ()
+            self.member_keys = tuple(member.identity.hex() for member in members)
         else:
             for slot in compress(count(), map(is_not, state.accounts, self._accounts)):
                 self._unseated[slot] = unseated(slot)
@@ -379,7 +386,8 @@ def build_view(
     is_open = shown is not None and state.rules_of(shown) is not None
     slot = shown if shown is not None and is_open else _session_of(state, me)
     session, rules = None if slot < 0 else state.sessions[slot], state.rules_of(slot)
-    players = (player_views or PlayerViews()).build(state, session, names, membership)
+    player_views = player_views or PlayerViews()
+    players = player_views.build(state, session, names, membership)
     base = TableView(
         table=table,
         chain=chain_id.hex(),
@@ -389,6 +397,7 @@ def build_view(
         seq=state.accounts[me].seq if me >= 0 else 0,
         tolerated=faults_tolerated(len(membership.validator_slots if membership else players)),
         players=players,
+        member_keys=player_views.member_keys,
         bank=state.bank,
         layout=state.treasury.layout,
         minted=state.minted,

@@ -26,6 +26,7 @@ import trio
 
 from consensus.crypto.signing import verify
 from node.client.web.feed import TableFeed
+from node.client.web.gateway import Gateway
 from node.client.web.http import EventStream, HttpServer, Request, Response
 from node.client.web.lobby import GuestLobby, LobbyVisit
 from node.client.web.reports import csv_response, report_response
@@ -39,6 +40,8 @@ from node.client.web.routes import (
 from node.errors import INVALID_ACTION, OperatorError
 from node.replica.membership import JOIN_BYTES_MAX, validate_join_nickname, verify_join_request
 from node.runtime.guest_actions import RELAYED_BYTES_MAX
+from node.storage.internet import InternetSettings
+from transport.link import Credentials
 
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
@@ -52,6 +55,10 @@ host's address changes, and that is just when it needs to fail over.
 """
 REPORT_LIFETIME_SECONDS = 10
 """How long the guests' report is reused without a new block. Other games' results can change."""
+DEFAULT_GUEST_SEATS = 16
+"""Number of guest seats unless the owner chooses one."""
+SEATS_POLL_SECONDS = 1
+"""Interval at which a node with internet play checks which guests are seated."""
 KEY_BYTES = 32
 ANONYMOUS = bytes(KEY_BYTES)
 """Viewer key for a request without a valid key. No member can have this key."""
@@ -90,6 +97,13 @@ class GuestServer(BaseServer):
         self._port_file = port_file
         self._notify = notify
         self._load_invite = load_invite
+        self.is_open = trio.Event()
+        """Set once `open` has succeeded."""
+        self._gateway: Gateway | None = None
+        self._has_gateway = trio.Event()
+        self._has_site = False
+        self._seated_keys: frozenset[str] = frozenset()
+        self._is_feed_running = False
         self._port = 0
         self._reports: dict[str, Response] = {}
         self._reports_block: tuple[bytes, int] | None = None
@@ -126,10 +140,63 @@ class GuestServer(BaseServer):
                     f"cannot listen for guests on any port from {PORTS[0]} to {PORTS[-1]}"
                 )
             self.feed.guest_seats = seats
-            nursery.start_soon(self.feed.run)
+            self.is_open.set()
             nursery.start_soon(self._serve, listeners)
+            if self._is_feed_running:
+                with suppress(OperatorError):  # The feed sets the seats when it reconnects.
+                    await self.feed.node.set_guest_seats(seats)
+            self._start_feed(nursery)
         await self.feed.announce_guest_address(f"{host}:{self._port}")
         return self.feed.guest_address
+
+    def _start_feed(self, nursery: trio.Nursery) -> None:
+        if not self._is_feed_running:
+            self._is_feed_running = True
+            nursery.start_soon(self.feed.run)
+
+    def use_internet(self, settings: InternetSettings | None, credentials: Credentials) -> None:
+        """Let `serve_remote_guests` use a group's brokers. Only the first settings count.
+
+        Raises:
+            OperatorError: The guest invite cannot be loaded.
+        """
+        if settings is None or self._gateway is not None:
+            return
+        self._gateway = Gateway(
+            settings.brokers, settings.secret, credentials, self.handle_api,
+            is_seated=lambda key: key.hex() in self._seated_keys,
+        )  # fmt: skip
+        if settings.site:  # The invite is then a link that phones can open.
+            self.feed.guest_seats = self.feed.guest_seats or DEFAULT_GUEST_SEATS
+            self.feed.guest_invite = self._load_invite()
+            self._has_site = True
+        self._has_gateway.set()
+
+    async def serve_remote_guests(self) -> None:
+        """Run the gateway until cancelled, starting when a remote guest may need it.
+
+        That is after `use_internet`, at once if there is a site, and otherwise once
+        the table has a guest, whose page may switch to this node.
+        """
+        await self._has_gateway.wait()
+        assert self._gateway is not None, "the event was set"
+        async with trio.open_nursery() as nursery:
+            self._start_feed(nursery)
+            while not (self._has_site or self._seated_keys):
+                await self._refresh_seats()
+            nursery.start_soon(self._gateway.run)
+            while True:
+                await self._refresh_seats()
+
+    async def _refresh_seats(self) -> None:
+        await trio.sleep(SEATS_POLL_SECONDS)
+        with suppress(OperatorError):  # The node is restarting, or the game has not started.
+            view = await self.feed.node.view()
+            self._seated_keys = frozenset(
+                key
+                for key, player in zip(view.member_keys, view.players, strict=True)
+                if player.guest and not player.left
+            )
 
     async def refresh_addresses(self) -> None:
         """Announce this server's address if it has changed, and note those of the other members.

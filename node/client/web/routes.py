@@ -93,15 +93,16 @@ class BaseServer(ABC):
         is_api = request.path.startswith(f"{API}/")
         origin = request.headers.get("origin", "")
         if origin in {"", f"http://{host}"}:
-            return await self._handle_api(request) if is_api else self._serve_file(request)
+            return await self.handle_api(request) if is_api else self._serve_file(request)
         if not (is_api and await self.allows_origin(origin)):
             return Response(
                 403, b"Other web sites may not use this table. Open its link directly.\n"
             )
-        response = await self._handle_api(request)
+        response = await self.handle_api(request)
         return replace(response, headers=(("Access-Control-Allow-Origin", origin),))
 
-    async def _handle_api(self, request: Request) -> Response | EventStream:
+    async def handle_api(self, request: Request) -> Response | EventStream:
+        """Serve an API route, whatever the Host and Origin headers are."""
         viewer_key = self.viewer_key(request)
         if viewer_key is None:
             return error_response(

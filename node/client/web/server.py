@@ -17,7 +17,7 @@ import msgspec
 import trio
 
 from node.client.web.feed import TableFeed
-from node.client.web.guests import GuestServer
+from node.client.web.guests import DEFAULT_GUEST_SEATS, GuestServer
 from node.client.web.http import EventStream, HttpServer, Request, Response
 from node.client.web.reports import route_reports
 from node.client.web.routes import BaseServer, error_response, json_response, query_parameter
@@ -28,8 +28,6 @@ from node.runtime.guest_admission import check_guest_seats
 
 OPERATIONS_MAX = 64
 """Maximum operations per request: more than the number of bets in any repeated layout."""
-DEFAULT_GUEST_SEATS = 16
-"""Number of guest seats when the guest server is started from the web UI."""
 
 Operations = Annotated[
     tuple[AnyOperation, ...], msgspec.Meta(min_length=1, max_length=OPERATIONS_MAX)
@@ -97,6 +95,7 @@ class OwnerServer(BaseServer):
         """Let the owner start `guest_server` while the context is active, and stop it on exit."""
         async with trio.open_nursery() as nursery:
             self._guests = guest_server, nursery
+            nursery.start_soon(guest_server.serve_remote_guests)
             try:
                 yield
             finally:

@@ -14,6 +14,7 @@ import { digest, fromHex, toHex } from "../verify/proof.js";
 import { sha256 } from "../verify/sha2.js";
 import { hasFailedOver, postSigned, request, retryDelay } from "./api.js";
 import { fill } from "./format.js";
+import { useSeatKey } from "./link.js";
 import { localStorage } from "./storage.js";
 
 const PROTOCOL = new TextEncoder().encode("bitcraps/1");
@@ -67,6 +68,7 @@ function useSeed(value) {
   secret = fromHex(seed);
   key = publicKey(secret);
   identity = toHex(key);
+  useSeatKey(secret);
 }
 
 /** Return the code that restores this seat in any browser. */

@@ -1,0 +1,75 @@
+"""Measure the bytes that a remote guest receives from a node's event feed for each roll.
+
+Eight computers play with bots, so every roll's proof has eight dealers. The feed passes through the
+gateway's own framing, compression and encryption, one record for each event. Its first event, which
+has the whole state, is reported separately.
+"""
+
+import argparse
+import json
+import tempfile
+from contextlib import aclosing
+from pathlib import Path
+
+import trio
+
+from node.cli.demo_table import NAMES, DemoPlan, open_table, prepare
+from node.cli.web import table_feed
+from node.client.web.gateway import EVENT, GuestLink
+from transport.noise_psk import AesCipher
+
+PACE_SECONDS = 1.0
+ROLL_BYTES_MAX = 4_000
+"""The target."""
+
+
+async def measure(root: Path, players: int, rolls: int) -> dict[str, float]:
+    """Return the mean sizes in bytes, as the last player would receive them."""
+    plan = DemoPlan(
+        root=root, names=NAMES[:players], you=None, rolls=None, pace_seconds=PACE_SECONDS, rules=()
+    )
+    nodes, cipher = prepare(plan), AesCipher(bytes(32))
+    link = GuestLink(b"", (cipher, cipher), b"", trio.lowlevel.ParkingLot())
+    sizes: list[tuple[int, int, int]] = []  # Settled rolls, bytes of JSON, bytes published.
+    async with open_table(plan, nodes), trio.open_nursery() as nursery:
+        feed = table_feed(nodes[0].data_dir)
+        nursery.start_soon(feed.run)
+        await feed.started.wait()
+        viewer, settled = bytes.fromhex((await feed.node.view()).member_keys[-1]), 0
+        async with aclosing(feed.events(viewer)) as events:
+            async for event in events:
+                await link.send(1, EVENT, b"data: " + event + b"\n\n")
+                published = 0
+                while link.has_output:
+                    published += len(link.next_datagram())
+                settled = json.loads(event or b"{}").get("view", {}).get("rolls", settled)
+                sizes.append((settled, len(event), published))
+                if settled > sizes[0][0] + rolls:
+                    break
+        nursery.cancel_scope.cancel()
+    # Whole rounds only: from the event after one roll up to and including that of a later roll.
+    start = next(index for index, size in enumerate(sizes) if size[0] > sizes[0][0])
+    count, counted = settled - sizes[start][0], sizes[start + 1 :]
+    return {
+        "players": players,
+        "rolls": count,
+        "first_event_bytes": sizes[0][2],
+        "records_per_roll": round(len(counted) / count, 1),
+        "json_bytes_per_roll": sum(size[1] for size in counted) // count,
+        "link_bytes_per_roll": sum(size[2] for size in counted) // count,
+        "link_bytes_per_roll_max": ROLL_BYTES_MAX,
+    }
+
+
+def main() -> None:
+    """Print the result as one JSON object."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--players", type=int, default=8)
+    parser.add_argument("--rolls", type=int, default=20)
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as root:
+        print(json.dumps(trio.run(measure, Path(root), options.players, options.rolls)))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,168 @@
+"""The page's MQTT client, Noise handshake and link, in Chromium against real brokers and nodes."""
+
+import subprocess
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from threading import Thread
+from typing import Any
+
+import pytest
+import trio
+from playwright.sync_api import Browser, Page
+
+from bench.servers import Authority, running_mosquitto, running_nats
+from netsim.cluster.genesis import build_signed_table
+from node.client.web.gateway import guest_secret
+from node.game.params import GameParams, encode_params
+from node.replica.genesis import NO_INVITE, Join
+from node.replica.membership import Admit
+from node.runtime.control_socket import open_control
+from node.runtime.startup import store_new_table
+from node.storage.config import DataDir, write_config
+from node.storage.internet import InternetSettings, write_internet
+from node.storage.keystore import Keys, create_keys
+from node.storage.table_file import member_of, sign_join
+from tests.node.client.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS
+from tests.node.tables import free_ports
+from tests.transport.test_noise_psk import VECTOR
+
+SECRET = bytes(range(16))
+SET_UP_JS = """async () => {
+  for (const name of ["lib/noise", "lib/link", "verify/proof"])
+    Object.assign(window, await import(`/${name}.js`));
+  window.linkTo = (relays, group, node) => {
+    const secret = guestSecret(fromHex(group));
+    window.link = new GuestLink({ relays, secret, node: fromHex(node) });
+  };
+  window.call = async (path, body) => {
+    const options = body ? { method: "POST", body: fromHex(body) } : {};
+    for (let attempts = 10; ; ) {
+      const response = await link.fetch(`/api/v1/${path}`, options).catch((error) => {
+        if (!attempts-- || error.name !== "TypeError") throw error;
+      });
+      if (response && response.status !== 503) return response.json();
+    }
+  };
+}"""
+TRANSCRIPT_JS = """async ({ psk, prologue, init_ephemeral: secret, messages }) => {
+  const payloads = messages.map((message) => fromHex(message.payload));
+  const sealed = messages.map((message) => fromHex(message.ciphertext));
+  const pkcs8 = fromHex(`302e020100300506032b656e04220420${secret}`);
+  const ephemeral = {
+    privateKey: await crypto.subtle.importKey("pkcs8", pkcs8, "X25519", false, ["deriveBits"]),
+    publicKey: await crypto.subtle.importKey("raw", sealed[0].slice(0, 32), "X25519", true, []),
+  };
+  const handshake = await initiate(fromHex(psk), fromHex(prologue), ephemeral, () => payloads[0]);
+  const forged = await handshake.finish(sealed[1].with(40, 0)).then(() => "accepted", () => "");
+  const { payload, hash, sending, receiving } = await handshake.finish(sealed[1]);
+  const results = [handshake.message, payload];
+  for (const nonce of [0, 1]) {
+    results.push(await sending.encrypt(nonce, payloads[2 + 2 * nonce]));
+    results.push(await receiving.decrypt(nonce, sealed[3 + 2 * nonce]));
+  }
+  return [forged, toHex(hash), results.map(toHex)];
+}"""
+WAIT_FOR_EVENT_JS = """async (text) => {
+  const headers = { Accept: "text/event-stream" };
+  const { body } = await link.fetch("/api/v1/table", { headers });
+  for await (const chunk of body.pipeThrough(new TextDecoderStream()))
+    if (chunk.includes(text)) return true;
+}"""
+
+
+@pytest.fixture
+def phone(browser: Browser) -> Iterator[Page]:
+    """A page on loopback that has loaded the link's modules."""
+    errors: list[object] = []
+    handler = partial(SimpleHTTPRequestHandler, directory=ROOT / "node/client/web/static")
+    with (
+        ThreadingHTTPServer(("127.0.0.1", 0), handler) as server,
+        browser.new_context(ignore_https_errors=True) as context,
+    ):
+        Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        page = context.new_page()
+        page.on("pageerror", lambda error: errors.append(error.message))
+        page.goto(f"http://127.0.0.1:{server.server_port}/lib/")
+        page.evaluate(SET_UP_JS)
+        yield page
+        server.shutdown()
+    assert errors == []
+
+
+@contextmanager
+def running_table(root: Path, relays: Sequence[str]) -> Iterator[dict[str, str]]:
+    """Run two nodes without a web UI, and yield their identity keys. Only Anna has a site."""
+    keys = {}
+    for name in ("Anna", "Ben"):
+        write_config(DataDir(root / name), name, "127.0.0.1:0")
+        keys[name] = create_keys(DataDir(root / name).identity)
+    names = sorted(keys, key=lambda name: keys[name].consensus.public_key)
+    table = build_signed_table(
+        [keys[name] for name in names], encode_params(GameParams()), name="Friday",
+        nicknames=names, addresses=[(f"127.0.0.1:{port}",) for port in free_ports(2)],
+    )  # fmt: skip
+    with ExitStack() as stack:
+        for name, site in (("Anna", "https://site.test/"), ("Ben", "")):
+            store_new_table(data_dir := DataDir(root / name), table)
+            settings = InternetSettings(tuple(relays), (), site, SECRET)
+            write_internet(data_dir.require_current().internet, settings)
+            command = [*BITCRAPS, "run", "--exit-on-eof", "--data", str(root / name)]
+            stack.enter_context(subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE))
+        yield {name: keys[name].identity.public_key.hex() for name in keys}
+
+
+async def approve(data_dir: Path) -> None:
+    with trio.fail_after(TIMEOUT_SECONDS):
+        async with await open_control(data_dir) as node:
+            view = await node.wait_for_view(lambda view: bool(view.join_requests))
+            (request,) = view.join_requests
+            await node.submit([Admit(request.join, request.stack)])
+
+
+def test_handshake_reproduces_the_transcript_of_an_independent_implementation(phone: Page) -> None:
+    fields = ("ciphertext", "payload") * 3
+    expected = [message[field] for message, field in zip(VECTOR["messages"], fields, strict=True)]
+    assert phone.evaluate(TRANSCRIPT_JS, VECTOR) == ["", VECTOR["handshake_hash"], expected]
+    derived = phone.evaluate("(secret) => toHex(guestSecret(fromHex(secret)))", SECRET.hex())
+    assert derived == guest_secret(SECRET).hex()
+
+
+def test_guest_is_approved_and_then_switches_relay_and_node(
+    phone: Page, authority: Authority, tmp_path: Path
+) -> None:
+    def call(path: str, body: bytes = b"") -> Any:
+        return phone.evaluate("(args) => call(...args)", [path, body.hex()])
+
+    def link_to(relays: Sequence[str], node: str) -> None:
+        phone.evaluate("(args) => void linkTo(...args)", [relays, SECRET.hex(), node])
+
+    guest = Keys(bytes([7]) * 32)
+    with (
+        running_mosquitto(authority, password="sesame") as first,
+        running_nats(authority, password="sesame") as second,
+        running_table(tmp_path, [first.url, second.url]) as nodes,
+        ThreadPoolExecutor() as pool,
+    ):
+        link_to([first.url], nodes["Anna"])
+        state = call("table")
+        assert set(state["view"]["member_keys"]) == set(nodes.values())
+        assert "no such route" in call("invite", b"{}")["error"]
+        join = Join(NO_INVITE, member_of(guest, "Dev"), ())
+        assert not call("join", sign_join(guest, bytes.fromhex(state["chain"]), join))[0]["refused"]
+        own_view = f"table?as={guest.identity.public_key.hex()}"
+        (request,) = call(own_view)["view"]["join_requests"]
+        assert not request["approved"]
+        approvals = [pool.submit(trio.run, approve, tmp_path / name) for name in nodes]
+        assert phone.evaluate(WAIT_FOR_EVENT_JS, guest.identity.public_key.hex() + '"]')
+        assert [approval.result() for approval in approvals] == [None, None]
+
+        link_to([first.url, second.url], nodes["Anna"])
+        assert call(own_view)["view"]["me"] == 2
+        first.kill()
+        assert call(own_view)["host"] == "Anna"
+        link_to([first.url, second.url], nodes["Ben"])
+        assert call(own_view)["host"] == "Ben"
