@@ -473,8 +473,9 @@ class NodeTierRun:
         is_unreachable = len(kinds) >= len(self._nodes) and "none" not in kinds
         if relays.only or (relays.count and is_unreachable):
             return all(path == "broker" for path in self._link_paths().values())
+        # A node reports a punched link as "udp" if the peer has not sent its public address yet.
         return all(
-            path == ("relay" if "symmetric" in {kinds[a], kinds[b]} else "punched")
+            path in ({"relay"} if "symmetric" in {kinds[a], kinds[b]} else {"punched", "udp"})
             for (a, b), path in self._link_paths().items()
             if max(a, b) < len(kinds) and "none" not in {kinds[a], kinds[b]}
         )

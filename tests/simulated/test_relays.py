@@ -199,6 +199,36 @@ def test_links_move_to_the_next_relay_when_one_keeps_losing_messages(
     assert rolls > 0
 
 
+RESTART_SCENARIO = """
+name = "restart"
+tier = "node"
+duration = "10s"
+[nodes]
+count = 3
+[link]
+transport = "udp"
+nat = ["none", "cone", "cone"]
+[relays]
+count = 1
+[workload]
+kind = "idle"
+[liveness]
+rolls = 0
+within = "20s"
+[[fault]]
+kind = "crash"
+at = "8s"
+for = "1s"
+nodes = [2]
+"""
+
+
+def test_restarted_node_moves_from_the_relay_to_a_direct_link() -> None:
+    """With this seed, it punches through before it has learned its own public address."""
+    outcome, _ = simulate(parse_scenario(RESTART_SCENARIO), 3)
+    assert (outcome.violations, outcome.verdict) == ((), "ok")
+
+
 def test_relay_scenario_survives_its_faults() -> None:
     outcome, _ = simulate(load_scenario("relay"), 1)
     assert (outcome.violations, outcome.verdict) == ((), "ok")
