@@ -44,13 +44,21 @@ __all__ = ["SECRET_BYTES", "BrokerStatus", "Rendezvous"]
 
 log = logging.getLogger(__name__)
 
-PUBLISHES_PER_SECOND, PUBLISH_BURST = 14, 8
-"""Pacing. No second has more than 22 publishes on one broker, and some brokers allow only 25."""
+PUBLISHES_PER_SECOND, PUBLISH_BURST = 15, 8
+"""Pacing. No second has more than 24 publishes on one broker, and some brokers allow only 25."""
 COALESCE_SECONDS = 0.004
 """Delay before a publish, so that the copies of a broadcast for all peers share it."""
 PUBLISH_DATA_BYTES_MAX = 32 << 10
 """Stream data in one publish. With the headers of all segments, it fits into a payload."""
-UNECHOED_BYTES_MAX = 128 << 10
+SMALL_DATA_BYTES_MAX = 3 << 10
+"""The same limit for a broker that is slow with large publishes.
+
+Over WebSocket, mosquitto 2.0.11 pauses for 100 ms after each 4 KiB of a packet, and every node of
+the group waits behind it. Small publishes are not the default, because they double the count.
+"""
+SLOW_ECHO_SECONDS, SMALL_SECONDS = 0.5, 30
+"""After a large publish whose echo takes the first time, publishes are small for the second."""
+UNECHOED_BYTES_MAX = 64 << 10
 """No stream data is sent to a broker that has not yet echoed this much."""
 ECHO_SECONDS = 1
 """A broker whose echo is this late is replaced. With a heartbeat, that takes under 3 s."""
@@ -63,7 +71,7 @@ RECONNECT_SECONDS_MIN, RECONNECT_SECONDS_MAX = 0.25, 30
 OFFLINE_RECONNECT_SECONDS = 2
 """Upper bound of that backoff while no broker is connected."""
 RECEIVED_PER_SECOND, RECEIVED_BURST = 2_000, 200
-"""Reading from a broker pauses above this rate of messages. A table of 8 sends at most 176."""
+"""Reading from a broker pauses above this rate of messages. A table of 8 sends at most 192."""
 SIGNATURE_COST, SEGMENT_COST = 3, 1 / 16
 """Further charges against that rate, for a signature, and for each segment or stream."""
 STREAMS_PER_PEER_MAX = 3
@@ -102,12 +110,13 @@ class _Broker:
     """When the latest echo arrived or the oldest of `unechoed` was sent, whichever is later."""
     echo_seconds: float = 0
     is_late: bool = False
+    slow_until: float = -math.inf
 
     @property
     def late_at(self) -> float:
         """When the next echo becomes late. A slow network gets twice its usual time."""
-        patience = max(ECHO_SECONDS, 2 * self.echo_seconds)
-        return math.inf if self.is_late else self.waiting_since + patience
+        allowed_seconds = max(ECHO_SECONDS, 2 * self.echo_seconds)
+        return math.inf if self.is_late else self.waiting_since + allowed_seconds
 
     @property
     def has_room(self) -> bool:
@@ -128,6 +137,8 @@ class _Broker:
             pass
         now = trio.current_time()
         self.echo_seconds, self.is_late = now - self.waiting_since, False
+        if len(payload) > 2 * SMALL_DATA_BYTES_MAX and self.echo_seconds > SLOW_ECHO_SECONDS:
+            self.slow_until = now + SMALL_SECONDS
         self._wait_from(now if self.unechoed else math.inf)
         return True
 
@@ -456,7 +467,9 @@ class Rendezvous:
             return
         # Streams with little data go first, and the others share the rest equally.
         streams.sort(key=lambda stream: stream.sendable_bytes)
-        room, segments = PUBLISH_DATA_BYTES_MAX, list[Segment]()
+        is_slow = any(trio.current_time() < broker.slow_until for broker in targets)
+        room = SMALL_DATA_BYTES_MAX if is_slow else PUBLISH_DATA_BYTES_MAX
+        segments: list[Segment] = []
         brokers: set[_Broker] = set()
         for stream in streams:
             route = self._route(stream)

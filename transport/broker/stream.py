@@ -17,7 +17,7 @@ from transport.broker.envelope import CLOSE, OPEN, RESEND, STREAM_ID_BYTES, Segm
 from transport.framing import LENGTH_PREFIX_BYTES
 from transport.noise import TAG_BYTES
 
-WINDOW_BYTES = 128 << 10
+WINDOW_BYTES = 64 << 10
 """Maximum data that is sent but not read. It bounds the receiver's buffer."""
 HEARTBEAT_SECONDS = 1.8
 """Longest interval between the publishes of a node that has a stream."""

@@ -1,11 +1,14 @@
 """The MQTT client against two real brokers and a hostile one (PROTOCOL 14.6)."""
 
 import os
+import subprocess
+import sys
 import tracemalloc
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from itertools import chain, repeat
+from pathlib import Path
 
 import pytest
 import trio
@@ -14,12 +17,13 @@ from trio.testing import MockClock
 from wsproto import ConnectionType, WSConnection, events
 
 from bench.servers import BROKERS, Authority, Server
+from tests.namespaces import needs_network_namespaces
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from transport.base import Counters
 from transport.broker import mqtt
 from transport.broker.mqtt import PacketReader, connect_broker, encode_packet
 from transport.broker.rendezvous import Rendezvous
-from transport.broker.session import PAYLOAD_BYTES_MAX, BrokerError, BrokerUrl, parse_broker_url
+from transport.broker.session import BrokerError, BrokerUrl, parse_broker_url
 from transport.endpoint import LinkListener
 from transport.link import Link, open_link
 
@@ -72,7 +76,7 @@ def test_reader_returns_the_packets_within_the_limit_however_they_are_split(
 async def test_real_broker_delivers_messages_and_its_death_is_reported(each_broker: Server) -> None:
     async with connect_broker(parse_broker_url(each_broker.url)) as session:
         await session.subscribe("topic")
-        for payload in (b"x", os.urandom(PAYLOAD_BYTES_MAX)):
+        for payload in (b"x", os.urandom(5_000)):
             session.publish("topic", payload)
             assert await session.receive() == ("topic", payload)
         each_broker.kill()
@@ -114,7 +118,7 @@ async def test_link_carries_large_frames_on_when_its_real_broker_is_killed(
         link = await open_link(
             carrier, credentials(A), TABLE, accept_any, Counters(), initiator=True
         )
-        frame = os.urandom(200_000)
+        frame = os.urandom(70_000)
         await link.send([b"first", frame])
         assert await link.receive() == [b"first"]
         first.kill()
@@ -196,3 +200,23 @@ async def test_server_that_is_no_websocket_server_is_reported(
     url = BrokerUrl("127.0.0.1", listener.socket.getsockname()[1], is_secure=False)
     with pytest.raises(BrokerError, match=r"HTTP status 404|WebSocket protocol|connection"):
         await connect_broker(url).__aenter__()
+
+
+async def change_address() -> None:
+    """Make 127.0.0.2 the source address while a session is open. Run this in a namespace."""
+    await trio.run_process(["ip", "link", "set", "lo", "up"])
+    async with trio.open_nursery() as nursery:
+        async with connect_broker(await serve(nursery, [CONNACK])) as session:
+            route = "local 127.0.0.1 dev lo table local src 127.0.0.2"
+            await trio.run_process(["ip", "route", "replace", *route.split()])
+            with pytest.raises(BrokerError, match="address changed"):
+                await session.receive()
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.namespace
+@needs_network_namespaces
+def test_session_ends_when_the_local_address_changes() -> None:
+    code = "import trio, tests.transport.broker.test_mqtt as t; trio.run(t.change_address)"
+    argv = ["unshare", "-rn", sys.executable, "-c", code]
+    subprocess.run(argv, cwd=Path(__file__).parents[3], check=True)

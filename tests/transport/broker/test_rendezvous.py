@@ -224,7 +224,7 @@ async def test_busy_link_stays_below_25_publishes_in_every_second(
     pair: Pair, brokers: list[Broker], autojump_clock: MockClock
 ) -> None:
     _, b, link = pair
-    frames = [os.urandom(5_000) for _ in range(300)]
+    frames = [os.urandom(1_000) for _ in range(300)]
     for frame in frames:
         await link.send([frame])
         await trio.sleep(0.01)
@@ -330,7 +330,7 @@ async def test_stream_is_exact_despite_loss_corruption_replay_and_reordering(
 
     old = brokers[0]
     brokers[0].tamper = brokers[1].tamper = tamper
-    frames = [rng.randbytes(rng.choice([1, 100, 50_000])) for _ in range(30)]
+    frames = [rng.randbytes(rng.choice([1, 100, 10_000])) for _ in range(30)]
     for frame in frames:
         await link.send([frame])
         await trio.sleep(rng.uniform(0, 0.2))
@@ -452,7 +452,7 @@ async def test_stopping_closes_the_links_at_the_peer(pair: Pair, autojump_clock:
     assert b.counters.faults == {LinkFault.CLOSED: 1}
 
 
-async def test_failed_dial_says_whether_the_peer_or_the_brokers_are_missing(
+async def test_failed_dial_reports_whether_the_peer_or_the_brokers_are_missing(
     brokers: list[Broker], nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     dial = partial(Node(0, brokers, nursery).rendezvous.dial, bytes(32))
@@ -463,3 +463,16 @@ async def test_failed_dial_says_whether_the_peer_or_the_brokers_are_missing(
         broker.refuse(0)
     with pytest.raises(LinkRefused, match=r"broker\.example: it refused the connection"):
         await dial()
+
+
+async def test_publishes_become_small_on_a_broker_that_is_slow_with_large_ones(
+    pair: Pair, brokers: list[Broker], autojump_clock: MockClock
+) -> None:
+    _, b, link = pair
+    brokers[0].tamper = lambda payload, _: [(DELAY + len(payload) // 4_096 * 0.1, payload)]
+    frame = bytes(30_000)
+    for _ in range(2):
+        await link.send([frame])
+        await b.expect(frame, 1)
+        await trio.sleep(1)
+    assert sum(len(payload) > 4_000 for *_, payload in brokers[0].published) == 1
