@@ -1,8 +1,8 @@
 """Measure the bytes that a remote guest receives from a node's event feed for each roll.
 
 Eight computers play with bots, so every roll's proof has eight dealers. The feed passes through the
-gateway's own framing, compression and encryption, one record for each event. Its first event, which
-has the whole state, is reported separately.
+gateway's own encoding, compression and encryption. Its first event, which has the whole state, is
+reported separately. Bots bet at the same time, so they cause fewer events than people do.
 """
 
 import argparse
@@ -14,11 +14,12 @@ from pathlib import Path
 import trio
 
 from node.cli.demo_table import NAMES, DemoPlan, open_table, prepare
+from node.cli.guest_gateway import EVENT, GuestLink
 from node.cli.web import table_feed
-from node.client.web.gateway import EVENT, GuestLink
+from node.client.web.event_delta import EventEncoder
 from transport.noise_psk import AesCipher
 
-PACE_SECONDS = 1.0
+PACE_SECONDS = 0.5
 ROLL_BYTES_MAX = 4_000
 """The target."""
 
@@ -26,10 +27,16 @@ ROLL_BYTES_MAX = 4_000
 async def measure(root: Path, players: int, rolls: int) -> dict[str, float]:
     """Return the mean sizes in bytes, as the last player would receive them."""
     plan = DemoPlan(
-        root=root, names=NAMES[:players], you=None, rolls=None, pace_seconds=PACE_SECONDS, rules=()
+        root=root,
+        names=NAMES[:players],
+        you=None,
+        rolls=None,
+        pace_seconds=PACE_SECONDS,
+        rules=("betting_min_ms=500",),
     )
     nodes, cipher = prepare(plan), AesCipher(bytes(32))
     link = GuestLink(b"", (cipher, cipher), b"", trio.lowlevel.ParkingLot())
+    encoder = EventEncoder()
     sizes: list[tuple[int, int, int]] = []  # Settled rolls, bytes of JSON, bytes published.
     async with open_table(plan, nodes), trio.open_nursery() as nursery:
         feed = table_feed(nodes[0].data_dir)
@@ -38,7 +45,7 @@ async def measure(root: Path, players: int, rolls: int) -> dict[str, float]:
         viewer, settled = bytes.fromhex((await feed.node.view()).member_keys[-1]), 0
         async with aclosing(feed.events(viewer)) as events:
             async for event in events:
-                await link.send(1, EVENT, b"data: " + event + b"\n\n")
+                await link.send(1, EVENT, encoder.encode(event))
                 published = 0
                 while link.has_output:
                     published += len(link.next_datagram())
@@ -65,7 +72,7 @@ def main() -> None:
     """Print the result as one JSON object."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--players", type=int, default=8)
-    parser.add_argument("--rolls", type=int, default=20)
+    parser.add_argument("--rolls", type=int, default=30)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as root:
         print(json.dumps(trio.run(measure, Path(root), options.players, options.rolls)))

@@ -29,7 +29,7 @@ from node.cli.seating import (
     make_current,
     read_games,
 )
-from node.cli.web import offer_guests, served_table, table_feed
+from node.cli.web import add_gateway, offer_guests, served_table, table_feed
 from node.client.status_text import as_sentence
 from node.client.web.app_server import AppServer, JoinTableRequest, PracticeRequest, ResumeRequest
 from node.client.web.app_state import AppFeed, EarlierGame
@@ -50,7 +50,7 @@ from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
 from node.storage.files import is_locked
 from node.storage.internet import InternetOptions
-from node.storage.keystore import Keys, credentials_of
+from node.storage.keystore import Keys
 from node.storage.table_file import Table
 
 Activity: TypeAlias = Callable[[], Awaitable[str]]
@@ -257,7 +257,7 @@ class Launcher:
                 self._app.update(stage="lobby", lobby=state, progress="")
 
         def on_change(view: LobbyView) -> None:
-            guests.use_internet(view.internet, credentials_of(player.keys))
+            add_gateway(guests, view.internet, player.keys)
             lobby.show(view)
 
         async with offer_guests(self.server, self._data_dir) as guests:

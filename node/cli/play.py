@@ -25,7 +25,7 @@ from node.cli.options import (
     unlock,
 )
 from node.cli.standby import fork_standby
-from node.cli.web import guests_option, new_guest_server, page_options, serve_web_ui
+from node.cli.web import add_gateway, guests_option, new_guest_server, page_options, serve_web_ui
 from node.client.commands import LINE_CHARS_MAX
 from node.client.play import AutoApprover, Bot, Terminal, agree_to_offers
 from node.client.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts
@@ -42,7 +42,7 @@ from node.runtime.runtime import ProtocolRuntime
 from node.runtime.startup import serve_node
 from node.storage.config import Config, DataDir, read_config
 from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings
-from node.storage.keystore import Keys, credentials_of
+from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of, rules_of
 from node.system import is_terminal
 
@@ -453,10 +453,7 @@ async def _serve_browsers(
     guest_server: "GuestServer | None",
 ) -> None:
     """Serve the web UI if the player asked for it. With internet play, serve remote guests."""
-
-    def use_internet(server: "GuestServer") -> None:
-        server.use_internet(settings, credentials_of(keys))
-
+    use_internet = partial(add_gateway, settings=settings, keys=keys)
     if guest_server is not None:
         use_internet(guest_server)
     elif seat.page_port is not None or seat.guests is not None:

@@ -17,6 +17,8 @@ from node.network.interfaces import ADDRESS_POLL_SECONDS, is_on_local_network, l
 from node.runtime.guest_admission import GUEST_SEATS_MAX
 from node.storage.config import DataDir
 from node.storage.guest_invite import load_guest_invite
+from node.storage.internet import InternetSettings
+from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import load_table, params_of, rules_of
 from node.system import has_desktop, is_terminal
 
@@ -106,6 +108,18 @@ def table_feed(data_dir: DataDir) -> "TableFeed":
     from node.client.web.feed import TableFeed
 
     return TableFeed(data_dir.root, partial(served_table, data_dir))
+
+
+def add_gateway(server: "GuestServer", settings: InternetSettings | None, keys: Keys) -> None:
+    """Let remote guests reach `server` through a group's brokers, if it has internet play."""
+    from node.cli.guest_gateway import Gateway
+
+    if settings is not None:
+        gateway = Gateway(
+            settings.brokers, settings.secret, credentials_of(keys), server.handle_api,
+            is_seated=server.is_seated,
+        )  # fmt: skip
+        server.use_gateway(gateway.run, has_site=bool(settings.site))
 
 
 def new_guest_server(data_dir: DataDir) -> "GuestServer":

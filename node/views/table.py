@@ -383,8 +383,7 @@ def build_view(
     `membership`, every player counts as a validator. Pass the same `player_views` for all views of
     a table to speed them up.
     """
-    is_open = shown is not None and state.rules_of(shown) is not None
-    slot = shown if shown is not None and is_open else _session_of(state, me)
+    slot = _session_of(state, me) if shown is None or state.rules_of(shown) is None else shown
     session, rules = None if slot < 0 else state.sessions[slot], state.rules_of(slot)
     player_views = player_views or PlayerViews()
     players = player_views.build(state, session, names, membership)

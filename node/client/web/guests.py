@@ -14,7 +14,7 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 """
 
 from collections import defaultdict, deque
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -26,7 +26,6 @@ import trio
 
 from consensus.crypto.signing import verify
 from node.client.web.feed import TableFeed
-from node.client.web.gateway import Gateway
 from node.client.web.http import EventStream, HttpServer, Request, Response
 from node.client.web.lobby import GuestLobby, LobbyVisit
 from node.client.web.reports import csv_response, report_response
@@ -40,8 +39,6 @@ from node.client.web.routes import (
 from node.errors import INVALID_ACTION, OperatorError
 from node.replica.membership import JOIN_BYTES_MAX, validate_join_nickname, verify_join_request
 from node.runtime.guest_actions import RELAYED_BYTES_MAX
-from node.storage.internet import InternetSettings
-from transport.link import Credentials
 
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
@@ -99,7 +96,7 @@ class GuestServer(BaseServer):
         self._load_invite = load_invite
         self.is_open = trio.Event()
         """Set once `open` has succeeded."""
-        self._gateway: Gateway | None = None
+        self._run_gateway: Callable[[], Awaitable[None]] | None = None
         self._has_gateway = trio.Event()
         self._has_site = False
         self._seated_keys: frozenset[str] = frozenset()
@@ -154,37 +151,37 @@ class GuestServer(BaseServer):
             self._is_feed_running = True
             nursery.start_soon(self.feed.run)
 
-    def use_internet(self, settings: InternetSettings | None, credentials: Credentials) -> None:
-        """Let `serve_remote_guests` use a group's brokers. Only the first settings count.
+    def use_gateway(self, run: Callable[[], Awaitable[None]], *, has_site: bool) -> None:
+        """Set the function that serves remote guests. Only the first call counts.
 
         Raises:
             OperatorError: The guest invite cannot be loaded.
         """
-        if settings is None or self._gateway is not None:
+        if self._run_gateway is not None:
             return
-        self._gateway = Gateway(
-            settings.brokers, settings.secret, credentials, self.handle_api,
-            is_seated=lambda key: key.hex() in self._seated_keys,
-        )  # fmt: skip
-        if settings.site:  # The invite is then a link that phones can open.
+        if has_site:  # The invite is then a link that phones can open.
             self.feed.guest_seats = self.feed.guest_seats or DEFAULT_GUEST_SEATS
             self.feed.guest_invite = self._load_invite()
-            self._has_site = True
+        self._run_gateway, self._has_site = run, has_site
         self._has_gateway.set()
+
+    def is_seated(self, key: bytes) -> bool:
+        """Return True if `serve_remote_guests` last saw a guest with this identity key."""
+        return key.hex() in self._seated_keys
 
     async def serve_remote_guests(self) -> None:
         """Run the gateway until cancelled, starting when a remote guest may need it.
 
-        That is after `use_internet`, at once if there is a site, and otherwise once
+        That is after `use_gateway`, at once if there is a site, and otherwise once
         the table has a guest, whose page may switch to this node.
         """
         await self._has_gateway.wait()
-        assert self._gateway is not None, "the event was set"
+        assert self._run_gateway is not None, "the event was set"
         async with trio.open_nursery() as nursery:
             self._start_feed(nursery)
             while not (self._has_site or self._seated_keys):
                 await self._refresh_seats()
-            nursery.start_soon(self._gateway.run)
+            nursery.start_soon(self._run_gateway)
             while True:
                 await self._refresh_seats()
 

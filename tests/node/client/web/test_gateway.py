@@ -13,8 +13,8 @@ from trio.testing import MockClock
 
 from consensus.encoding import digest
 from netsim.model.broker import SimulatedBrokers
-from node.client.web import gateway as limits
-from node.client.web.gateway import (
+from node.cli import guest_gateway as limits
+from node.cli.guest_gateway import (
     GUEST_FRAME,
     GUEST_HEADER,
     HANDSHAKE,
@@ -38,7 +38,7 @@ SECRET = guest_secret(GROUP_SECRET)
 TOPIC = guest_topic(SECRET, NODE.identity.public_key)
 
 
-class Guest:
+class LinkClient:
     """The page's end of a link. It uses the responder's primitives, with the roles exchanged."""
 
     def __init__(self, keys: Keys = UNSEATED, claims: Keys | None = None, secret: bytes = SECRET):
@@ -54,7 +54,7 @@ class Guest:
         self.hello = GUEST_HEADER.pack(self.id, HANDSHAKE) + public + sealed
         self._inflater = zlib.decompressobj()
 
-    async def connect(self, session: BrokerSession) -> "Guest":
+    async def connect(self, session: BrokerSession) -> "LinkClient":
         self.session = session
         await session.subscribe(f"{TOPIC}/{self.id.hex()}")
         session.publish(TOPIC, self.hello)
@@ -112,7 +112,7 @@ class Host:
     async def session(self) -> BrokerSession:
         return await self.stack.enter_async_context(self.brokers.connect(self.brokers.urls[0]))
 
-    async def connect(self, guest: Guest) -> Guest:
+    async def connect(self, guest: LinkClient) -> LinkClient:
         return await guest.connect(await self.session())
 
     def publish_times(self) -> list[float]:
@@ -136,8 +136,10 @@ async def test_only_a_signature_by_a_seated_key_gives_a_link_its_own_limits(
     seat = SEATED.identity.public_key.hex()
     async with running() as host:
         for guest, address in (
-            (Guest(SEATED), seat), (Guest(UNSEATED, claims=SEATED), NEWCOMERS), (Guest(), NEWCOMERS)
-        ):  # fmt: skip
+            (LinkClient(SEATED), seat),
+            (LinkClient(UNSEATED, claims=SEATED), NEWCOMERS),
+            (LinkClient(), NEWCOMERS),
+        ):
             (await host.connect(guest)).send(FrameKind.GET)
             assert await guest.receive() == [(200, address.encode())]
         guest._noise.hash = host.gateway._links[guest.id].handshake_hash
@@ -150,11 +152,11 @@ async def test_stranger_can_neither_open_nor_disturb_nor_replay_a_link(
     autojump_clock: MockClock,
 ) -> None:
     async with running() as host:
-        guest, stranger = await host.connect(Guest()), await host.session()
+        guest, stranger = await host.connect(LinkClient()), await host.session()
         request = guest.send(FrameKind.GET)
         assert await guest.receive()
         forged = [GUEST_HEADER.pack(guest.id, number) + bytes(40) for number in (1, 2, HANDSHAKE)]
-        for datagram in (b"", guest.hello, request, Guest(secret=bytes(16)).hello, *forged):
+        for datagram in (b"", guest.hello, request, LinkClient(secret=bytes(16)).hello, *forged):
             stranger.publish(TOPIC, datagram)
         await trio.sleep(1)
         guest.send(FrameKind.GET)
@@ -168,7 +170,7 @@ async def test_stranger_can_neither_open_nor_disturb_nor_replay_a_link(
 
 async def test_lost_record_closes_the_link_and_the_guest_is_told(autojump_clock: MockClock) -> None:
     async with running() as host:
-        guest = await host.connect(Guest())
+        guest = await host.connect(LinkClient())
         guest.sent += 1
         guest.send(FrameKind.POST)
         assert await guest.receive() is None
@@ -180,7 +182,7 @@ async def test_newcomers_share_one_request_rate_that_seated_guests_do_not_pay_fo
 ) -> None:
     async with running() as host:
         *newcomers, seated = [
-            await host.connect(Guest(keys)) for keys in [UNSEATED] * 20 + [SEATED]
+            await host.connect(LinkClient(keys)) for keys in [UNSEATED] * 20 + [SEATED]
         ]
         for guest in newcomers:
             for _ in range(limits.REQUESTS_MAX):
@@ -195,7 +197,9 @@ async def test_seated_guest_has_a_limited_number_of_links_and_streams(
     autojump_clock: MockClock,
 ) -> None:
     async with running() as host:
-        *_, guest = [await host.connect(Guest(SEATED)) for _ in range(limits.SEAT_LINKS_MAX + 2)]
+        *_, guest = [
+            await host.connect(LinkClient(SEATED)) for _ in range(limits.SEAT_LINKS_MAX + 2)
+        ]
         for _ in range(limits.STREAMS_MAX + 2):
             guest.send(FrameKind.STREAM)
         await trio.sleep(1)
@@ -209,14 +213,14 @@ async def test_thousand_links_neither_bloat_the_node_nor_delay_a_seated_guest(
 ) -> None:
     async with running() as host:
         flooder = await host.session()
-        busy = [await host.connect(Guest()) for _ in range(limits.NEWCOMER_LINKS_MAX)]
+        busy = [await host.connect(LinkClient()) for _ in range(limits.NEWCOMER_LINKS_MAX)]
         for guest in busy:
             guest.send(FrameKind.STREAM)
         for _ in range(10):
             for _ in range(100):
-                flooder.publish(TOPIC, Guest().hello)
+                flooder.publish(TOPIC, LinkClient().hello)
             with trio.fail_after(0.6):  # Five round trips of 40 ms to connect, and two turns.
-                seated = await host.connect(Guest(SEATED))
+                seated = await host.connect(LinkClient(SEATED))
                 seated.send(FrameKind.GET)
                 assert await seated.receive()
             assert host.gateway.link_count <= limits.NEWCOMER_LINKS_MAX + limits.SEAT_LINKS_MAX

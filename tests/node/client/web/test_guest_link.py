@@ -1,13 +1,15 @@
 """The page's MQTT client, Noise handshake and link, in Chromium against real brokers and nodes."""
 
+import json
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncGenerator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from threading import Thread
+from threading import Event, Thread
 from typing import Any
 
 import pytest
@@ -16,7 +18,9 @@ from playwright.sync_api import Browser, Page
 
 from bench.servers import Authority, running_mosquitto, running_nats
 from netsim.cluster.genesis import build_signed_table
-from node.client.web.gateway import guest_secret
+from node.cli.guest_gateway import Gateway, guest_secret
+from node.client.web.http import EventStream, Request, Response
+from node.client.web.routes import json_response
 from node.game.params import GameParams, encode_params
 from node.replica.genesis import NO_INVITE, Join
 from node.replica.membership import Admit
@@ -24,11 +28,13 @@ from node.runtime.control_socket import open_control
 from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, write_config
 from node.storage.internet import InternetSettings, write_internet
-from node.storage.keystore import Keys, create_keys
+from node.storage.keystore import Keys, create_keys, credentials_of
 from node.storage.table_file import member_of, sign_join
 from tests.node.client.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS
 from tests.node.tables import free_ports
 from tests.transport.test_noise_psk import VECTOR
+from transport.broker.session import parse_broker_url
+from transport.link import Credentials
 
 SECRET = bytes(range(16))
 SET_UP_JS = """async () => {
@@ -40,11 +46,12 @@ SET_UP_JS = """async () => {
   };
   window.call = async (path, body) => {
     const options = body ? { method: "POST", body: fromHex(body) } : {};
+    const deadline = Date.now() + 40_000; // A node that is still starting answers 503.
     for (let attempts = 10; ; ) {
       const response = await link.fetch(`/api/v1/${path}`, options).catch((error) => {
         if (!attempts-- || error.name !== "TypeError") throw error;
       });
-      if (response && response.status !== 503) return response.json();
+      if (response && (response.status !== 503 || Date.now() > deadline)) return response.json();
     }
   };
 }"""
@@ -166,3 +173,55 @@ def test_guest_is_approved_and_then_switches_relay_and_node(
         assert call(own_view)["host"] == "Anna"
         link_to([first.url, second.url], nodes["Ben"])
         assert call(own_view)["host"] == "Ben"
+
+
+def test_page_gets_exact_events_and_only_from_the_node_with_the_identity_key(
+    phone: Page, authority: Authority
+) -> None:
+    genuine = credentials_of(Keys(bytes([1]) * 32))
+    forged = replace(genuine, sign=Keys(bytes([2]) * 32).sign_link)
+    is_done = Event()
+
+    rolls = [{"number": number, "payouts": [{"chips": number}]} for number in range(4)]
+    proof = {"descriptor": "ab" * 20, "steps": ["cd" * 20]}
+    updates = [
+        {"proof": None, "view": {"rolls": rolls[:3], "names": ["Anna"]}},
+        {"proof": proof},
+        {"proof": {**proof, "steps": ["cd" * 20, "ef"]}, "view": {"rolls": rolls[1:]}},
+        {"view": {"rolls": [{**rolls[1], "number": 9}, rolls[2]], "names": []}},
+    ]
+
+    async def events() -> AsyncGenerator[bytes, None]:
+        for update in updates:
+            yield json.dumps(update).encode()
+
+    def gateway(url: str, credentials: Credentials, name: str) -> Gateway:
+        async def handle(request: Request) -> Response | EventStream:
+            return EventStream(events()) if request.path == "/events" else json_response(name)
+
+        return Gateway([parse_broker_url(url)], SECRET, credentials, handle, is_seated=bool)
+
+    async def run(*gateways: Gateway) -> None:
+        async with trio.open_nursery() as nursery:
+            for each in gateways:
+                nursery.start_soon(each.run)
+            await trio.to_thread.run_sync(is_done.wait)
+            nursery.cancel_scope.cancel()
+
+    with (
+        running_mosquitto(authority) as first,
+        running_nats(authority) as second,
+        ThreadPoolExecutor() as pool,
+        ExitStack() as stack,
+    ):
+        impostor = gateway(first.url, forged, "impostor")
+        pool.submit(trio.run, run, impostor, gateway(second.url, genuine, "genuine"))
+        stack.callback(is_done.set)
+        target = [[first.url, second.url], SECRET.hex(), genuine.identity.hex()]
+        while not impostor.link_count:  # It may not have subscribed yet.
+            phone.evaluate("(args) => void linkTo(...args)", target)
+            assert phone.evaluate("call('table')") == "genuine"
+        text = phone.evaluate(
+            "link.fetch('/events', {headers: {Accept: 'text/event-stream'}}).then((r) => r.text())"
+        )
+        assert [json.loads(event) for event in text.split("data: ")[1:]] == updates

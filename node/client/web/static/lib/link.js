@@ -1,7 +1,7 @@
 /**
  * @file A remote guest's encrypted link to a node, through a relay (docs/protocol.md 14.7).
  *
- * The link carries the requests of docs/api.md. The other end is node/client/web/gateway.py.
+ * The link carries the requests of docs/api.md. The other end is node/cli/guest_gateway.py.
  */
 
 import { publicKey, sign, verify } from "../verify/ed25519.js";
@@ -12,6 +12,7 @@ import { concat, generateKeyPair, initiate } from "./noise.js";
 const SIGNATURE_PREFIX = new TextEncoder().encode("bitcraps/1\x09"); // The domain LINK.
 const [PING, GET, POST, STREAM, CANCEL, SEAT] = [0, 1, 2, 3, 4, 5]; // Frames to the node.
 const [EVENT, END] = [0, 1]; // Frames from the node. Any other kind is an HTTP status.
+const SAME = "\0";
 const LINK_ID_BYTES = 8;
 const FRAME_HEADER_BYTES = 10;
 const HANDSHAKE = 0xffff_ffff; // The sequence number of both handshake messages.
@@ -52,6 +53,33 @@ const proveSeat = (hash) =>
 const uint32 = (value) => [24, 16, 8, 0].map((shift) => (value >>> shift) & 0xff);
 const viewOf = (bytes) => new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+/** Return `delta` with its references to `old` resolved: see node/client/web/event_delta.py. */
+function expand(delta, old) {
+  if (delta === SAME) return old;
+  if (Array.isArray(delta))
+    return delta.map((item, index) =>
+      typeof item === "string" && item.startsWith(SAME)
+        ? old[index + Number(item.slice(1))]
+        : expand(item, old?.[index]),
+    );
+  if (delta === null || typeof delta !== "object") return delta;
+  const entries = Object.entries(delta).map(([key, value]) => [key, expand(value, old?.[key])]);
+  return Object.fromEntries(entries);
+}
+
+/** Return a function that turns each frame of one stream into a server-sent event. */
+function createEventDecoder() {
+  let state = { view: {} };
+  return (body) => {
+    if (!body.length) return new TextEncoder().encode(":\n\n");
+    const update = expand(JSON.parse(new TextDecoder().decode(body)), state);
+    state = { ...state, ...update, view: { ...state.view, ...update.view } };
+    const event = new TextEncoder().encode(`data: ${JSON.stringify(update)}\n\n`);
+    if (event.length > RESPONSE_BYTES_MAX) throw new RangeError("the event is too large");
+    return event;
+  };
+}
 
 /** Sends API requests to one node. It connects on the first request, and again after a failure. */
 export class GuestLink {
@@ -226,6 +254,7 @@ class Session {
         cancel();
         request.fail(signal.reason);
       };
+      const decodeEvent = createEventDecoder();
       const request = {
         events: null, // The controller of the response's body, once it is an event stream.
         fail(error) {
@@ -238,7 +267,7 @@ class Session {
             const start = (controller) => void (request.events = controller);
             resolve(new Response(new ReadableStream({ start, cancel: () => void cancel() })));
           }
-          if (status === EVENT) return request.events.enqueue(body);
+          if (status === EVENT) return request.events.enqueue(decodeEvent(body));
           if (status === END) request.events.close();
           else resolve(new Response(body, { status }));
           forget();

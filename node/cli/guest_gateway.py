@@ -1,7 +1,7 @@
 """Gateway for remote guests: serves the guest API over encrypted links through MQTT brokers.
 
-PROTOCOL 14.7 specifies the link, and `static/lib/link.js` is its other end. The gateway has its own
-connection to each broker, so guests cannot use up the publishes that consensus needs.
+PROTOCOL 14.7 specifies the link, and the page's `lib/link.js` is its other end. The gateway has its
+own connection to each broker, so guests cannot use up the publishes that consensus needs.
 
 A broker hides IP addresses, so limits apply to a *caller*. Each guest who proves the key of a seat
 is one caller. All other links together are the caller `NEWCOMERS`. A thousand links thus get no
@@ -20,6 +20,7 @@ from struct import Struct
 import trio
 
 from consensus.encoding import digest
+from node.client.web.event_delta import EventEncoder
 from node.client.web.http import (
     REQUESTS_BURST,
     REQUESTS_PER_SECOND,
@@ -436,9 +437,10 @@ def _parse_request(kind: int, content: bytes, address: str) -> Request:
 
 async def _stream_events(link: GuestLink, request_id: int, stream: EventStream) -> None:
     """Send events one at a time, so that a link which waits for its turn skips old states."""
+    encoder = EventEncoder()
     await link.send(request_id, EVENT, b"")
     async with aclosing(stream.events) as events:
         async for event in events:
-            await link.send(request_id, EVENT, b"data: " + event + b"\n\n" if event else b":\n\n")
+            await link.send(request_id, EVENT, encoder.encode(event))
             await link.drain()
     await link.send(request_id, END, b"")
