@@ -20,6 +20,7 @@ from node.client.web.lobby import (
     SeatRequest,
     WaitingGuest,
     WaitingList,
+    internet_notice,
 )
 from node.client.web.routes import guest_link
 from node.errors import OperatorError
@@ -30,6 +31,7 @@ from node.network.invite import TABLE_INVITE, Invite
 from node.network.lobby import DECLINES_PER_ADDRESS, OpenLobby
 from node.network.lobby_messages import LOBBY_GUESTS_MAX, LobbyView
 from node.network.mdns import DiscoveredTable, browse_tables
+from node.network.site_link import site_link
 from node.replica.names import normalize_name
 from transport.base import parse_address
 
@@ -50,8 +52,11 @@ class HostedLobby:
     `run` going until that returns.
     """
 
-    def __init__(self, guest_server: GuestServer, on_change: Callable[[], None]) -> None:
-        """Create the lobby. `on_change` is called whenever `state` may have changed."""
+    def __init__(
+        self, guest_server: GuestServer, identity: bytes, on_change: Callable[[], None]
+    ) -> None:
+        """Create the lobby of the host `identity`. `on_change` is called if `state` may differ."""
+        self._identity = identity
         self._guest_server = guest_server
         self._on_change = on_change
         self._guests = WaitingList(LOBBY_GUESTS_MAX, DECLINES_PER_ADDRESS)
@@ -87,24 +92,36 @@ class HostedLobby:
         """Return the lobby as the host sees it, or None before it is open."""
         if self._lobby is None or (view := self._view) is None:
             return None
-        address = "" if self._is_closed else self._guest_server.feed.guest_address
-        invite = self._guest_invite
+        address, phone_link, link = self._links(view)
+        warning = view.relay_warning or view.version_text
         computers = self._lobby.requests().items()
         phones = self._guests.with_status("waiting")
         return replace(
             self._public_state(view.nicknames[0]),
             is_host=True,
-            link=guest_link(address, invite, view.invite) if address else view.invite,
+            link=link,
             address=address,
             # Phones do not need the table's invite, and a smaller code scans from farther away.
-            qr=_qr_rows(guest_link(address, invite)) if address else (),
+            qr=_qr_rows(phone_link) if phone_link else (),
             requests=(
                 *(SeatRequest(identity.hex(), name, "computer") for identity, name in computers),
                 *(SeatRequest(guest.id, guest.name, "phone") for guest in phones),
             ),
-            notice=(view.version_text and as_sentence(view.version_text))
-            or ("" if address else NO_PHONES if self._is_closed else NO_NETWORK),
+            notice=(warning and as_sentence(warning))
+            or ("" if phone_link else NO_PHONES if self._is_closed else NO_NETWORK),
+            internet_notice=internet_notice(view.internet, is_host=not self._is_closed),
         )
+
+    def _links(self, view: LobbyView) -> tuple[str, str, str]:
+        """Return the address that phones can type, their link, and the link for everyone."""
+        if self._is_closed:
+            return "", "", view.invite
+        if phone_link := site_link(view.internet, self._identity):
+            return "", phone_link, site_link(view.internet, self._identity, view.invite)
+        if not (address := self._guest_server.feed.guest_address):
+            return "", "", view.invite
+        invite = self._guest_invite
+        return address, guest_link(address, invite), guest_link(address, invite, view.invite)
 
     def start(self) -> None:
         """Start the game with the players who have arrived. Raises `OperatorError` if too early."""
@@ -163,7 +180,7 @@ class HostedLobby:
         return tuple(guest.name for guest in self._guests.with_status("seated"))
 
     def _public_state(self, viewer: str) -> LobbyState:
-        view = replace(self._require_open()[1], guests=self._seated_names())
+        view = replace(self._require_open()[1], guests=self._seated_names(), internet=None)
         state = joined_lobby_state(view, viewer)
         assert state is not None, "the host's own view has its name and a preview"
         return state
@@ -184,6 +201,7 @@ def joined_lobby_state(view: LobbyView, nickname: str) -> LobbyState | None:
         terms=_terms(view.preview.params),
         players=(*computers, *phones),
         tolerated=faults_tolerated(len(view.nicknames)),
+        internet_notice=internet_notice(view.internet, is_host=False),
     )
 
 

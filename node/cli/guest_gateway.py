@@ -29,6 +29,7 @@ from node.client.web.http import (
     Request,
     Response,
 )
+from node.network.site_link import guest_secret
 from node.replica.rate_limit import TokenBucket
 from transport.broker import session as broker
 from transport.broker.mqtt import connect_broker
@@ -94,11 +95,6 @@ class FrameKind(enum.IntEnum):
     STREAM = 3
     CANCEL = 4
     SEAT = 5
-
-
-def guest_secret(rendezvous_secret: bytes) -> bytes:
-    """Return the secret of a group's guest links. It does not reveal the rendezvous secret."""
-    return digest("guest-link", rendezvous_secret)[:16]
 
 
 def guest_topic(secret: bytes, identity: bytes) -> str:

@@ -13,6 +13,7 @@ from functools import partial
 from typing import TypeAlias
 
 import click
+import msgspec
 import trio
 
 from node.cli.app_lobby import HostedLobby, NearbyTables, joined_lobby_state, joining_progress
@@ -35,8 +36,9 @@ from node.client.web.app_server import AppServer, JoinTableRequest, PracticeRequ
 from node.client.web.app_state import AppFeed, EarlierGame
 from node.client.web.feed import TableFeed
 from node.client.web.guests import DEFAULT_GUEST_SEATS, GuestServer
+from node.client.web.lobby import internet_notice
 from node.errors import OperatorError, printable_line
-from node.group.new_table import TableRequest, table_settings
+from node.group.new_table import TableForm, TableRequest, table_form, table_settings
 from node.group.result_store import ResultStore
 from node.network.invite import Invite, OtherRulesError, parse_invite
 from node.network.join import report_version
@@ -49,7 +51,7 @@ from node.runtime.stored_reports import StoredReports
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
 from node.storage.files import is_locked
-from node.storage.internet import InternetOptions
+from node.storage.internet import InternetOptions, choose_internet
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
 
@@ -176,7 +178,23 @@ class Launcher:
     def _begin(self, activity: Activity, progress: str) -> None:
         self._activity_scope, self._at_home = trio.CancelScope(), trio.Event()
         self._send_activity.send_nowait(activity)
-        self._app.update(stage="joining", progress=progress, error="", games=(), nearby=())
+        self._app.update(
+            stage="joining", progress=progress, error="", games=(), nearby=(), internet_notice=""
+        )
+
+    def table_form(self) -> TableForm:
+        """Return the New table form, with this player's settings for internet play."""
+        form, is_on = table_form(), False
+        try:
+            config = player_config(self._data_dir, None, None, (), ask=False)
+            saved = self._internet.over(config.internet)
+            is_on = bool(saved.enabled)
+            internet = choose_internet(InternetOptions(enabled=True), saved, is_new_table=True)
+            notice = internet_notice(internet, is_host=True)
+        except OperatorError as error:
+            notice = as_sentence(str(error))
+        defaults = msgspec.structs.replace(form.defaults, internet=is_on)
+        return replace(form, defaults=defaults, internet_notice=notice)
 
     async def create_table(self, request: TableRequest) -> None:
         """Begin to open a lobby. A table with an earlier game's name belongs to the same group."""
@@ -190,7 +208,9 @@ class Launcher:
             group=last.group if last else None,
             previous=last.chain_id if last else b"",
         )
-        self._begin(partial(self._host, self._player(request.nickname), plan), "Opening the table…")
+        seat = replace(DEFAULT_SEAT, internet=InternetOptions(enabled=request.internet))
+        player = self._player(request.nickname)
+        self._begin(partial(self._host, player, plan, seat), "Opening the table…")
 
     def join(self, request: JoinTableRequest) -> None:
         """Begin to join a table, or to return to it if the player already has it."""
@@ -210,6 +230,7 @@ class Launcher:
             self._begin(partial(self._join, player, invite), "Looking for the table…")
         else:
             self._begin(partial(self._return_to, player, stored, invite), "Returning to the table…")
+        self._app.update(internet_notice=internet_notice(invite.internet, is_host=False))
 
     def resume(self, request: ResumeRequest) -> None:
         """Begin to return to an unfinished game."""
@@ -251,7 +272,7 @@ class Launcher:
             raise OperatorError("you are not hosting a lobby")
         return self._lobby
 
-    async def _host(self, player: LocalPlayer, plan: NewTable) -> str:
+    async def _host(self, player: LocalPlayer, plan: NewTable, seat: SeatOptions) -> str:
         def show() -> None:
             if (state := lobby.state()) is not None:
                 self._app.update(stage="lobby", lobby=state, progress="")
@@ -263,12 +284,12 @@ class Launcher:
         async with offer_guests(self.server, self._data_dir) as guests:
             guests.app.update(stage="lobby")
             await self._start_guest_server()
-            self._lobby = lobby = HostedLobby(guests, show)
+            self._lobby = lobby = HostedLobby(guests, player.keys.identity.public_key, show)
             try:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(lobby.run)
                     table = await host_table(
-                        player, plan, DEFAULT_SEAT, on_change=on_change, start=lobby.start,
+                        player, plan, seat, on_change=on_change, start=lobby.start,
                         run_lobby=partial(host_lobby, on_open=lobby.attach),
                     )  # fmt: skip
                     nursery.cancel_scope.cancel()
@@ -375,7 +396,7 @@ async def _has_running_node(data_dir: DataDir) -> bool:
 
 def _parse_link(text: str) -> Invite:
     """Return the invite in a pasted link or message. Raises `OperatorError`."""
-    if "#invite=" in text and "table=" not in text:
+    if ("#invite=" in text or "#node=" in text) and "table=" not in text:
         raise OperatorError(
             "this link is for phones: open it in a browser, or ask the host to copy the full link"
         )

@@ -48,10 +48,11 @@ from node.game.rules import GameRules
 from node.group.new_table import default_table_name
 from node.group.result_store import ResultStore
 from node.group.table_rules import describe_params
-from node.network.invite import Invite, OtherRulesError
+from node.network.invite import Invite, OtherRulesError, parse_invite
 from node.network.join import report_version
 from node.network.lobby import host as host_lobby
 from node.network.lobby_messages import LobbyView
+from node.network.site_link import site_link
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name
 from node.runtime.lobby_control import LobbyRequest, ask_lobby
@@ -385,7 +386,8 @@ class _LobbyConsole:
         """Print lobby changes: the invite to standard output, the rest to standard error."""
         if lobby.invite and lobby.seats > 1 and not self._invite_printed:
             self._invite_printed = True
-            print_invite(lobby.invite, qr=self._qr)
+            host = parse_invite(lobby.invite).host
+            print_invite(site_link(lobby.internet, host, lobby.invite), qr=self._qr)
             click.echo(
                 "Share this invite. Anyone who has it can join with `bitcraps join`.",
                 err=True,

@@ -15,7 +15,7 @@ from node.errors import OperatorError
 from node.group.table_rules import rule_settings
 from node.network.interfaces import ADDRESS_POLL_SECONDS, is_on_local_network, local_addresses
 from node.runtime.guest_admission import GUEST_SEATS_MAX
-from node.storage.config import DataDir
+from node.storage.config import DataDir, load_internet
 from node.storage.guest_invite import load_guest_invite
 from node.storage.internet import InternetSettings
 from node.storage.keystore import Keys, credentials_of
@@ -100,6 +100,7 @@ def served_table(data_dir: DataDir) -> "ServedTable":
     return ServedTable(
         rules_of(table), table.chain_id, prove, partial(find_roll, table_dir),
         table.descriptor.group, rule_settings(params_of(table), rules_of(table)),
+        load_internet(table_dir),
     )  # fmt: skip
 
 
@@ -146,11 +147,10 @@ async def offer_guests(
     async def follow_address() -> None:
         while True:
             await trio.sleep(ADDRESS_POLL_SECONDS)
-            if await server.refresh_guest_address():
+            if await server.refresh_guest_address() and not server.feed.site_link:
                 notify("This computer's address has changed, so guests need the new QR code.")
                 if guests is not None:
-                    link = server.feed.guest_address, server.feed.guest_invite
-                    notify(_guest_invitation(*link, guests))
+                    notify(_guest_invitation(server.feed, guests))
 
     async with server.offering_guests(guest_server), trio.open_nursery() as nursery:
         nursery.start_soon(follow_address)
@@ -160,8 +160,9 @@ async def offer_guests(
 
 async def invite_guests(server: "OwnerServer", seats: int) -> None:
     """Start the guest server, and print its link and QR code. Raises `OperatorError`."""
-    address = await server.start_guest_server(seats)
-    click.echo(_guest_invitation(address, server.feed.guest_invite, seats), err=True)
+    await server.start_guest_server(seats)
+    await server.feed.started.wait()  # The feed learns the site's link from the node.
+    click.echo(_guest_invitation(server.feed, seats), err=True)
 
 
 def print_link(link: str) -> None:
@@ -187,20 +188,21 @@ def _lan_host() -> str:
     return f"[{ip}]" if ip.version == 6 else str(ip)
 
 
-def _guest_invitation(address: str, invite: str, seats: int) -> str:
+def _guest_invitation(feed: "TableFeed", seats: int) -> str:
     """Return the guest link and its QR code, colored to scan on light and dark terminals."""
     import segno
 
     from node.client.web.routes import guest_link
 
-    link = guest_link(address, invite)
+    link = feed.site_link or guest_link(feed.guest_address, feed.guest_invite)
     qr_text = StringIO()
     segno.make_qr(link).terminal(qr_text, border=2, compact=True)
     lines = [
         click.style(line, fg="bright_white", bg="black") for line in qr_text.getvalue().splitlines()
     ]
     subject = "One guest" if seats == 1 else f"{seats} guests"
-    return "\n".join((f"{subject} on your Wi-Fi can join from a phone: {link}", *lines))
+    place = "anywhere" if feed.site_link else "on your Wi-Fi"
+    return "\n".join((f"{subject} {place} can join from a phone: {link}", *lines))
 
 
 def has_local_browser() -> bool:

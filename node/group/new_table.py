@@ -80,6 +80,7 @@ class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         max_bet: The maximum of any bet except odds.
         pace: The id of a pace.
         rules: Values by rule name, as for `--rule`. They override the preset, limits and pace.
+        internet: Whether players can join over the internet, through a relay.
     """
 
     nickname: str
@@ -90,6 +91,7 @@ class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     max_bet: int = 500
     pace: str = "normal"
     rules: dict[str, str] = {}
+    internet: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +108,11 @@ class RuleField:
 
 @dataclass(frozen=True, slots=True)
 class TableForm:
-    """The contents of the New table form. `rules` has the other rules of each game, by its name."""
+    """The contents of the New table form.
+
+    `rules` has the other rules of each game, by its name. `internet_notice` names the servers that
+    a table with internet play would use, or says why there are none.
+    """
 
     defaults: TableRequest
     presets: tuple[Preset, ...]
@@ -114,6 +120,7 @@ class TableForm:
     rules: Mapping[str, tuple[RuleField, ...]]
     name_chars_max: int = NAME_CHARS_MAX
     name_suffix: str = TABLE_SUFFIX
+    internet_notice: str = ""
 
 
 @cache

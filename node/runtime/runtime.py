@@ -30,8 +30,9 @@ from node.game.receipts import Receipt, ReceiptCode, RollResult
 from node.group.result_store import ResultStore
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.admission import AdmissionServer
-from node.network.invite import Invite
+from node.network.invite import Invite, parse_invite
 from node.network.mesh import Contact, Mesh
+from node.network.site_link import site_link
 from node.network.table_offer import TableOffer
 from node.replica.effects import (
     BlockExecuted,
@@ -363,10 +364,10 @@ class ProtocolRuntime:
         return self.submissions.submit_nowait(operation, callback)
 
     def invite(self) -> str:
-        """Return a single-use invite to this table. Raises `OperatorError` if not allowed."""
-        return self.admission.invite(
-            self.replica.final.membership, self.replica.player, self._wall_ms(), self.mesh.internet
-        )
+        """Return a single-use invite, as a link if there is a site. Raises `OperatorError`."""
+        membership, player = self.replica.final.membership, self.replica.player
+        invite = self.admission.invite(membership, player, self._wall_ms(), self.mesh.internet)
+        return site_link(self.mesh.internet, parse_invite(invite).host, invite)
 
     def nearby_invite(self, address: str) -> Invite | None:
         """Return the open invite for nearby players, or None if the table accepts no one."""

@@ -15,7 +15,7 @@ from node.client.web.reports import ReportSource, route_reports
 from node.client.web.routes import error_response, json_response
 from node.client.web.server import OwnerServer
 from node.errors import OperatorError
-from node.group.new_table import TableRequest, table_form
+from node.group.new_table import TableForm, TableRequest
 
 T = TypeVar("T")
 
@@ -42,6 +42,9 @@ class ResumeRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 class AppActions(Protocol):
     """What the page can ask of the app. Each method raises `OperatorError` to refuse."""
+
+    def table_form(self) -> TableForm:
+        """Return the contents of the New table form."""
 
     async def create_table(self, request: TableRequest) -> None:
         """Begin to open a lobby."""
@@ -85,7 +88,7 @@ class AppServer(OwnerServer):
     ) -> Response | EventStream:
         """Handle the routes under `app`. Each action is answered with the resulting state."""
         if (request.method, *path) == ("GET", "app", "rules"):
-            return json_response(table_form())
+            return json_response(self._actions.table_form())
         if (request.method, *path[:1]) == ("POST", "app"):
             try:
                 if await self._act(path[1:], request.body):

@@ -46,6 +46,7 @@ class AppState:
         practice: True at a practice table, which is deleted afterwards.
         error: One sentence on why the app has returned to Home, or "".
         progress: One sentence on what the app is waiting for, or "".
+        internet_notice: In the stage `joining`, which servers the invite names, or "".
         lobby: The lobby, in the stage `lobby`.
         nearby: The tables on the local network, in the stage `home`.
         games: The earlier games, newest first, in the stage `home`.
@@ -57,6 +58,7 @@ class AppState:
     practice: bool = False
     error: str = ""
     progress: str = ""
+    internet_notice: str = ""
     lobby: LobbyState | None = None
     nearby: tuple[NearbyTable, ...] = ()
     games: tuple[EarlierGame, ...] = ()

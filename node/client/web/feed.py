@@ -13,6 +13,7 @@ from pathlib import Path
 import msgspec
 import trio
 
+from node.client.web.lobby import internet_notice
 from node.errors import OperatorError
 from node.game.craps.board import POINT
 from node.game.craps.felt import bets_off, box_labels, combinations
@@ -27,6 +28,7 @@ from node.game.felt import (
 )
 from node.game.receipts import BlockResult
 from node.game.rules import Bet, BetKey, Board, GameRules
+from node.network.site_link import site_link
 from node.replica.effects import BlockExecuted, DiceRevealed
 from node.replica.replica import DEFER_MS_MAX
 from node.runtime.control import NodeAccess
@@ -34,6 +36,7 @@ from node.runtime.control_socket import open_control
 from node.runtime.events import VIEW_EVENTS, EventsDropped
 from node.runtime.inspection import SettledRoll
 from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
+from node.storage.internet import InternetSettings
 from node.views.table import TableView
 
 BATCH_SECONDS = 0.2
@@ -74,6 +77,8 @@ class PageState:
         has_shooter_bet: True if the viewer's bets would allow them to roll.
         guest_address: The address of this node's guest server, or "" if it is not running.
         guest_invite: The secret in the guests' QR code. It is "" for every viewer but the owner.
+        site_link: The https link for phones, or "" without a site. Only the owner gets it.
+        internet_notice: For the owner, which servers internet play uses, or "" if it is off.
         full: True if the table has as many guests as this node offers seats.
         node_error: Why the node is unreachable, or "". If set, the other fields are the last known
             values.
@@ -94,6 +99,8 @@ class PageState:
     has_shooter_bet: bool = False
     guest_address: str = ""
     guest_invite: str = ""
+    site_link: str = ""
+    internet_notice: str = ""
     full: bool = False
     node_error: str = ""
     proof: "BlockReply | None" = None
@@ -207,6 +214,7 @@ class ServedTable:
     find_roll: FindRoll
     group: bytes = b""
     terms: tuple[str, ...] = ()
+    internet: InternetSettings | None = None
 
 
 class TableFeed:
@@ -228,6 +236,8 @@ class TableFeed:
         """The name of the player who runs the node, or "" before the first connection."""
         self.guest_address = ""
         self.guest_invite = ""
+        self.site_link = ""
+        """The https link with which phones reach this node, or "" if the table has no site."""
         self.guest_seats = 0
         """The number of guest seats to set at a node that has none, such as after its restart."""
         self.started = trio.Event()
@@ -289,6 +299,7 @@ class TableFeed:
         """Switch a running feed to the node in `data_dir`, and wait until it is connected."""
         self._data_dir, self._load_table = data_dir, load_table
         self._node, self._loaded_table, self._connected = None, None, trio.Event()
+        self.site_link = ""
         self._connection.cancel()
         await self._connected.wait()
 
@@ -314,6 +325,9 @@ class TableFeed:
         view = await node.view()
         self._follow_move(view)
         self.host = view.own.name
+        if view.me >= 0:
+            identity = bytes.fromhex(view.member_keys[view.me])
+            self.site_link = site_link(self._table.internet, identity)
         if self.guest_address:
             await node.set_guest_address(self.guest_address)
         # The option of a server that has just started overrides what an earlier one has set.
@@ -469,6 +483,8 @@ class TableFeed:
             terms=self._table.terms,
             guest_address=self.guest_address,
             guest_invite="" if member else self.guest_invite,
+            site_link="" if member else self.site_link,
+            internet_notice="" if member else internet_notice(self._table.internet, is_host=True),
             full=0 < view.guest_seats <= guests,
             proof=self._proof,
         )

@@ -17,8 +17,20 @@ import msgspec
 from node.errors import OperatorError
 from node.replica.names import name_key, validate_name
 from node.runtime.guest_admission import REQUEST_SECONDS, UNINVITED_MAX
+from node.storage.internet import InternetSettings
 
 DeviceKind: TypeAlias = Literal["computer", "phone"]
+NO_SITE = (
+    "Phones outside your Wi-Fi cannot join until you publish the page that `bitcraps site` writes "
+    "and start BitCraps with --site."
+)
+
+
+def internet_notice(internet: InternetSettings | None, *, is_host: bool) -> str:
+    """Return the sentences that name a table's servers. A host also learns of a missing site."""
+    if internet is None:
+        return ""
+    return f"{internet.notice} {NO_SITE}" if is_host and not internet.site else internet.notice
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,10 +65,11 @@ class LobbyState:
         players: The computers and then the phones, each in order of arrival.
         tolerated: How many of the computers may go offline without pausing the game.
         link: The link for phones and computers, or only the invite if phones cannot join.
-        address: The guest server's `host:port`, or "" if phones cannot join.
+        address: The guest server's `host:port`, or "" if phones cannot join or use the site.
         qr: The QR code for phones as rows of "0" and "1", without a margin.
         requests: The players who wait for the host's approval.
-        notice: Why phones cannot join, or that players use different versions; otherwise "".
+        notice: A problem with the relays or versions, or why phones cannot join; otherwise "".
+        internet_notice: On a computer, which servers internet play uses, or "" if it is off.
     """
 
     table: str
@@ -70,6 +83,7 @@ class LobbyState:
     qr: tuple[str, ...] = ()
     requests: tuple[SeatRequest, ...] = ()
     notice: str = ""
+    internet_notice: str = ""
 
 
 @dataclass(frozen=True, slots=True)

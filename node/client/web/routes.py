@@ -27,9 +27,10 @@ from node.client.web.http import WRONG_HOST, EventStream, Request, Response, is_
 from node.errors import OperatorError
 from node.game.odds import entry_statistics
 from node.game.receipts import describe
+from node.network.site_link import API_VERSION
 from node.replica.effects import SubmissionResult
 
-API = "/api/v1"
+API = f"/api/{API_VERSION}"
 PROOFS_KEPT = 32
 """Number of proof responses that are cached."""
 _STATIC_FILES = resources.files("node.client.web") / "static"
@@ -69,7 +70,7 @@ class BaseServer(ABC):
         """Create a server for the table whose updates `feed` supplies."""
         self.feed = feed
         self.app = AppFeed()
-        self._files = dict(_read_files())
+        self._files = dict(read_static_files())
         self._odds_cache: dict[tuple[bytes, str], OddsReply] = {}
         self._proof_cache: dict[str, Response] = {}
 
@@ -118,7 +119,11 @@ class BaseServer(ABC):
     def _serve_file(self, request: Request) -> Response:
         if request.method not in {"GET", "HEAD"}:
             return Response(405, headers=(("Allow", "GET"),))
-        if request.path == "/guests.svg" and self.feed.guest_address:
+        if request.path == "/guests.svg" and (link := query_parameter(request, "link")):
+            # The request must contain the link, because that holds a secret.
+            if secrets.compare_digest(link.encode(), self.feed.site_link.encode()):
+                return Response(200, _qr_svg(link), _CONTENT_TYPES[".svg"])
+        elif request.path == "/guests.svg" and self.feed.guest_address:
             # Anyone can request this file, so it contains the invite only if the request does.
             invite = self.feed.guest_invite if self.has_guest_invite(request) else ""
             link = guest_link(self.feed.guest_address, invite)
@@ -249,13 +254,13 @@ def error_response(status: int, text: str) -> Response:
     return json_response({"error": text}, status)
 
 
-def _read_files(
+def read_static_files(
     directory: Traversable = _STATIC_FILES, prefix: str = "/"
 ) -> Iterator[tuple[str, Response]]:
     """Yield the URL path and the response for each static file in `directory` and below."""
     for file in directory.iterdir():
         if file.is_dir():
-            yield from _read_files(file, f"{prefix}{file.name}/")
+            yield from read_static_files(file, f"{prefix}{file.name}/")
         elif content_type := _CONTENT_TYPES.get(PurePosixPath(file.name).suffix):
             path = prefix + file.name.removesuffix("index.html")
             yield path, Response(200, file.read_bytes(), content_type)

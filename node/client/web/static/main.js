@@ -4,9 +4,13 @@ import { isBigScreen, isOwner, watchApp } from "./lib/api.js";
 import { keepAwake } from "./lib/cues.js";
 import { refreshSheet } from "./lib/dialog.js";
 import { $, onRedraw, patch } from "./lib/dom.js";
+import { formatList } from "./lib/format.js";
+import { isLinkSupported } from "./lib/link.js";
+import { isOnSite, linkedTable } from "./lib/site.js";
 import { app, game, setApp } from "./lib/store.js";
 import * as home from "./screens/home/home.js";
 import * as lobby from "./screens/lobby/lobby.js";
+import { greeting, guestScreen } from "./screens/lobby/parts.js";
 import * as manage from "./screens/manage/manage.js";
 import * as results from "./screens/results/results.js";
 import { connectBigScreen } from "./screens/table/big_screen.js";
@@ -50,5 +54,15 @@ async function followApp() {
   isFollowing = false;
 }
 
+/** On a static site, say which relays the page contacts, or why it cannot reach a table. */
+async function openLink() {
+  const key = !linkedTable ? "noLink" : (await isLinkSupported()) ? "searching" : "unsupported";
+  const relays = formatList(linkedTable?.relayHosts ?? []);
+  patch($("screen"), guestScreen("", greeting(key, { relays })));
+  $("table").hidden = true;
+  if (key === "searching") followApp();
+}
+
 onRedraw(draw);
-followApp();
+if (isOnSite) openLink();
+else followApp();

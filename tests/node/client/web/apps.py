@@ -20,8 +20,8 @@ State = dict[str, Any]
 class App:
     """An app process. `link` is the URL of its page, with the token."""
 
-    def __init__(self, data_dir: Path) -> None:
-        self.data_dir = data_dir
+    def __init__(self, data_dir: Path, *options: str) -> None:
+        self.data_dir, self._options = data_dir, options
         self.start()
 
     def __enter__(self) -> Self:
@@ -32,8 +32,9 @@ class App:
 
     def start(self) -> None:
         """Start the process, or start it again after `kill`."""
+        options = ("--no-browser", "--data", str(self.data_dir), *self._options)
         self.process = subprocess.Popen(
-            [sys.executable, "-P", "-m", "node", "app", "--no-browser", "--data", self.data_dir],
+            [sys.executable, "-P", "-m", "node", "app", *options],
             stdin=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
             encoding="utf-8",
@@ -111,8 +112,8 @@ class App:
 
 
 @contextmanager
-def running_app(data_dir: Path) -> Iterator[App]:
+def running_app(data_dir: Path, *options: str) -> Iterator[App]:
     """Run the app of a new player, whose node listens only on loopback."""
     write_config(DataDir(data_dir), data_dir.name, "127.0.0.1:0")
-    with App(data_dir) as app:
+    with App(data_dir, *options) as app:
         yield app

@@ -22,10 +22,10 @@ from node.cli.guest_gateway import (
     NODE_FRAME,
     FrameKind,
     Gateway,
-    guest_secret,
     guest_topic,
 )
 from node.client.web.http import REQUESTS_BURST, EventStream, Request, Response
+from node.network.site_link import guest_secret
 from node.storage.keystore import Keys, credentials_of
 from transport.broker.session import BrokerSession
 from transport.noise_psk import PskResponder

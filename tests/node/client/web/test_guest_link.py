@@ -18,10 +18,11 @@ from playwright.sync_api import Browser, Page
 
 from bench.servers import Authority, running_mosquitto, running_nats
 from netsim.cluster.genesis import build_signed_table
-from node.cli.guest_gateway import Gateway, guest_secret
+from node.cli.guest_gateway import Gateway
 from node.client.web.http import EventStream, Request, Response
 from node.client.web.routes import json_response
 from node.game.params import GameParams, encode_params
+from node.network.site_link import guest_secret
 from node.replica.genesis import NO_INVITE, Join
 from node.replica.membership import Admit
 from node.runtime.control_socket import open_control

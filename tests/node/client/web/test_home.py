@@ -77,6 +77,14 @@ def test_refused_form_names_the_value_and_keeps_the_entries(home: Page, app: App
     assert lobby["terms"] == "Crapless · 5x odds · Bets 10-500 · Buy-in 2,500"
 
 
+def test_form_offers_internet_play_and_says_why_it_is_unavailable(home: Page) -> None:
+    press(home, "New table")
+    expect(home.get_by_role("radio", name="This Wi-Fi")).to_be_checked()
+    home.get_by_role("radio", name="Over the internet").check()
+    expect(home.get_by_text("turns the built-in relays off")).to_be_visible()
+    assert_accessible(home)
+
+
 def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None:
     press(home, "New table")
     home.get_by_label("Table name").fill("<b>Friday</b>")

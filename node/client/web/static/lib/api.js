@@ -1,6 +1,9 @@
 /** @file Client for the node's HTTP API and event stream (docs/api.md), with guest failover. */
 
-import { sessionStorage } from "./storage.js";
+import { fromHex } from "../verify/proof.js";
+import { GuestLink } from "./link.js";
+import { isOnSite, linkedTable } from "./site.js";
+import { localStorage, sessionStorage } from "./storage.js";
 
 const API = "/api/v1/";
 const IDLE_TIMEOUT_MS = 10_000; // The node sends a heartbeat every 5 s.
@@ -12,11 +15,12 @@ const HOST_CHECK_MS = 3_000; // After a failover, the interval between requests 
 export const retryDelay = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS));
 
 // Secrets arrive in the URL's fragment. They are saved so that a reload of the tab works.
-const linkedInvite = new URLSearchParams(location.hash.slice(1)).get("invite");
+const fragment = isOnSite ? "" : location.hash.slice(1); // site.js reads a site's link.
+const linkedInvite = new URLSearchParams(fragment).get("invite");
 if (linkedInvite !== null) {
   sessionStorage.setItem("invite", linkedInvite);
   history.replaceState(null, "", location.pathname + location.search);
-} else if (location.hash) sessionStorage.setItem("secret", location.hash.slice(1));
+} else if (fragment) sessionStorage.setItem("secret", fragment);
 
 /** The guest invite from the QR code, or "" if the guest typed the address. */
 export let guestInvite = linkedInvite ?? sessionStorage.getItem("invite") ?? "";
@@ -38,40 +42,63 @@ addEventListener("hashchange", () => location.reload());
 
 /* ---- Failover to another member's guest server ---- */
 
-// A fallback is a guest server other than the one that served this page. The guest has not chosen
-// to trust it (docs/threat-model.md).
+// The original server is the one that served this page, or on a static site the node in the link.
+// A fallback is any other. The guest has not chosen to trust it (docs/threat-model.md).
 
-let server = { url: "", requests: new AbortController() }; // In use; "" served this page.
+let server = { url: "", requests: new AbortController() }; // In use; "" is the original.
 let guestServers = []; // [name, address] of each member's, as listed by the original server.
-let fallbackAddresses = []; // The other members' guest servers.
+// `fallbacks` has [name, url] of the other members. On a static site the url is an identity key,
+// and the list is saved, because the page can be reloaded while the host is offline.
+let { group = "", fallbacks = [] } = JSON.parse(localStorage.getItem("fallbacks")) ?? {};
 let failoverFrame = null; // Its CSP allows requests to them: see node/client/web/guests.py.
 
-/** Return true if the page is using a server other than the one that served it. */
+const links = new Map(); // On a static site, the `GuestLink` for each url.
+
+/** Send a request to the server at `url`. */
+function fetchFrom(url, path, options) {
+  if (!isOnSite)
+    return (url ? failoverFrame.contentWindow : window).fetch(url + API + path, options);
+  if (!links.has(url))
+    links.set(url, new GuestLink({ ...linkedTable, node: fromHex(url || linkedTable.node) }));
+  return links.get(url).fetch(API + path, options);
+}
+
+/** Return true if the page is using a server other than the original one. */
 export const hasFailedOver = () => server.url !== "";
 
 /** Store the other guest servers' addresses, and reload the failover frame if they changed. */
 function updateFallbacks({ view, guest_address: guestAddress }) {
   if (isOwner || hasFailedOver()) return;
   guestServers = view.guest_servers;
-  const addresses = guestServers
-    .map(([, address]) => address)
-    .filter((address) => address !== guestAddress);
-  if (String(addresses) === String(fallbackAddresses)) return;
-  fallbackAddresses = addresses;
-  loadFailoverFrame();
+  const others = isOnSite
+    ? otherNodes(view)
+    : guestServers
+        .filter(([, address]) => address !== guestAddress)
+        .map(([name, address]) => [name, `http://${address}`]);
+  if (String(others) === String(fallbacks)) return;
+  fallbacks = others;
+  if (isOnSite) localStorage.setItem("fallbacks", JSON.stringify({ group, fallbacks }));
+  else loadFailoverFrame();
 }
+
+/** Return [name, identity key] of the members who run a node, except the host; online ones first. */
+const otherNodes = ({ players, member_keys: keys, offline }) =>
+  players
+    .flatMap(({ name, guest, left }, index) => (guest || left ? [] : [[name, keys[index]]]))
+    .filter(([, key]) => key !== linkedTable.node)
+    .sort(([a], [b]) => offline.includes(a) - offline.includes(b));
 
 /** Replace the failover frame. The old one stays until the new one has loaded. */
 async function loadFailoverFrame() {
-  const addresses = fallbackAddresses;
-  while (addresses === fallbackAddresses) {
+  const listed = fallbacks;
+  while (listed === fallbacks) {
     const frame = document.createElement("iframe");
     frame.hidden = true;
     frame.src = `${API}failover-frame`;
     document.body.append(frame);
     await new Promise((resolve) => (frame.onload = resolve));
     // An error page also fires the event, but its document is not accessible.
-    if (frame.contentDocument && addresses === fallbackAddresses) {
+    if (frame.contentDocument && listed === fallbacks) {
       failoverFrame?.remove();
       failoverFrame = frame;
       return;
@@ -85,25 +112,34 @@ async function loadFailoverFrame() {
 function useServer(url) {
   if (url === server.url) return;
   server.requests.abort();
+  if (hasFailedOver()) links.get(server.url)?.close();
   server = { url, requests: new AbortController() };
 }
 
 /** Switch to the next server in turn. Return true if that is the original server again. */
 function tryNextServer() {
-  const urls = ["", ...fallbackAddresses.map((address) => `http://${address}`)];
+  const urls = ["", ...fallbacks.map(([, url]) => url)];
   useServer(urls[(urls.indexOf(server.url) + 1) % urls.length]);
   return !hasFailedOver();
 }
 
+/** Request the table's state once. After a failure, the next call asks the next server. */
+export async function requestTable() {
+  const reply = await request("GET", "table");
+  if (reply.group && (!hasFailedOver() || reply.group === group)) return reply;
+  tryNextServer();
+  return { error: hasFailedOver() ? "" : reply.error };
+}
+
 /**
- * Return true if the server that served this page is back at the table `chain`, or at another
+ * Return true if the original server is back at the table `chain`, or at another
  * running table of the group. The page thus returns from a table that a fallback has made up.
  */
-async function isHostBack(group, chain) {
+async function isHostBack(chain) {
   const timeout = new AbortController();
   setTimeout(() => timeout.abort(), HOST_CHECK_MS);
   try {
-    const state = await (await fetch(`${API}table`, { signal: timeout.signal })).json();
+    const state = await (await fetchFrom("", "table", { signal: timeout.signal })).json();
     const isCurrent = state.chain === chain || (state.group === group && !state.view.ended);
     return isCurrent && state.view.quorum_shortfall === 0;
   } catch {
@@ -113,17 +149,16 @@ async function isHostBack(group, chain) {
 
 /** Return a fallback's state with the names and addresses that the original server listed. */
 function withKnownServers(state) {
-  const [host] = guestServers.find(([, address]) => `http://${address}` === server.url);
+  const [host] = fallbacks.find(([, url]) => url === server.url);
   return { ...state, host, view: { ...state.view, guest_servers: guestServers } };
 }
 
 /** Send a request to the server in use. Only the original server gets the guest invite. */
 function apiFetch(path, options) {
-  const sender = hasFailedOver() ? failoverFrame.contentWindow : window;
   const query =
     path === "join" && !hasFailedOver() ? `?invite=${encodeURIComponent(guestInvite)}` : "";
   const defaults = { signal: server.requests.signal, redirect: "error" };
-  return sender.fetch(server.url + API + path + query, { ...defaults, ...options });
+  return fetchFrom(server.url, path + query, { ...defaults, ...options });
 }
 
 /** Guests add no headers, so their cross-origin requests need no CORS preflight. */
@@ -187,7 +222,7 @@ export const reconnect = () => controller.abort();
 function claimSeat(onReplaced) {
   if (isBigScreen) return; // It only watches, so it runs beside the tab that plays.
   try {
-    const tabs = new BroadcastChannel("seat");
+    const tabs = new BroadcastChannel(`seat ${linkedTable?.scope ?? ""}`);
     tabs.postMessage("taken");
     tabs.onmessage = onReplaced;
     return true;
@@ -213,7 +248,6 @@ function claimSeat(onReplaced) {
 export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   let wake = (_value) => {};
   let chain = "";
-  let group = ""; // A fallback address may belong to a different group by now.
   let isReplaced = false;
   // Every tab gets one state. The owner's tab shows join requests in its title while it is hidden.
   const isInactive = () => chain && (isReplaced || (document.hidden && !(isOwner && hasClaim)));
@@ -231,7 +265,7 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   addEventListener("online", () => wake());
   // Otherwise one lost connection would leave the guest with a fallback permanently.
   setInterval(async () => {
-    if (!hasFailedOver() || isInactive() || !(await isHostBack(group, chain))) return;
+    if (!hasFailedOver() || isInactive() || !(await isHostBack(chain))) return;
     if (hasFailedOver()) controller.abort();
     useServer("");
   }, HOST_CHECK_MS);
@@ -255,10 +289,11 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
       const response = await apiFetch(`table?as=${identity()}`, options);
       if (!response.ok) throw new Error((await response.json()).error);
       // A server whose node is down sends only heartbeats, which must not prevent a failover.
-      const onData = () => (hasState || !fallbackAddresses.length) && abortAfter(IDLE_TIMEOUT_MS);
+      const onData = () => (hasState || !fallbacks.length) && abortAfter(IDLE_TIMEOUT_MS);
       await readEvents(response.body, onData, (state) => {
+        // A fallback's address may belong to a different group by now.
         if (source !== server || (hasFailedOver() && state.group !== group)) throw new Error("");
-        if (state.node_error && fallbackAddresses.length) throw new Error(state.node_error);
+        if (state.node_error && fallbacks.length) throw new Error(state.node_error);
         if (state.chain !== chain) pushedReplies = {};
         ({ chain, group } = state);
         hasState = true;
@@ -282,8 +317,10 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   }
 }
 
+let hasAppState = false;
+
 /**
- * Follow `GET /api/v1/app` on the server that served this page, while the tab is visible.
+ * Follow `GET /api/v1/app` on the original server, while the tab is visible.
  *
  * Resolves once the stage is "table" on a server without a home screen. That stage rarely ends, and
  * the stream would use up one of the browser's connections.
@@ -300,6 +337,7 @@ export async function watchApp(onApp) {
       idleTimer = setTimeout(() => stream.abort(), IDLE_TIMEOUT_MS);
     };
     const onState = (app) => {
+      hasAppState = true;
       isDone = app.stage === "table" && !app.has_home;
       if (isDone || document.hidden) stream.abort();
       onApp(app);
@@ -309,7 +347,7 @@ export async function watchApp(onApp) {
     try {
       onData();
       const headers = { ...authHeaders(), Accept: "text/event-stream" };
-      const response = await fetch(`${API}app`, { headers, signal });
+      const response = await fetchFrom("", "app", { headers, signal });
       // The table screen explains why a request is refused.
       if (response.status === 401 || response.status === 404) onState({ stage: "table" });
       else if (response.ok) await readEvents(response.body, onData, onState);
@@ -317,6 +355,10 @@ export async function watchApp(onApp) {
       if (!(error.name === "AbortError" || error.name === "TypeError")) reportError(error);
     }
     stream.abort();
+    if (!hasAppState && fallbacks.length && !document.hidden) {
+      tryNextServer(); // The game may be going on without the host.
+      onState({ stage: "table" });
+    }
     if (isDone) return;
     do await retryDelay();
     while (document.hidden);

@@ -12,9 +12,10 @@ import { encode } from "../verify/cbor.js";
 import { publicKey, sign } from "../verify/ed25519.js";
 import { digest, fromHex, toHex } from "../verify/proof.js";
 import { sha256 } from "../verify/sha2.js";
-import { hasFailedOver, postSigned, request, retryDelay } from "./api.js";
+import { hasFailedOver, postSigned, request, requestTable, retryDelay } from "./api.js";
 import { fill } from "./format.js";
 import { useSeatKey } from "./link.js";
+import { rememberLink } from "./site.js";
 import { localStorage } from "./storage.js";
 
 const PROTOCOL = new TextEncoder().encode("bitcraps/1");
@@ -39,7 +40,7 @@ const saveSeed = (seed) => localStorage.setItem(`seat ${group}`, seed);
  */
 export async function loadSeat(onError) {
   for (;;) {
-    const reply = await request("GET", "table");
+    const reply = await requestTable();
     ({ chain, group } = reply);
     if (group) break;
     onError(reply.error);
@@ -52,6 +53,7 @@ export async function loadSeat(onError) {
 /** Sign for the table of this game model from now on, and remember the rules of a member's game. */
 export function useTable(game) {
   chain = game.chain;
+  if (game.isMember) rememberLink();
   const terms = JSON.stringify(game.terms);
   if (game.isMember && isApproved(game) && localStorage.getItem(`terms ${group}`) !== terms)
     localStorage.setItem(`terms ${group}`, terms);

@@ -3,7 +3,28 @@
  *
  * The originals throw if the browser blocks site data or its storage is full. Values then last
  * until the page is closed or reloaded.
+ *
+ * On a static site, each host and link secret has its own values. A host can claim any group id,
+ * so a key that was stored by group id alone would sign for whoever claims it.
  */
+
+import { linkedTable } from "./site.js";
+
+const SCOPE_CHARS_MAX = 32_000; // Keeps one host from filling the storage that all tables share.
+
+/** Return a storage that keeps all of its values in the item `scope` of `storage`. */
+function scoped(storage, scope) {
+  const read = () => new Map(JSON.parse(storage.getItem(scope)));
+  const write = (values) => {
+    const text = JSON.stringify([...values]);
+    if (text.length <= SCOPE_CHARS_MAX) storage.setItem(scope, text);
+  };
+  return {
+    getItem: (key) => read().get(key) ?? null,
+    setItem: (key, value) => write(read().set(key, String(value))),
+    removeItem: (key) => write([...read()].filter(([other]) => other !== key)),
+  };
+}
 
 /**
  * Return the browser's storage of this name if it is writable, otherwise one in memory.
@@ -15,7 +36,7 @@ function openStorage(name) {
   try {
     window[name].setItem("probe", "x".repeat(1024)); // More than the page stores for one table.
     window[name].removeItem("probe");
-    return window[name];
+    return linkedTable ? scoped(window[name], linkedTable.scope) : window[name];
   } catch {
     const values = new Map();
     return {

@@ -66,6 +66,7 @@
  * @property {boolean} practice
  * @property {string} error
  * @property {string} progress
+ * @property {string} internet_notice
  * @property {any} lobby
  * @property {any[]} nearby
  * @property {any[]} games

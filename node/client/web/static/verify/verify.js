@@ -3,7 +3,7 @@
 import { request } from "../lib/api.js";
 import { diceFromProof, digest, fromHex, toHex } from "./proof.js";
 
-const worker = new Worker("/verify/verify_worker.js", { type: "module" });
+const worker = new Worker(new URL("verify_worker.js", import.meta.url), { type: "module" });
 const resolvers = new Map(); // By request id.
 let lastRequestId = 0;
 const PROVABLE_BLOCKS = 64; // The server can prove only this many of the latest blocks.

@@ -96,6 +96,11 @@ export function renderForm(app) {
         h("div.amounts", amounts),
         radioGroup("pace", TEXTS.pace, paces, (pace) => update({ pace })),
         h(
+          "div.reach",
+          radioGroup("internet", TEXTS.reach, TEXTS.reaches, (internet) => update({ internet })),
+          values.internet && h("p.note", icon("info"), form.internet_notice),
+        ),
+        h(
           "details",
           h("summary", h("b", TEXTS.advanced), h("small", TEXTS.advancedHint), icon("down")),
           // A new id replaces the fields, so that they show the values of another preset.

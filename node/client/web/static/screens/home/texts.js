@@ -40,6 +40,11 @@ export const NEW_TABLE = {
   notANumber: "{label} must be a whole number of chips, such as 100.",
   pace: "Pace",
   paceTime: "{seconds} s to bet",
+  reach: "Who can join",
+  reaches: [
+    [false, "This Wi-Fi", "no internet needed"],
+    [true, "Over the internet", "from anywhere"],
+  ],
   advanced: "Advanced rules",
   advancedHint: "Odds, payouts, limits, rebuys",
   followsLimits: "Table limits",

@@ -26,10 +26,18 @@ export function render({ app, game }) {
 }
 
 /** Return the screen of a computer that is opening a lobby, or waiting to be let into one. */
-const renderProgress = ({ progress }) =>
+const renderProgress = ({ progress, internet_notice: notice }) =>
   guestScreen(
     "",
-    [dice(), h("div", { role: "status" }, h("h1", progress || TEXT.joining))],
+    [
+      dice(),
+      h(
+        "div",
+        { role: "status" },
+        h("h1", progress || TEXT.joining),
+        notice && h("p.lead", notice),
+      ),
+    ],
     h("footer.wood", h("button.secondary", { onclick: () => post("home") }, TEXT.cancel)),
   );
 
@@ -63,6 +71,7 @@ function renderLobby(lobby) {
       h("div.scroll", { tabindex: 0 }, arrivals(lobby.players), requestList(lobby.requests)),
       h(
         "footer",
+        lobby.internet_notice && h("p.note", icon("info"), lobby.internet_notice),
         lobby.notice && h("p.note", icon("info"), lobby.notice),
         h("p.note", icon("info"), toleranceText(lobby)),
         lobby.is_host
@@ -74,14 +83,14 @@ function renderLobby(lobby) {
 }
 
 const invitation = ({ address, link, qr }) => [
-  statusText(address ? "host" : "hostWithoutPhones"),
-  address && qrCode(qr),
+  statusText(qr.length ? "host" : "hostWithoutPhones"),
+  qr.length > 0 && qrCode(qr),
   h(
     "div.address",
     address && h("p", h("small", TEXT.typeAddress), h("b", address)),
     h("button.secondary", { onclick: () => copyText("lobby-link") }, icon("link"), TEXT.copyLink),
   ),
-  address && h("small.link-help", TEXT.linkHelp),
+  qr.length > 0 && h("small.link-help", TEXT.linkHelp),
   h("span.visually-hidden", { id: "lobby-link", "aria-hidden": "true" }, link),
 ];
 

@@ -1,9 +1,10 @@
 /** @file The parts that the lobby's screens share. */
 
 import { h } from "../../lib/dom.js";
-import { capitalize, fill } from "../../lib/format.js";
+import { capitalize, fill, formatList } from "../../lib/format.js";
 import { die, icon } from "../../lib/icons.js";
 import { avatar, initial, seatClass } from "../../lib/player.js";
+import { linkedTable } from "../../lib/site.js";
 import { localStorage } from "../../lib/storage.js";
 import { TEXT } from "./texts.js";
 
@@ -73,6 +74,9 @@ export const guestScreen = (table, middle, ...below) =>
     below,
   );
 
+const siteNote = () =>
+  fill(TEXT.siteNote, { site: location.host, relays: formatList(linkedTable.relayHosts) });
+
 let typedName = localStorage.getItem("name") ?? "";
 
 /** Return a typed name as the table stores it. */
@@ -115,6 +119,7 @@ export function nameForm({ onName, problem, terms, remedy, secondary }) {
       remedy,
       localStorage.isTemporary && h("p.problem", TEXT.notSaved),
       terms && h("p.rules", terms),
+      linkedTable && h("p.note", icon("info"), siteNote()),
     ),
     h("footer.wood", primaryButton(TEXT.takeSeat, { type: "submit" }), secondary),
   );

@@ -1,5 +1,7 @@
 /** @file The texts of the lobby and of a guest who has no seat yet. */
 
+import { isOnSite } from "../../lib/site.js";
+
 export const TEXT = {
   // [headline, hint] for each situation of a player who is not at the table yet.
   status: {
@@ -21,7 +23,20 @@ export const TEXT = {
     newRules: ["The next game has different rules.", "Changed: {terms}."],
     otherTab: ["You’re joining in another tab.", "Continue there, or reload this one."],
     reconnecting: ["Reconnecting…", "Stay on the same Wi-Fi as the table. No need to reload."],
+    ...(isOnSite && {
+      waiting: ["Waiting for {host} to let you in.", "Keep this page open."],
+      declined: ["{host} declined your request.", "If that was a mistake, tell {host}."],
+      reconnecting: ["Reconnecting…", "Check your internet connection. No need to reload."],
+    }),
+    searching: [
+      "Looking for the table…",
+      "Connecting through {relays}. Your host’s BitCraps must be running.",
+    ],
+    noLink: ["Open your host’s link.", "Ask for the whole link, or scan the table’s QR code."],
+    unsupported: ["This browser is too old.", "Update it, or open the link in another browser."],
   },
+  siteNote:
+    "This page comes from {site}. It connects through {relays}, which can see your IP address but not your game.",
   qrCode: "QR code that opens this table on a phone",
   typeAddress: "On this Wi-Fi, you can also type",
   copyLink: "Copy link",

@@ -5,6 +5,7 @@ import { copyText, openSheet, refreshSheet } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
+import { isOnSite, shareLink } from "../../lib/site.js";
 import { game } from "../../lib/store.js";
 import { mayModerate, post } from "./actions.js";
 import { qrFigure } from "./manage.js";
@@ -28,8 +29,20 @@ export function openRestore(name) {
 }
 
 const goldButton = (label, onclick) => h("button.primary", { onclick }, h("strong", label));
-const qrCode = () =>
-  game.guestAddress ? qrFigure(game) : goldButton(WORDS.allowPhones, () => post("guests"));
+
+function qrCode() {
+  if (isOnSite) return copyable(shareLink());
+  if (game.guestAddress || game.siteLink) return qrFigure(game);
+  return goldButton(WORDS.allowPhones, () => post("guests"));
+}
+
+function copyable(link) {
+  const copy = () => {
+    isCopied = true;
+    copyText("invite");
+  };
+  return [h("code", { id: "invite" }, link), h("button.secondary", { onclick: copy }, WORDS.copy)];
+}
 
 function linkSection() {
   if (!reply) {
@@ -41,16 +54,11 @@ function linkSection() {
   }
   if (reply.error !== undefined) return h("p.warning", capitalize(reply.error || TEXT.offline));
   if (!reply.invite) return null;
-  const { guestAddress, guestInvite } = game;
+  const { guestAddress, guestInvite, siteLink } = game;
   const link = `http://${guestAddress}/#invite=${guestInvite}&table=${reply.invite}`;
-  const copy = () => {
-    isCopied = true;
-    copyText("invite");
-  };
   return [
-    h("p", guestAddress ? WORDS.link : WORDS.code),
-    h("code", { id: "invite" }, guestAddress ? link : reply.invite),
-    h("button.secondary", { onclick: copy }, WORDS.copy),
+    h("p", guestAddress || siteLink ? WORDS.link : WORDS.code),
+    copyable(guestAddress && !siteLink ? link : reply.invite), // With a site, that is a link.
   ];
 }
 
@@ -68,17 +76,18 @@ function inviteSheet() {
     const unlock = goldButton(TEXT.players.unlock, () => submit([op.setLocked(false)]));
     return [WORDS.title, h("p", WORDS.locked), mayModerate() && unlock];
   }
-  if (!isOwner) return [WORDS.title, h("p", WORDS.scan), qrFigure(game)];
+  if (!isOwner) return [WORDS.title, h("p", isOnSite ? WORDS.share : WORDS.scan), qrCode()];
   const addSeat = () =>
     post(`guests?seats=${game.members.filter(({ guest }) => guest).length + 1}`);
+  const localAdvice = game.siteLink
+    ? []
+    : [game.guestAddress && WORDS.sameNetwork, failoverAdvice()];
   return [
     WORDS.title,
     game.isFull && [h("p.warning", WORDS.full), goldButton(WORDS.addSeat, addSeat)],
-    game.guestAddress && h("p", WORDS.scan),
+    game.siteLink ? h("p", WORDS.scanAnywhere) : game.guestAddress && h("p", WORDS.scan),
     qrCode(),
     linkSection(),
-    [game.guestAddress && WORDS.sameNetwork, failoverAdvice()].map(
-      (text) => text && h("small", text),
-    ),
+    [...localAdvice, game.internetNotice].map((text) => text && h("small", text)),
   ];
 }

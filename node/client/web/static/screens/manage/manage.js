@@ -13,12 +13,14 @@ import { h } from "../../lib/dom.js";
 import { fill, formatList } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
 import { icon } from "../../lib/icons.js";
+import { isOnSite } from "../../lib/site.js";
 import { localStorage } from "../../lib/storage.js";
 import { game } from "../../lib/store.js";
 import { receipt } from "../table/betting.js";
 import { bigScreenButton } from "../table/big_screen.js";
 import { wideScreen } from "../table/felt.js";
 import { fairnessSection } from "../table/history.js";
+import { qrSource } from "../table/model.js";
 import { describeBet } from "../table/next_step.js";
 import { failoverNotice, pageHost } from "../table/table.js";
 import { TEXT } from "../table/texts.js";
@@ -86,7 +88,7 @@ export function rejoinSheet() {
     h("p", fill(label, { name }), h("strong", address)),
   );
   // With three validators or fewer, losing one stalls the table, so failover would not help.
-  const canFailOver = addresses.length > 1 && game.validators.length > 3;
+  const canFailOver = (isOnSite || addresses.length > 1) && game.validators.length > 3;
   const intro = fill(canFailOver ? text : TEXT.seat.withoutFailover, { host: game.host });
   return [
     title,
@@ -94,8 +96,7 @@ export function rejoinSheet() {
     h("p.line", h("code", { id: "rejoin-code" }, guest.rejoinCode())),
     h("button.secondary", { onclick: () => copyText("rejoin-code") }, TEXT.copy[0]),
     h("p", warning),
-    h("p", usage),
-    addresses,
+    isOnSite ? h("p", TEXT.site.rejoin) : [h("p", usage), addresses],
   ];
 }
 
@@ -103,7 +104,14 @@ function trustSheet() {
   const [level, values] = trustLevel(game);
   const [title, text] = TEXT.trust[level].map((template) => fill(template, values));
   const guestSection = !isOwner && [
-    h("p", fill(TEXT.trust.guest, { name: game.host, pageHost })),
+    h(
+      "p",
+      fill(isOnSite ? TEXT.site.trust : TEXT.trust.guest, {
+        name: game.host,
+        pageHost,
+        site: location.host,
+      }),
+    ),
     failoverNotice && h("p.warning", failoverNotice),
     h("button.secondary", { onclick: () => openSheet(rejoinSheet) }, TEXT.seat.rejoin[0]),
   ];
@@ -121,10 +129,10 @@ function trustSheet() {
 }
 
 /** Return the QR code of the guest server, captioned with its address. */
-export function qrFigure({ guestAddress: address, guestInvite }) {
-  const query = new URLSearchParams({ invite: guestInvite, address }); // Reloads if either changes.
-  const image = h("img", { src: `guests.svg?${query}`, alt: address });
-  return h("figure.qr", image, h("figcaption", TEXT.typeAddress, h("strong", address)));
+export function qrFigure(game) {
+  const { guestAddress: address } = game;
+  const caption = address && h("figcaption", TEXT.typeAddress, h("strong", address));
+  return h("figure.qr", h("img", { src: qrSource(game), alt: address || TEXT.qrCode }), caption);
 }
 
 /** Return [key, values] for the trust badge: the table's fault tolerance, or a current problem. */

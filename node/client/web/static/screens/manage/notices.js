@@ -32,7 +32,8 @@ let announced = new Set();
 /** @returns {Notice} */
 function requestNotice(request) {
   const { name, join, approved, replaces } = request;
-  const device = request.uninvited ? "uninvited" : request.guest ? "phone" : "computer";
+  const device =
+    request.uninvited && !game.siteLink ? "uninvited" : request.guest ? "phone" : "computer";
   const label = replaces.length ? WORDS.restoreSeat : WORDS.approve;
   return {
     key: `join ${join} ${request.stack} ${approved}`,

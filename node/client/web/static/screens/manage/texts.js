@@ -77,7 +77,7 @@ export const TEXT = {
     ],
     restore: [
       "Move {name}’s chips to the new device?",
-      "Anyone on your Wi-Fi can ask for this, so check with {name} first. The old device loses the seat.",
+      "Anyone with the link or on your Wi-Fi can ask for this, so check with {name} first. The old device loses the seat.",
       "Move chips",
     ],
     remove: [
@@ -150,6 +150,8 @@ export const TEXT = {
   invite: {
     title: "Invite a friend",
     scan: "Scan to join the table. Use the same Wi-Fi. No app, no account.",
+    scanAnywhere: "Scan to ask for a seat, from any network. No app, no account.",
+    share: "Send this link. Your friend asks for a seat, and the table approves.",
     allowPhones: "Let phones join",
     link: "Or send this link. It works for any number of phones and for one computer, which pastes it into Join.",
     code: "Send this invite to a friend who has BitCraps, to paste into Join. It works for one person.",

@@ -9,10 +9,11 @@ import { $, h, patch, redraw } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
+import { isOnSite } from "../../lib/site.js";
 import { game, setGame } from "../../lib/store.js";
 import { resetRollValidity, rollValidity, trackEarlyRoll, verifyRecentRolls } from "./checks.js";
 import { netsOf } from "./history.js";
-import { buildGame, detectShooterChange } from "./model.js";
+import { buildGame, detectShooterChange, qrSource } from "./model.js";
 import { LAST_SECONDS } from "./stage.js";
 import { countdownOf } from "./stickman.js";
 import { TEXT } from "./texts.js";
@@ -28,7 +29,8 @@ export const bigScreenButton = () =>
     {
       "aria-label": TEXT.bigScreen.open,
       title: TEXT.bigScreen.open,
-      onclick: () => window.open(location.pathname + BIG_SCREEN_QUERY),
+      onclick: () =>
+        window.open(location.pathname + BIG_SCREEN_QUERY + (isOnSite ? location.hash : "")),
     },
     icon("tv"),
   );
@@ -112,15 +114,15 @@ export function drawBigScreen() {
           fill(TEXT.bigScreen[shooter ? "shooter" : "rolls"], { name: shooter, n: game.rolls + 1 }),
         ),
   );
-  const { guestAddress: address, guestInvite: invite } = game;
+  const src = qrSource(game);
   patch(
     $("join-code"),
-    address &&
+    src &&
       !game.isLocked &&
       h(
         "figure",
-        h("img", { src: `guests.svg?${new URLSearchParams({ invite, address })}`, alt: "" }),
-        h("figcaption", h("b", TEXT.bigScreen.scan), address),
+        h("img", { src, alt: "" }),
+        h("figcaption", h("b", TEXT.bigScreen.scan), game.guestAddress),
       ),
   );
 }

@@ -6,6 +6,7 @@
  */
 
 import { isOwner, guestInvite as linkedInvite } from "../../lib/api.js";
+import { isOnSite } from "../../lib/site.js";
 import { outcomesOf } from "./calls.js";
 
 export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
@@ -26,6 +27,8 @@ export function buildGame({
   has_shooter_bet: hasShooterBet,
   guest_address: guestAddress,
   guest_invite: guestInvite,
+  site_link: siteLink,
+  internet_notice: internetNotice,
   full,
   node_error: connectionError,
   server,
@@ -68,6 +71,8 @@ export function buildGame({
     terms,
     guestAddress,
     guestInvite: guestInvite || linkedInvite,
+    siteLink,
+    internetNotice,
     isFull: full,
     guestServers: view.guest_servers,
     seq: view.seq,
@@ -128,6 +133,12 @@ export function buildGame({
       view.me < 0 ? view.join_requests : view.join_requests.filter((request) => !request.approved),
     resolvedBets: lastResolvedBets(view, bets),
   };
+}
+
+/** Return the URL of the QR code for phones, which changes with its link; or "" if there is none. */
+export function qrSource({ guestAddress: address, guestInvite: invite, siteLink }) {
+  if (isOnSite || !(address || siteLink)) return "";
+  return `guests.svg?${new URLSearchParams(siteLink ? { link: siteLink } : { invite, address })}`;
 }
 
 /** Return a key of `TEXT.playerStatus`, which is also the player's CSS class. */

@@ -6,6 +6,7 @@ import { $, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
 import { dropOutbox, forgetResults } from "../../lib/operations.js";
+import { isOnSite } from "../../lib/site.js";
 import { app, game, setGame } from "../../lib/store.js";
 import { continueJoining } from "../lobby/joining.js";
 import { hasShownLobby } from "../lobby/lobby.js";
@@ -60,7 +61,7 @@ export function drawTable() {
 export let pageHost = ""; // The player whose computer served this page.
 export let failoverNotice = ""; // Shown while the page uses another member's guest server.
 // After a failover the original server is down, so a reload would fail. Ask for confirmation.
-addEventListener("beforeunload", (event) => hasFailedOver() && event.preventDefault());
+addEventListener("beforeunload", (event) => hasFailedOver() && !isOnSite && event.preventDefault());
 
 export let isInOtherTab = false;
 
@@ -81,7 +82,11 @@ export async function connect(onDisconnect) {
   for (const size of [smallScreen, wideScreen])
     size.addEventListener("change", () => game && redraw());
   [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
-  if (!isOwner) await guest.loadSeat((message) => message && ($("hint").textContent = message));
+  if (!isOwner)
+    await guest.loadSeat((message) => {
+      if (message) $("hint").textContent = message;
+      onDisconnect();
+    });
 
   subscribe(
     () => guest.identity,
@@ -107,7 +112,10 @@ export async function connect(onDisconnect) {
       dropConfirmedChanges();
       if (before && before.host !== game.host) {
         failoverNotice = hasFailedOver()
-          ? fill(TEXT.seat.failedOver, { previous: before.host, name: game.host })
+          ? fill(isOnSite ? TEXT.site.failedOver : TEXT.seat.failedOver, {
+              previous: before.host,
+              name: game.host,
+            })
           : "";
         if (failoverNotice) toast(failoverNotice);
       }

@@ -111,6 +111,7 @@ export const TEXT = {
   moreBets: ["More bets", "Hardways", "Buy, lay, hops, Fire Bet"],
   chipValue: "Chip value",
   typeAddress: "or ask to join at this address",
+  qrCode: "QR code that opens this table on a phone",
   outcomeUnknown: "Connection lost. Check whether your bet went through.",
   pays: "pays {payout}",
   paysField: "2, 12 pay {two}",
@@ -292,6 +293,14 @@ export const TEXT = {
     mySecret: "Your secret",
     noSecret: "none",
     noRolls: "No rolls yet.",
+  },
+  // For a page that came from a static site.
+  site: {
+    trust:
+      "You’re playing as {name}’s guest, so their computer shows you the table and decides which bet a tap places. This browser signs your bets and checks that the table signed each roll. The page came from {site}, so you’re trusting that site with your key. Your host can’t take the key without controlling the site.",
+    rejoin:
+      "To use it, open this table’s link and tap “Restore my seat”. Never enter it at another table.",
+    failedOver: "{previous}’s computer went offline. You’re now playing through {name}’s.",
   },
   copy: ["Copy", "Copied."],
   seat: {
