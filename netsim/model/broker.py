@@ -188,7 +188,7 @@ class SimulatedBroker:
         self._held_until[host] = until
 
     def disconnect(self, hosts: Collection[int] | None = None, *, silent: bool = False) -> None:
-        """End the connections of `hosts`, or of all hosts. With `silent`, clients are not told."""
+        """End the connections of `hosts`, or of all hosts. With `silent`, they appear open."""
         for session in list(self.sessions):
             if hosts is None or session.host in hosts:
                 self.disconnects += 1

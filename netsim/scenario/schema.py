@@ -299,7 +299,7 @@ class RelayDown(RelayFault, tag="relay-down", frozen=True):
 
 
 class RelayDisconnect(RelayFault, tag="relay-disconnect", frozen=True):
-    """A relay closes the connections of some nodes. With `silent`, the nodes are not told."""
+    """A relay closes the connections of some nodes. With `silent`, they only go silent."""
 
     nodes: Nodes = "random"
     silent: bool = False
