@@ -5,19 +5,21 @@ and its house options. It is empty for the first game with default options, and 
 `GameChoice` otherwise.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Annotated, TypeAlias
 
 import msgspec
 
 from consensus.encoding import DecodeError, Record, decode_as, encode
+from node.game.craps.board import POINT
 from node.game.craps.option_format import OPTION_FORMATS as CRAPS_FORMATS
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import GAME_NAME as CRAPS_NAME, load_rules as load_craps
 from node.game.odds import validate_house_edge
 from node.game.options import OptionFormat, parse_options
 from node.game.params import GameParams, decode_params
-from node.game.rules import GameRules
+from node.game.rules import Board, GameRules
 from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_sicbo
 
@@ -33,6 +35,45 @@ OPTION_FORMATS: Mapping[int, Mapping[str, OptionFormat]] = {CRAPS: CRAPS_FORMATS
 """Text formats of the options that are not simple numbers, by game number and option name."""
 NUMBERS: Mapping[str, int] = {CRAPS_NAME: CRAPS, SICBO_NAME: SICBO}
 """Game numbers by game name."""
+
+
+@dataclass(frozen=True, slots=True)
+class Preset:
+    """A game with a set of house rules. `rules` has the values that differ from the default."""
+
+    id: str
+    label: str
+    summary: str
+    game: str
+    rules: Mapping[str, str]
+
+
+PRESETS = (
+    Preset("casino", "Casino 3-4-5x", "The standard casino game", CRAPS_NAME, {}),
+    Preset(
+        "friendly", "Friendly", "10x odds, Field pays triple on 12", CRAPS_NAME,
+        {"odds": "10x", "field_12": "3"},
+    ),
+    Preset(
+        "crapless", "Crapless", "2, 3, 11 and 12 are points too", CRAPS_NAME, {"crapless": "1"},
+    ),
+    Preset("sicbo", "Sic bo", "Three dice, one roll per bet", SICBO_NAME, {}),
+)  # fmt: skip
+"""The choices in the app's New table form."""
+
+
+def game_title(rules: GameRules) -> str:
+    """Return a game's name for players, such as `Craps · 3-4-5x odds`."""
+    options = rules.options
+    if isinstance(options, CrapsParams):
+        odds = CRAPS_FORMATS["odds"].show(options.odds)
+        return f"{'Crapless' if options.crapless else 'Craps'} · {odds} odds"
+    return next(preset.label for preset in PRESETS if preset.game == rules.name)
+
+
+def is_point_made(board: Board, dice: Sequence[int]) -> bool:
+    """Return True if these dice make the point on `board`. Only craps has a board."""
+    return bool(board) and board[POINT] == sum(dice)
 
 
 class GameChoice(Record, frozen=True):

@@ -14,7 +14,15 @@ import msgspec
 from node.errors import OperatorError
 from node.game.options import StakeLimits, rule_help
 from node.game.params import GameParams, encode_params, validate_params
-from node.game.registry import NUMBERS, OPTION_FORMATS, OPTIONS, validate_edges
+from node.game.registry import (
+    NUMBERS,
+    OPTION_FORMATS,
+    OPTIONS,
+    PRESETS,
+    Preset,
+    game_title,
+    validate_edges,
+)
 from node.game.rules import GameRules
 from node.group.table_rules import format_rule_value, parse_params
 from node.replica.genesis import MEMBERS_MAX
@@ -32,17 +40,6 @@ _RULE_REFERENCE = re.compile(r" \(R\d+(, R\d+)*\)")
 
 
 @dataclass(frozen=True, slots=True)
-class Preset:
-    """A game with a set of house rules. `rules` has the values that differ from the default."""
-
-    id: str
-    label: str
-    summary: str
-    game: str
-    rules: Mapping[str, str]
-
-
-@dataclass(frozen=True, slots=True)
 class Pace:
     """The time to bet before the shooter may roll, and before the dice roll automatically."""
 
@@ -52,15 +49,6 @@ class Pace:
     betting_max_ms: int
 
 
-PRESETS = (
-    Preset("casino", "Casino 3-4-5x", "The standard casino game", "craps", {}),
-    Preset(
-        "friendly", "Friendly", "10x odds, Field pays triple on 12", "craps",
-        {"odds": "10x", "field_12": "3"},
-    ),
-    Preset("crapless", "Crapless", "2, 3, 11 and 12 are points too", "craps", {"crapless": "1"}),
-    Preset("sicbo", "Sic bo", "Three dice, one roll per bet", "sicbo", {}),
-)  # fmt: skip
 PACES = (
     Pace("relaxed", "Relaxed", 30_000, 60_000),
     Pace("normal", "Normal", GameParams().betting_min_ms, GameParams().betting_max_ms),
@@ -76,7 +64,7 @@ class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         name: The table's name, or "" to name it after the host.
         preset: The id of a preset.
         buy_in: The chips that each player starts with.
-        min_bet: The minimum of the main bets. Long shots, such as hardways, keep their own.
+        min_bet: The minimum of the main bets. Long shots keep their own.
         max_bet: The maximum of any bet except odds.
         pace: The id of a pace.
         rules: Values by rule name, as for `--rule`. They override the preset, limits and pace.
@@ -221,13 +209,7 @@ def _with_labels(problem: str, game: str) -> str:
 
 
 def table_summary(params: GameParams, rules: GameRules) -> str:
-    """Return one line such as `Craps · 3-4-5x odds · Bets 5-500 · Buy-in 1,000`."""
-    values = msgspec.structs.asdict(rules.options)
-    formats = OPTION_FORMATS[NUMBERS[rules.name]]
+    """Return one line with a table's game, its main bet limits and its buy-in."""
     limits = next(iter(_stake_limits(rules.options).values()))
-    if "odds" in values:
-        odds = format_rule_value("odds", values["odds"], formats)
-        game = f"{'Crapless' if values['crapless'] else 'Craps'} · {odds} odds"
-    else:
-        game = next(preset.label for preset in PRESETS if preset.game == rules.name)
-    return f"{game} · Bets {limits.minimum:,}-{limits.maximum:,} · Buy-in {params.buy_in:,}"
+    bets = f"Bets {limits.minimum:,}-{limits.maximum:,}"
+    return f"{game_title(rules)} · {bets} · Buy-in {params.buy_in:,}"

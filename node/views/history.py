@@ -7,8 +7,8 @@ second one is dropped. It is not replicated, and no result depends on it.
 
 import msgspec
 
-from node.game.craps.board import POINT
 from node.game.receipts import BlockResult, RollResult
+from node.game.registry import is_point_made
 from node.game.shared_state import SharedState
 
 SAMPLES_MAX = 256
@@ -20,7 +20,7 @@ MARKS_MAX = 64
 
 
 class Hand(msgspec.Struct, frozen=True, kw_only=True):
-    """The consecutive rolls of one shooter, up to a seven-out.
+    """The consecutive rolls of one shooter, up to the roll that ends the hand.
 
     Attributes:
         shooter: The shooter's slot.
@@ -120,7 +120,7 @@ class GameHistory(msgspec.Struct, kw_only=True):
             return
         if hand is None or (serial, hand.shooter) != (roll.serial, roll.shooter[0]):
             hand = Hand(shooter=roll.shooter[0], start=self.rolls - 1)
-        points = hand.points + (roll.board_before[POINT] == total)
+        points = hand.points + is_point_made(roll.board_before, roll.dice)
         hand = msgspec.structs.replace(hand, end=self.rolls, rolls=hand.rolls + 1, points=points)
         if self.longest is None or hand.rolls > self.longest.rolls:
             self.longest = hand
