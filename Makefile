@@ -72,6 +72,7 @@ bench: $(VENV)/.dev
 	$(BIN)/python -m bench.game --json
 	$(BIN)/python -m bench.former_members
 	$(BIN)/python -m bench.next_game
+	$(BIN)/python -m bench.internet
 	$(BIN)/python -m bench.latency
 	$(BIN)/python -m bench.catch_up --blocks 2500 --processes --json
 	$(BIN)/python -m bench.proofs --json

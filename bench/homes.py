@@ -20,6 +20,7 @@ import trio
 from bench.netem import delay_device
 from node.client.commands import Play, parse_line
 from node.errors import OperatorError
+from node.game.craps.board import POINT
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
 from node.game.receipts import ReceiptCode
@@ -34,8 +35,6 @@ TIMEOUT_SECONDS = 60
 """Limit of each wait. It only ends a run that has failed, so it allows for a busy machine."""
 POLL_SECONDS = 0.02
 LOG_TAIL_CHARS = 4_000
-MANUAL_ROLL_RULES = ("--rule", "betting_min_ms=1", "--rule", "betting_max_ms=600000")
-"""Options of `host` for a table that rolls when, and only when, its shooter says so."""
 
 Nat: TypeAlias = Literal["cone", "symmetric", "no-udp"]
 """A cone NAT maps a local port to one public port, and a symmetric NAT to one for each destination.
@@ -138,11 +137,11 @@ class Home:
 class Player:
     """A player's data directory in a home, and the `bitcraps` process that uses it."""
 
-    def __init__(self, data_dir: Path, prefix: Sequence[str], listen: str = "0.0.0.0:0") -> None:
+    def __init__(self, data_dir: Path, prefix: Sequence[str]) -> None:
         """Create the data directory, whose name is the nickname. `prefix` precedes commands."""
         self.name, self.data_dir = data_dir.name, data_dir
-        write_config(DataDir(data_dir), self.name, listen)
-        create_keys(DataDir(data_dir).identity)
+        write_config(DataDir(data_dir), self.name, "0.0.0.0:0")
+        self.keys = create_keys(DataDir(data_dir).identity)
         self._command = [*prefix, sys.executable, "-P", "-m", "node"]
         self._output = data_dir.with_suffix(".txt")
         self._process: subprocess.Popen[bytes] | None = None
@@ -191,10 +190,15 @@ class Player:
         """Wait until the table satisfies `condition`, and return it."""
         return self.call(lambda client: client.wait_for_view(condition))
 
-    def play(self, line: str) -> None:
-        """Carry out a terminal command, such as `pass 10`, and wait until it is final."""
+    def parse(self, line: str) -> Play:
+        """Return the operations of a terminal command, such as `pass 10`."""
         command = parse_line(line, self.call(ControlClient.view), CrapsRules(CrapsParams()))
         assert isinstance(command, Play), command
+        return command
+
+    def play(self, line: str) -> None:
+        """Carry out a terminal command, and wait until it is final."""
+        command = self.parse(line)
         for result in self.call(lambda client: client.submit(command.operations)):
             assert result.receipt.code == ReceiptCode.DONE, (self.name, line, result)
 
@@ -274,13 +278,14 @@ def roll(players: Sequence[Player]) -> None:
 def place_bets(players: Sequence[Player]) -> tuple[Player, int]:
     """Have every player bet. Return the shooter and the number of the next roll."""
     for player in players:
-        view = player.wait_for_view(lambda view: view.betting or not view.own.seated)
-        if not view.own.seated:
+        if not player.call(ControlClient.view).own.seated:
             player.play("sit")
-        player.play("field 5" if view.own.bets else "pass 5")
-    view = players[-1].wait_for_view(lambda view: view.shooter >= 0)
-    name = view.players[view.shooter].name
-    return next(player for player in players if player.name == name), view.rolls + 1
+        view = player.wait_for_view(lambda view: view.betting)
+        player.play("field 5" if view.board[POINT] else "pass 5")
+    last = players[-1].wait_for_view(lambda view: view.shooter >= 0)
+    shooter = next(player for player in players if player.name == last.players[last.shooter].name)
+    shooter.wait_for_view(lambda view: view.height >= last.height)
+    return shooter, last.rolls + 1
 
 
 def wait_for_roll(players: Sequence[Player], number: int) -> None:

@@ -13,7 +13,8 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench.homes import MANUAL_ROLL_RULES, SERVER_IPS, Internet, emulated_internet, roll
+from bench.homes import SERVER_IPS, Internet, emulated_internet, roll
+from bench.internet import MANUAL_ROLL_RULES
 from bench.servers import Authority, running_coturn, running_mosquitto
 from node.network import upnp
 from tests.node.processes import read_files

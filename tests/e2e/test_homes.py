@@ -1,0 +1,31 @@
+"""Internet play between homes behind NAT routers. The steps are in `netns_homes.py`."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from bench.browser import CHROMIUM
+from tests.namespaces import UNSHARE_PREFIX, needs_nat_routers
+from tests.node.processes import ROOT
+from tests.servers import needs_servers
+
+pytestmark = [pytest.mark.namespace, needs_nat_routers, needs_servers]
+TIMEOUT_SECONDS = 300
+
+
+def play(game: str, directory: Path) -> None:
+    script = [sys.executable, "-m", "tests.e2e.netns_homes", game, str(directory)]
+    subprocess.run([*UNSHARE_PREFIX, *script], cwd=ROOT, check=True, timeout=TIMEOUT_SECONDS)
+
+
+def test_four_homes_play_despite_a_stranger_a_dead_broker_and_new_addresses(tmp_path: Path) -> None:
+    play("homes", tmp_path)
+
+
+@pytest.mark.skipif(CHROMIUM is None, reason="needs Chromium")
+def test_phone_behind_another_nat_joins_from_an_https_site_and_verifies_rolls(
+    tmp_path: Path,
+) -> None:
+    play("phone", tmp_path)
