@@ -20,7 +20,6 @@ from node.client.web.lobby import (
     SeatRequest,
     WaitingGuest,
     WaitingList,
-    internet_notice,
 )
 from node.client.web.routes import guest_link
 from node.errors import OperatorError
@@ -31,8 +30,8 @@ from node.network.invite import TABLE_INVITE, Invite
 from node.network.lobby import DECLINES_PER_ADDRESS, OpenLobby
 from node.network.lobby_messages import LOBBY_GUESTS_MAX, LobbyView
 from node.network.mdns import DiscoveredTable, browse_tables
-from node.network.site_link import site_link
 from node.replica.names import normalize_name
+from node.runtime.site_link import internet_notice, site_link
 from transport.base import parse_address
 
 REFRESH_SECONDS = 0.25

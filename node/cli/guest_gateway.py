@@ -29,8 +29,8 @@ from node.client.web.http import (
     Request,
     Response,
 )
-from node.network.site_link import guest_secret
 from node.replica.rate_limit import TokenBucket
+from node.runtime.site_link import guest_secret
 from transport.broker import session as broker
 from transport.broker.mqtt import connect_broker
 from transport.broker.session import BrokerError, BrokerSession, BrokerUrl, ConnectBroker

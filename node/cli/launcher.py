@@ -36,7 +36,6 @@ from node.client.web.app_server import AppServer, JoinTableRequest, PracticeRequ
 from node.client.web.app_state import AppFeed, EarlierGame
 from node.client.web.feed import TableFeed
 from node.client.web.guests import DEFAULT_GUEST_SEATS, GuestServer
-from node.client.web.lobby import internet_notice
 from node.errors import OperatorError, printable_line
 from node.group.new_table import TableForm, TableRequest, table_form, table_settings
 from node.group.result_store import ResultStore
@@ -46,6 +45,7 @@ from node.network.lobby import host as host_lobby
 from node.network.lobby_messages import LobbyView
 from node.runtime.clock import wall_clock_ms
 from node.runtime.control_socket import open_control
+from node.runtime.site_link import internet_notice
 from node.runtime.stored_games import StoredGame, latest_game
 from node.runtime.stored_reports import StoredReports
 from node.storage.app_settings import load_app_settings, update_app_settings

@@ -52,10 +52,10 @@ from node.network.invite import Invite, OtherRulesError, parse_invite
 from node.network.join import report_version
 from node.network.lobby import host as host_lobby
 from node.network.lobby_messages import LobbyView
-from node.network.site_link import site_link
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name
 from node.runtime.lobby_control import LobbyRequest, ask_lobby
+from node.runtime.site_link import site_link
 from node.runtime.stored_games import StoredGame, latest_game, previous_params
 from node.storage.config import (
     Config,

@@ -15,6 +15,7 @@ from node.errors import OperatorError
 from node.group.table_rules import rule_settings
 from node.network.interfaces import ADDRESS_POLL_SECONDS, is_on_local_network, local_addresses
 from node.runtime.guest_admission import GUEST_SEATS_MAX
+from node.runtime.site_link import internet_notice, site_link
 from node.storage.config import DataDir, load_internet
 from node.storage.guest_invite import load_guest_invite
 from node.storage.internet import InternetSettings
@@ -96,11 +97,12 @@ def served_table(data_dir: DataDir) -> "ServedTable":
 
     table_dir = data_dir.require_current()
     table = load_table(table_dir.table)
+    internet = load_internet(table_dir)
     prove = partial(prove_block, table_dir.root, table.descriptor)
     return ServedTable(
         rules_of(table), table.chain_id, prove, partial(find_roll, table_dir),
         table.descriptor.group, rule_settings(params_of(table), rules_of(table)),
-        load_internet(table_dir),
+        internet_notice(internet, is_host=True), partial(site_link, internet),
     )  # fmt: skip
 
 

@@ -32,7 +32,6 @@ from node.network.address_book import AddressBook, genesis_entries
 from node.network.admission import AdmissionServer
 from node.network.invite import Invite, parse_invite
 from node.network.mesh import Contact, Mesh
-from node.network.site_link import site_link
 from node.network.table_offer import TableOffer
 from node.replica.effects import (
     BlockExecuted,
@@ -65,6 +64,7 @@ from node.runtime.peer_limits import PeerLimits
 from node.runtime.personal_limits import PersonalLimits
 from node.runtime.readmission import Readmission, returning_stack
 from node.runtime.result_keeper import ResultKeeper
+from node.runtime.site_link import site_link
 from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.runtime.tracing import describe_effect, trace_inputs

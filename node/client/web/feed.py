@@ -13,7 +13,6 @@ from pathlib import Path
 import msgspec
 import trio
 
-from node.client.web.lobby import internet_notice
 from node.errors import OperatorError
 from node.game.craps.board import POINT
 from node.game.craps.felt import bets_off, box_labels, combinations
@@ -28,7 +27,6 @@ from node.game.felt import (
 )
 from node.game.receipts import BlockResult
 from node.game.rules import Bet, BetKey, Board, GameRules
-from node.network.site_link import site_link
 from node.replica.effects import BlockExecuted, DiceRevealed
 from node.replica.replica import DEFER_MS_MAX
 from node.runtime.control import NodeAccess
@@ -36,7 +34,6 @@ from node.runtime.control_socket import open_control
 from node.runtime.events import VIEW_EVENTS, EventsDropped
 from node.runtime.inspection import SettledRoll
 from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
-from node.storage.internet import InternetSettings
 from node.views.table import TableView
 
 BATCH_SECONDS = 0.2
@@ -214,7 +211,8 @@ class ServedTable:
     find_roll: FindRoll
     group: bytes = b""
     terms: tuple[str, ...] = ()
-    internet: InternetSettings | None = None
+    internet_notice: str = ""
+    site_link: Callable[[bytes], str] = lambda _identity: ""
 
 
 class TableFeed:
@@ -327,7 +325,7 @@ class TableFeed:
         self.host = view.own.name
         if view.me >= 0:
             identity = bytes.fromhex(view.member_keys[view.me])
-            self.site_link = site_link(self._table.internet, identity)
+            self.site_link = self._table.site_link(identity)
         if self.guest_address:
             await node.set_guest_address(self.guest_address)
         # The option of a server that has just started overrides what an earlier one has set.
@@ -484,7 +482,7 @@ class TableFeed:
             guest_address=self.guest_address,
             guest_invite="" if member else self.guest_invite,
             site_link="" if member else self.site_link,
-            internet_notice="" if member else internet_notice(self._table.internet, is_host=True),
+            internet_notice="" if member else self._table.internet_notice,
             full=0 < view.guest_seats <= guests,
             proof=self._proof,
         )

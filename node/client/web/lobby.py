@@ -17,20 +17,8 @@ import msgspec
 from node.errors import OperatorError
 from node.replica.names import name_key, validate_name
 from node.runtime.guest_admission import REQUEST_SECONDS, UNINVITED_MAX
-from node.storage.internet import InternetSettings
 
 DeviceKind: TypeAlias = Literal["computer", "phone"]
-NO_SITE = (
-    "Phones outside your Wi-Fi cannot join until you publish the page that `bitcraps site` writes "
-    "and start BitCraps with --site."
-)
-
-
-def internet_notice(internet: InternetSettings | None, *, is_host: bool) -> str:
-    """Return the sentences that name a table's servers. A host also learns of a missing site."""
-    if internet is None:
-        return ""
-    return f"{internet.notice} {NO_SITE}" if is_host and not internet.site else internet.notice
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,8 +27,8 @@ from node.client.web.http import WRONG_HOST, EventStream, Request, Response, is_
 from node.errors import OperatorError
 from node.game.odds import entry_statistics
 from node.game.receipts import describe
-from node.network.site_link import API_VERSION
 from node.replica.effects import SubmissionResult
+from node.runtime.site_link import API_VERSION
 
 API = f"/api/{API_VERSION}"
 PROOFS_KEPT = 32

@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 
 from node.client.web.routes import read_static_files
 from node.errors import OperatorError
-from node.network.site_link import API_VERSION
+from node.runtime.site_link import API_VERSION
 
 _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "

@@ -25,7 +25,7 @@ from node.cli.guest_gateway import (
     guest_topic,
 )
 from node.client.web.http import REQUESTS_BURST, EventStream, Request, Response
-from node.network.site_link import guest_secret
+from node.runtime.site_link import guest_secret
 from node.storage.keystore import Keys, credentials_of
 from transport.broker.session import BrokerSession
 from transport.noise_psk import PskResponder

@@ -22,10 +22,10 @@ from node.cli.guest_gateway import Gateway
 from node.client.web.http import EventStream, Request, Response
 from node.client.web.routes import json_response
 from node.game.params import GameParams, encode_params
-from node.network.site_link import guest_secret
 from node.replica.genesis import NO_INVITE, Join
 from node.replica.membership import Admit
 from node.runtime.control_socket import open_control
+from node.runtime.site_link import guest_secret
 from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, write_config
 from node.storage.internet import InternetSettings, write_internet

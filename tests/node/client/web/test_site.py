@@ -17,7 +17,7 @@ from bench.servers import LOOPBACK, Authority, Server
 from node.client.web.site import write_site
 from node.errors import OperatorError
 from node.network.invite import format_invite, parse_invite
-from node.network.site_link import site_link
+from node.runtime.site_link import site_link
 from node.storage.internet import InternetSettings
 from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.apps import TIMEOUT_SECONDS, running_app

@@ -7,6 +7,10 @@ from node.storage.internet import InternetSettings
 
 API_VERSION = "v1"
 """The version of the web API. A site has one folder for each version."""
+NO_SITE = (
+    "Phones outside your Wi-Fi cannot join until you publish the page that `bitcraps site` writes "
+    "and start BitCraps with --site."
+)
 
 
 def guest_secret(rendezvous_secret: bytes) -> bytes:
@@ -30,3 +34,10 @@ def site_link(internet: InternetSettings | None, identity: bytes, invite: str = 
     }
     fragment = urlencode(fields, doseq=True, safe=":/")
     return f"{internet.site.rstrip('/')}/{API_VERSION}/#{fragment}"
+
+
+def internet_notice(internet: InternetSettings | None, *, is_host: bool) -> str:
+    """Return the sentences that name a table's servers. A host also learns of a missing site."""
+    if internet is None:
+        return ""
+    return f"{internet.notice} {NO_SITE}" if is_host and not internet.site else internet.notice
