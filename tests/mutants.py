@@ -41,7 +41,7 @@ from _pytest.runner import runtestprotocol
 from node.system import IS_WINDOWS
 
 ROOT = Path(__file__).parent.parent
-PACKAGES = ("consensus", "docs", "netsim", "node", "tests", "transport")
+PACKAGES = ("bench", "consensus", "docs", "netsim", "node", "tests", "transport")
 RESULTS = ROOT / "runs" / "mutants.jsonl"
 MODULES = (
     "consensus/beacon/participant.py",
@@ -79,6 +79,13 @@ MODULES = (
     "node/runtime/readmission.py",
     "node/runtime/rejoining.py",
     "node/runtime/next_game.py",
+    "node/storage/internet.py",
+    "transport/broker/envelope.py",
+    "transport/broker/mqtt.py",
+    "transport/broker/rendezvous.py",
+    "transport/broker/session.py",
+    "transport/broker/stream.py",
+    "transport/udp/stun.py",
 )  # fmt: skip
 """The modules to mutate: those that validate input from other nodes and players."""
 TESTS = (
@@ -92,6 +99,10 @@ TESTS = (
     "tests/consensus/crypto/test_signing.py",
     "tests/consensus/crypto/test_merkle.py",
     "tests/consensus/crypto/test_shamir.py",
+    "tests/transport/udp/test_stun.py",
+    "tests/node/storage/test_internet.py",
+    "tests/transport/broker/test_rendezvous.py",
+    "tests/transport/broker/test_mqtt.py",
     "tests/consensus/test_known_bugs.py",
     "tests/consensus/simplex/test_timeouts.py",
     "tests/consensus/simplex/test_block_sync.py",
