@@ -53,6 +53,13 @@ def test_malformed_url_is_refused_without_quoting_its_password(rest: str) -> Non
     assert "hunter2" not in str(error.value)
 
 
+@pytest.mark.parametrize("host", ["a..example", "017700000001".zfill(60) + ":8884"])
+def test_url_whose_host_header_cannot_be_encoded_is_refused(host: str) -> None:
+    """The second host is 127.0.0.1 in octal, so the TCP connection would succeed."""
+    with pytest.raises(ValueError, match="relay's URL"):
+        parse_broker_url(f"wss://{host}")
+
+
 def test_unencrypted_url_is_refused_outside_loopback() -> None:
     with pytest.raises(ValueError, match="use wss://"):
         parse_broker_url("ws://relay.example")
