@@ -84,8 +84,10 @@ def _system_socket(stream: object) -> socket.socket | None:
 class StreamCarrier:
     """`Carrier` that sends length-prefixed frames over a reliable byte stream."""
 
-    def __init__(self, stream: trio.abc.Stream | UserspaceStream, remote: str) -> None:
-        """Take ownership of `stream`. `remote` is the peer's address, for log lines."""
+    def __init__(
+        self, stream: trio.abc.Stream | UserspaceStream, remote: str | Callable[[], str]
+    ) -> None:
+        """Take ownership of `stream`. `remote` is the peer's address, or returns the latest one."""
         self._stream = stream
         self._socket = _system_socket(stream)
         self._reader = FrameReader(RECORD_BYTES_MAX)
@@ -99,7 +101,7 @@ class StreamCarrier:
     @property
     def remote(self) -> str:
         """The peer's address, for log lines."""
-        return self._remote
+        return self._remote if isinstance(self._remote, str) else self._remote()
 
     @property
     def path(self) -> PathInfo:

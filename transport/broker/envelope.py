@@ -20,7 +20,7 @@ SECRET_BYTES = 16
 NONCE_BYTES = 12
 STREAM_ID_BYTES = 8
 SEGMENTS_MAX = 512
-"""Maximum number of segments in a publish. It exceeds the number of streams that a node keeps."""
+"""Maximum number of segments in a publish. With more streams, the newest ones have to wait."""
 PADDING_BYTES = 128
 """The plaintext is padded to a multiple of this, so that its size does not identify a bet."""
 
@@ -33,13 +33,22 @@ _SEGMENT = struct.Struct(">B8s8sQQH")
 _SIGNATURE_BYTES = 64
 
 
+def stream_address(identity: bytes, stream_id: bytes) -> bytes:
+    """Return the destination of segments for the node `identity`, which chose `stream_id`.
+
+    The identity is part of it because anyone can copy an id. A peer's signed segments for the
+    copy would otherwise be valid for the original stream too.
+    """
+    return sha256(identity + stream_id).digest()[:STREAM_ID_BYTES]
+
+
 @dataclass(frozen=True, slots=True)
 class Segment:
     """The state of one stream at its sender, with the next bytes of the stream."""
 
     flags: int
     destination: bytes
-    """The recipient's id for the stream. With `OPEN`, the start of its identity key instead."""
+    """The recipient's `stream_address`. With `OPEN`, the start of its identity key instead."""
     source: bytes
     """The sender's id for the stream."""
     offset: int

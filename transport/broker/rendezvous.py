@@ -23,6 +23,7 @@ from transport.broker.envelope import (
     NONCE_BYTES,
     OPEN,
     SECRET_BYTES,
+    SEGMENTS_MAX,
     STREAM_ID_BYTES,
     GroupCipher,
     Publish,
@@ -177,8 +178,8 @@ class Rendezvous:
         self._brokers = [_Broker(index, url) for index, url in enumerate(urls)]
         self._cipher = GroupCipher(secret, credentials)
         self._identity, self._connect = credentials.identity, connect
-        self._streams: dict[bytes, BrokeredStream] = {}  # By local id, oldest first.
-        self._seen_requests: dict[bytes, bytes] = {}  # Peer and its id -> local id, oldest first.
+        self._streams: dict[bytes, BrokeredStream] = {}  # By address, oldest first.
+        self._seen_requests: dict[bytes, bytes] = {}  # Peer and its id -> address, oldest first.
         self._number = 0
         self._published_at = self._switched_at = -math.inf
         self._sleep = trio.CancelScope()
@@ -230,8 +231,8 @@ class Rendezvous:
         Raises:
             LinkRefused: The node did not answer within `OPEN_TIMEOUT_SECONDS`.
         """
-        stream = BrokeredStream(identity, self._wake, None)
-        self._streams[stream.local_id] = stream
+        stream = BrokeredStream(self._identity, identity, self._wake, None)
+        self._streams[stream.address] = stream
         self._wake()
         try:
             with trio.move_on_at(stream.expires_at):
@@ -250,12 +251,15 @@ class Rendezvous:
         raise LinkRefused(LinkFault.BROKEN, reason)
 
     def _carrier(self, stream: BrokeredStream) -> StreamCarrier:
-        route = self._route(stream) or self._brokers[0]
-        return StreamCarrier(stream, f"through relay {route.url.host}")
+        def remote() -> str:
+            route = self._route(stream) or max(self._brokers, key=lambda broker: broker.failed_at)
+            return f"through relay {route.url.host}"
+
+        return StreamCarrier(stream, remote)
 
     def _remove(self, stream: BrokeredStream) -> None:
         stream.end()
-        self._streams.pop(stream.local_id, None)
+        self._streams.pop(stream.address, None)
 
     def _route(self, stream: BrokeredStream | None) -> _Broker | None:
         """Return the best working broker that reaches the peer of `stream`, if there is one."""
@@ -378,8 +382,8 @@ class Rendezvous:
 
     def _stream_for_request(self, peer: bytes, remote_id: bytes) -> BrokeredStream | None:
         """Return the stream for a request, which may be new. Return None for a finished one."""
-        if (local_id := self._seen_requests.get(peer + remote_id)) is not None:
-            return self._streams.get(local_id)
+        if (address := self._seen_requests.get(peer + remote_id)) is not None:
+            return self._streams.get(address)
         is_member = self.is_member(peer)
         requests = [
             stream
@@ -393,9 +397,9 @@ class Rendezvous:
             self._remove(own[0])
         elif len(requests) >= REQUESTS_MAX:
             self._remove(requests[0])
-        stream = BrokeredStream(peer, self._wake, remote_id)
-        self._streams[stream.local_id] = stream
-        self._seen_requests[peer + remote_id] = stream.local_id
+        stream = BrokeredStream(self._identity, peer, self._wake, remote_id)
+        self._streams[stream.address] = stream
+        self._seen_requests[peer + remote_id] = stream.address
         if len(self._seen_requests) > SEEN_REQUESTS_MAX:
             del self._seen_requests[next(iter(self._seen_requests))]
         return stream
@@ -462,7 +466,7 @@ class Rendezvous:
             for stream in self._streams.values()
             if stream.expires_at > trio.current_time()
             and (stream.is_established or not stream.is_incoming or stream.needs_all_brokers)
-        ]
+        ][:SEGMENTS_MAX]
         if not targets or not streams:
             return
         # Streams with little data go first, and the others share the rest equally.

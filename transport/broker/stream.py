@@ -13,7 +13,7 @@ from collections.abc import Callable
 import trio
 
 from transport.base import BROKER_PATH, PathInfo
-from transport.broker.envelope import CLOSE, OPEN, RESEND, STREAM_ID_BYTES, Segment
+from transport.broker.envelope import CLOSE, OPEN, RESEND, STREAM_ID_BYTES, Segment, stream_address
 from transport.framing import LENGTH_PREFIX_BYTES
 from transport.noise import TAG_BYTES
 
@@ -42,20 +42,24 @@ A ping waits for the next publish, so that the pings of all links share one hear
 class BrokeredStream:
     """`UserspaceStream` whose segments a `Rendezvous` sends and receives."""
 
-    def __init__(self, peer: bytes, wake: Callable[[], None], remote_id: bytes | None) -> None:
+    def __init__(
+        self, identity: bytes, peer: bytes, wake: Callable[[], None], remote_id: bytes | None
+    ) -> None:
         """Create one end of a stream.
 
         Args:
+            identity: The identity key of this end.
             peer: The identity key of the other end.
             wake: Called when `due_at` may have become earlier.
             remote_id: The id in the peer's request, or None if this node sends the request.
         """
         now = trio.current_time()
         self.peer, self.remote_id = peer, remote_id
-        self.local_id = os.urandom(STREAM_ID_BYTES)
+        self._local_id = os.urandom(STREAM_ID_BYTES)
+        self.address = stream_address(identity, self._local_id)
         self.is_incoming = remote_id is not None
         self.is_established = False
-        """True once the peer has repeated `local_id`, which a replayed publish cannot do."""
+        """True once the peer has sent to `address`, which a replayed publish cannot do."""
         self.expires_at = now + OPEN_TIMEOUT_SECONDS
         self.brokers: set[int] = set()
         """Indices of the brokers through which the peer is known to be reachable."""
@@ -185,15 +189,17 @@ class BrokeredStream:
             if self.remote_id is not None:
                 flags |= RESEND
                 self._request_at = now + (RESEND_SECONDS if self._has_gap else HEARTBEAT_SECONDS)
-        if self.remote_id is None:
+        if self.remote_id is not None:
+            destination = stream_address(self.peer, self.remote_id)
+        else:
+            destination = self.peer[:STREAM_ID_BYTES]
             flags |= OPEN
             if self.needs_all_brokers:
                 self._request_at = now + max(OPEN_RETRY_SECONDS, 2 * self.idle_seconds)
         if self._is_closed and self._sent == self._acknowledged + len(self._outgoing):
             flags |= CLOSE
         self._is_urgent, self._reported = self.sendable_bytes > 0, self._read
-        destination = self.remote_id or self.peer[:STREAM_ID_BYTES]
-        return Segment(flags, destination, self.local_id, offset, self._read, data)
+        return Segment(flags, destination, self._local_id, offset, self._read, data)
 
     def handle_segment(self, segment: Segment, number: int, broker: int) -> bool:
         """Process a segment of the peer's authentic publish `number`, received from `broker`.

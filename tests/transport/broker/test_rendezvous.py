@@ -19,7 +19,7 @@ from transport.base import Counters, LinkClosed, LinkFault, LinkRefused
 from transport.broker import rendezvous as limits
 from transport.broker.envelope import CLOSE, OPEN, GroupCipher, Segment
 from transport.broker.rendezvous import Rendezvous
-from transport.broker.session import BrokerError, BrokerUrl
+from transport.broker.session import PAYLOAD_BYTES_MAX, BrokerError, BrokerUrl
 from transport.broker.stream import WINDOW_BYTES
 from transport.endpoint import LinkListener
 from transport.link import Link, open_link
@@ -97,7 +97,7 @@ class Node:
         self.index, self.brokers, self.nursery = index, brokers, nursery
         self.credentials = credentials(Keys(index.to_bytes(32, "big")))
         self.key, self.counters = self.credentials.identity, Counters()
-        urls = [BrokerUrl("broker.example", port) for port in range(len(brokers))]
+        urls = [BrokerUrl(f"broker{port}.example", port) for port in range(len(brokers))]
         self.rendezvous = Rendezvous(urls, SECRET, self.credentials, self.connect)
         self.listener = LinkListener(self.credentials, TABLE, accept_any, self.counters, self.serve)
         self.links: list[Link] = []
@@ -258,12 +258,14 @@ async def test_idle_nodes_replace_a_dead_broker_within_3_seconds(
     a, b, link = pair
     await trio.sleep(phase)
     assert a.in_use == b.in_use == [0]
+    assert link.remote == b.links[0].remote == "through relay broker0.example"
     if is_silent:
         brokers[0].tamper = lambda *_: []
     else:
         brokers[0].refuse(0, 1)
     await trio.sleep(3)
     assert a.in_use == b.in_use == [1]
+    assert link.remote == b.links[0].remote == "through relay broker1.example"
     await link.send([b"bet"])
     await b.expect(b"bet", 0.1)
 
@@ -373,6 +375,38 @@ async def test_insider_cannot_close_or_write_to_a_stream_of_others(
     await b.expect(b"bet", 0.1)
 
 
+@pytest.mark.parametrize("is_established", [False, True])
+async def test_insider_who_copies_a_stream_id_does_not_disturb_its_owner(
+    brokers: list[Broker], nursery: trio.Nursery, is_established: bool, autojump_clock: MockClock
+) -> None:
+    """The callee's segments for the insider then have a valid signature and the caller's id."""
+    a, b = Node(0, brokers, nursery), Node(1, brokers, nursery)
+    insider = GroupCipher(SECRET, credentials(Keys(b"i" * 32)))
+
+    def copy_request(payload: bytes, _is_echo: bool) -> list[tuple[float, bytes]]:
+        seen = insider.decrypt(payload)
+        assert seen is not None
+        if seen.sender != a.key:
+            return [(DELAY, payload)]
+        copy = Segment(OPEN, b.key[:8], seen.segments[0].source, 0, 0)
+        return [(DELAY, payload), (DELAY, insider.encrypt(os.urandom(12), seen.number, [copy]))]
+
+    await trio.sleep(1)
+    brokers[0].tamper = forward if is_established else copy_request
+    with trio.fail_after(1):
+        await a.dial(b)
+    brokers[0].tamper = copy_request
+    await trio.sleep(1)
+    for _ in range(3):
+        await a.links[0].send([b"bet"])
+        await b.expect(b"bet", 0.1)
+    assert b.rendezvous.stream_count == 2
+    for payload in (payload for _, client, payload in brokers[0].published if client == b.index):
+        seen = insider.decrypt(payload)
+        assert seen is not None
+        assert len({segment.destination for segment in seen.segments}) == len(seen.segments)
+
+
 async def test_peer_that_exceeds_the_window_loses_its_stream(
     brokers: list[Broker], nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
@@ -380,7 +414,7 @@ async def test_peer_that_exceeds_the_window_loses_its_stream(
     await a.rendezvous.dial(b.key)
     (stream,) = a.rendezvous._streams.values()
     for number in range(5):
-        segment = Segment(0, stream.local_id, bytes(8), number * 30_000, 0, bytes(30_000))
+        segment = Segment(0, stream.address, bytes(8), number * 30_000, 0, bytes(30_000))
         cipher = GroupCipher(SECRET, b.credentials)
         brokers[0].inject(cipher.encrypt(os.urandom(12), 100 + number, [segment]))
     await trio.sleep(0.1)
@@ -403,6 +437,20 @@ async def test_requests_from_many_identities_do_not_keep_a_member_out(
     await trio.sleep(3)
     assert len(b.links) == 2
     assert b.rendezvous.stream_count == 2 + limits.REQUESTS_MAX
+
+
+async def test_publish_fits_a_payload_however_many_streams_there_are(
+    pair: Pair, brokers: list[Broker], autojump_clock: MockClock
+) -> None:
+    a, b, link = pair
+    frame = bytes(limits.PUBLISH_DATA_BYTES_MAX)
+    async with trio.open_nursery() as dials:
+        for _ in range(1_000):
+            dials.start_soon(a.rendezvous.dial, bytes(32))
+        await link.send([frame])
+        await b.expect(frame, 1)
+        dials.cancel_scope.cancel()
+    assert max(len(payload) for *_, payload in brokers[0].published) <= PAYLOAD_BYTES_MAX
 
 
 async def test_one_identity_keeps_only_its_newest_streams(
@@ -461,7 +509,7 @@ async def test_failed_dial_reports_whether_the_peer_or_the_brokers_are_missing(
     assert len(brokers[0].published) == 3
     for broker in brokers:
         broker.refuse(0)
-    with pytest.raises(LinkRefused, match=r"broker\.example: it refused the connection"):
+    with pytest.raises(LinkRefused, match=r"broker0\.example: it refused the connection"):
         await dial()
 
 
