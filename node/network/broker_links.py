@@ -71,7 +71,7 @@ def relay_outage(rendezvous: Rendezvous) -> str:
     errors = (f"{b.url.host}: {b.error or 'it did not respond'}" for b in rendezvous.status)
     return (
         f"no relay can be reached ({printable_line('; '.join(errors))}): check your internet "
-        "connection, or choose another relay with --relay"
+        "connection; if it works, the host must choose another relay with --relay"
     )
 
 

@@ -54,7 +54,7 @@ async def _check_relay(url: BrokerUrl) -> DiagnosticResult:
         problem = printable_line(str(error))
     return DiagnosticResult(
         "relay", False, f"the relay {url} cannot be used: {problem}",
-        "one working relay is enough; the host can name others with `--relay`",
+        "if no other relay works, the host must correct its URL or name another with `--relay`",
     )  # fmt: skip
 
 

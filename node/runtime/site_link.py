@@ -8,8 +8,8 @@ from node.storage.internet import InternetSettings
 API_VERSION = "v1"
 """The version of the web API. A site has one folder for each version."""
 NO_SITE = (
-    "Phones outside your Wi-Fi cannot join until you publish the page that `bitcraps site` writes "
-    "and start BitCraps with --site."
+    "Friends in other homes must run BitCraps and paste your link into Join. For their phones to "
+    "open it, see “Let phones join from anywhere” in the documentation."
 )
 
 

@@ -407,6 +407,8 @@ def write_config(data_dir: DataDir, nickname: str, listen: str = DEFAULT_LISTEN)
         "# internet = true\n"
         '# relays = ["wss://user:password@example.org:8884"]\n'
         '# stun = ["example.org:3478"]\n'
+        "# Where you published the page for phones that `bitcraps site` writes.\n"
+        '# site = "https://example.org/bitcraps/"\n'
     )
     write_file(data_dir.config, text.encode(), replace=True)
 

@@ -71,8 +71,8 @@ function renderLobby(lobby) {
       h("div.scroll", { tabindex: 0 }, arrivals(lobby.players), requestList(lobby.requests)),
       h(
         "footer",
+        lobby.notice && h("p.warning", { role: "alert" }, h("strong", lobby.notice)),
         lobby.internet_notice && h("p.note", icon("info"), lobby.internet_notice),
-        lobby.notice && h("p.note", icon("info"), lobby.notice),
         h("p.note", icon("info"), toleranceText(lobby)),
         lobby.is_host
           ? primaryButton(TEXT.start, { onclick: () => post("start") })

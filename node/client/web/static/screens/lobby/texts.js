@@ -30,7 +30,7 @@ export const TEXT = {
     }),
     searching: [
       "Looking for the table…",
-      "Connecting through {relays}. Your host’s BitCraps must be running.",
+      "Connecting through {relays}. If this takes long, check your internet connection, and ask your host whether the table is open.",
     ],
     noLink: ["Open your host’s link.", "Ask for the whole link, or scan the table’s QR code."],
     unsupported: ["This browser is too old.", "Update it, or open the link in another browser."],
