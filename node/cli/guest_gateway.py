@@ -427,7 +427,7 @@ def _parse_request(kind: int, content: bytes, address: str) -> Request:
     accepts = "text/event-stream" if kind == FrameKind.STREAM else "application/json"
     return Request(
         method="POST" if kind == FrameKind.POST else "GET", path=path, query=query,
-        headers={"accept": accepts}, body=body, address=address,
+        headers={"accept": accepts}, body=body, address=address, is_remote=True,
     )  # fmt: skip
 
 

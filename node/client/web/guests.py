@@ -13,6 +13,7 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 2.48 accept IPv4 addresses.
 """
 
+import secrets
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -37,7 +38,13 @@ from node.client.web.routes import (
     query_parameter,
 )
 from node.errors import INVALID_ACTION, OperatorError
-from node.replica.membership import JOIN_BYTES_MAX, validate_join_nickname, verify_join_request
+from node.replica.membership import (
+    JOIN_BYTES_MAX,
+    Member,
+    validate_join_nickname,
+    verify_join_request,
+)
+from node.replica.names import name_key
 from node.runtime.guest_actions import RELAYED_BYTES_MAX
 
 PORTS = range(7777, 7877)
@@ -100,6 +107,8 @@ class GuestServer(BaseServer):
         self._has_gateway = trio.Event()
         self._has_site = False
         self._seated_keys: frozenset[str] = frozenset()
+        self._remote_invites: dict[str, str] = {}  # By `name_key`, for each approval in the lobby.
+        self._remote_keys: dict[str, bytes] = {}  # The first identity key that used each of those.
         self._is_feed_running = False
         self._port = 0
         self._reports: dict[str, Response] = {}
@@ -310,12 +319,32 @@ class GuestServer(BaseServer):
     def _visit_lobby(self, request: Request) -> Response:
         try:
             visit = msgspec.json.decode(request.body, type=LobbyVisit)
-        except msgspec.DecodeError as error:
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
             return error_response(400, f"invalid request: {error}")
         if self.lobby is None:
             return json_response(None)  # Pages keep asking until they see that the table runs.
-        is_invited = self.has_guest_invite(request)
-        return json_response(self.lobby.visit(visit, request.address, is_invited=is_invited))
+        is_invited = not request.is_remote and self.has_guest_invite(request)
+        reply = self.lobby.visit(visit, request.address, is_invited=is_invited)
+        if request.is_remote and reply.invite:
+            name = next(name_key(player.name) for player in reply.lobby.players if player.is_you)
+            invite = self._remote_invites.setdefault(name, secrets.token_urlsafe())
+            reply = replace(reply, invite=invite)
+        return json_response(reply)
+
+    def _is_invited(self, request: Request, guest: Member) -> bool:
+        """Return True if a join request needs no further approval by the owner.
+
+        The guest invite admits any number of guests to all of the owner's tables, so it counts only
+        on the local network. A remote guest's invite is for the approved name and for one key.
+        """
+        if not request.is_remote:
+            return self.has_guest_invite(request)
+        name, invite = name_key(guest.nickname), query_parameter(request, "invite")
+        return (
+            name in self._remote_invites
+            and secrets.compare_digest(invite.encode(), self._remote_invites[name].encode())
+            and self._remote_keys.setdefault(name, guest.identity) == guest.identity
+        )
 
     async def _report(self, name: str, address: str) -> Response:
         """Return the current game's report or standings. All guests share one computation."""
@@ -366,7 +395,7 @@ class GuestServer(BaseServer):
         reply = await self.feed.node.join_as_guest(
             join,
             address=request.address,
-            invited=self.has_guest_invite(request),
+            invited=self._is_invited(request, newcomer),
             restores=query_parameter(request, "restore") == "1",
         )
         return json_response([OperationResult(reply.height, reply.refusal)])

@@ -77,6 +77,8 @@ class Request:
     query: str
     headers: Mapping[str, str]
     body: bytes
+    is_remote: bool = False
+    """True if the request came over a guest link (PROTOCOL 14.7)."""
 
 
 @dataclass(frozen=True, slots=True)

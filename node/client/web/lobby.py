@@ -3,7 +3,8 @@
 A guest's join request is signed for a table id, which does not exist before the start. A waiting
 guest therefore has only a name and a random ticket. When the table runs, the page sends the signed
 request by itself (PROTOCOL 13.3). The host's approval carries over because an approved guest
-receives the guest invite, exactly as if they had scanned the QR code.
+receives the guest invite, exactly as if they had scanned the QR code. A remote guest receives an
+invite for that one seat instead.
 """
 
 import secrets

@@ -1,5 +1,6 @@
 """The static site: its files, its links, and a phone that plays through a real broker."""
 
+import json
 import re
 import ssl
 import threading
@@ -8,6 +9,7 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
@@ -17,8 +19,13 @@ from bench.servers import LOOPBACK, Authority, Server
 from node.client.web.site import write_site
 from node.errors import OperatorError
 from node.network.invite import format_invite, parse_invite
+from node.replica.genesis import NO_INVITE, Join
 from node.runtime.site_link import site_link
+from node.storage.config import DataDir
+from node.storage.guest_invite import load_guest_invite
 from node.storage.internet import InternetSettings
+from node.storage.keystore import Keys
+from node.storage.table_file import member_of, sign_join
 from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.apps import TIMEOUT_SECONDS, running_app
 from tests.node.client.web.conftest import play_one_roll
@@ -27,6 +34,12 @@ from tests.node.client.web.test_lobby_page import ask_for_seat, shows
 from tests.node.client.web.test_waiting_list import INVITE
 
 TIMEOUT_MS = TIMEOUT_SECONDS * 1000
+POST_JS = """async ([path, body]) => {
+  const [{ GuestLink }, { linkedTable }, { fromHex }] = await Promise.all(
+    ["./lib/link.js", "./lib/site.js", "./verify/proof.js"].map((name) => import(name)));
+  window.link ??= new GuestLink({ ...linkedTable, node: fromHex(linkedTable.node) });
+  return (await link.fetch(`/api/v1/${path}`, { method: "POST", body })).json();
+}"""
 
 
 def test_site_is_written_beside_other_files_and_never_over_them(tmp_path: Path) -> None:
@@ -103,6 +116,55 @@ def test_page_runs_no_foreign_script_and_does_not_connect_in_a_frame(
     phone.set_content(f'<iframe src="{link}"></iframe>')
     heading = phone.frame_locator("iframe").get_by_role("heading", name="Open your host’s link.")
     expect(heading).to_be_visible(timeout=TIMEOUT_MS)
+
+
+def test_other_links_cannot_hide_a_stored_key_by_filling_the_storage(
+    phone: Page, site: str
+) -> None:
+    link = site_link(InternetSettings(("wss://127.0.0.1:1",), (), site, bytes(16)), INVITE.host)
+    storage = "(await import('./lib/storage.js')).localStorage"
+    phone.goto(link)
+    phone.evaluate(f"async () => {storage}.setItem('seat', 'key')")
+    phone.evaluate(
+        """() => { for (let size = 1 << 23; size; size >>= 1)
+          try { localStorage.setItem(size, "x".repeat(size)); } catch {} }"""
+    )
+    phone.reload()
+    read = f"async () => [{storage}.isTemporary, {storage}.getItem('seat')]"
+    assert phone.evaluate(read) == [True, "key"]
+    phone.goto(f"{link}&padding={'x' * 16_000}")
+    shows(phone, "Open your host’s link.")
+
+
+def test_one_approval_admits_one_remote_guest(
+    phone: Page, site: str, mosquitto: Server, tmp_path: Path
+) -> None:
+    def post(path: str, body: bytes) -> Any:
+        return phone.evaluate(POST_JS, [path, list(body)])
+
+    with running_app(tmp_path / "Anna", "--relay", mosquitto.url, "--site", site) as anna:
+        phone.goto(anna.open_lobby(internet=True)["lobby"]["link"])
+        ask_for_seat(phone, "Ben")
+        (request,) = anna.wait_for(lambda state: state["lobby"]["requests"])["lobby"]["requests"]
+        anna.call(f"app/requests/{request['id']}/approve", {})
+        shows(phone, "You’re in, Ben.")
+        own = phone.evaluate("async () => (await import('./lib/api.js')).guestInvite")
+        local = load_guest_invite(DataDir(tmp_path / "Anna"))
+        assert own != local
+        visit = json.dumps({"ticket": "t" * 16, "name": "Eve"}).encode()
+        for invite in (own, local):
+            assert post(f"lobby?invite={invite}", visit)["status"] == "waiting"
+        assert "invalid request" in post("lobby", b'{"ticket": "\xff"}')["error"]
+
+        anna.call("app/start", {})
+        phone.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).wait_for()
+        chain = bytes.fromhex(anna.call("table")["chain"])
+        for name, invite in (("Eve", own), ("Mia", local)):
+            keys = Keys(name.encode().ljust(32))
+            join = sign_join(keys, chain, Join(NO_INVITE, member_of(keys, name), ()))
+            assert post(f"join?invite={invite}", join) == [{"height": 0, "refused": ""}]
+        requests = anna.call("table")["view"]["join_requests"]
+        assert [request["uninvited"] for request in requests] == [True, True]
 
 
 def test_phone_joins_through_the_site_and_plays_on_without_its_host(

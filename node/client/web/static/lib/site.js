@@ -8,6 +8,7 @@
 import { fromHex } from "../verify/proof.js";
 
 const RELAYS_MAX = 4; // As in an invite. Bounds the servers that a link can make the page contact.
+const LINK_CHARS_MAX = 16_000; // The page stores the link, in storage that all tables share.
 const LAST_LINK = "last link";
 
 /** True if the page came from a static site, and false if a node served it. */
@@ -19,6 +20,7 @@ function parseLink(fragment) {
   const [node, secret] = [fields.get("node"), fields.get("secret")];
   const relays = fields.getAll("relay").slice(0, RELAYS_MAX);
   const isValid =
+    fragment.length <= LINK_CHARS_MAX &&
     /^[0-9a-f]{64}$/.test(node) &&
     /^[0-9a-f]{32}$/.test(secret) &&
     relays.length > 0 &&

@@ -33,17 +33,26 @@ function scoped(storage, scope) {
  * @returns {Pick<Storage, "getItem" | "setItem" | "removeItem"> & {isTemporary?: boolean}}
  */
 function openStorage(name) {
+  const open = () => (linkedTable ? scoped(window[name], linkedTable.scope) : window[name]);
   try {
     window[name].setItem("probe", "x".repeat(1024)); // More than the page stores for one table.
     window[name].removeItem("probe");
-    return linkedTable ? scoped(window[name], linkedTable.scope) : window[name];
+    return open();
   } catch {
     const values = new Map();
+    // Hostile links can fill a site's storage, which must not hide the keys that it already has.
+    const storedItem = (key) => {
+      try {
+        return open().getItem(key);
+      } catch {
+        return null;
+      }
+    };
     return {
       isTemporary: true,
-      getItem: (key) => values.get(key) ?? null,
+      getItem: (key) => (values.has(key) ? values.get(key) : storedItem(key)),
       setItem: (key, value) => values.set(key, value),
-      removeItem: (key) => values.delete(key),
+      removeItem: (key) => values.set(key, null),
     };
   }
 }
