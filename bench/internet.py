@@ -114,10 +114,13 @@ def measure(internet: Internet, servers: Servers, run: int) -> dict[str, float]:
     roll(players)
     results["roll_direct_s"] = roll_seconds(players)
     broker = servers.brokers[0].process
-    for name, fault in (("frozen", signal.SIGSTOP), ("killed", signal.SIGKILL)):
+    for name, fault in (
+        ("frozen", signal.Signals["SIGSTOP"]),
+        ("killed", signal.Signals["SIGKILL"]),
+    ):
         for player in players:
             player.kill()
-        broker.send_signal(signal.SIGCONT)
+        broker.send_signal(signal.Signals["SIGCONT"])
         open_table(players := two_homes(name, "symmetric"), *servers.options)
         roll(players)
         results["roll_relayed_s"] = roll_seconds(players)

@@ -147,7 +147,7 @@ def play_in_four_homes(internet: Internet, servers: Servers) -> None:
     step("the broker in use dies during a roll, which needs it for a quorum")
     shooter, number = place_bets(players)
     broker = stranger.busiest_broker()
-    broker.process.send_signal(signal.SIGSTOP)
+    broker.process.send_signal(signal.Signals["SIGSTOP"])
     submitted = shooter.call(ControlClient.status)["submitted"]
     rolling = threading.Thread(target=shooter.play, args=("roll",))
     rolling.start()
