@@ -65,6 +65,7 @@ RULES = {
     "cover": "The bank can pay all open bets for the worst possible roll.",
     "dice": "A roll depends only on secrets that were fixed before any was revealed.",
     "died": "A worker process must survive any seed.",
+    "early-dice": "Dice are shown only after betting is final, and equal the settled dice.",
     "early-send": "A node sends nothing while writes to its store are unsynced.",
     "exited": "A node process exits only when the test stops it.",
     "evidence": "Evidence never convicts an honest node.",
