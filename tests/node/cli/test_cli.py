@@ -139,8 +139,8 @@ def test_every_command_that_uses_a_data_dir_has_an_option_for_it() -> None:
     for name, command in commands.commands.items():
         if name == "log":
             continue  # It takes several paths as arguments.
-        if name == "rules":
-            continue  # It prints the defaults and reads no files.
+        if name in {"rules", "site"}:
+            continue  # They use only what is built into the program.
         assert "data_dir" in [parameter.name for parameter in command.params], name
 
 
