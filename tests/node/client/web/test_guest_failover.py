@@ -168,7 +168,7 @@ def bet_on_field(phone: Page, chips: int) -> None:
     phone.locator("#bet-field").click()
     chip = phone.locator("#bet-field .my-chip")
     expect(chip).to_have_text(str(chips))
-    expect(chip).to_have_class(re.compile(r"^my-chip p[0-7]$"))
+    expect(chip).to_have_class(re.compile(r"^my-chip p[0-7]( striped)?$"))
 
 
 def enter_code(phone: Page, code: str) -> None:
@@ -198,7 +198,9 @@ def test_guest_fails_over_when_serving_node_is_killed(
     phone.locator("#bet-field").click()
     four_nodes.nodes["Anna"].kill()  # The bet in flight must be applied exactly once.
     expect(phone.locator(".toast")).to_contain_text("You’re now playing through Carl’s")
-    expect(phone.locator("#bet-field .my-chip")).to_have_class(re.compile(r"^my-chip p[0-7]$"))
+    expect(phone.locator("#bet-field .my-chip")).to_have_class(
+        re.compile(r"^my-chip p[0-7]( striped)?$")
+    )
     bet_on_field(phone, 10)
     play_one_roll(four_nodes.guest_urls["Carl"], phone)
     expect(phone.locator("#history li").last).to_have_class(re.compile("verified"))

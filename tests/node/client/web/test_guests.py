@@ -281,9 +281,13 @@ def test_newest_tab_takes_over_the_guest_seat(visit: Visit, party: Party) -> Non
     second.goto(party.guest_url)
     expect(first.locator("#headline")).to_have_text("You’re playing in another tab.")
     second.locator("#bet-field").click()
-    expect(second.locator("#bet-field .my-chip")).to_have_class(re.compile(r"^my-chip p[0-7]$"))
+    expect(second.locator("#bet-field .my-chip")).to_have_class(
+        re.compile(r"^my-chip p[0-7]( striped)?$")
+    )
     first.get_by_role("button", name="Play here").click()
     expect(second.locator("#headline")).to_have_text("You’re playing in another tab.")
     first.locator("#bet-field").click()
     expect(first.locator("#bet-field .my-chip")).to_have_text("10")
-    expect(first.locator("#bet-field .my-chip")).to_have_class(re.compile(r"^my-chip p[0-7]$"))
+    expect(first.locator("#bet-field .my-chip")).to_have_class(
+        re.compile(r"^my-chip p[0-7]( striped)?$")
+    )

@@ -206,7 +206,7 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
         anna.kill()
         phone.locator("#bet-field").click()  # This bet must be applied exactly once.
         phone.locator(".toast", has_text="You’re now playing through").wait_for()
-        final = re.compile(r"^my-chip p[0-7]$")
+        final = re.compile(r"^my-chip p[0-7]( striped)?$")
         expect(phone.locator("#bet-field .my-chip")).to_have_class(final, timeout=TIMEOUT_MS)
         phone.goto(f"{site}v1/")  # As from an icon that has lost the fragment.
         phone.locator("#bet-field .my-chip", has_text="10").wait_for()
