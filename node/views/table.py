@@ -9,8 +9,6 @@ from dataclasses import dataclass, field, replace
 from itertools import compress, count
 from operator import is_not
 
-import msgspec
-
 from consensus.encoding import Digest
 from consensus.protocol.validators import faults_tolerated
 from node.game.operations import bets_of
@@ -289,11 +287,6 @@ class TableView:
     def chips(self) -> int:
         """The total of all stacks, all bets and the bank. It always equals `minted`."""
         return self.bank + self.layout + sum(player.rack for player in self.players)
-
-
-def parse_view(data: object) -> TableView:
-    """Convert decoded JSON from the control socket to a `TableView`."""
-    return msgspec.convert(data, TableView, strict=True)
 
 
 class PlayerViews:
