@@ -2,11 +2,16 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass, replace
 
-from node.analysis.run_summaries import LOST, slow_validators
+from node.analysis.causes import find_incidents
+from node.analysis.incidents import Incident, Table
+from node.analysis.run_summaries import LOST, node_reports, slow_validators
+from node.analysis.sources import Recording
 from node.analysis.time_format import format_duration, format_time, local_time
+from node.errors import OperatorError
 from node.recording.run_summary import STOPPED, NodeReport, NodeRun, Stall
+from node.storage.files import is_locked
 from node.views.next_game import join_names
 
 OFFLINE_MS_MIN = 2_000
@@ -18,7 +23,7 @@ STALL_OVERLAP_MS = 1_000
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Incident:
+class Event:
     """An event in the summary, with its wall-clock time in ms.
 
     `until_ms` is None for an instantaneous event and 0 for one that has not ended.
@@ -46,7 +51,10 @@ class RecordingSummary:
     """Summary of recordings: a header, timed incidents, and notes about the whole period."""
 
     header: tuple[str, ...]
-    incidents: tuple["Incident", ...]
+    incidents: tuple[Incident, ...]
+    names: tuple[str, ...]
+    """The members' nicknames, by slot."""
+    events: tuple[Event, ...]
     notes: tuple[str, ...]
     gaps: tuple[str, ...]
     """Lines that describe the parts of the recordings that could not be read."""
@@ -56,17 +64,42 @@ class RecordingSummary:
     @property
     def text(self) -> str:
         """The whole summary as text."""
-        incident_lines = [incident.line for incident in self.incidents]
-        all_clear = () if self.has_problems or self.incidents else ("no problems found",)
+        incident_lines = [incident.line for incident in self.events]
+        all_clear = () if self.has_problems or self.events else ("no problems found",)
         if self.gaps and all_clear:
             all_clear = ("no problems found in the readable parts",)
         return "\n".join((*self.header, *incident_lines, *self.notes, *self.gaps, *all_clear))
 
 
+def summarize_recordings(
+    sources: Sequence[Recording],
+    since_ms: int | None = None,
+    until_ms: int | None = None,
+    *,
+    force_replay: bool = False,
+) -> RecordingSummary:
+    """Summarize the recordings of a table's nodes for a range of Unix times.
+
+    If `force_replay` is set, the reports that the nodes saved are ignored.
+
+    Raises:
+        OperatorError: Nothing readable was recorded in that range.
+    """
+    reports = node_reports(sources, since_ms, until_ms, force_replay=force_replay)
+    gaps = [gap for report in reports for gap in report.gaps]
+    recorded = [pair for pair in zip(sources, reports, strict=True) if pair[1].runs]
+    if not recorded:
+        raise OperatorError("; ".join(gaps) or "nothing was recorded in that period")
+    # A recording that is cut off by `until_ms` has not ended abnormally.
+    live = [until_ms is not None or is_locked(source.data_dir) for source, _ in recorded]
+    summary = summarize([report for _, report in recorded], live)
+    return replace(summary, gaps=tuple(f"gap       {gap}" for gap in gaps))
+
+
 def summarize(reports: Sequence[NodeReport], live: Sequence[bool]) -> RecordingSummary:
     """Summarize the reports of one or more nodes; `live[i]` is True if node i still runs."""
     names = max((report.names for report in reports), key=len)
-    incidents: list[Incident] = []
+    incidents: list[Event] = []
     end_ms = max(report.runs[-1].until_ms for report in reports)
     # The play session cannot have been ending before the last stall ended or the last node started.
     ending_ms = max(
@@ -99,8 +132,15 @@ def summarize(reports: Sequence[NodeReport], live: Sequence[bool]) -> RecordingS
             for run in report.runs
         )
     )
+    causes = tuple(find_incidents(Table(reports, live)))
     return RecordingSummary(
-        _header_lines(reports, names), tuple(sorted(incidents)), notes, gaps, has_problems
+        _header_lines(reports, names),
+        causes,
+        names,
+        tuple(sorted(incidents)),
+        notes,
+        gaps,
+        has_problems,
     )
 
 
@@ -149,7 +189,7 @@ def _ended_abnormally(run: NodeRun, *, is_last: bool, is_running: bool) -> bool:
 
 def _node_incidents(
     report: NodeReport, name: str, ending_ms: int, *, is_running: bool
-) -> Iterator[Incident]:
+) -> Iterator[Event]:
     """Yield the stops, crashes, clock jumps and halts of one node.
 
     A clean stop at the end of the play session is not reported.
@@ -174,22 +214,20 @@ def _node_incidents(
         )
         if restart_text and run.end is None:  # Only the time of the last recorded input is known.
             restart_text += " at most"
-        yield Incident(run.until_ms, f"{name}'s node {outcome}{restart_text}")
+        yield Event(run.until_ms, f"{name}'s node {outcome}{restart_text}")
     for since_ms, jump_ms in report.clock_jumps:
         if jump_ms < 0:
-            yield Incident(since_ms, f"{name}'s clock was set back by {format_duration(-jump_ms)}")
+            yield Event(since_ms, f"{name}'s clock was set back by {format_duration(-jump_ms)}")
         elif report.clock_warning:  # The other nodes' clocks show that this one is wrong.
-            yield Incident(
-                since_ms, f"{name}'s clock was set forward by {format_duration(jump_ms)}"
-            )
+            yield Event(since_ms, f"{name}'s clock was set forward by {format_duration(jump_ms)}")
         else:
             sleep_text = (
                 f"{name}'s computer slept, or its node was paused, for {format_duration(jump_ms)} "
                 "or more"
             )
-            yield Incident(since_ms, sleep_text)
+            yield Event(since_ms, sleep_text)
     if report.halt_reason:
-        yield Incident(report.runs[-1].until_ms, f"{name}'s node halted: {report.halt_reason}")
+        yield Event(report.runs[-1].until_ms, f"{name}'s node halted: {report.halt_reason}")
 
 
 def _main_reason(stall: Stall) -> tuple[str, bool]:
@@ -246,7 +284,7 @@ def _group_stalls(reports: Sequence[NodeReport]) -> list[list[_ObservedStall]]:
     return groups
 
 
-def _stall_incidents(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterator[Incident]:
+def _stall_incidents(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterator[Event]:
     """Yield each stall once, with the best explanation.
 
     If the recordings show that too many validators were asleep, that is the explanation. Otherwise
@@ -271,12 +309,12 @@ def _stall_incidents(reports: Sequence[NodeReport], names: Sequence[str]) -> Ite
                 "online"
             )
         until_ms = 0 if best.stall.until_ms is None else best.end_ms
-        yield Incident(best.stall.since_ms, f"stalled: {text}", until_ms)
+        yield Event(best.stall.since_ms, f"stalled: {text}", until_ms)
 
 
 def _offline_incidents(
     reports: Sequence[NodeReport], names: Sequence[str], recorded_slots: set[int | None]
-) -> Iterator[Incident]:
+) -> Iterator[Event]:
     """Yield the offline periods of members whose own recordings are not available."""
     end_ms = max(report.runs[-1].until_ms for report in reports)
     for slot in range(len(names)):
@@ -286,13 +324,13 @@ def _offline_incidents(
         for since_ms, until_ms in periods:
             # Ignore disconnections caused by everyone stopping at the end.
             if until_ms is None and since_ms < end_ms - OFFLINE_MS_MIN:
-                yield Incident(since_ms, f"{names[slot]} went offline and did not return")
+                yield Event(since_ms, f"{names[slot]} went offline and did not return")
             elif until_ms is not None and until_ms - since_ms >= OFFLINE_MS_MIN:
                 # A silent peer is detected only after a timeout of several seconds.
                 text = (
                     f"{names[slot]} was offline for {format_duration(until_ms - since_ms)} or more"
                 )
-                yield Incident(since_ms, text)
+                yield Event(since_ms, text)
 
 
 def _slow_notes(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterator[str]:
@@ -337,7 +375,22 @@ def summary_to_dict(summary: RecordingSummary) -> Mapping[str, object]:
     """Return the summary as a JSON object."""
     return {
         "header": list(summary.header),
-        "incidents": [asdict(incident) for incident in summary.incidents],
+        "incidents": [_incident_to_dict(incident, summary.names) for incident in summary.incidents],
         "notes": [*summary.notes, *summary.gaps],
         "has_problems": summary.has_problems,
+    }
+
+
+def _incident_to_dict(incident: Incident, names: Sequence[str]) -> Mapping[str, object]:
+    sides = [[_name(names, slot) for slot in side] for side in incident.sides]
+    return {
+        "kind": incident.kind.value,
+        "nodes": [_name(names, slot) for slot in incident.nodes],
+        "slots": list(incident.nodes),
+        "start": incident.start_ms,
+        "end": incident.end_ms,
+        "heights": list(incident.heights),
+        "views": list(incident.views),
+        "text": incident.text,
+        **({"sides": sides} if sides else {}),
     }

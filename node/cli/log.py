@@ -20,9 +20,8 @@ from node.analysis.divergence import compare
 from node.analysis.merge import merged_events
 from node.analysis.perfetto import trace_events
 from node.analysis.pseudonyms import original_segments, pseudonyms_for, with_pseudonyms
-from node.analysis.run_summaries import node_reports
 from node.analysis.sources import Recording, find_sources, span_of
-from node.analysis.summary import summarize, summary_to_dict
+from node.analysis.summary import summarize_recordings, summary_to_dict
 from node.analysis.time_format import format_date, parse_time
 from node.analysis.timeline import EVENT_KINDS, EventFilter, event_to_dict, format_event
 from node.cli.broken_pipe import BrokenPipeGroup
@@ -34,7 +33,7 @@ from node.recording.entries import describe_error
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
-from node.storage.files import atomic_file, is_locked
+from node.storage.files import atomic_file
 from node.system import is_terminal, limit_memory
 
 EXIT_OK, EXIT_PROBLEM, EXIT_INCONCLUSIVE = 0, 1, 2
@@ -144,21 +143,13 @@ def summary(
     _check_times(since_ms, until_ms)
     if since_ms is None:
         since_ms = span.last_session_ms
-    summaries = node_reports(sources, since_ms, until_ms, force_replay=replay)
-    pairs = list(zip(sources, summaries, strict=True))
-    recorded = [(source, node_summary) for source, node_summary in pairs if node_summary.runs]
-    if not recorded:
-        gaps = [gap for _, node_summary in pairs for gap in node_summary.gaps]
-        raise InconclusiveError("; ".join(gaps) or "nothing was recorded in that period")
-    # A recording that is cut off by `--until` has not ended abnormally.
-    live = [until_ms is not None or is_locked(source.data_dir) for source, _ in recorded]
-    report = summarize([node_summary for _, node_summary in recorded], live)
+    report = summarize_recordings(sources, since_ms, until_ms, force_replay=replay)
     _print_sanitized(json.dumps(summary_to_dict(report)) if as_json else report.text)
     if since is None and not as_json and span.first_ms < since_ms:
         click.echo(f"earlier   recordings go back to {format_date(span.first_ms)}; see --since")
     if report.has_problems:
         return EXIT_PROBLEM
-    return EXIT_INCONCLUSIVE if any(node_summary.gaps for _, node_summary in pairs) else EXIT_OK
+    return EXIT_INCONCLUSIVE if report.gaps else EXIT_OK
 
 
 @log.command()

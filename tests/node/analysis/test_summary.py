@@ -80,7 +80,7 @@ def stall_lines(*observations: tuple[list[Stall], list[tuple[int, int]]]) -> lis
         )
         for me, (stalls, clock_jumps) in enumerate(observations)
     ]  # fmt: skip
-    incidents = summarize(reports, [False] * len(reports)).incidents
+    incidents = summarize(reports, [False] * len(reports)).events
     return [incident.text for incident in incidents if incident.text.startswith("stalled")]
 
 

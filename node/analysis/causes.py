@@ -1,0 +1,13 @@
+"""Find the causes of a table's problems by combining the detectors for each kind of fault."""
+
+from collections.abc import Callable, Iterable
+
+from node.analysis.incidents import Incident, Table
+
+DETECTORS: tuple[Callable[[Table], Iterable[Incident]], ...] = ()
+
+
+def find_incidents(table: Table) -> list[Incident]:
+    """Return the incidents of a table in the order in which they began."""
+    incidents = [incident for detect in DETECTORS for incident in detect(table)]
+    return sorted(incidents, key=lambda incident: incident.start_ms)

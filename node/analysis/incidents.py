@@ -1,0 +1,108 @@
+"""The input and the output of a diagnosis: the reports of a table's nodes, and incidents."""
+
+import enum
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from node.recording.run_summary import NodeReport
+from node.views.next_game import join_names
+
+
+class Kind(enum.StrEnum):
+    """The cause of an incident."""
+
+    CRASH = "crash"
+    STOP = "stop"
+    PAUSE = "pause"
+    PARTITION = "partition"
+    ONE_WAY_LOSS = "one-way-loss"
+    SLOW_LINK = "slow-link"
+    SLOW_DISK = "slow-disk"
+    CLOCK_SKEW = "clock-skew"
+    BYZANTINE_LEADER = "byzantine-leader"
+    UNKNOWN = "unknown"
+
+
+@dataclass(frozen=True, slots=True)
+class Incident:
+    """One fault that the recordings show.
+
+    Attributes:
+        kind: The cause.
+        nodes: The slots of the members at fault. Empty if the cause is unknown.
+        start_ms: The Unix time at which the fault began.
+        end_ms: The Unix time at which it ended, or None if it outlasted the recordings.
+        text: What happened, for a reader.
+        heights: The first and last block that the fault can have delayed.
+        views: The first and last consensus view during the fault.
+        sides: The slots on each side of a partition. For one-way loss, the senders and then the
+            receivers of the lost messages.
+    """
+
+    kind: Kind
+    nodes: tuple[int, ...]
+    start_ms: int
+    end_ms: int | None
+    text: str
+    heights: tuple[int, int] = (0, 0)
+    views: tuple[int, int] = (0, 0)
+    sides: tuple[tuple[int, ...], ...] = ()
+
+
+@dataclass(frozen=True)
+class Table:
+    """The reports of some or all nodes of one table, with their times on one clock.
+
+    `live[i]` is True if the node of `reports[i]` was still running at the end of its report. A
+    member whose data directory was moved or copied can have several reports.
+    """
+
+    reports: Sequence[NodeReport]
+    live: Sequence[bool]
+
+    @cached_property
+    def names(self) -> tuple[str, ...]:
+        """The members' nicknames, by slot."""
+        return max((report.names for report in self.reports), key=len)
+
+    @cached_property
+    def newest(self) -> NodeReport:
+        """The report with the highest finalized block."""
+        return max(self.reports, key=lambda report: report.height)
+
+    @property
+    def validators(self) -> tuple[int, ...]:
+        """The slots of the validators at the end of the recordings."""
+        return self.newest.validators
+
+    @property
+    def quorum(self) -> int:
+        """The number of validators that must vote for a block."""
+        return self.newest.quorum
+
+    @cached_property
+    def recorded(self) -> Mapping[int, NodeReport]:
+        """The report of each member that has one, by slot; the longest if it has several."""
+        by_length = sorted(
+            self.reports, key=lambda report: report.runs[-1].until_ms - report.runs[0].since_ms
+        )
+        return {report.me: report for report in by_length if report.me is not None}
+
+    @cached_property
+    def start_ms(self) -> int:
+        """The time of the first recorded input."""
+        return min(report.runs[0].since_ms for report in self.reports)
+
+    @cached_property
+    def end_ms(self) -> int:
+        """The time of the last recorded input."""
+        return max(report.runs[-1].until_ms for report in self.reports)
+
+    def name(self, slot: int | None) -> str:
+        """Return a member's nickname."""
+        return self.names[slot] if slot is not None and slot < len(self.names) else "a new player"
+
+    def join(self, slots: Sequence[int]) -> str:
+        """Return the nicknames of members as a phrase, such as "anna, ben and carla"."""
+        return join_names([self.name(slot) for slot in slots])
