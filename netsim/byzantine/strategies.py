@@ -276,37 +276,6 @@ def _action_frame(adversary: a.Adversary, seq: int, operations: object) -> bytes
     return frame(FrameType.ACTION, envelope)
 
 
-_STRATEGIES: Mapping[str, Callable[[], a.Strategy]] = {
-    "silent": a.Silent,
-    "equivocator": a.Equivocator,
-    "double-proposer": DoubleProposer,
-    "double-voter": DoubleVoter,
-    "draft-equivocator": a.DraftEquivocator,
-    "forking-leader": a.ForkingLeader,
-    "selective-proposer": a.SelectiveProposer,
-    "block-corrupter": a.BlockCorrupter,
-    "random-voter": a.RandomVoter,
-    "sync-liar": a.SyncLiar,
-    "delayer": a.Delayer,
-    "vote-withholder": a.VoteWithholder,
-    "share-withholder": ShareWithholder,
-    "false-sharer": FalseSharer,
-    "double-dealer": DoubleDealer,
-    "double-acker": DoubleAcker,
-    "false-dealer": FalseDealer,
-    "false-accuser": FalseAccuser,
-    "time-liar": TimeLiar,
-    "flooder": Flooder,
-    "memory-flooder": MemoryFlooder,
-    "request-flooder": RequestFlooder,
-    "thief": Thief,
-    "double-bettor": DoubleBettor,
-    "overspender": Overspender,
-    "invalid-bet-spammer": InvalidBetSpammer,
-    "fast-clock-leader": FastClockLeader,
-}
-
-
 class Coalition:
     """A colluding validator that equivocates together with the other coalition members."""
 
@@ -435,17 +404,52 @@ class Twins:
         return routed
 
 
+STRATEGIES: Mapping[str, type[Any]] = {
+    "silent": a.Silent,
+    "equivocator": a.Equivocator,
+    "double-proposer": DoubleProposer,
+    "double-voter": DoubleVoter,
+    "draft-equivocator": a.DraftEquivocator,
+    "forking-leader": a.ForkingLeader,
+    "selective-proposer": a.SelectiveProposer,
+    "block-corrupter": a.BlockCorrupter,
+    "random-voter": a.RandomVoter,
+    "sync-liar": a.SyncLiar,
+    "delayer": a.Delayer,
+    "vote-withholder": a.VoteWithholder,
+    "share-withholder": ShareWithholder,
+    "false-sharer": FalseSharer,
+    "double-dealer": DoubleDealer,
+    "double-acker": DoubleAcker,
+    "false-dealer": FalseDealer,
+    "false-accuser": FalseAccuser,
+    "time-liar": TimeLiar,
+    "flooder": Flooder,
+    "memory-flooder": MemoryFlooder,
+    "request-flooder": RequestFlooder,
+    "thief": Thief,
+    "double-bettor": DoubleBettor,
+    "overspender": Overspender,
+    "invalid-bet-spammer": InvalidBetSpammer,
+    "fast-clock-leader": FastClockLeader,
+    "coalition": Coalition,
+    "twins": Twins,
+}
+"""The built-in strategies by name. The first line of each docstring describes the strategy."""
+
+
 def adversary_factory(
-    strategy: str, rng: random.Random, coalition: Sequence[int]
+    strategy: str,
+    rng: random.Random,
+    coalition: Sequence[int],
+    strategies: Mapping[str, type[Any]] = STRATEGIES,
 ) -> Callable[[AdversaryContext], SimulatedNode]:
-    """Return a factory for Byzantine nodes with the strategy named `strategy`.
+    """Return a factory for Byzantine nodes with the strategy named `strategy` in `strategies`.
 
     `coalition` lists the colluding hosts, and is used only by the strategy "coalition".
     """
-
-    def make_strategy() -> a.Strategy:
-        return Coalition(coalition) if strategy == "coalition" else _STRATEGIES[strategy]()
-
-    if strategy == "twins":
+    kind = strategies[strategy]
+    if kind is Twins:
         return lambda context: Twins(context, rng)
-    return lambda context: a.Adversary(context, make_strategy(), rng)
+    arguments = (coalition,) if kind is Coalition else ()
+    return lambda context: a.Adversary(context, kind(*arguments), rng)

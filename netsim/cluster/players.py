@@ -1,7 +1,10 @@
 """Simulated players that randomly sit, bet, roll, leave and return."""
 
+# mypy: disable-error-code="explicit-override"
+# `typing.override` requires Python 3.12.
+
 import random
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -53,14 +56,32 @@ _ODDS_STAKES = {4: (5, 10), 5: (4, 6), 6: (5, 6), 8: (5, 6), 9: (4, 6), 10: (5, 
 """The stakes of pass line odds and of don't pass odds, by point."""
 
 
-class Player:
-    """A simulated player that makes random decisions at its own node."""
+class Behavior:
+    """The decisions of one simulated player. This base class never acts.
+
+    Attributes:
+        slot: The player's member slot, which is also the number of its node.
+        rng: The player's own random generator, derived from the seed of the run.
+    """
 
     def __init__(self, slot: int, rng: random.Random, workload: WorkloadSection) -> None:
-        """Create the player in member slot `slot`, with its own random generator."""
+        """Create the player. It keeps its state when its node restarts."""
         self.slot = slot
-        self._rng = rng
+        self.rng = rng
         self._workload = workload
+
+    def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
+        """Return the operations to submit now. `replica` is the player's node; only read it."""
+        del replica
+        return ()
+
+
+class RandomPlayer(Behavior):
+    """Sits down, places a random mix of all bets, and rolls when it has the dice."""
+
+    def __init__(self, slot: int, rng: random.Random, workload: WorkloadSection) -> None:
+        """Create the player, who leaves, pauses and rebuys as often as `workload` specifies."""
+        super().__init__(slot, rng, workload)
         self._leave_probability = workload.leave_per_min * workload.think.us / 60_000_000
         self._manage_probability = workload.manage_per_min * workload.think.us / 60_000_000
         self._pause_probability = workload.pause_per_min * workload.think.us / 60_000_000
@@ -73,16 +94,14 @@ class Player:
         if membership.has_ended:
             return ()
         if self._manage_probability:
-            if self._rng.random() < self._manage_probability:
-                return (self._rng.choice((Rebuy(), Rebuy(), SetLocked(1))),)
-            if membership.is_locked and self._rng.random() < RESUME_PROBABILITY:
+            if self.rng.random() < self._manage_probability:
+                return (self.rng.choice((Rebuy(), Rebuy(), SetLocked(1))),)
+            if membership.is_locked and self.rng.random() < RESUME_PROBABILITY:
                 return (SetLocked(0),)
         if len(game.sessions) < self._workload.sessions:
             # Usually only one player creates the session. An extra one is harmless.
-            return (
-                (CreateSession(CRAPS),) if self._rng.random() < CREATE_SESSION_PROBABILITY else ()
-            )
-        slot = self._rng.randrange(self._workload.sessions)
+            return (CreateSession(CRAPS),) if self.rng.random() < CREATE_SESSION_PROBABILITY else ()
+        slot = self.rng.randrange(self._workload.sessions)
         session = game.sessions[slot]
         if session is None or session.phase >= Phase.CLOSED:
             return ()
@@ -91,21 +110,22 @@ class Player:
             seat = session.seats[session.seat_of[self.slot]]
         if seat is None or seat.riding:
             return (Sit(slot),)
-        if self._leave_probability and self._rng.random() < self._leave_probability:
+        if self._leave_probability and self.rng.random() < self._leave_probability:
             return (Leave(slot),)
-        if game.pause.manual and self._rng.random() < RESUME_PROBABILITY:
+        if game.pause.manual and self.rng.random() < RESUME_PROBABILITY:
             return (SetPaused(0),)
-        if self._pause_probability and self._rng.random() < self._pause_probability:
+        if self._pause_probability and self.rng.random() < self._pause_probability:
             return (SetPaused(1),)
         if game.shooter(slot) == self.slot and seat.bets:
-            if not session.board[POINT] and self._rng.random() < 0.02:
+            if not session.board[POINT] and self.rng.random() < 0.02:
                 return (PassDice(slot),)
-            return (*self._choose_bets(slot, session, seat), Roll(slot))
-        bets = self._choose_bets(slot, session, seat)
-        return (*bets, Ready(slot)) if self._rng.random() < 0.5 else bets
+            return (*self.choose_bets(slot, session, seat), Roll(slot))
+        bets = self.choose_bets(slot, session, seat)
+        return (*bets, Ready(slot)) if self.rng.random() < 0.5 else bets
 
-    def _choose_bets(self, slot: int, session: GameSession, seat: Seat) -> Sequence[AnyOperation]:
-        rng, point, bets = self._rng, session.board[POINT], seat.bets
+    def choose_bets(self, slot: int, session: GameSession, seat: Seat) -> Sequence[AnyOperation]:
+        """Return the changes to this player's bets in `session`, whose number is `slot`."""
+        rng, point, bets = self.rng, session.board[POINT], seat.bets
         operations: list[AnyOperation] = []
         keys = {(key.kind, key.number) for key in bets}
         if not point and not keys & {(_PASS, 0), (_DONT_PASS, 0)}:
@@ -130,12 +150,8 @@ class Player:
         return operations
 
 
-class BetsOnlyPlayer:
-    """A benchmark player that repeatedly places and takes down one bet, and never rolls."""
-
-    def __init__(self, slot: int) -> None:
-        """Create the player in member slot `slot`."""
-        self.slot = slot
+class BetsOnlyPlayer(Behavior):
+    """Repeatedly places and takes down one bet, and never rolls."""
 
     def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
         """Return the next operation: create a session, sit, or place or take down the bet."""
@@ -180,6 +196,10 @@ class PacedPlayer(BetsOnlyPlayer):
         """Return a roll if the player is the shooter."""
         is_shooter = self.is_seated(replica) and replica.final.game.shooter(0) == self.slot
         return (Roll(0),) if is_shooter else ()
+
+
+BEHAVIORS: Mapping[str, type[Behavior]] = {"random": RandomPlayer, "bets-only": BetsOnlyPlayer}
+"""The built-in player behaviors by name. The first line of each docstring describes one."""
 
 
 def table_params(workload: WorkloadSection) -> GameParams:

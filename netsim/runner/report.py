@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from netsim.checkers.rules import RULES
 from netsim.model.trace import TraceEvent, read_events
 from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE
 from netsim.scenario import schema as s
@@ -32,63 +33,6 @@ RESULT_BYTES_MAX = 16 << 20
 MEMORY_BYTES_MAX = 512 << 20
 """Limit on the memory for one report. It allows over 1 kB for each event of the largest run."""
 REPORT_FILE = "report.html"
-RULES = {
-    "G1": "A certificate holds a quorum of distinct, valid votes, and is unique for its view.",
-    "G2": "No view is both nullified and finalized.",
-    "G3": "Only notarized blocks are finalized.",
-    "G4": "All honest nodes finalize the same block at each height.",
-    "G5": "A finalized block stays finalized, even after a crash.",
-    "G6": "Executing the same blocks produces exactly the same state.",
-    "G8": "Each player action is executed only once.",
-    "I1": "An honest node casts at most one vote of each kind per view.",
-    "I2": "An honest node never votes to finalize a view that it voted to nullify.",
-    "I3": "An honest node votes to finalize only a block that it has seen notarized.",
-    "I5": "An honest node votes only in views after its last finalized view.",
-    "I6": "An honest node sends a vote only after storing it durably.",
-    "I7": "An honest node stores its finalized blocks and own actions before its next vote.",
-    "L": "After healing, the table makes progress within the scenario's time limit.",
-    "agreement": "All nodes hold the same block and state at each height.",
-    "attribution": "Evidence convicts provable offenders; after a fork, more than f of them.",
-    "restart": "A node that was killed responds again after its restart.",
-    "bets": "A bet that was accepted stays in its block.",
-    "blame": "No honest node is accused or convicted of a fault.",
-    "ledger": "Every node's results and balances match the independent ledger.",
-    "bounded": "Queues and memory stay within their limits for any input.",
-    "budget": "A node spends only a bounded share of its time on requests of non-validators.",
-    "cash-out": "Closing stacks count bets at their fair value, and never exceed the settled ones.",
-    "lifecycle": "A table admits, removes and ends only as its validators have decided.",
-    "pause": "A paused table does not roll, and a validator pauses at most once per roll.",
-    "standings": "True results are accepted, add up to zero, and merge in any order.",
-    "stopping": "Stopping a game gains nothing over honest play.",
-    "conservation": "Chips are neither created nor destroyed.",
-    "corruption": "A node closes a link on which a bit was flipped.",
-    "cover": "The bank can pay all open bets for the worst possible roll.",
-    "dice": "A roll depends only on secrets that were fixed before any was revealed.",
-    "died": "A worker process must survive any seed.",
-    "early-dice": "Dice are shown only after betting is final, and equal the settled dice.",
-    "early-send": "A node sends nothing while writes to its store are unsynced.",
-    "exited": "A node process exits only when the test stops it.",
-    "evidence": "Evidence never convicts an honest node.",
-    "finality": "A node's finalized height never decreases.",
-    "halt": "An honest node does not halt.",
-    "hung": "Every seed finishes within the time limit.",
-    "late-bet": "No bet changes between the close of betting and the settlement of the roll.",
-    "liveness": "After healing, the table makes progress within the scenario's time limit.",
-    "data-loss": "Synced data survives a power cut.",
-    "rate-limit": "A player whose operations were all rejected must wait before acting again.",
-    "payout": "Every bet pays what the independent reference model computes.",
-    "raised": "No input makes a node raise an exception.",
-    "reveal": "No honest node reveals shares before the close of betting is final.",
-    "bit-rot": "A flipped bit on disk is either detected or has no effect on the data read.",
-    "spent-twice": "No player action is executed twice, regardless of its sequence number.",
-    "start": "All nodes start within the time limit.",
-    "store": "A node's store remains readable after any fault.",
-    "validity": "Every bet was signed by its owner and legal when it was made.",
-    "double-vote": "A node that is killed at any write never signs two conflicting votes.",
-    "verify": "Every data directory passes `bitcraps verify`.",
-    "window": "Betting stays open for the required time by the clocks of honest validators.",
-}
-"""One-sentence explanation of each rule name that can appear in a violation."""
 
 
 class ReportError(Exception):

@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable, Sequence
 
 from netsim.cluster.craps_cluster import CrapsCluster
-from netsim.cluster.players import BetsOnlyPlayer, Player, operation_of
+from netsim.cluster.players import Behavior, BetsOnlyPlayer, RandomPlayer, operation_of
 from netsim.scenario import schema as s
 
 FIRST_TURN_MS = 200
@@ -36,7 +36,7 @@ class PlayerDriver:
         self._network = cluster.network
         self._faulty = faulty
         self._make_rng = make_rng
-        self._players: dict[int, Player | BetsOnlyPlayer] = {}
+        self._players: dict[int, Behavior] = {}
         self._away: dict[int, bool] = {}
         self.is_playing = True
         """False once `stop` has been called."""
@@ -48,11 +48,11 @@ class PlayerDriver:
             return
         rng = self._make_rng(f"player {slot}")
         if workload.kind == "play":
-            self._players[slot] = Player(slot, rng, workload)
+            self._players[slot] = RandomPlayer(slot, rng, workload)
             first_ms = FIRST_TURN_MS + int(rng.random() * workload.think.ms)
             self._network.at(first_ms, lambda: self._take_turn(slot, workload.think.ms, rng))
         else:
-            self._players[slot] = BetsOnlyPlayer(slot)
+            self._players[slot] = BetsOnlyPlayer(slot, rng, workload)
             interval_ms = round(1_000 * self._scenario.table_size / workload.bets_per_s)
             first_ms = FIRST_TURN_MS + round(slot * 1_000 / workload.bets_per_s)
             self._network.at(first_ms, lambda: self._take_turn(slot, interval_ms, None))

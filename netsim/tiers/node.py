@@ -29,7 +29,7 @@ from consensus.protocol.effects import FinalLogged, LogRecord, Persist, SealLogg
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.cluster.network_faults import build_network_model, inject_network_fault
-from netsim.cluster.players import PacedPlayer, Player, table_params
+from netsim.cluster.players import PacedPlayer, RandomPlayer, table_params
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard
 from netsim.model.distributions import US_PER_MS
@@ -295,7 +295,7 @@ class NodeTierRun:
 
     async def _play(self, index: int) -> None:
         rng = random.Random(f"player {self._run_label} {index}")
-        player = Player(index, rng, self.scenario.workload)
+        player = RandomPlayer(index, rng, self.scenario.workload)
         think_seconds = self.scenario.workload.think.us / 1_000_000
         while self.scenario.workload.kind != "idle":
             await trio.sleep(think_seconds * (0.5 + rng.random()))
@@ -304,7 +304,7 @@ class NodeTierRun:
     async def _play_paced(self, index: int) -> None:
         """Act at random times between rolls, so that few actions share a block."""
         rng = random.Random(f"player {self._run_label} {index}")
-        player, node = PacedPlayer(index), self._nodes[index]
+        player, node = PacedPlayer(index, rng, self.scenario.workload), self._nodes[index]
         period = self.scenario.workload.roll_every.us / 1_000_000
         while node.replica is None or not player.is_seated(node.replica):
             await trio.sleep(POLL_SECONDS)

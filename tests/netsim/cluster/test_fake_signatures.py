@@ -175,7 +175,7 @@ def test_forgeries_built_from_received_signatures_are_rejected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(netsim.cluster.craps_cluster, "FakeSignatureScheme", CheckedSignatures)
-    monkeypatch.setitem(netsim.byzantine.strategies._STRATEGIES, "silent", SignatureForger)
+    monkeypatch.setitem(netsim.byzantine.strategies.STRATEGIES, "silent", SignatureForger)
     outcome, _ = simulate(parse_scenario(PLAY_SCENARIO + byzantine_section("silent")), 2)
     assert outcome.violations == ()
     assert CheckedSignatures.latest.verdicts[False] > 200

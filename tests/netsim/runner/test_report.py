@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 import netsim
+from netsim.checkers.rules import RULES
 from netsim.runner.artifacts import save_run
-from netsim.runner.report import MESSAGES_MAX, RULES, ReportError, write_report
+from netsim.runner.report import MESSAGES_MAX, ReportError, write_report
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 
