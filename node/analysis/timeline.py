@@ -54,7 +54,7 @@ CHUNK_EVENTS = 1_000
 EVENT_KINDS = (
     *(number.name.lower() for number in FrameType if number is not FrameType.DRAFT),
     "malformed", "start", "link", "submit", "relay", "entropy", "deadline", "end", "error",
-    "final", "roll", "receipt", "fault", "halt", "state-sync", "gap", "divergence",
+    "final", "roll", "receipt", "fault", "halt", "state-sync", "gap", "divergence", "slow-sync",
 )  # fmt: skip
 """All event kinds: message types, other inputs of a node, and their results."""
 
@@ -153,6 +153,8 @@ class TimelineBuilder:
                 yield self._event("link", "up" if is_up else "down", peer=entry.arguments[0][0])
             case InputKind.END:
                 yield self._event("end", entry.error or "stopped")
+            case InputKind.SLOW_SYNC:
+                yield self._event("slow-sync", f"the disk took {entry.arguments[0][0]:,} ms")
             case InputKind.START:
                 yield self._event("start", f"with {_plural(self._recovered_count, 'record')}")
             case kind:

@@ -56,8 +56,8 @@ RUN_START, INPUT, BARE_INPUT, RUN_REPORT = 0, 1, 2, 3
 class InputKind(enum.IntEnum):
     """Type of a recorded input.
 
-    Each value names a `Replica` method, except `PEER_DOWN` and `END`, which the replica never
-    receives.
+    Each value names a `Replica` method, except `PEER_DOWN`, `END` and `SLOW_SYNC`, which the
+    replica never receives.
     """
 
     START = 0
@@ -70,6 +70,8 @@ class InputKind(enum.IntEnum):
     PEER_DOWN = 7
     END = 8
     """The last entry of a run, with the error that ended it, if any. A killed node has none."""
+    SLOW_SYNC = 9
+    """A slow write to the disk, dated at its start. The argument is its duration in ms."""
 
 
 def describe_error(error: BaseException | None) -> str:
@@ -110,7 +112,7 @@ class Input(Record, frozen=True, tag=INPUT):
     on `kind`.
     """
 
-    kind: Annotated[int, msgspec.Meta(ge=0, le=InputKind.END.value)]
+    kind: Annotated[int, msgspec.Meta(ge=0, le=max(InputKind).value)]
     mono_ms: Uint
     wall_ms: WallMs
     arguments: tuple[tuple[Uint, bytes], ...]
@@ -126,7 +128,7 @@ class BareInput(Record, frozen=True, tag=BARE_INPUT):
     Most inputs are of this form, which takes half as long to record.
     """
 
-    kind: Annotated[int, msgspec.Meta(ge=0, le=InputKind.END.value)]
+    kind: Annotated[int, msgspec.Meta(ge=0, le=max(InputKind).value)]
     mono_ms: Uint
     wall_ms: WallMs
     arguments: tuple[tuple[Uint, bytes], ...]

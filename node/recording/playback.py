@@ -142,7 +142,7 @@ class Playback:
                 return replica.entropy(arguments[0][1], now)
             case InputKind.DEADLINE:
                 return replica.handle_deadline(now)
-            case InputKind.PEER_DOWN | InputKind.END:
+            case InputKind.PEER_DOWN | InputKind.END | InputKind.SLOW_SYNC:
                 return []
 
 

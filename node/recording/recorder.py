@@ -35,6 +35,8 @@ from node.replica.replica import Replica, Setup
 log = logging.getLogger(__name__)
 
 BITCRAPS_VERSION = version("bitcraps")
+SLOW_SYNC_MS = 50
+"""Faster writes are not recorded. A healthy disk takes up to about 30 ms to write and sync."""
 _START, _PEER_UP, _RECEIVE, _SUBMIT, _RELAY, _ENTROPY, _DEADLINE = map(int, tuple(InputKind)[:7])
 EntryValues: TypeAlias = Sequence[Value]
 """An entry as a list of encodable values: its type tag, followed by its fields."""
@@ -123,11 +125,19 @@ class RecordingTape:
         self._emit((INPUT, *self._input, self._results, self._overrides, error_text))
         self._results, self._overrides = [], []
 
-    def record_event(self, kind: InputKind, now: Now, peer: int = 0, error: str = "") -> None:
-        """Record an event that the replica does not receive: a lost link or the node's exit."""
-        self.begin_input(int(kind), now, [(peer, b"")])
+    def record_event(self, kind: InputKind, now: Now, value: int = 0, error: str = "") -> None:
+        """Record an event that the replica does not receive, such as a lost link.
+
+        `value` is the peer's slot for `PEER_DOWN`, and the duration in ms for `SLOW_SYNC`.
+        """
+        self.begin_input(int(kind), now, [(value, b"")])
         self._emit((INPUT, *self._input, (), (), error))
         self._observe(error)
+
+    def record_sync(self, start: Now, duration_ms: int) -> None:
+        """Record a write to the disk if it blocked the node for `SLOW_SYNC_MS` or longer."""
+        if duration_ms >= SLOW_SYNC_MS:
+            self.record_event(InputKind.SLOW_SYNC, start, duration_ms)
 
     def record_start(
         self, start: RunStart, replica: Replica | None = None, error: BaseException | None = None

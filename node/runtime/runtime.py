@@ -189,6 +189,7 @@ class ProtocolRuntime:
         resume: Callable[[], Replica] | None = None,
         is_restart_due: Callable[[], bool] = lambda: False,
         on_link_down: Callable[[Now, PeerId], None] = lambda _now, _peer: None,
+        on_sync: Callable[[Now, int], None] = lambda _start, _duration_ms: None,
         counters: RuntimeCounters | None = None,
         rolls: Iterable[RollResult] = (),
     ) -> None:
@@ -207,6 +208,7 @@ class ProtocolRuntime:
                 replica is then rebuilt with `resume` as soon as it is idle.
             on_link_down: Called when a link closes, in order with the replica's inputs. The replica
                 itself is not notified of that.
+            on_sync: Called after each write to the disk, with its start and its duration in ms.
             counters: Counters restored from earlier runs of the node.
             rolls: Rolls settled before this start.
         """
@@ -238,6 +240,7 @@ class ProtocolRuntime:
         self._resume = resume
         self._is_restart_due = is_restart_due
         self._on_link_down = on_link_down
+        self._on_sync = on_sync
         self._journal = journal
         self._wall_ms = wall_ms
         self._limits = limits
@@ -482,7 +485,13 @@ class ProtocolRuntime:
                 if commits == self.counters.commits:
                     break
             self._written = trio.Event()
-            self._journal.checkpoint()
+            self._write(self._journal.checkpoint, self.now())
+
+    def _write(self, write: Callable[[], None], now: Now) -> None:
+        """Perform a write to the disk, and report how long it blocked the event loop."""
+        started = trio.current_time()
+        write()
+        self._on_sync(now, round((trio.current_time() - started) * 1000))
 
     def _step(self) -> None:
         """Pass all queued inputs to the replica, then perform the resulting effects."""
@@ -546,7 +555,7 @@ class ProtocolRuntime:
                 self.mesh.send(send.to, send.frame)
             if records:
                 self.mesh.flush()
-                self._journal.append(records)
+                self._write(partial(self._journal.append, records), now)
                 self._written.set()
                 self.counters.commits += 1
                 self.counters.records += len(records)
@@ -597,7 +606,7 @@ class ProtocolRuntime:
             self.mesh.flush()
             if has_rolled:
                 # A player who has seen the dice may request their proof right away.
-                self._journal.checkpoint()
+                self._write(self._journal.checkpoint, now)
             effects = follow_up
 
     def _restart_after_state_sync(self, height: int, now: Now) -> list[ReplicaEffect]:
