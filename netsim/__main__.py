@@ -37,6 +37,7 @@ from netsim.scenario.schema import (
     format_scenario,
     list_builtin_scenarios,
     load_scenario,
+    read_builtin_scenario,
 )
 from netsim.stress.commands import stress
 from netsim.tiers.outcome import Outcome, Run
@@ -101,6 +102,19 @@ def list_scenarios(as_json: bool) -> None:
         return
     for name, scenario in scenarios:
         click.echo(f"{name:24} {scenario.description}")
+
+
+@cli.command()
+@click.argument("name")
+def show(name: str) -> None:
+    """Print the built-in scenario NAME, as a starting point for your own.
+
+    To edit and run it, save it first: netsim show party > mine.toml
+    """
+    try:
+        click.echo(read_builtin_scenario(name), nl=False)
+    except ScenarioError as error:
+        raise _UsageError(str(error)) from None
 
 
 @cli.command()

@@ -25,6 +25,7 @@ from netsim.model.distributions import (
 )
 from netsim.model.nat import NatKind
 from netsim.model.topology import CITIES
+from netsim.scenario.counters import COUNTERS
 from netsim.scenario.toml_errors import explain_validation_error, format_error
 from node.storage.toml import parse_toml
 from transport.broker.session import BROKERS_MAX
@@ -61,18 +62,6 @@ StrategyName: TypeAlias = Literal[
     "overspender", "invalid-bet-spammer", "fast-clock-leader", "double-proposer", "double-voter",
     "memory-flooder", "request-flooder",
 ]  # fmt: skip
-COUNTERS = (
-    "bets_settled", "rolls", "points_made", "seven_outs", "refusals", "view_changes", "crashes",
-    "restarts", "partitions", "epochs", "evidence", "dealings", "reveals_requested",
-    "blocks_fetched", "joins", "departures", "records_lost", "disk_errors", "equivocations",
-    "pauses", "resets", "corruptions", "wipes", "forks", "offenders_identified",
-    "required_convictions", "convicted_for_votes", "convicted_for_dealings", "convicted_for_shares",
-    "convicted_for_false_dealings", "stalls", "quarantines", "mtu_drops", "skewed_messages",
-    "hole_punches", "flood_responses", "rebuys", "table_pauses", "locks", "returns", "removals",
-    "endings", "provisional_stacks", "relay_messages", "relay_drops", "relay_corruptions",
-    "relay_rate_drops", "relay_disconnects",
-)  # fmt: skip
-"""Names of the coverage counters that a scenario can require in `expect.counters`."""
 
 
 class ScenarioError(Exception):
@@ -89,7 +78,8 @@ class NodesSection(_Section, frozen=True):
     Attributes:
         count: Total number of nodes at all tables.
         table_size: Nodes per table. 0 puts all nodes at one table.
-        faulty: Limit on hosts per table that are Byzantine or have a disk that loses data.
+        faulty: Limit on hosts per table that are Byzantine or have a disk that loses data. `f` is
+            the number that the protocol tolerates: fewer than a third of the table.
         newcomers: Additional hosts per table, for `join` faults or a `follower-flood`.
         cpu: Processing time for each input.
         write: Latency of each disk write.
@@ -106,15 +96,30 @@ class NodesSection(_Section, frozen=True):
 
 
 class ClocksSection(_Section, frozen=True):
-    """The `[clocks]` section: each host's initial clock offset and drift."""
+    """The `[clocks]` section: each host's initial clock offset and drift.
+
+    Attributes:
+        offset: How far a host's wall clock is ahead of the true time. Each host draws its own.
+        drift_ppm: Maximum drift of a host's wall and monotonic clocks, in parts per million, fast
+            or slow.
+    """
 
     offset: Offset = Offset("0s")
     drift_ppm: Annotated[int, msgspec.Meta(ge=0, le=10_000)] = 0
-    """Maximum drift of a host's wall and monotonic clocks, in parts per million, fast or slow."""
 
 
 class TopologySection(_Section, frozen=True):
-    """The `[topology]` section: one LAN, cities assigned round-robin, or phones in a room."""
+    """The `[topology]` section: where the nodes are. Only the core tier uses it.
+
+    Attributes:
+        kind: On a `lan`, only `[link]` applies. `cities` adds the delay of optical fiber between
+            cities. In a `room`, phones move and forward frames for each other, and each hop adds
+            the latency and loss of `[link]`.
+        cities: For `cities`: the cities to which the nodes are assigned round-robin.
+        area_m: For `room`: its length and width in meters.
+        range_m: For `room`: the radio range of a phone in meters.
+        speed_mps: For `room`: the speed at which the phones move, in meters per second.
+    """
 
     kind: Literal["lan", "cities", "room"] = "lan"
     cities: tuple[str, ...] = ()
@@ -127,12 +132,19 @@ class LinkSection(_Section, frozen=True):
     """The `[link]` section: the behavior of every network link.
 
     Attributes:
-        transport: The only transport that connects full nodes. With `udp`, the nodes' own
-            reliability layer must recover from loss.
+        transport: The only transport that connects full nodes. With `udp` (node tier only), the
+            nodes' own reliability layer must recover from loss.
         nat: The NAT type in front of each of a table's first nodes. The other nodes have no NAT.
+            Needs the transport `udp`.
+        latency: The one-way delay of a message.
+        loss: Probability that a message is lost. On a stream, it is retransmitted instead.
+        duplication: Probability that a message arrives twice in quick succession.
+        replay: Probability that a message arrives again seconds later.
+        reorder: Probability that a message is delayed so that later ones can overtake it.
+        corruption: Probability that a message arrives with a flipped bit.
         stream: If true, core-tier links are reliable and ordered, so that loss becomes delay.
-        up: Upload bandwidth in bytes per second; 0 is unlimited.
-        down: Download bandwidth in bytes per second; 0 is unlimited.
+        up: Each node's upload bandwidth in bytes per second; 0 is unlimited.
+        down: Each node's download bandwidth in bytes per second; 0 is unlimited.
         queue: Size in bytes of the queue in front of a bandwidth limit.
     """
 
@@ -151,13 +163,15 @@ class LinkSection(_Section, frozen=True):
 
 
 class RelaysSection(_Section, frozen=True):
-    """The `[relays]` section: simulated MQTT brokers. With any, the table plays over the internet.
+    """The `[relays]` section: simulated MQTT brokers for internet play, in the node tier.
 
     Attributes:
-        count: The number of relays. All nodes list them in the same order.
-        only: If true, the nodes open no direct links, as with `--relay-only`.
+        count: The number of relays. They are numbered from 0, and all nodes list them in that
+            order.
+        only: If true, the nodes open no direct links, like a relay-only node.
         latency: The one-way delay between a node and a relay. A message takes two of these.
-        rate: Messages that a connection may publish within any second; 0 is unlimited.
+        rate: Messages that a connection may publish within any second; 0 is unlimited. The relay
+            drops the rest.
     """
 
     count: Annotated[int, msgspec.Meta(ge=0, le=BROKERS_MAX)] = 0
@@ -167,11 +181,21 @@ class RelaysSection(_Section, frozen=True):
 
 
 class WorkloadSection(_Section, frozen=True):
-    """The `[workload]` section: what the simulated players do.
+    """The `[workload]` section: what the simulated players do. Faulty hosts have no player.
 
-    With `play` they play craps, and act about once per `think` interval. With `bets-only` they
-    place and take down `bets_per_s` bets per table and second, and never roll. With `idle` they do
-    nothing.
+    Attributes:
+        kind: The behavior of the players.
+        think: The mean time between two decisions of a player.
+        sessions: For `play`: the number of craps games that run side by side at each table.
+        bets_per_s: For `bets-only`: how many bets are placed or taken down per table and second.
+        leave_per_min: How often per minute each player leaves a seat. The player soon sits again.
+        pause_per_min: How often per minute each player tries to pause the table. The players soon
+            resume it.
+        manage_per_min: How often per minute each player rebuys or locks the table. If set, closing
+            stacks are checked too.
+        bank: Chips in the table's bank. A small bank has to reject bets that it could not pay.
+        roll_every: If set, `play` has a human pace: one roll in this time, and two actions by each
+            player. Node tier only.
     """
 
     kind: Literal["play", "bets-only", "idle"] = "play"
@@ -180,20 +204,22 @@ class WorkloadSection(_Section, frozen=True):
     bets_per_s: Annotated[float, msgspec.Meta(gt=0, le=1_000)] = 1.0
     leave_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     pause_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
-    """How often each player tries to pause the table. The players soon resume it."""
     manage_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
-    """How often each player rebuys or locks the table. If set, closing stacks are checked too."""
     bank: Annotated[int, msgspec.Meta(ge=0, le=10**9)] = 1_000_000
-    """Chips in the table's bank. A small bank has to reject bets that it could not pay."""
     roll_every: Duration = Duration(0)
-    """If set, `play` has a human pace: one roll in this time, and two actions by each player."""
 
 
 class Fault(_Section, tag_field="kind", frozen=True):
-    """Base class of `[[fault]]` entries: when a fault starts and how long it lasts.
+    """A `[[fault]]` entry: one fault, which may repeat. Its `kind` determines its other keys.
 
-    `at` is a time, or a range from which the seed draws one. The TOML key `for` is the duration. If
-    `every` is set, the fault repeats at that interval until the time `until`.
+    Attributes:
+        at: When the fault starts.
+        duration: How long the fault lasts.
+        every: If set, the fault repeats at this interval, from start to start.
+        until: When the fault stops repeating. The default is the time of healing.
+        tables: Indexes of the affected tables. Empty means all tables.
+        nodes: The affected nodes, for the kinds that have this key. `"random"` draws one node for
+            each repetition.
     """
 
     at: Window
@@ -201,7 +227,6 @@ class Fault(_Section, tag_field="kind", frozen=True):
     every: DurationDistribution | None = None
     until: Duration | None = None
     tables: tuple[Annotated[int, msgspec.Meta(ge=0)], ...] = ()
-    """Indexes of the affected tables. Empty means all tables."""
 
     counts_as_faulty: ClassVar[bool] = False
     """True if this fault can make a host lose votes that it signed, so the host counts as
@@ -210,7 +235,16 @@ class Fault(_Section, tag_field="kind", frozen=True):
 
 
 class DegradedLinks(Fault, tag="degraded-links", frozen=True):
-    """All links temporarily use these latency, loss, duplication and corruption settings."""
+    """All links temporarily use these settings in place of those in `[link]`.
+
+    Attributes:
+        latency: The one-way delay of a message. The default is that of `[link]`.
+        loss: Probability that a message is lost. On a stream, it is retransmitted instead.
+        duplication: Probability that a message arrives twice in quick succession.
+        replay: Probability that a message arrives again seconds later.
+        reorder: Probability that a message is delayed so that later ones can overtake it.
+        corruption: Probability that a message arrives with a flipped bit.
+    """
 
     latency: DurationDistribution | None = None
     loss: Probability = 0.0
@@ -223,8 +257,13 @@ class DegradedLinks(Fault, tag="degraded-links", frozen=True):
 class Partition(Fault, tag="partition", frozen=True):
     """A network partition: the links between groups of nodes are cut.
 
-    If `groups` is empty, the groups are drawn as `split` specifies. They are redrawn `shifts` times
-    while the partition lasts.
+    Attributes:
+        groups: The sides, such as `[[0, 1], [2, 3]]`. A node in no group keeps all its links. If
+            empty, the groups are drawn as `split` specifies.
+        split: Draw two halves, one node against the rest, three groups, or two groups of random
+            sizes.
+        oneway: If true, only messages from an earlier group to a later one are lost.
+        shifts: How many times the groups are drawn again while the partition lasts.
     """
 
     groups: tuple[tuple[Node, ...], ...] = ()
@@ -236,7 +275,10 @@ class Partition(Fault, tag="partition", frozen=True):
 class Clog(Fault, tag="clog", frozen=True):
     """Incoming or outgoing traffic of some nodes is held back until the fault ends.
 
-    With `swizzle`, a random set of nodes is clogged one by one and then released in a random order.
+    Attributes:
+        direction: Whether the messages that `nodes` receive (`in`) or send (`out`) are held back.
+        swizzle: If true, a random set of nodes is clogged one by one and then released in a random
+            order.
     """
 
     nodes: Nodes = "random"
@@ -245,10 +287,14 @@ class Clog(Fault, tag="clog", frozen=True):
 
 
 class BlackHole(Fault, tag="black-hole", frozen=True):
-    """An MTU black hole: frames larger than `mtu` bytes are silently dropped.
+    """An MTU black hole: large frames are silently dropped, so the link still appears healthy.
 
-    The fault affects the links between `nodes` and `peers`, or all other nodes if `peers` is empty.
-    `direction` is relative to `nodes`: `out` affects the frames that they send.
+    A stream retries a dropped segment until the fault ends or the link closes.
+
+    Attributes:
+        peers: The other ends of the affected links. Empty means all other nodes.
+        direction: Whether the frames that `nodes` receive (`in`) or send (`out`) are affected.
+        mtu: The largest frame that passes, in bytes.
     """
 
     nodes: Nodes = "random"
@@ -264,14 +310,23 @@ class Reset(Fault, tag="reset", frozen=True):
 
 
 class LatencySpike(Fault, tag="latency-spike", frozen=True):
-    """The latency of all links of some nodes increases by `delay`."""
+    """The latency of all links of some nodes increases.
+
+    Attributes:
+        delay: The additional one-way delay.
+    """
 
     nodes: Nodes = "random"
     delay: Duration = Duration(500_000)
 
 
 class Throttle(Fault, tag="throttle", frozen=True):
-    """The bandwidth of some nodes is limited to `up` and `down` bytes per second."""
+    """The bandwidth of some nodes is limited.
+
+    Attributes:
+        up: Upload bandwidth in bytes per second; 0 is unlimited.
+        down: Download bandwidth in bytes per second; 0 is unlimited.
+    """
 
     nodes: Nodes = "random"
     up: Count = 8_192
@@ -279,13 +334,23 @@ class Throttle(Fault, tag="throttle", frozen=True):
 
 
 class RelayFault(Fault, frozen=True):
-    """Base class of faults that affect the relay with the index `relay`."""
+    """Base class of faults that affect one relay.
+
+    Attributes:
+        relay: The number of the affected relay.
+    """
 
     relay: Count = 0
 
 
 class DegradedRelay(RelayFault, tag="degraded-relay", frozen=True):
-    """A relay delays messages, and drops or corrupts each subscriber's copy at random."""
+    """A relay delays messages, and drops or corrupts each subscriber's copy at random.
+
+    Attributes:
+        latency: The one-way delay between a node and the relay. The default is that of `[relays]`.
+        loss: Probability that a copy is dropped.
+        corruption: Probability that a copy is corrupted.
+    """
 
     latency: DurationDistribution | None = None
     loss: Probability = 0.0
@@ -293,13 +358,21 @@ class DegradedRelay(RelayFault, tag="degraded-relay", frozen=True):
 
 
 class RelayDown(RelayFault, tag="relay-down", frozen=True):
-    """A relay closes all connections and refuses new ones, or stops responding if `silent`."""
+    """A relay closes all connections and refuses new ones.
+
+    Attributes:
+        silent: If true, the relay stops responding instead.
+    """
 
     silent: bool = False
 
 
 class RelayDisconnect(RelayFault, tag="relay-disconnect", frozen=True):
-    """A relay closes the connections of some nodes. With `silent`, they only go silent."""
+    """A relay closes the connections of some nodes.
+
+    Attributes:
+        silent: If true, the connections stay open but never carry data again.
+    """
 
     nodes: Nodes = "random"
     silent: bool = False
@@ -308,7 +381,9 @@ class RelayDisconnect(RelayFault, tag="relay-disconnect", frozen=True):
 class Crash(Fault, tag="crash", frozen=True):
     """A host loses power, and restarts when the fault ends.
 
-    In the core tier, the host first performs `effects` more effects; -1 draws a random number.
+    Attributes:
+        effects: In the core tier, how many more effects (such as writes and sends) the node
+            performs before it stops; -1 draws a random number.
     """
 
     nodes: Nodes = "random"
@@ -322,7 +397,12 @@ class Pause(Fault, tag="pause", frozen=True):
 
 
 class SlowHost(Fault, tag="slow-host", frozen=True):
-    """A host is slow: each input takes `cpu` to process, and each disk write takes `write`."""
+    """A host's processor and disk are slow.
+
+    Attributes:
+        cpu: Processing time for each input.
+        write: Latency of each disk write.
+    """
 
     nodes: Nodes = "random"
     cpu: Duration = Duration(5_000)
@@ -330,9 +410,10 @@ class SlowHost(Fault, tag="slow-host", frozen=True):
 
 
 class ClockStep(Fault, tag="clock", frozen=True):
-    """A host's wall clock jumps by `step`, and jumps back when the fault ends.
+    """A host's wall clock jumps, and jumps back when the fault ends.
 
-    If `step` is zero, the wall clock is frozen instead.
+    Attributes:
+        step: How far the clock jumps ahead. Zero freezes the clock instead.
     """
 
     nodes: Nodes = "random"
@@ -340,9 +421,12 @@ class ClockStep(Fault, tag="clock", frozen=True):
 
 
 class DiskFull(Fault, tag="full", frozen=True):
-    """A host's disk is full, or its syncs fail if `sync` is set.
+    """A host's disk is full.
 
     The node exits at the first failed write, and restarts when the fault ends.
+
+    Attributes:
+        sync: If true, syncs fail instead of writes.
     """
 
     nodes: Nodes = "random"
@@ -352,7 +436,9 @@ class DiskFull(Fault, tag="full", frozen=True):
 class LyingDisk(Fault, tag="lying-disk", frozen=True):
     """A disk acknowledges writes that are not durable. The fault ends with a power cut.
 
-    The unsynced writes are lost. With `torn`, part of them survives, and the node refuses to start.
+    Attributes:
+        torn: If true, part of the unsynced writes survives, and the node refuses to start.
+            Otherwise all of them are lost.
     """
 
     nodes: Nodes = "random"
@@ -368,10 +454,13 @@ class BitRot(Fault, tag="bit-rot", frozen=True):
 
 
 class MisdirectedWrite(Fault, tag="misdirected-write", frozen=True):
-    """A disk acknowledges a write but stores it over another record, or nowhere if `lost`.
+    """A disk acknowledges a write but stores it over another record.
 
     The fault ends with a power cut, after which the node must refuse to start. Its store is then
     quarantined, and it restarts with only its signing watermark.
+
+    Attributes:
+        lost: If true, the write is stored nowhere.
     """
 
     nodes: Nodes = "random"
@@ -387,10 +476,12 @@ class Wipe(Fault, tag="wipe", frozen=True):
 
 
 class Restore(Fault, tag="restore", frozen=True):
-    """A host loses power, and its data directory is replaced by a backup that is `age` old.
+    """A host loses power, and its data directory is replaced by a backup.
 
-    With `snapshot`, the backup is an image of the whole machine. That includes the signing
-    watermark, so the node cannot detect the rollback locally.
+    Attributes:
+        age: The age of the backup.
+        snapshot: If true, the backup is an image of the whole machine. That includes the signing
+            watermark, so the node cannot detect the rollback locally.
     """
 
     nodes: Nodes = "random"
@@ -417,14 +508,18 @@ class VersionChange(Fault, tag="version", frozen=True):
 
 
 class NewMember(Fault, tag="join", frozen=True):
-    """A new member is admitted to the table, catches up, and requests to become a validator."""
+    """A new member is admitted to the table, catches up, and requests to become a validator.
+
+    Reserve its host with `newcomers` under `[nodes]`.
+    """
 
 
 class Departure(Fault, tag="leave", frozen=True):
     """A member gives up its seats and its vote. Its node keeps running.
 
-    With `returns`, the node instead stops for the duration of the fault, and the member then asks
-    for its vote again and plays on.
+    Attributes:
+        returns: If true, the node instead stops for the duration of the fault. The member then asks
+            for its vote again and plays on.
     """
 
     nodes: Nodes = "random"
@@ -454,10 +549,13 @@ AnyFault: TypeAlias = (
 
 
 class Byzantine(_Section, frozen=True):
-    """A `[[byzantine]]` entry: hosts that follow an attack strategy instead of the protocol.
+    """A `[[byzantine]]` entry: hosts that attack the protocol, in the core tier.
 
-    If `nodes` is empty, `count` hosts are drawn at each table. If `strategy` is a list, one
-    strategy is drawn for each host.
+    Attributes:
+        strategy: The attack. If it is a list, one strategy is drawn for each host.
+        nodes: The attackers. If empty, `count` hosts are drawn at each table.
+        count: How many attackers to draw at each table.
+        tables: Indexes of the affected tables. Empty means all tables.
     """
 
     strategy: StrategyName | Annotated[tuple[StrategyName, ...], msgspec.Meta(min_length=1)]
@@ -467,9 +565,18 @@ class Byzantine(_Section, frozen=True):
 
 
 class ScriptedOperation(_Section, frozen=True):
-    """An `[[operation]]` entry: one operation that a member submits at a fixed time.
+    """An `[[operation]]` entry: one operation that a member submits, in the core tier.
 
-    The operation is submitted even if the rules will reject it. `kind` and `number` identify a bet.
+    The operation is submitted even if the rules will reject it. It is skipped if the node is down,
+    paused or faulty.
+
+    Attributes:
+        at: When the operation is submitted.
+        node: The node whose player submits it.
+        command: The operation. `open` starts a craps game; the others apply to the first game.
+        kind: For `bet`, `reduce` and `take-down`: the kind of bet, such as 1 for the pass line.
+        number: The number that the bet is on, such as 6 for place 6; otherwise 0.
+        chips: For `bet` and `reduce`: the amount.
     """
 
     at: Duration
@@ -501,8 +608,15 @@ class LivenessSection(_Section, frozen=True):
 class SwarmSection(_Section, frozen=True):
     """The `[swarm]` section: settings that each seed draws at random (swarm testing).
 
-    `omit_fault` is the probability that a seed omits all faults of one kind. The other keys are
-    ranges or lists from which the link settings and the table size are drawn.
+    Attributes:
+        omit_fault: Probability that a seed omits all faults of one kind.
+        loss: The range from which `loss` under `[link]` is drawn.
+        duplication: The range from which `duplication` under `[link]` is drawn.
+        replay: The range from which `replay` under `[link]` is drawn.
+        reorder: The range from which `reorder` under `[link]` is drawn.
+        corruption: The range from which `corruption` under `[link]` is drawn.
+        latency: The choices for `latency` under `[link]`.
+        table_sizes: The choices for the number of nodes per table.
     """
 
     omit_fault: Probability = 0.0
@@ -518,7 +632,10 @@ class SwarmSection(_Section, frozen=True):
 class ExpectSection(_Section, frozen=True):
     """The `[expect]` section: minimum coverage, below which a run's verdict is `unknown`.
 
-    Each coverage counter that `counters` names must be nonzero.
+    Attributes:
+        bets: Minimum number of settled bets, if the workload is `play`.
+        rolls: Minimum number of rolls, if the workload is `play`.
+        counters: Coverage counters that must not be zero.
     """
 
     bets: Count = 1
@@ -527,18 +644,29 @@ class ExpectSection(_Section, frozen=True):
 
 
 class Scenario(_Section, frozen=True):
-    """A complete scenario file. `seed`, if set, is the default seed for `netsim run`."""
+    """A complete scenario file.
+
+    Attributes:
+        name: Identifies the scenario in the output and in the names of saved runs. It has 1 to 60
+            characters, and no slash.
+        format: The version of the file format.
+        description: What the scenario tests.
+        seed: The seed for `netsim run` if the command line gives none. Without either, the seed is
+            random.
+        key_label: Label from which the core tier derives chain IDs and keys. The default is `name`.
+            Set it to the former name when you rename a scenario, so that every seed keeps its run.
+        tier: What runs: replicas only (`core`), complete nodes in one process (`node`), or one real
+            process per node (`process`).
+        duration: The time for which the players play and faults occur.
+        signatures: Fast keyed hashes (`fake`), real signatures (`ed25519`), or real signatures with
+            cached results (`cached`).
+    """
 
     name: Annotated[str, msgspec.Meta(pattern=r"^[^/\x00-\x1f\x7f-\x9f]{1,60}\Z")]
-    """Also used in the names of the directories in which runs are saved."""
     format: Literal[1] = 1
     description: Annotated[str, msgspec.Meta(max_length=300)] = ""
     seed: Annotated[int, msgspec.Meta(ge=0, le=SEED_MAX)] | None = None
     key_label: str = ""
-    """Label from which the core tier derives chain IDs and keys. The default is `name`.
-
-    Set it to the former name when you rename a scenario, so that every seed keeps its run.
-    """
     tier: Tier = "core"
     duration: Duration = Duration(30_000_000)
     signatures: Literal["fake", "cached", "ed25519"] = "fake"
@@ -629,8 +757,7 @@ def load_scenario(name: str) -> Scenario:
         ScenarioError: The scenario does not exist, cannot be read, or is invalid.
     """
     if name in list_builtin_scenarios():
-        resource = resources.files("netsim").joinpath("scenario", "builtin", f"{name}.toml")
-        return parse_scenario(resource.read_text(encoding="utf-8"), name)
+        return parse_scenario(read_builtin_scenario(name), name)
     path = Path(name)
     if not path.suffix and not path.exists():
         raise ScenarioError(f"{name}: no such file or built-in scenario (see `netsim list`)")
@@ -640,6 +767,18 @@ def load_scenario(name: str) -> Scenario:
     except (OSError, UnicodeDecodeError) as error:
         raise ScenarioError(f"{name}: cannot be read: {error}") from None
     return parse_scenario(text, name)
+
+
+def read_builtin_scenario(name: str) -> str:
+    """Return the TOML text of a built-in scenario, with its comments.
+
+    Raises:
+        ScenarioError: No built-in scenario has this name.
+    """
+    if name not in list_builtin_scenarios():
+        raise ScenarioError(f"{name}: no such built-in scenario (see `netsim list`)")
+    resource = resources.files("netsim").joinpath("scenario", "builtin", f"{name}.toml")
+    return resource.read_text(encoding="utf-8")
 
 
 def list_builtin_scenarios() -> tuple[str, ...]:
