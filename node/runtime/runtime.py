@@ -9,6 +9,7 @@ on the disk. Reports on the running node are in `reporting.py`.
 import logging
 import operator
 import os
+import time
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
@@ -489,9 +490,9 @@ class ProtocolRuntime:
 
     def _write(self, write: Callable[[], None], now: Now) -> None:
         """Perform a write to the disk, and report how long it blocked the event loop."""
-        started = trio.current_time()
+        started_ns = time.perf_counter_ns()
         write()
-        self._on_sync(now, round((trio.current_time() - started) * 1000))
+        self._on_sync(now, (time.perf_counter_ns() - started_ns) // 1_000_000)
 
     def _step(self) -> None:
         """Pass all queued inputs to the replica, then perform the resulting effects."""
