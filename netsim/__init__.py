@@ -1,1 +1,18 @@
-"""Deterministic, seed-driven simulator for testing BitCraps tables under injected faults."""
+"""Deterministic, seed-driven simulator for testing BitCraps tables under injected faults.
+
+    from netsim import load_scenario, simulate
+
+    simulate(load_scenario("party"), seed=1).assert_ok()
+
+`netsim.api` defines the names that this package exports.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from netsim.api import *  # noqa: F403  (its `__all__` is the list)
+else:
+    # Loaded on first use, so that helper processes can import one module without the simulator.
+    def __getattr__(name: str) -> object:
+        return getattr(import_module("netsim.api"), name)

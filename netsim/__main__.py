@@ -11,8 +11,9 @@ import re
 import sqlite3
 import sys
 import traceback
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -21,22 +22,24 @@ from typing import Any
 
 import click
 
+from netsim.api import load_scenario
 from netsim.checkers.dice_fairness import CHI_SQUARE_MAX
 from netsim.checkers.house_edge import SIGMAS_MAX
 from netsim.model.distributions import parse_duration
 from netsim.model.trace import TraceEvent
 from netsim.runner.artifacts import save_run
+from netsim.runner.plugins import attach_plugins
 from netsim.runner.record import record_table
 from netsim.runner.simulate import check_platform, simulate
 from netsim.runner.sweep import LocalEngine, Sweep, parse_seeds, save_sweep
-from netsim.scenario.replay_token import TokenError, parse_token
+from netsim.scenario.plugin_file import read_plugin
+from netsim.scenario.replay_token import Token, TokenError, parse_token
 from netsim.scenario.schema import (
     SEED_MAX,
     Scenario,
     ScenarioError,
     format_scenario,
     list_builtin_scenarios,
-    load_scenario,
     read_builtin_scenario,
 )
 from netsim.stress.commands import stress
@@ -62,16 +65,30 @@ PRINTED_FAILURES_MAX = 20
 
 _JOBS = click.IntRange(1, 1024)
 _JOBS_HELP = "Worker processes for a scenario with several tables (default: one per core)."
+_plugin_option = click.option(
+    "--plugin", "plugins", multiple=True, metavar="FILE", type=click.Path(path_type=Path),
+    help="Python file with your own strategies, invariants or player behaviors (repeatable).",
+)  # fmt: skip
 
 
 class _UsageError(click.ClickException):
     exit_code = EXIT_USAGE
 
 
-def _load(name: str) -> Scenario:
+def _load(name: str, plugins: Sequence[Path]) -> Scenario:
     try:
-        return load_scenario(name)
+        return load_scenario(name, plugins)
     except ScenarioError as error:
+        raise _UsageError(str(error)) from None
+
+
+def _load_token(text: str, plugins: Sequence[Path]) -> Token:
+    files = [read_plugin(path) for path in plugins]
+    try:
+        token = parse_token(text)
+        token.check_plugins(files)
+        return replace(token, scenario=attach_plugins(token.scenario, files))
+    except (TokenError, ScenarioError) as error:
         raise _UsageError(str(error)) from None
 
 
@@ -126,11 +143,18 @@ def show(name: str) -> None:
               help="Directory in which to save the results and the trace.")  # fmt: skip
 @click.option("--no-save", is_flag=True, help="Do not save the results or the trace.")
 @click.option("--jobs", type=_JOBS, help=_JOBS_HELP)
+@_plugin_option
 def run(  # noqa: PLR0917  (one parameter per option)
-    scenario: str, seed: int | None, as_json: bool, runs: Path, no_save: bool, jobs: int | None
+    scenario: str,
+    seed: int | None,
+    as_json: bool,
+    runs: Path,
+    no_save: bool,
+    jobs: int | None,
+    plugins: Sequence[Path],
 ) -> None:
     """Run SCENARIO, a built-in name or a TOML file, with one seed."""
-    parsed = _load(scenario)
+    parsed = _load(scenario, plugins)
     if not no_save:
         _prepare_directory(runs, "--runs")
     if seed is None:
@@ -192,6 +216,7 @@ def _parse_time_ms(text: str) -> int:
               help="Save each node's recording, for `bitcraps log DIR`.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @click.option("--jobs", type=_JOBS, help=_JOBS_HELP)
+@_plugin_option
 def replay(  # noqa: PLR0917  (one parameter per option)
     token: str,
     until: str | None,
@@ -200,12 +225,13 @@ def replay(  # noqa: PLR0917  (one parameter per option)
     record: Path | None,
     as_json: bool,
     jobs: int | None,
+    plugins: Sequence[Path],
 ) -> None:
     """Repeat the run that TOKEN describes, and verify that its digest matches."""
+    parsed = _load_token(token, plugins)
     try:
-        parsed = parse_token(token)
         until_ms = None if until is None else _parse_time_ms(until)
-    except (TokenError, ValueError) as error:
+    except ValueError as error:
         raise _UsageError(str(error)) from None
     if not 0 <= table < parsed.scenario.table_count:
         raise _UsageError(
@@ -239,7 +265,9 @@ def replay(  # noqa: PLR0917  (one parameter per option)
     if node is not None and not as_json:
         _print_node(finished.traces.get(table, []), node)
     _print_outcome(outcome, as_json=as_json, extra={"same": is_reproduced})
-    if not is_reproduced:
+    # An added invariant that fails ends the run early. Its verdict matters more than the digest.
+    has_added_plugins = len(parsed.scenario.plugins) > len(parsed.plugins)
+    if not is_reproduced and not (has_added_plugins and outcome.violations):
         click.echo(
             f"the replay diverged: expected digest {parsed.digest}, got {outcome.digest}; the "
             f"token was created at commit {parsed.commit} with Python {parsed.python}",
@@ -260,6 +288,7 @@ def replay(  # noqa: PLR0917  (one parameter per option)
 @click.option("--runs", type=click.Path(path_type=Path), default=Path("runs"), show_default=True,
               help="Directory in which to save the results.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@_plugin_option
 def sweep(  # noqa: PLR0917  (one parameter per option)
     scenario: str,
     seeds: str,
@@ -269,12 +298,13 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
     scheduler: str | None,
     runs: Path,
     as_json: bool,
+    plugins: Sequence[Path],
 ) -> None:
     """Run SCENARIO with many seeds.
 
     One seed in twenty is repeated in a second process to check that runs are deterministic.
     """
-    parsed = _load(scenario)
+    parsed = _load(scenario, plugins)
     try:
         seed_range = parse_seeds(seeds)
     except ValueError as error:
@@ -332,15 +362,14 @@ def report(directory: Path) -> None:
 @click.option("--out", type=click.Path(path_type=Path), default=Path(), show_default=".",
               help="Directory for the reduced scenario file.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
-def shrink_run(token: str, runs_max: int, out: Path, as_json: bool) -> None:
+@_plugin_option
+def shrink_run(
+    token: str, runs_max: int, out: Path, as_json: bool, plugins: Sequence[Path]
+) -> None:
     """Reduce the failing run of TOKEN to a smaller one that violates the same rule."""
     from netsim.runner.shrink import shrink
 
-    try:
-        parsed = parse_token(token)
-    except TokenError as error:
-        raise _UsageError(str(error)) from None
-
+    parsed = _load_token(token, plugins)
     _prepare_directory(out, "--out")
 
     def print_progress(text: str) -> None:

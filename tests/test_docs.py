@@ -256,7 +256,7 @@ def test_command_line_options_in_a_document_exist(path: Path) -> None:
         if re.match(r"\S*(?:python|pip|pytest|ruff)\b", code):
             continue  # These programs have their own options.
         valid_options = all_options(
-            netsim_commands if "netsim" in {path.stem, code.split()[0]} else commands
+            netsim_commands if "netsim" in f"{path.stem} {code.split()[0]}" else commands
         )
         for option in re.findall(r"(?<![\w-])--[a-z][a-z-]+", code):
             assert option in valid_options, f"{option} in {code}"

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from netsim.runner.plugins import plugin_sources
 from netsim.runner.sweep import needs_rerun, run_seed, worker_failure_result
 from netsim.scenario.schema import Scenario, format_scenario
 
@@ -27,14 +28,14 @@ def run_on_dask(
     """
     from distributed import Client, Future, as_completed
 
-    text = format_scenario(scenario)
+    text, plugins = format_scenario(scenario), plugin_sources(scenario)
     seed_list = list(seeds)
     with Client(address, timeout=CONNECT_TIMEOUT_SECONDS) as client:
         tasks: dict[Any, tuple[int, bool]] = {}
 
         def submit(seed: int, *, is_rerun: bool) -> Future:
             # `pure=False` stops Dask from reusing the first run's result for the rerun.
-            future = client.submit(run_seed, text, seed, pure=False, retries=RETRIES)
+            future = client.submit(run_seed, text, seed, plugins, pure=False, retries=RETRIES)
             tasks[future.key] = (seed, is_rerun)
             return future
 

@@ -16,9 +16,10 @@ from contextlib import contextmanager
 import msgspec
 
 from netsim.model.determinism import determinism_guard
+from netsim.runner.plugins import activate_plugins, parse_with_sources
 from netsim.runner.workers import Responses, Worker
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import Scenario, parse_scenario
+from netsim.scenario.schema import Scenario
 from netsim.tiers.core import CoreTierRun
 from netsim.tiers.outcome import TableResult
 
@@ -44,6 +45,8 @@ class WorkerRequest(msgspec.Struct, frozen=True):
     trace_limit: int
     traced_table: int | None
     until_ms: int | None
+    plugins: dict[str, str] = {}
+    """The source code of each plug-in, by file name."""
 
 
 class WorkerResponse(msgspec.Struct, frozen=True):
@@ -68,8 +71,8 @@ def run_table(
     """Run one table to its end, or until the time limit in the request."""
     trace_limit = request.trace_limit if request.traced_table in {None, table} else 0
     until_ms = request.until_ms
-    with determinism_guard(), _reduce_gc_frequency():
-        run = CoreTierRun(resolved, request.seed, table, trace_limit=trace_limit)
+    with activate_plugins(resolved) as registry, determinism_guard(), _reduce_gc_frequency():
+        run = CoreTierRun(resolved, request.seed, table, registry=registry, trace_limit=trace_limit)
         now_ms = 0
         while not run.is_done and now_ms != until_ms:
             now_ms += PROGRESS_INTERVAL_MS
@@ -104,7 +107,7 @@ def run_worker() -> None:
     The first line of standard input is a `WorkerRequest`. Each further line is a table index.
     """
     request = msgspec.json.decode(sys.stdin.buffer.readline(), type=WorkerRequest)
-    resolved = resolve(parse_scenario(request.scenario), request.seed)
+    resolved = resolve(parse_with_sources(request.scenario, request.plugins), request.seed)
 
     def respond(now_ms: int, result: TableResult | None = None) -> None:
         try:

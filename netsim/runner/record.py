@@ -4,6 +4,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from netsim.model.determinism import determinism_guard
+from netsim.runner.plugins import activate_plugins
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario
 from netsim.tiers.core import CoreTierRun
@@ -21,6 +22,7 @@ def record_table(
 ) -> TableResult:
     """Run one table to its end or to `until_ms`, recording node N in `directory`/node-N."""
     with ExitStack() as stack:
+        registry = stack.enter_context(activate_plugins(scenario))
         rings: dict[int, RecordingRing] = {}
 
         def tape_of(host: int) -> RecordingTape:
@@ -38,7 +40,9 @@ def record_table(
             rings[host].append(entry)
 
         with determinism_guard():
-            run = CoreTierRun(resolve(scenario, seed), seed, table, record=store_entry)
+            run = CoreTierRun(
+                resolve(scenario, seed), seed, table, registry=registry, record=store_entry
+            )
         now_ms = 0
         while not run.is_done and now_ms != until_ms:
             now_ms = min(now_ms + FLUSH_INTERVAL_MS, until_ms or now_ms + FLUSH_INTERVAL_MS)

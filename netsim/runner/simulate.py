@@ -13,7 +13,6 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import assert_never
 
-import netsim
 from netsim.checkers.house_edge import Sums, combine_sums
 from netsim.runner.parallel import (
     ParallelRunner,
@@ -21,6 +20,7 @@ from netsim.runner.parallel import (
     can_run_in_parallel,
     run_sequentially,
 )
+from netsim.runner.plugins import plugin_sources
 from netsim.scenario.replay_token import encode_scenario
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario, format_scenario
@@ -73,7 +73,12 @@ def simulate(
     match scenario.tier:
         case "core":
             request = WorkerRequest(
-                format_scenario(scenario), seed, trace_limit, traced_table, until_ms
+                format_scenario(scenario),
+                seed,
+                trace_limit,
+                traced_table,
+                until_ms,
+                plugin_sources(scenario),
             )
             result = _run_core_tier(run, request, jobs, progress)
         case "node":
@@ -194,7 +199,7 @@ def _build_outcome(run: Run, result: RunResult, wall_seconds: float) -> Outcome:
 @lru_cache(maxsize=1)
 def current_commit() -> str:
     """Return the short Git commit hash of the running code, or "-" outside a checkout."""
-    root = Path(netsim.__file__).parent.parent
+    root = Path(__file__).parents[2]
     try:
         process = subprocess.run(  # noqa: S603  (fixed arguments)
             ["git", "-C", str(root), "rev-parse", "--short=10", "HEAD"],  # noqa: S607
@@ -209,9 +214,10 @@ def current_commit() -> str:
 
 
 def make_token(scenario: Scenario, seed: int, digest: str) -> str:
-    """Return a run's replay token: scenario, seed, commit, Python version and digest."""
+    """Return a run's replay token: scenario, seed, commit, Python version, digest and plug-ins."""
     python = ".".join(platform.python_version_tuple()[:2])
-    return f"netsim1:{encode_scenario(scenario)}:{seed}:{current_commit()}:{python}:{digest}"
+    token = f"netsim1:{encode_scenario(scenario)}:{seed}:{current_commit()}:{python}:{digest}"
+    return token + "".join(f":{plugin.name}.{plugin.digest}" for plugin in scenario.plugins)
 
 
 __all__ = ["Outcome", "Run", "current_commit", "simulate"]

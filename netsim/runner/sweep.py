@@ -26,9 +26,10 @@ from netsim.checkers.house_edge import (
     validate_edges,
 )
 from netsim.runner.artifacts import DATABASE_FILE, RESULT_FILE, SCENARIO_FILE, clear_results
+from netsim.runner.plugins import parse_with_sources, plugin_sources
 from netsim.runner.simulate import simulate
 from netsim.runner.workers import POLL_SECONDS, Responses, Worker
-from netsim.scenario.schema import Scenario, format_scenario, parse_scenario
+from netsim.scenario.schema import Scenario, format_scenario
 
 RERUN_EVERY = 20
 """Seeds that are multiples of this number are run twice, in different processes."""
@@ -42,23 +43,25 @@ _SCHEMA = (
 )
 
 
-def run_seed(text: str, seed: int) -> dict[str, Any]:
+def run_seed(text: str, seed: int, plugins: Mapping[str, str]) -> dict[str, Any]:
     """Run one seed of a scenario given as TOML, and return the outcome as a dict.
 
-    Both the local engine and the Dask engine call this in their workers.
+    `plugins` holds the source code of each plug-in, by file name. Both the local engine and the
+    Dask engine call this in their workers.
     """
-    outcome, _ = simulate(parse_scenario(text), seed)
+    outcome, _ = simulate(parse_with_sources(text, plugins), seed)
     return outcome.to_dict()
 
 
 def run_worker() -> None:
     """Main loop of a sweep worker, which prints one JSON result per seed.
 
-    The first line of standard input is the scenario as a JSON string. Each further line is a seed.
+    The first line of standard input is a JSON list of the scenario and its plug-ins. Each further
+    line is a seed.
     """
-    text = json.loads(sys.stdin.readline())
+    text, plugins = json.loads(sys.stdin.readline())
     for line in sys.stdin:
-        print(json.dumps(run_seed(text, int(line))), flush=True)  # noqa: T201  (read by the parent process)
+        print(json.dumps(run_seed(text, int(line), plugins)), flush=True)  # noqa: T201  (read by the parent process)
 
 
 @dataclass(slots=True)
@@ -201,8 +204,8 @@ def worker_failure_result(seed: int, rule: str, text: str, seconds: float = 0) -
 class _SeedWorker(Worker):
     """A worker process and the seed that it is currently running."""
 
-    def __init__(self, number: int, text: str, responses: Responses[Self]) -> None:
-        super().__init__(_WORKER_CODE, number, json.dumps(text).encode(), responses)
+    def __init__(self, number: int, request: bytes, responses: Responses[Self]) -> None:
+        super().__init__(_WORKER_CODE, number, request, responses)
         self.seed: int | None = None
         self.is_rerun = False
         self.elapsed_seconds = 0.0
@@ -218,7 +221,7 @@ class LocalEngine:
 
     def __init__(self, scenario: Scenario, jobs: int) -> None:
         """Prepare to run up to `jobs` seeds at a time."""
-        self._text = format_scenario(scenario)
+        self._request = json.dumps([format_scenario(scenario), plugin_sources(scenario)]).encode()
         self._jobs = jobs
         self._workers_started = 0
         self._workers: list[_SeedWorker] = []
@@ -259,7 +262,7 @@ class LocalEngine:
                 worker.stop()
 
     def _start_worker(self) -> None:
-        worker = _SeedWorker(self._workers_started, self._text, self._responses)
+        worker = _SeedWorker(self._workers_started, self._request, self._responses)
         self._workers_started += 1
         self._workers.append(worker)
 

@@ -1,11 +1,19 @@
-"""Replay tokens: single-line strings that contain everything needed to repeat a run."""
+"""Replay tokens: single-line strings that contain everything needed to repeat a run.
+
+The fields are `netsim1:SCENARIO:SEED:COMMIT:PYTHON:DIGEST`, and then one field `FILE.HASH` for each
+plug-in. A token identifies plug-ins, but never contains code.
+"""
 
 import base64
 import binascii
 import re
 import zlib
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
+from netsim.scenario.plugin_file import NAME_PATTERN, PluginFile
 from netsim.scenario.schema import (
     SCENARIO_CHARS_MAX,
     SEED_MAX,
@@ -19,12 +27,12 @@ from netsim.scenario.schema import (
 )
 
 PREFIX = "netsim1"
-TOKEN_PATTERN = re.compile(rf"{PREFIX}(?::[\w.-]*){{5}}", re.ASCII)
+TOKEN_PATTERN = re.compile(rf"{PREFIX}(?::[\w.-]*){{5,}}", re.ASCII)
 """Matches every token that `netsim` prints, and nothing that is special to a shell."""
 
 
 class TokenError(Exception):
-    """The token is malformed, or refers to a built-in scenario that is missing or has changed."""
+    """The token is malformed, or its built-in scenario or a plug-in is missing or has changed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,7 +40,7 @@ class Token:
     """A parsed replay token.
 
     `commit` and `python` identify the code and interpreter version of the original run, and
-    `digest` is the hash of its trace.
+    `digest` is the hash of its trace. `plugins` maps the file name of each plug-in to its hash.
     """
 
     scenario: Scenario
@@ -40,6 +48,19 @@ class Token:
     commit: str
     python: str
     digest: str
+    plugins: Mapping[str, str]
+
+    def check_plugins(self, plugins: Sequence[PluginFile]) -> None:
+        """Raise `TokenError` unless `plugins` includes those of the original run, unchanged."""
+        given = {plugin.name: plugin.digest for plugin in plugins}
+        for name, digest in self.plugins.items():
+            if name not in given:
+                raise TokenError(f"the token needs the plug-in {name}; pass it with --plugin FILE")
+            if given[name] != digest:
+                raise TokenError(
+                    f"the plug-in {name} has changed since the token was created; restore it, or "
+                    f"get a new token from `netsim run` with --seed {self.seed}"
+                )
 
 
 def encode_scenario(scenario: Scenario) -> str:
@@ -48,6 +69,7 @@ def encode_scenario(scenario: Scenario) -> str:
     An unmodified built-in scenario is encoded as its name and hash. Any other scenario is embedded
     as compressed TOML.
     """
+    scenario = replace(scenario, plugins=())  # They have fields of their own.
     content_hash = scenario_hash(scenario)
     if (
         scenario.name in list_builtin_scenarios()
@@ -65,11 +87,14 @@ def parse_token(text: str) -> Token:
         TokenError: The token is malformed, or its scenario cannot be loaded.
     """
     parts = "".join(text.split()).split(":")
-    if len(parts) != 6 or parts[0] != PREFIX or not "".join(parts).isprintable():
+    if len(parts) < 6 or parts[0] != PREFIX or not "".join(parts).isprintable():
         raise TokenError(
             f"{text[:40]!r} is not a token; expected netsim1:SCENARIO:SEED:COMMIT:PYTHON:DIGEST"
         )
-    _, scenario_field, seed, commit, python, digest = parts
+    _, scenario_field, seed, commit, python, digest, *plugins = parts
+    for field in plugins:
+        if not re.fullmatch(rf"{NAME_PATTERN}\.[0-9a-f]+", field, re.ASCII):
+            raise TokenError(f"{field[:80]!r} is not the name and hash of a plug-in")
     if not seed.isdecimal() or len(seed) > len(str(SEED_MAX)):
         raise TokenError(f"{seed[:20]!r} is not a seed")
     return Token(
@@ -78,6 +103,7 @@ def parse_token(text: str) -> Token:
         commit=commit,
         python=python,
         digest=digest,
+        plugins=dict(field.rsplit(".", 1) for field in plugins),
     )
 
 

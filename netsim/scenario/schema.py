@@ -26,6 +26,7 @@ from netsim.model.distributions import (
 from netsim.model.nat import NatKind
 from netsim.model.topology import CITIES
 from netsim.scenario.counters import COUNTERS
+from netsim.scenario.plugin_file import PluginFile
 from netsim.scenario.toml_errors import explain_validation_error, format_error
 from node.storage.toml import parse_toml
 from transport.broker.session import BROKERS_MAX
@@ -54,14 +55,6 @@ PROCESS_NODES_MAX = 16
 PROCESS_DURATION_US_MAX = 2 * 3_600 * US_PER_S
 """Limit on the duration of a process-tier scenario, which runs in real time."""
 Verdict: TypeAlias = Literal["ok", "violated", "unknown"]
-StrategyName: TypeAlias = Literal[
-    "silent", "equivocator", "draft-equivocator", "forking-leader", "selective-proposer",
-    "block-corrupter", "random-voter", "sync-liar", "delayer", "vote-withholder",
-    "share-withholder", "false-sharer", "double-dealer", "double-acker", "false-dealer",
-    "false-accuser", "time-liar", "flooder", "thief", "double-bettor", "coalition", "twins",
-    "overspender", "invalid-bet-spammer", "fast-clock-leader", "double-proposer", "double-voter",
-    "memory-flooder", "request-flooder",
-]  # fmt: skip
 
 
 class ScenarioError(Exception):
@@ -184,7 +177,9 @@ class WorkloadSection(_Section, frozen=True):
     """The `[workload]` section: what the simulated players do. Faulty hosts have no player.
 
     Attributes:
-        kind: The behavior of the players.
+        kind: Whether the players play craps, bet without rolling, or do nothing.
+        players: For `play`: the behaviors of the players at nodes 0, 1, 2 and so on. A list that is
+            shorter than the table is repeated.
         think: The mean time between two decisions of a player.
         sessions: For `play`: the number of craps games that run side by side at each table.
         bets_per_s: For `bets-only`: how many bets are placed or taken down per table and second.
@@ -199,6 +194,7 @@ class WorkloadSection(_Section, frozen=True):
     """
 
     kind: Literal["play", "bets-only", "idle"] = "play"
+    players: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)] = ("random",)
     think: Duration = Duration(400_000)
     sessions: Annotated[int, msgspec.Meta(ge=1, le=32)] = 1
     bets_per_s: Annotated[float, msgspec.Meta(gt=0, le=1_000)] = 1.0
@@ -558,7 +554,7 @@ class Byzantine(_Section, frozen=True):
         tables: Indexes of the affected tables. Empty means all tables.
     """
 
-    strategy: StrategyName | Annotated[tuple[StrategyName, ...], msgspec.Meta(min_length=1)]
+    strategy: str | Annotated[tuple[str, ...], msgspec.Meta(min_length=1)]
     nodes: tuple[Node, ...] = ()
     count: Literal["f", "f+1"] | Annotated[int, msgspec.Meta(ge=0, le=TABLE_MAX)] = 1
     tables: tuple[Annotated[int, msgspec.Meta(ge=0)], ...] = ()
@@ -660,6 +656,8 @@ class Scenario(_Section, frozen=True):
         duration: The time for which the players play and faults occur.
         signatures: Fast keyed hashes (`fake`), real signatures (`ed25519`), or real signatures with
             cached results (`cached`).
+        plugins: The names of the plug-in files without which the scenario must not run. Naming a
+            file does not load it; only the option `--plugin` does.
     """
 
     name: Annotated[str, msgspec.Meta(pattern=r"^[^/\x00-\x1f\x7f-\x9f]{1,60}\Z")]
@@ -670,6 +668,7 @@ class Scenario(_Section, frozen=True):
     tier: Tier = "core"
     duration: Duration = Duration(30_000_000)
     signatures: Literal["fake", "cached", "ed25519"] = "fake"
+    plugins: tuple[PluginFile, ...] = ()
     nodes: NodesSection = NodesSection()
     clocks: ClocksSection = ClocksSection()
     topology: TopologySection = TopologySection()
@@ -717,6 +716,8 @@ class Scenario(_Section, frozen=True):
 
 
 def _decode_hook(target_type: type, value: Any) -> Any:  # noqa: ANN401  (the library's signature)
+    if target_type is PluginFile:
+        return PluginFile(str(value))
     if not isinstance(value, str):
         raise ValueError(f"{value!r} is not a string such as '20ms'")  # noqa: TRY004
     if target_type in {Duration, DurationDistribution} and "-" in value:
@@ -730,6 +731,8 @@ def _decode_hook(target_type: type, value: Any) -> Any:  # noqa: ANN401  (the li
 
 def parse_scenario(text: str, source: str = "scenario") -> Scenario:
     """Parse and validate a scenario in TOML. `source` names the text in error messages.
+
+    The names of strategies and behaviors depend on plug-ins, so `netsim.api` checks them.
 
     Raises:
         ScenarioError: The scenario is invalid. The message gives the line and the reason.
@@ -756,17 +759,21 @@ def load_scenario(name: str) -> Scenario:
     Raises:
         ScenarioError: The scenario does not exist, cannot be read, or is invalid.
     """
+    return parse_scenario(read_scenario_text(name), name)
+
+
+def read_scenario_text(name: str) -> str:
+    """Return the TOML that `load_scenario` parses. Raises `ScenarioError`."""
     if name in list_builtin_scenarios():
-        return parse_scenario(read_builtin_scenario(name), name)
+        return read_builtin_scenario(name)
     path = Path(name)
     if not path.suffix and not path.exists():
         raise ScenarioError(f"{name}: no such file or built-in scenario (see `netsim list`)")
     try:
         with path.open(encoding="utf-8-sig") as file:  # Windows editors may add a BOM.
-            text = file.read(SCENARIO_CHARS_MAX + 1)
+            return file.read(SCENARIO_CHARS_MAX + 1)
     except (OSError, UnicodeDecodeError) as error:
         raise ScenarioError(f"{name}: cannot be read: {error}") from None
-    return parse_scenario(text, name)
 
 
 def read_builtin_scenario(name: str) -> str:
@@ -831,6 +838,7 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
                 f"$.operation[{index}].at",
                 f"{operation.at} is after the end at {scenario.duration}",
             )
+    yield from _validate_players(scenario)
     yield from _validate_relays(scenario)
     yield from _validate_tier(scenario)
     yield from _validate_faults(scenario)
@@ -838,6 +846,15 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
     for size in dict.fromkeys(scenario.swarm.table_sizes):
         for path, reason in _validate_drawn_size(with_table_size(scenario, size)):
             yield path, f"{reason}, if the swarm draws table size {size}"
+
+
+def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    workload = scenario.workload
+    if workload.players != WorkloadSection().players:
+        if workload.kind != "play" or workload.roll_every.us:
+            yield "$.workload.players", "player behaviors need kind play, without roll_every"
+        if scenario.tier != "core":
+            yield "$.workload.players", "player behaviors need tier core"
 
 
 def _validate_relays(scenario: Scenario) -> Iterator[tuple[str, str]]:
@@ -1106,7 +1123,7 @@ def format_scenario(scenario: Scenario) -> str:
             ]
             if rows:
                 sections.append("\n".join((f"[{key}]", *rows)))
-        elif isinstance(value, list | tuple):
+        elif isinstance(value, list | tuple) and key != "plugins":
             sections += ["\n".join((f"[[{key}]]", *_format_entry(key, entry))) for entry in value]
         elif value != defaults[key] or key in {"format", "name"}:
             top_level.append(f"{key} = {_format_value(value)}")

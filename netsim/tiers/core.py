@@ -18,6 +18,7 @@ from consensus.protocol.messages import Certificate, FrameType
 from consensus.protocol.validators import ValidatorIndex
 from netsim.byzantine.strategies import adversary_factory
 from netsim.checkers.accounting import AccountingChecker
+from netsim.checkers.custom import TICK_MS, InvariantMonitor, TableView
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.event_loop import Network
@@ -35,6 +36,7 @@ from netsim.tiers.core_results import ResultReporter
 from netsim.tiers.evidence_monitor import EvidenceMonitor
 from netsim.tiers.faults import build_links
 from netsim.tiers.outcome import TableResult, Violation, rule_of
+from netsim.tiers.registry import Registry
 from node.game.params import GameParams, JoinRule
 from node.recording.recorder import EntryValues
 from node.replica.replica import Replica
@@ -62,6 +64,7 @@ class CoreTierRun:
         seed: int,
         table: int = 0,
         *,
+        registry: Registry | None = None,
         trace_limit: int = 0,
         record: Callable[[int, EntryValues], None] | None = None,
     ) -> None:
@@ -71,6 +74,7 @@ class CoreTierRun:
             scenario: A resolved scenario.
             seed: The seed of the run.
             table: The index of this table in the scenario.
+            registry: The strategies, behaviors and invariants. The default has no plug-ins.
             trace_limit: The number of most recent trace events to retain.
             record: Called with the host and the entry for each entry of a replica's recording.
         """
@@ -78,6 +82,10 @@ class CoreTierRun:
         self.trace = Trace(trace_limit)
         self.violation: Violation | None = None
         self.is_done = False
+        self._registry = registry = registry or Registry()
+        self._monitor = InvariantMonitor(
+            registry.invariants, TableView(lambda: self.network.now_ms, self._nonfaulty_replicas)
+        )
         self._run_label = f"{seed} {table}"
         self._rng = self._make_rng("world")
         self._faults = [
@@ -117,14 +125,14 @@ class CoreTierRun:
             checks_cash_out=bool(scenario.workload.manage_per_min),
         )
         self._evidence = EvidenceMonitor(cluster, sorted(self._strategies), self.faulty)
-        self._players = PlayerDriver(scenario, cluster, self.faulty, self._make_rng)
+        self._players = PlayerDriver(scenario, cluster, self.faulty, self._make_rng, registry)
         self._injector = FaultInjector(scenario, cluster, self._players, self._make_rng)
         strategy_names = sorted({str(entry.strategy) for entry in entries})
         self._reporter = ResultReporter(table, cluster, self._ledger, strategy_names)
         cluster.on_replayed = self._observer.post_block
         cluster.on_record = record
         self._schedule_scenario()
-        self._run_checked(cluster.begin)
+        self._run_checked(self._begin)
 
     def schedule_operation(self, operation: s.ScriptedOperation) -> None:
         """Schedule a scripted operation. Its virtual time must be in the future."""
@@ -167,7 +175,12 @@ class CoreTierRun:
             newcomers=scenario.nodes.newcomers,
             chain_id=chain_id,
             adversaries={
-                node: adversary_factory(strategy, self._make_rng(f"adversary {node}"), byzantine)
+                node: adversary_factory(
+                    strategy,
+                    self._make_rng(f"adversary {node}"),
+                    byzantine,
+                    self._registry.strategies,
+                )
                 for node, strategy in self._strategies.items()
             },
             damaged=sorted(lying_disks),
@@ -190,11 +203,15 @@ class CoreTierRun:
             rates=Rates(link.up, link.down, link.queue),
         )
 
+        has_invariants = bool(self._registry.invariants)
+
         def observe_all(host: int, effect: object) -> None:
             observe(host, effect)
             self._observer.observe(host, effect)
             if self._strategies:
                 self._evidence.observe(host, effect)
+            if has_invariants and host not in self.faulty:
+                self._monitor.observe(host, effect)
 
         seed = f"hosts {self._run_label}"
         network = Network(seed, hosts, boot, model=model, observe=observe_all, trace=self.trace)
@@ -233,8 +250,21 @@ class CoreTierRun:
             self.schedule_fault(fault)
         self.network.at(self.scenario.heals_at.ms, self._heal)
         self._observer.schedule_bounds_check()
+
+    def _begin(self) -> None:
         for slot in range(self.scenario.table_size):
             self._players.add_player(slot)
+        self._monitor.start()
+        self.cluster.begin()
+        self.network.at(TICK_MS, self._tick)
+
+    def _tick(self) -> None:
+        self._monitor.tick()
+        self.network.at(self.network.now_ms + TICK_MS, self._tick)
+
+    def _nonfaulty_replicas(self) -> dict[int, Replica]:
+        hosts = (host for host in self._running_honest_hosts() if host not in self.faulty)
+        return {host: self.cluster.replicas[host] for host in hosts}
 
     def _take_work_us(self, host: int) -> int:
         """Return the CPU time that a host has used since the last call; 0 for a faulty host."""
@@ -331,6 +361,7 @@ class CoreTierRun:
                 self.trace.count(name, count)
         self.trace.count("endings", self._has_ended())
         self._reporter.record_final_counters()
+        self._monitor.end()
 
     # Violations.
 

@@ -4,8 +4,9 @@ import random
 from collections.abc import Callable, Sequence
 
 from netsim.cluster.craps_cluster import CrapsCluster
-from netsim.cluster.players import Behavior, BetsOnlyPlayer, RandomPlayer, operation_of
+from netsim.cluster.players import Behavior, BetsOnlyPlayer, operation_of
 from netsim.scenario import schema as s
+from netsim.tiers.registry import Registry
 
 FIRST_TURN_MS = 200
 """Earliest virtual time at which a simulated player acts."""
@@ -22,6 +23,7 @@ class PlayerDriver:
         cluster: CrapsCluster,
         faulty: Sequence[int],
         make_rng: Callable[[str], random.Random],
+        registry: Registry,
     ) -> None:
         """Create a driver with no players.
 
@@ -30,12 +32,14 @@ class PlayerDriver:
             cluster: The table's replicas and network.
             faulty: Hosts that are Byzantine or have a faulty disk. They get no player.
             make_rng: Returns the seeded random generator for a label.
+            registry: Creates the players that the workload names.
         """
         self._scenario = scenario
         self._cluster = cluster
         self._network = cluster.network
         self._faulty = faulty
         self._make_rng = make_rng
+        self._registry = registry
         self._players: dict[int, Behavior] = {}
         self._away: dict[int, bool] = {}
         self.is_playing = True
@@ -48,7 +52,7 @@ class PlayerDriver:
             return
         rng = self._make_rng(f"player {slot}")
         if workload.kind == "play":
-            self._players[slot] = RandomPlayer(slot, rng, workload)
+            self._players[slot] = self._registry.make_player(slot, rng, workload)
             first_ms = FIRST_TURN_MS + int(rng.random() * workload.think.ms)
             self._network.at(first_ms, lambda: self._take_turn(slot, workload.think.ms, rng))
         else:

@@ -7,12 +7,19 @@ from typing import Any
 
 from netsim.checkers.house_edge import ALL_TABLES, Sums
 from netsim.model.trace import TraceEvent
-from netsim.scenario.schema import Scenario
+from netsim.scenario.schema import Scenario, Verdict
 
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """A failed check. The shrinker compares `rule` to recognize the same failure again."""
+    """A failed check.
+
+    Attributes:
+        rule: The name of the invariant. The shrinker recognizes the same failure by it.
+        text: The whole message, which starts with the rule.
+        table: The index of the table.
+        at_ms: The time since the start of the run.
+    """
 
     rule: str
     text: str
@@ -76,11 +83,19 @@ class RunResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """Final result of a run, with its verdict and the token that replays it."""
+    """Final result of a run, with its verdict and the token that replays it.
+
+    Attributes:
+        verdict: "ok", "violated", or "unknown" if the run lacks something listed in `missing`.
+        digest: The hash of the run's trace. Equal runs have equal digests.
+        token: The argument with which `netsim replay` and `netsim shrink` repeat the run.
+        violations: The first violation at each table, in order of time.
+        counters: The coverage counters, such as "rolls". One that stayed zero may be absent.
+    """
 
     name: str
     seed: int
-    verdict: str
+    verdict: Verdict
     digest: str
     token: str
     violations: tuple[Violation, ...]
@@ -101,6 +116,15 @@ class Outcome:
     def roll_counts(self) -> Sequence[int]:
         """How often each of the 36 dice outcomes occurred, summed over all tables."""
         return self.dice.get(ALL_TABLES, {}).get("rolls", ())
+
+    def assert_ok(self) -> None:
+        """Raise `AssertionError` with the reasons and the token, unless the verdict is ok."""
+        __tracebackhide__ = True  # pytest then shows the caller's line.
+        if self.verdict != "ok":
+            reasons = [f"table {v.table} at {v.at_ms} ms: {v.text}" for v in self.violations]
+            reasons = reasons or [f"missing: {missing}" for missing in self.missing]
+            title = f"{self.name} seed {self.seed}: {self.verdict}"
+            raise AssertionError("\n  ".join((title, *reasons, f"replay {self.token}")))
 
     def to_dict(self) -> dict[str, Any]:
         """Return the outcome as a JSON-serializable dict, as printed by `--json`."""

@@ -80,9 +80,7 @@ class TableMachine(RuleBasedStateMachine):
         loss=st.sampled_from((0, 0.1)),
         seed=st.integers(0, 3),
     )
-    def start(
-        self, n: int, byzantine: tuple[s.StrategyName, int] | None, loss: float, seed: int
-    ) -> None:
+    def start(self, n: int, byzantine: tuple[str, int] | None, loss: float, seed: int) -> None:
         """Start the simulation and seat all players."""
         operations = [
             s.ScriptedOperation(at=Duration(100_000), node=node, command="open") for node in (0, 1)

@@ -89,7 +89,7 @@ def test_seed_whose_worker_dies_is_reported_and_other_seeds_still_run(
     worker_code = (
         "import os, netsim.runner.sweep as c\n"
         "run = c.run_seed\n"
-        "c.run_seed = lambda t, s: os._exit(9) if s == 3 else run(t, s)\n"
+        "c.run_seed = lambda t, s, p: os._exit(9) if s == 3 else run(t, s, p)\n"
         "c.run_worker()"
     )
     monkeypatch.setattr(sweep_module, "_WORKER_CODE", worker_code)
@@ -104,7 +104,7 @@ def test_seed_that_exceeds_timeout_is_reported_as_hung(monkeypatch: pytest.Monke
     worker_code = (
         "import time, netsim.runner.sweep as c\n"
         "run = c.run_seed\n"
-        "c.run_seed = lambda t, s: time.sleep(60) if s == 2 else run(t, s)\n"
+        "c.run_seed = lambda t, s, p: time.sleep(60) if s == 2 else run(t, s, p)\n"
         "c.run_worker()"
     )
     monkeypatch.setattr(sweep_module, "_WORKER_CODE", worker_code)
@@ -117,7 +117,7 @@ def test_seed_that_exceeds_timeout_is_reported_as_hung(monkeypatch: pytest.Monke
 @pytest.mark.simulation
 def test_worker_death_during_rerun_is_not_reported_as_digest_mismatch() -> None:
     sweep = Sweep(parse_scenario(SHORT_SCENARIO), 1)
-    sweep.add_result(20, run_seed(SHORT_SCENARIO, 20), is_rerun=False)
+    sweep.add_result(20, run_seed(SHORT_SCENARIO, 20, {}), is_rerun=False)
     assert sweep.verdict == "ok"
     sweep.add_result(20, worker_failure_result(20, "died", "a worker process died"), is_rerun=True)
     assert sweep.mismatches == []

@@ -64,7 +64,6 @@ def test_scenario_round_trips_through_format_and_parse() -> None:
             "count = 8\ntable_size = 3",
             "line 5: 8 nodes cannot be divided into tables of 3",
         ),
-        ('"block-corrupter"', '"forgot"', "line 18: 'forgot' is not one of block-corrupter,"),
         ("name", "nam", "line 2: unknown key 'nam'"),
         ('"30s"', '"4s"', "line 10: 5s..9s is after the end at 4s"),
         ("exp(3s)", "exp(3s,2)", "line 16: 'exp(3s,2)': exp takes 1 arguments"),

@@ -1,0 +1,84 @@
+"""The base class of a tester's own invariants, and the monitor that calls them."""
+
+from collections.abc import Callable, Mapping
+
+from node.game.receipts import BlockResult
+from node.replica.effects import BlockExecuted
+from node.replica.replica import Replica
+
+TICK_MS = 1_000
+"""Interval, in virtual time, at which `Invariant.on_tick` is called."""
+
+
+class TableView:
+    """The state of one simulated table, as an invariant sees it."""
+
+    def __init__(
+        self, now_ms: Callable[[], int], replicas: Callable[[], Mapping[int, Replica]]
+    ) -> None:
+        """Create the view from functions that return the current values of its properties."""
+        self._now_ms, self._replicas = now_ms, replicas
+
+    @property
+    def now_ms(self) -> int:
+        """The virtual time since the start of the run."""
+        return self._now_ms()
+
+    @property
+    def replicas(self) -> Mapping[int, Replica]:
+        """The replicas of the running nodes that are not faulty, by node number. Only read them."""
+        return self._replicas()
+
+
+class Invariant:
+    """A rule that must hold throughout a run. Override any of the hooks, and use `assert` in them.
+
+    Each table gets its own instance. The first failed assertion ends the table's run. Faulty nodes
+    are not observed: those that are Byzantine, or whose disk loses data.
+    """
+
+    def on_block(self, table: TableView, node: int, result: BlockResult) -> None:
+        """Check a finalized block that `node` has executed. Its replica may be further ahead.
+
+        A node skips heights here if it restarts or catches up from a snapshot, and repeats them if
+        it crashed before it stored them.
+        """
+
+    def on_effect(self, table: TableView, node: int, effect: object) -> None:
+        """Check any effect of the replica of `node`, such as a `Send` or a `Persist`."""
+
+    def on_tick(self, table: TableView) -> None:
+        """Check the table once per simulated second."""
+
+    def on_end(self, table: TableView) -> None:
+        """Check the table after it has healed and become idle."""
+
+
+class InvariantMonitor:
+    """Calls the hooks of one table's invariants."""
+
+    def __init__(self, kinds: Mapping[str, type[Invariant]], table: TableView) -> None:
+        """Prepare to check `table`. No hook is called before `start`."""
+        self._kinds, self._table = kinds, table
+        self._invariants: list[Invariant] = []
+
+    def start(self) -> None:
+        """Create the invariants. Call this where an exception becomes a violation."""
+        self._invariants = [kind() for kind in self._kinds.values()]
+
+    def observe(self, node: int, effect: object) -> None:
+        """Pass on an effect of a node that is not faulty."""
+        for invariant in self._invariants:
+            invariant.on_effect(self._table, node, effect)
+            if isinstance(effect, BlockExecuted):
+                invariant.on_block(self._table, node, effect.result)
+
+    def tick(self) -> None:
+        """Run the periodic checks. Call this every `TICK_MS`."""
+        for invariant in self._invariants:
+            invariant.on_tick(self._table)
+
+    def end(self) -> None:
+        """Run the final checks."""
+        for invariant in self._invariants:
+            invariant.on_end(self._table)

@@ -1,0 +1,208 @@
+"""Load a tester's own strategies, invariants and player behaviors from Python files.
+
+A scenario carries the source code of its plug-ins. Workers receive that code instead of a path, so
+they need no shared file system, and editing a file does not disturb a running sweep. The code is
+executed anew for each run, so that its global variables cannot carry state between seeds.
+"""
+
+# ruff: noqa: ANN401
+# A plug-in's code can define and return anything.
+
+import re
+import sys
+import traceback
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, redirect_stdout
+from types import ModuleType
+from typing import Any
+
+from msgspec.structs import replace
+
+from consensus.encoding import DecodeError
+from consensus.protocol.effects import Send
+from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
+from netsim.checkers.custom import Invariant
+from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.rules import RULES
+from netsim.cluster.players import Behavior
+from netsim.model.determinism import NondeterminismError
+from netsim.runner.patcher import Patcher
+from netsim.scenario.plugin_file import PluginError, PluginFile
+from netsim.scenario.schema import Scenario, ScenarioError, parse_scenario
+from netsim.scenario.toml_errors import format_error
+from netsim.tiers.registry import Registry
+from node.replica.mempool import AnyOperation
+
+_WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
+_FAILURES = (Exception, NondeterminismError, SystemExit)
+
+
+def attach_plugins(
+    scenario: Scenario, plugins: Sequence[PluginFile], text: str = "", source: str = ""
+) -> Scenario:
+    """Return `scenario` with these plug-ins, after checking that they supply all that it names.
+
+    `text` and `source` are the scenario's TOML and its name, for line numbers in error messages.
+
+    Raises:
+        PluginError: A plug-in is missing or cannot be loaded.
+        ScenarioError: The scenario names an unknown strategy or behavior.
+    """
+    by_name = {plugin.name: plugin for plugin in (*scenario.plugins, *plugins)}
+    for plugin in plugins:
+        if plugin.source != by_name[plugin.name].source:
+            raise PluginError(f"two different plug-ins are named {plugin.name}; rename one")
+    # Sorted, so that the order of the options does not affect the run.
+    scenario = replace(scenario, plugins=tuple(by_name[name] for name in sorted(by_name)))
+    with activate_plugins(scenario, text, source):
+        return scenario
+
+
+def plugin_sources(scenario: Scenario) -> dict[str, str]:
+    """Return the source code of a scenario's plug-ins by file name, to send it to a worker."""
+    return {plugin.name: plugin.source for plugin in scenario.plugins if plugin.source is not None}
+
+
+def parse_with_sources(text: str, sources: Mapping[str, str]) -> Scenario:
+    """Rebuild a scenario in a worker from its TOML and the result of `plugin_sources`."""
+    plugins = tuple(PluginFile(name, source) for name, source in sources.items())
+    return replace(parse_scenario(text), plugins=plugins)
+
+
+@contextmanager
+def activate_plugins(scenario: Scenario, text: str = "", source: str = "") -> Iterator[Registry]:
+    """Execute a scenario's plug-ins and yield the registry. Their patches are undone on exit.
+
+    See `attach_plugins` for the arguments and errors.
+    """
+    if scenario.plugins and scenario.tier != "core":
+        raise PluginError("plug-ins need tier core")
+    registry, patcher = Registry(), Patcher()
+    try:
+        for plugin in scenario.plugins:
+            _load(plugin, registry, patcher)
+        for path, reason in registry.validate(scenario):
+            raise ScenarioError(format_error(text, source, path, reason) if text else reason)
+        yield registry
+    finally:
+        patcher.undo()
+
+
+def _load(plugin: PluginFile, registry: Registry, patcher: Patcher) -> None:
+    if plugin.source is None:
+        raise PluginError(f"the scenario needs the plug-in {plugin}; pass it with --plugin FILE")
+    # The prefix subjects the module to the determinism guard's check of `id` and `hash`.
+    module = ModuleType(f"netsim.plugin.{plugin.name.removesuffix('.py')}")
+    module.__file__ = plugin.name
+    sys.modules[module.__name__] = module  # `dataclass` looks the module up.
+    try:
+        with redirect_stdout(sys.stderr):
+            code = compile(plugin.source, plugin.name, "exec", optimize=0)
+            exec(code, vars(module))  # noqa: S102  (the tester asked for this file to be run)
+            if hasattr(module, "patch") and module.patch.__module__ == module.__name__:
+                module.patch(patcher)
+    except _FAILURES as error:
+        raise PluginError(f"cannot load the plug-in {_describe(error, plugin)}") from error
+    for name, value in vars(module).items():
+        is_own_class = isinstance(value, type) and value.__module__ == module.__name__
+        if is_own_class and name == value.__name__ and not name.startswith("_"):
+            _register(value, plugin, registry)
+
+
+def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> None:
+    """Register a class as `kebab-case` if it is a strategy, an invariant or a behavior."""
+    name = _WORD_START.sub("-", kind.__name__).lower()
+    base: type[Any]
+    entries: dict[str, type[Any]]
+    if issubclass(kind, Invariant):
+        base, entries = Invariant, registry.invariants
+    elif issubclass(kind, Behavior):
+        base, entries = Behavior, registry.behaviors
+    elif hasattr(kind, "on_send") and hasattr(kind, "on_receive"):
+        base, entries = HonestStrategy, registry.strategies
+    else:
+        if any(
+            attribute.startswith("on_") or attribute == "next_operations"
+            for attribute in vars(kind)
+        ):
+            raise PluginError(
+                f"{plugin}: {kind.__name__} must inherit from Strategy, Invariant or Behavior, "
+                "or have a name that starts with an underscore"
+            )
+        return
+    if name in entries or (base is Invariant and name in RULES):
+        raise PluginError(f"{plugin}: the name {name} is taken; rename the class {kind.__name__}")
+    hooks = [attribute for attribute in vars(base) if not attribute.startswith("_")]
+    for attribute in dir(kind):
+        # An invariant with a misspelled hook would pass every run.
+        if attribute.startswith("on_") and attribute not in hooks:
+            raise PluginError(
+                f"{plugin}: {kind.__name__}.{attribute} is not one of the hooks {', '.join(hooks)}"
+            )
+    rule = name if base is Invariant else None
+    guarded = {hook: _guard(kind, hook, plugin, rule) for hook in ("__init__", *hooks)}
+    entries[name] = type(kind.__name__, (kind,), guarded)
+
+
+def _guard(kind: type[Any], hook: str, plugin: PluginFile, rule: str | None) -> Callable[..., Any]:
+    """Wrap a method, so that a mistake in it is not mistaken for a bug in a node.
+
+    A failed assertion violates `rule`, if that is set. Any other failure violates the rule
+    `plugin`. Printed text goes to standard error, because standard output carries results.
+    """
+    method = getattr(kind, hook)
+
+    def guarded(self: object, *arguments: Any) -> Any:
+        try:
+            with redirect_stdout(sys.stderr):
+                return _check_result(hook, method(self, *arguments), arguments)
+        except _FAILURES as error:
+            if isinstance(error, DecodeError) and hook == "on_receive":
+                raise  # The adversary skips frames that it cannot decode.
+            if isinstance(error, AssertionError) and rule is not None:
+                text = f"{rule}: {str(error) or 'an assertion failed'} ({_locate(error, plugin)})"
+            else:
+                text = f"plugin: {kind.__name__}.{hook} failed in {_describe(error, plugin)}"
+            raise InvariantViolationError(text) from error
+
+    return guarded
+
+
+def _check_result(hook: str, result: Any, arguments: Sequence[Any]) -> list[Any] | None:
+    """Return a hook's result as a list, or None if it has none. Raise `TypeError` if invalid."""
+    if hook not in {"on_send", "on_receive", "next_operations"}:
+        if result is not None:
+            raise TypeError(f"it returned {result!r:.80}, but must return None; use assert")
+        return None
+    if not isinstance(result, Iterable):
+        raise TypeError(f"it returned {result!r:.80}, but must return a list")
+    items = list(result)
+    for item in items:
+        if hook == "next_operations":
+            if not isinstance(item, AnyOperation):
+                raise TypeError(f"{item!r:.80} is not an operation")
+        elif not _is_valid_send(item, arguments[0]):
+            raise TypeError(f"{item!r:.80} is not a Send of a nonempty frame to a node")
+    return items
+
+
+def _is_valid_send(send: object, adversary: Adversary) -> bool:
+    match send:
+        case Send(to, bytes(frame)) if frame:
+            return to is None or to in range(len(adversary.context.network.hosts))
+        case _:
+            return False
+
+
+def _describe(error: BaseException, plugin: PluginFile) -> str:
+    return f"{_locate(error, plugin)}: {type(error).__name__}: {error}"
+
+
+def _locate(error: BaseException, plugin: PluginFile) -> str:
+    """Return the plug-in's name, with its innermost line in the traceback if there is one."""
+    lines = [
+        line
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if frame.f_code.co_filename == plugin.name
+    ]
+    return f"{plugin}, line {lines[-1]}" if lines else plugin.name

@@ -1,0 +1,70 @@
+"""The files that a scenario takes a tester's own code from. This module never executes one."""
+
+# mypy: disable-error-code="explicit-override"
+# `typing.override` requires Python 3.12.
+
+import re
+import tokenize
+from hashlib import blake2b
+from os import PathLike
+from pathlib import Path
+
+from node.errors import OperatorError
+
+SOURCE_CHARS_MAX = 1 << 20
+"""Size limit of a plug-in, whose source is sent along with every task of a Dask sweep."""
+NAME_PATTERN = r"[\w.-]{1,60}\.py"
+"""The names of plug-in files. They appear in replay tokens, so they must be safe in a shell."""
+
+
+class PluginError(OperatorError):
+    """A plug-in is missing, has changed, or cannot be loaded."""
+
+
+class PluginFile:
+    """A plug-in's file name and source code.
+
+    A scenario file or a token can only name a plug-in, which leaves `source` None. Code comes from
+    `read_plugin` alone, so that opening a stranger's scenario or token never executes anything.
+    """
+
+    __slots__ = ("name", "source")
+
+    def __init__(self, name: str, source: str | None = None) -> None:
+        """Raise `ValueError` if `name` is not a plain Python file name."""
+        if not re.fullmatch(NAME_PATTERN, name, re.ASCII):
+            raise ValueError(
+                f"{name[:80]!r} is not a plug-in name; use at most 60 ASCII letters, digits, "
+                "dots, hyphens and underscores, followed by .py"
+            )
+        self.name, self.source = name, source
+
+    @property
+    def digest(self) -> str:
+        """A short hash of the source code."""
+        return blake2b((self.source or "").encode(), digest_size=6).hexdigest()
+
+    def __str__(self) -> str:
+        return self.name
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, PluginFile) and self.name == other.name
+
+    def __hash__(self) -> int:
+        return hash(self.name)
+
+
+def read_plugin(path: str | PathLike[str]) -> PluginFile:
+    """Read a plug-in file. Line endings are normalized, so its digest is the same on every system.
+
+    Raises:
+        PluginError: The file is unreadable, too long, or has an unsuitable name.
+    """
+    try:
+        with tokenize.open(Path(path)) as file:
+            plugin = PluginFile(Path(path).name, source := file.read(SOURCE_CHARS_MAX + 1))
+    except (OSError, SyntaxError, ValueError) as error:
+        raise PluginError(f"cannot read the plug-in {path}: {error}") from None
+    if len(source) > SOURCE_CHARS_MAX:
+        raise PluginError(f"the plug-in {path} exceeds {SOURCE_CHARS_MAX:,} characters")
+    return plugin

@@ -1,0 +1,234 @@
+"""Plug-ins and the public API, including the examples in `docs/how-to/extend-netsim.md`."""
+
+import json
+import re
+import runpy
+import shlex
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeAlias
+
+import pytest
+
+from netsim import Outcome, PluginError, ScenarioError, parse_scenario, simulate
+from netsim.__main__ import EXIT_USAGE, main
+from netsim.runner.simulate import simulate as simulate_with_options
+
+Netsim: TypeAlias = Callable[[str], tuple[object, str]]
+
+GUIDE = (Path(__file__).parents[3] / "docs/how-to/extend-netsim.md").read_text("utf-8")
+COMMANDS = re.findall(r"^netsim (.*)$", GUIDE, re.MULTILINE)
+SHORT = 'name = "short"\nduration = "2s"\n'
+ATTACKED = SHORT + '[[byzantine]]\nstrategy = "mine"\n'
+PLAYED = SHORT + '[workload]\nplayers = ["mine"]\n'
+FAILS_AT_ONCE = """
+class Mine(Invariant):
+    def on_block(self, table, node, result):
+        print("not a result")
+        assert False, "no blocks"
+"""
+
+
+@pytest.fixture(autouse=True)
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Work in a directory that holds the files of the guide."""
+    monkeypatch.chdir(tmp_path)
+    for text, name in re.findall(r"^```\w+\n(# (\S+)\n.*?)^```", GUIDE, re.DOTALL | re.MULTILINE):
+        Path(name).write_text(text, "utf-8")
+    Path("short.toml").write_text(SHORT, "utf-8")
+
+
+@pytest.fixture
+def netsim(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Netsim:
+    """Return a function that runs a command, and returns its exit code and its output or error."""
+
+    def run(line: str) -> tuple[object, str]:
+        monkeypatch.setattr(sys, "argv", ["netsim", *shlex.split(line)])
+        with pytest.raises(SystemExit) as exit_info:
+            main()
+        out, err = capsys.readouterr()
+        return exit_info.value.code, out or err
+
+    return run
+
+
+def write_plugin(code: str, name: str = "own.py") -> str:
+    """Write a plug-in in which line 1 of `code` is line 1 of the file, if that line is empty."""
+    Path(name).write_text(f"import time; from netsim import *; {code}", "utf-8")
+    return name
+
+
+def run_briefly(text: str, code: str) -> Outcome:
+    return simulate_with_options(parse_scenario(text, [write_plugin(code)]), 1, until_ms=1_100)[0]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_guide_finds_replays_and_shrinks_a_planted_bug(netsim: Netsim) -> None:
+    passing, _, failing, replay, shrink = COMMANDS
+    code, out = netsim(failing)
+    assert code == 1
+    assert re.search(r"prompt-conviction: node \d .* \(checks.py, line 14\)", out)
+    token = out.split()[-1]
+    assert netsim(replay.replace("TOKEN", token))[0] == 1
+    code, out = netsim(shrink.replace("TOKEN", token))
+    assert code == 1
+    assert out.startswith("0 faults remain")
+    (shrunk,) = Path().glob("shrunk-prompt-conviction.*.toml")
+    assert 'strategy = "two-votes"' in shrunk.read_text("utf-8")
+    assert netsim(f"run {shrunk} {shrink[shrink.index('--plugin') :]}")[0] == 1
+    code, out = netsim(f"run {shrunk}")
+    assert code == EXIT_USAGE
+    assert "needs the plug-in attack.py" in out
+    assert netsim(passing)[0] == 0  # The bug has been removed again.
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_pytest_example_of_the_guide_passes() -> None:
+    tests = runpy.run_path("test_mine.py")
+    tests["test_double_voter_is_convicted"](3)
+    tests["test_invariant_detects_a_missing_conviction"]()
+
+
+@pytest.mark.process
+def test_sweep_of_the_guide_uses_plugins_in_its_workers(netsim: Netsim) -> None:
+    code, out = netsim(f"{COMMANDS[1]} --jobs 2")
+    assert code == 0
+    assert "two-votes: " in out
+
+
+@pytest.mark.process
+def test_table_workers_run_the_code_as_loaded_and_may_print() -> None:
+    text = SHORT + "[nodes]\ncount = 2\ntable_size = 1\n"
+    scenario = parse_scenario(text, [write_plugin(FAILS_AT_ONCE)])
+    Path("own.py").unlink()
+    outcome, _ = simulate_with_options(scenario, 1, jobs=2)
+    assert [violation.rule for violation in outcome.violations] == ["mine", "mine"]
+    assert outcome.token == simulate(scenario, 1).token
+
+
+@pytest.mark.simulation
+def test_token_needs_its_plugins_unchanged_except_for_line_endings(netsim: Netsim) -> None:
+    path = Path(write_plugin(FAILS_AT_ONCE))
+    token = json.loads(netsim("run short.toml --seed 1 --json --plugin own.py")[1])["token"]
+    assert re.search(r":own\.py\.\w+$", token)
+    path.write_text(path.read_text("utf-8"), "utf-8", newline="\r\n")
+    assert netsim(f"replay {token} --plugin own.py --record recorded")[0] == 1
+    write_plugin(FAILS_AT_ONCE + "# edited")
+    for command in ("replay", "shrink"):
+        for option, reason in (("", "needs the plug-in own.py"), ("--plugin own.py", "changed")):
+            code, out = netsim(f"{command} {token} {option}")
+            assert code == EXIT_USAGE
+            assert reason in out
+
+
+@pytest.mark.simulation
+def test_replay_reports_the_violation_of_an_added_invariant(netsim: Netsim) -> None:
+    token = simulate_with_options(parse_scenario(SHORT), 1, until_ms=1)[0].token
+    assert netsim(f"replay {token} --plugin {write_plugin(FAILS_AT_ONCE)}")[0] == 1
+
+
+def test_scenario_cannot_load_the_plugin_that_it_names() -> None:
+    write_plugin("open('ran', 'x').close()")
+    with pytest.raises(PluginError, match=r"needs the plug-in own\.py"):
+        parse_scenario(SHORT + 'plugins = ["own.py"]')
+    with pytest.raises(ScenarioError, match=r"line 3: .* is not a plug-in name"):
+        parse_scenario(SHORT + 'plugins = [{name = "own.py", source = "1"}]')
+    assert not Path("ran").exists()
+
+
+@pytest.mark.simulation
+def test_assert_ok_fails_with_the_violation_and_the_token() -> None:
+    outcome = run_briefly(SHORT, FAILS_AT_ONCE)
+    with pytest.raises(AssertionError, match=r"mine: no blocks \(own.py, line 5\)\n  replay nets"):
+        outcome.assert_ok()
+    with pytest.raises(AssertionError, match="missing: the end of the run"):
+        run_briefly(SHORT, "").assert_ok()
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_invariant_sees_only_honest_nodes_and_the_end_of_the_run() -> None:
+    code = """
+class Mine(Invariant):
+    def __init__(self): self.nodes = set()
+    def on_effect(self, table, node, effect): self.nodes.add(node)
+    def on_end(self, table): assert False, (sorted(self.nodes), list(table.replicas))
+"""
+    text = SHORT + '[workload]\nkind = "idle"\n[[byzantine]]\nstrategy = "thief"\nnodes = [1]'
+    (violation,) = simulate(parse_scenario(text, [write_plugin(code)]), 1).violations
+    assert violation.text.startswith("mine: ([0, 2, 3], [0, 2, 3])")
+
+
+@pytest.mark.simulation
+def test_behaviors_are_assigned_in_turn_and_global_variables_start_fresh() -> None:
+    code = """
+slots = []
+class Mine(Behavior):
+    def __init__(self, slot, *rest): slots.append(slot)
+class Count(Invariant):
+    def __init__(self): assert False, slots
+"""
+    scenario = parse_scenario(PLAYED.replace('"mine"', '"random", "mine"'), [write_plugin(code)])
+    for seed in (1, 2):
+        assert simulate(scenario, seed).violations[0].text.startswith("count: [1, 3] ")
+
+
+@pytest.mark.parametrize(
+    ("text", "base", "method", "reason"),
+    [
+        (SHORT, "Invariant", "on_tick(*_): 1 / 0", "own.py, line 3: ZeroDivisionError"),
+        (SHORT, "Invariant", "on_effect(*_): return False", "must return None; use assert"),
+        (SHORT, "Invariant", "on_effect(*_): time.time()", "time.time is nondeterministic"),
+        (ATTACKED, "Strategy", "__init__(_): assert False", "line 3: AssertionError"),
+        (ATTACKED, "Strategy", "on_send(*_): pass", "returned None, but must return a list"),
+        (ATTACKED, "Strategy", "on_send(*_): yield Send(9, b'x')", "is not a Send"),
+        (ATTACKED, "Strategy", "on_receive(*_): yield Send(0, b'')", "is not a Send"),
+        (PLAYED, "Behavior", "next_operations(*_): return ['roll']", "'roll' is not an operation"),
+    ],
+)
+@pytest.mark.simulation
+def test_mistake_in_a_hook_is_attributed_to_the_plugin(
+    text: str, base: str, method: str, reason: str
+) -> None:
+    (violation,) = run_briefly(text, f"\nclass Mine({base}):\n  def {method}").violations
+    assert violation.rule == "plugin"
+    assert f"Mine.{method.partition('(')[0]} failed" in violation.text
+    assert reason in violation.text
+
+
+@pytest.mark.parametrize(
+    ("code", "reason"),
+    [
+        ("\nclass (", "SyntaxError: invalid syntax (own.py, line 2)"),
+        ("\nimport nowhere", "own.py, line 2: ModuleNotFoundError"),
+        ("\ndef patch(patcher): plant_bug(patcher, 'x')", "'x' is not one of small-quorum"),
+        ("\nclass Silent(Strategy): pass", "the name silent is taken"),
+        ("\nclass Ledger(Invariant): pass", "the name ledger is taken"),
+        ("\nclass A(Invariant):\n def on_blok(_): pass", "A.on_blok is not one of the hooks"),
+        ("\nclass A:\n def on_block(_): pass", "A must inherit from"),
+    ],
+)
+def test_faulty_plugin_is_rejected_before_the_run(netsim: Netsim, code: str, reason: str) -> None:
+    exit_code, out = netsim(f"sweep short.toml --plugin {write_plugin(code)}")
+    assert exit_code == EXIT_USAGE
+    assert reason in out
+
+
+@pytest.mark.parametrize("text", [ATTACKED, PLAYED])
+def test_unknown_name_is_rejected_with_its_line_and_a_hint(text: str) -> None:
+    with pytest.raises(ScenarioError, match=r"line 4: 'mine' is not one of .* --plugin FILE"):
+        parse_scenario(text)
+
+
+def test_missing_misnamed_and_clashing_files_are_rejected() -> None:
+    Path("other").mkdir()
+    for paths, reason in (
+        (["absent.py"], "cannot read the plug-in absent.py"),
+        ([write_plugin("", "a b.py")], "is not a plug-in name"),
+        ([write_plugin("1"), write_plugin("2", "other/own.py")], "two different plug-ins"),
+    ):
+        with pytest.raises(PluginError, match=reason):
+            parse_scenario(SHORT, paths)
