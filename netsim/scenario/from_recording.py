@@ -115,8 +115,7 @@ def _format_faults(report: NodeReport, begin_ms: int) -> Iterator[str]:
             "crash", run.until_ms - begin_ms, next_run.since_ms - run.until_ms, slot
         )
     for since_ms, jump_ms in report.clock_jumps:
-        if jump_ms > 0 and not report.clock_warning:
-            yield _format_fault("pause", since_ms - begin_ms, jump_ms, slot)
+        yield _format_fault("pause", since_ms - begin_ms, jump_ms, slot)
 
 
 def _format_fault(kind: str, at_ms: int, duration_ms: int, node: int) -> str:

@@ -1,7 +1,7 @@
 """Timeline of one bet for `bitcraps log explain`: submitted, finalized, rolled and paid.
 
 The agreed facts are the same ones that `bitcraps prove --bet` proves to a third party. The times
-are those of the recording node's own clock.
+are those at which the recording node saw each event.
 """
 
 from contextlib import suppress
@@ -11,7 +11,7 @@ from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import Committed, Send
 from consensus.protocol.messages import Certificate, FrameType
 from consensus.vss.reveal import RevealPayload
-from node.analysis.sources import Recording, Step, replay_entries
+from node.analysis.sources import Recording, Step
 from node.analysis.time_format import format_date, format_time
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
@@ -22,7 +22,6 @@ from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
 from node.proofs.receipt import operation_text
 from node.recording.entries import InputKind
 from node.recording.playback import submission_of
-from node.recording.ring_buffer import read_entries
 from node.replica.effects import BlockExecuted
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.replica import Replica
@@ -35,7 +34,7 @@ def explain_bet(source: Recording, bet_id: BetId) -> list[str]:
         OperatorError: The recording does not contain the bet.
     """
     timeline = _BetTimeline(bet_id)
-    for item in replay_entries(read_entries(source.files)):
+    for item in source.replay():
         if isinstance(item, Step):
             timeline.process(item)
             if timeline.is_complete:

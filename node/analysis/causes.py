@@ -2,9 +2,10 @@
 
 from collections.abc import Callable, Iterable
 
+from node.analysis.clock_skew import find_clock_skew
 from node.analysis.incidents import Incident, Table
 
-DETECTORS: tuple[Callable[[Table], Iterable[Incident]], ...] = ()
+DETECTORS: tuple[Callable[[Table], Iterable[Incident]], ...] = (find_clock_skew,)
 
 
 def find_incidents(table: Table) -> list[Incident]:

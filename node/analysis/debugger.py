@@ -8,13 +8,14 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+import msgspec
+
 from node.analysis.sources import Recording, Step
 from node.analysis.time_format import format_time
 from node.analysis.timeline import TimelineBuilder, format_event
 from node.errors import OperatorError
 from node.recording.entries import Input, RunStart
 from node.recording.playback import Playback
-from node.recording.ring_buffer import read_entries
 from node.replica.effects import ReplicaEffect
 from node.replica.replica import Replica
 from node.views.diagnosis import explain
@@ -76,11 +77,15 @@ class ReplayDebugger:
         """Load a recording and replay its first input; raise `OperatorError` if it has none."""
         self._runs: list[RunStart] = []
         self._inputs: list[tuple[int, Input]] = []  # (index of the run, input)
-        for entry in read_entries(source.files):
-            if isinstance(entry, RunStart):
-                self._runs.append(entry)
-            elif isinstance(entry, Input) and self._runs:
-                self._inputs.append((len(self._runs) - 1, entry))
+        self._times_ms: list[int] = []  # The time of each input on the common timeline.
+        for run in source.runs():
+            correct = run.clock.input_corrector()
+            for entry in run.read():
+                if isinstance(entry, RunStart):
+                    self._runs.append(entry)
+                elif isinstance(entry, Input) and self._runs:
+                    self._inputs.append((len(self._runs) - 1, entry))
+                    self._times_ms.append(correct(entry).wall_ms)
         if not self._inputs:
             raise OperatorError(f"{source.data_dir} has no run that can be replayed")
         self.effects: Sequence[ReplicaEffect] = ()
@@ -126,13 +131,14 @@ class ReplayDebugger:
         return False
 
     def seek_time(self, ms: int) -> None:
-        """Move to the last input at or before the wall-clock time `ms`."""
-        earlier = [index for index, (_, entry) in enumerate(self._inputs) if entry.wall_ms <= ms]
+        """Move to the last input at or before the time `ms` on the common timeline."""
+        earlier = [index for index, input_ms in enumerate(self._times_ms) if input_ms <= ms]
         self.seek(earlier[-1] if earlier else 0)
 
     def text(self) -> str:
         """Format the node's current state and the events of the current input."""
-        replica, entry = self.replica, self.current_input
+        replica = self.replica
+        entry = msgspec.structs.replace(self.current_input, wall_ms=self._times_ms[self.index])
         values = ", ".join(
             f"{name} {value(replica)}" for name, value in BREAKPOINT_VARIABLES.items()
         )

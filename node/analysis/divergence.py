@@ -13,11 +13,11 @@ from consensus.crypto.signing import Domain
 from consensus.encoding import DecodeError
 from consensus.protocol.effects import Committed
 from consensus.protocol.messages import VoteKind, parse_vote
-from node.analysis.sources import Divergence, Recording, Step, entries_in_range, replay_entries
+from node.analysis.sources import Divergence, Recording, Step
 from node.analysis.time_format import format_time
 from node.analysis.timeline import TimelineBuilder, TimelineEvent, format_event
 from node.errors import OperatorError
-from node.recording.ring_buffer import Gap, read_entries
+from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.views.next_game import join_names
 
@@ -110,7 +110,7 @@ def _replay_history(
     """Replay a recording, stopping at a divergence or at the given height or time."""
     history, builder = _NodeHistory(source), TimelineBuilder()
     last_events: deque[TimelineEvent] = deque(maxlen=CONTEXT_EVENTS)
-    for item in replay_entries(entries_in_range(read_entries(source.files), None, until_ms)):
+    for item in source.replay(until_ms):
         last_events.extend(builder.events(item))
         if isinstance(item, Divergence):
             history.divergence, history.divergence_ms = (

@@ -1,19 +1,17 @@
 """Merge the events of one or more nodes in causal order: each send precedes its receipt.
 
-The nodes' clocks differ. Each offset is estimated from the fastest message in each direction,
-assuming that both directions have the same delay. If the corrected times still place a receipt
-before its send, the receipt is held back.
+The times are on the common timeline of `node/analysis/clocks.py`, which is accurate to about half a
+round trip. If they still place a receipt before its send, the receipt is held back.
 """
 
 import heapq
 from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 
 from msgspec.msgpack import decode
 
 from node.analysis.run_cache import map_runs_cached
-from node.analysis.sources import Recording, replay_entries, tail_entries
+from node.analysis.sources import Recording, tail_replay
 from node.analysis.timeline import (
     EventFilter,
     RunEvents,
@@ -39,40 +37,28 @@ def merged_events(
         yield from _tail_events(sources[0], event_filter)
         return
     nodes: dict[int, list[TimelineEvent]] = {}
-    last_runs: dict[int, RunEvents] = {}
     names: tuple[str, ...] = ()
-    runs = [
-        [run.recorded for run in source.runs(event_filter.since_ms, event_filter.until_ms)]
-        for source in sources
-    ]
-    encoded_runs = map_runs_cached(
-        "events", encode_run_events, [run for node_runs in runs for run in node_runs], parallel=True
-    )
+    runs = [list(source.runs(event_filter.since_ms, event_filter.until_ms)) for source in sources]
+    recorded = [run.recorded for node_runs in runs for run in node_runs]
+    encoded_runs = map_runs_cached("events", encode_run_events, recorded, parallel=True)
     for index, node_runs in enumerate(runs):
-        slot, events, last = -index - 1, list[TimelineEvent](), None
-        for run_events in (decode(next(encoded_runs), type=RunEvents) for _ in node_runs):
+        slot, events = -index - 1, list[TimelineEvent]()
+        for run in node_runs:
+            run_events = decode(next(encoded_runs), type=RunEvents)
             names = max(names, run_events.names, key=len)
             if run_events.slot is not None:
                 slot = run_events.slot
             if len(sources) == 1:
-                yield from ((event, names) for event in run_events.select(event_filter))
+                yield from ((event, names) for event in run_events.select(event_filter, run.clock))
             else:
-                events += run_events.select(event_filter)
-                last = run_events
+                events += run_events.select(event_filter, run.clock)
         nodes[slot] = _merge_duplicates(nodes[slot], events) if slot in nodes else events
-        if len(sources) > 1 and last is not None:
-            last_runs[slot] = last
     if names and event_filter.peer not in {"", *names}:
         raise OperatorError(
             f"no player is named {event_filter.peer!r}; the players are {', '.join(names)}"
         )
-    if len(sources) > 1:
-        # Votes are frequent and go to every node, so estimate the clock offsets from the votes
-        # around the last view that all recordings contain.
-        view = min((last_run.last_view for last_run in last_runs.values()), default=0)
-        votes = {slot: last_run.votes_near(view) for slot, last_run in last_runs.items()}
-        for event in merge(nodes, clock_offsets(votes)):
-            yield event, names
+    for event in merge(nodes):
+        yield event, names
 
 
 def _merge_duplicates(
@@ -96,7 +82,7 @@ def _tail_events(
     source: Recording, event_filter: EventFilter
 ) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
     builder = TimelineBuilder()
-    for item in replay_entries(tail_entries(source)):
+    for item in tail_replay(source):
         for event in builder.events(item):
             if event_filter.matches(event, builder.names):
                 yield event, builder.names
@@ -106,17 +92,9 @@ Transmission = tuple[int, int, bytes]
 """One message between two nodes: (sender slot, receiver slot, frame hash)."""
 
 
-def merge(
-    nodes: Mapping[int, Sequence[TimelineEvent]], offsets: Mapping[int, int]
-) -> Iterator[TimelineEvent]:
-    """Yield the events of all nodes in causal order, with times on the first node's clock.
-
-    Both `nodes` and the clock `offsets` in milliseconds are keyed by slot.
-    """
-    queues = {
-        slot: deque(replace(event, ms=event.ms - offsets.get(slot, 0)) for event in events)
-        for slot, events in nodes.items()
-    }
+def merge(nodes: Mapping[int, Sequence[TimelineEvent]]) -> Iterator[TimelineEvent]:
+    """Yield the events of all nodes, which are keyed by slot, in causal order."""
+    queues = {slot: deque(events) for slot, events in nodes.items()}
     unsent = Counter(
         transmission for slot in nodes for transmission in _sent_by(slot, nodes[slot], nodes)
     )
@@ -149,25 +127,3 @@ def _sent_by(
 
 def _received_by(slot: int, event: TimelineEvent) -> Transmission:
     return (event.peer, slot, event.frame_hash) if event.direction == "<" else (-1, -1, b"")
-
-
-def clock_offsets(nodes: Mapping[int, Sequence[TimelineEvent]]) -> dict[int, int]:
-    """Return how far each node's clock is ahead of the first node's, in ms; 0 if unknown."""
-    sent: dict[Transmission, int] = {}
-    for slot, events in nodes.items():
-        for event in events:
-            for transmission in _sent_by(slot, (event,), nodes):
-                sent.setdefault(transmission, event.ms)
-    fastest: dict[tuple[int, int], int] = {}
-    for slot, events in nodes.items():
-        for event in events:
-            sent_ms = sent.pop(_received_by(slot, event), None)
-            if sent_ms is not None:
-                route = event.peer, slot
-                fastest[route] = min(event.ms - sent_ms, fastest.get(route, event.ms - sent_ms))
-    offsets = dict.fromkeys(nodes, 0)
-    first, *others = nodes
-    for slot in others:
-        if (first, slot) in fastest and (slot, first) in fastest:
-            offsets[slot] = (fastest[first, slot] - fastest[slot, first]) // 2
-    return offsets

@@ -1,37 +1,71 @@
-"""Locate recordings and replay their runs in order."""
+"""Locate recordings and replay their runs in order.
+
+A `Recording` takes and returns times on the common timeline of `node/analysis/clocks.py`.
+"""
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import TypeAlias
 
+import msgspec
 from msgspec.msgpack import decode, encode
 
 from consensus.protocol.messages import FrameType, Message, parse_frame
 from node.analysis.bundle import open_bundle
+from node.analysis.clocks import RunClock, run_clocks
 from node.analysis.run_cache import RecordedRun, map_runs_cached, runs_of
 from node.analysis.time_format import format_time
 from node.errors import OperatorError
+from node.recording.clock_log import SteadyClock
 from node.recording.entries import Entry, Input, RunStart
 from node.recording.playback import Playback
 from node.recording.ring_buffer import RING_DIR, Gap, RingReader, ring_files
-from node.recording.run_summary import PLAY_SESSION_GAP_MS
+from node.recording.run_summary import (
+    LOST,
+    PLAY_SESSION_GAP_MS,
+    RunObserver,
+    RunReport,
+    decode_reports,
+)
 from node.replica.effects import ReplicaEffect
 from node.storage.config import find_table_dir
 
 TAIL_POLL_SECONDS = 0.2
 
 
+class ReplayedReports(msgspec.Struct, array_like=True):
+    """The reports of a run, and the gaps that could not be replayed."""
+
+    run_reports: list[RunReport]
+    gaps: list[str]
+
+
 @dataclass(frozen=True, slots=True)
 class TimedRun:
-    """A run with the first and last wall-clock time, in ms, of each play session in it."""
+    """A run with its clock, and the first and last time, in ms, of each play session in it."""
 
     recorded: RecordedRun
+    reports: ReplayedReports
+    """The reports that the node saved, or else those of a replay. Their times are not corrected."""
+    clock: RunClock
     play_sessions: Sequence[tuple[int, int]]
     is_partial: bool = False
     """True if the requested time range covers only part of one of the play sessions."""
+
+    def read(self, until_ms: int | None = None) -> Iterator[Entry | Gap]:
+        """Yield the run's entries as they were recorded, up to a time on the timeline."""
+        correct = self.clock.input_corrector()
+        for entry in self.recorded.read():
+            if (
+                isinstance(entry, Input)
+                and until_ms is not None
+                and correct(entry).wall_ms > until_ms
+            ):
+                return
+            yield entry
 
 
 @dataclass(frozen=True)
@@ -49,24 +83,33 @@ class Recording:
     def _runs(self) -> list[TimedRun]:
         runs = runs_of(self.files)
         saved_by_run = [run.saved_reports() for run in runs]
-        runs_without_report = [
-            run for run, saved in zip(runs, saved_by_run, strict=True) if saved is None
+        unsaved = [run for run, saved in zip(runs, saved_by_run, strict=True) if saved is None]
+        replayed = replayed_reports(unsaved)
+        reports = [
+            next(replayed) if saved is None else ReplayedReports(saved, [])
+            for saved in saved_by_run
         ]
-        encoded_times = map_runs_cached(
-            "times", encode_play_session_times, runs_without_report, parallel=False
-        )
-        return [
-            TimedRun(
-                run,
-                decode(next(encoded_times), type=list[tuple[int, int]])
-                if saved is None
-                else [(run_report.first[1], run_report.last[1]) for run_report in saved],
-            )
-            for run, saved in zip(runs, saved_by_run, strict=True)
-        ]
+        replayed.close()
+        clocks = run_clocks([each.run_reports for each in reports])
+        timed_runs = []
+        for run, each, clock in zip(runs, reports, clocks, strict=True):
+            times = [(report.first[1], report.last[1]) for report in each.run_reports]
+            if each.gaps:  # The reports omit the inputs that could not be replayed.
+                (encoded,) = map_runs_cached(
+                    "times", encode_play_session_times, [run], parallel=False
+                )
+                times = decode(encoded, type=list[tuple[int, int]])
+            sessions = [(clock.correct(first), clock.correct(last)) for first, last in times]
+            timed_runs.append(TimedRun(run, each, clock, sessions))
+        return timed_runs
+
+    def replay(self, until_ms: int | None = None) -> Iterator["ReplayItem"]:
+        """Replay the recording up to a time. Each item's `entry.wall_ms` is on the timeline."""
+        for run in self.runs(None, until_ms):
+            yield from with_corrected_times(replay_entries(run.read(until_ms)), [run.clock])
 
     def runs(self, since_ms: int | None = None, until_ms: int | None = None) -> Iterator[TimedRun]:
-        """Yield the runs that overlap a wall-clock range, and those whose times are unknown."""
+        """Yield the runs that overlap a range of times, and those whose times are unknown."""
         for run in self._runs:
             if not run.play_sessions:
                 yield run
@@ -84,11 +127,12 @@ class Recording:
 
 
 def encode_play_session_times(run: RecordedRun) -> bytes:
-    """Return the encoded (first, last) wall-clock times of each play session in a run."""
+    """Return the encoded (first, last) steady times of each play session in a run."""
     play_sessions: list[tuple[int, int]] = []
+    clock = SteadyClock()
     for entry in run.read():
         if isinstance(entry, Input):
-            ms = entry.wall_ms
+            ms = clock.read(entry.mono_ms, entry.wall_ms)
             if not play_sessions or ms > play_sessions[-1][1] + PLAY_SESSION_GAP_MS:
                 play_sessions.append((ms, ms))
             play_sessions[-1] = play_sessions[-1][0], ms
@@ -163,7 +207,7 @@ class _MessageCollector:
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """Time range of recordings in wall-clock ms, with the start of the last play session."""
+    """Time range of recordings in Unix ms, with the start of the last play session."""
 
     first_ms: int
     last_session_ms: int
@@ -190,35 +234,37 @@ def span_of(sources: Sequence[Recording]) -> Span:
     return Span(min(span.first_ms for span in spans), last_session_ms, newest.last_ms)
 
 
-def tail_entries(source: Recording) -> Iterator[Entry | Gap]:
-    """Yield a recording's entries, then poll for new entries indefinitely."""
-    reader = RingReader(lambda: source.files)
-    while True:
-        yield from reader.read()
-        time.sleep(TAIL_POLL_SECONDS)
+def tail_replay(source: Recording) -> Iterator[ReplayItem]:
+    """Replay a recording like `Recording.replay`, then poll for new entries indefinitely.
 
-
-def entries_in_range(
-    entries: Iterable[Entry | Gap], since_ms: int | None, until_ms: int | None
-) -> Iterator[Entry | Gap]:
-    """Yield the entries of the runs that overlap a wall-clock range, up to its end.
-
-    An overlapping run is yielded from its start, because a replay must begin there.
+    New inputs get the correction that applied at the end of the recording when this was called.
     """
-    run: list[Entry | Gap] = []
-    last_ms = 0
-    for entry in entries:
-        if isinstance(entry, RunStart):
-            if since_ms is None or last_ms >= since_ms:
-                yield from run
-            run = []
-        if isinstance(entry, Input):
-            last_ms = entry.wall_ms
-            if until_ms is not None and last_ms > until_ms:
-                break
-        run.append(entry)
-    if since_ms is None or last_ms >= since_ms:
-        yield from run
+
+    def entries() -> Iterator[Entry | Gap]:
+        reader = RingReader(lambda: source.files)
+        while True:
+            yield from reader.read()
+            time.sleep(TAIL_POLL_SECONDS)
+
+    clocks = [run.clock for run in source.runs() if run.reports.run_reports]
+    return with_corrected_times(replay_entries(entries()), clocks)
+
+
+def with_corrected_times(
+    items: Iterable[ReplayItem], clocks: Iterable[RunClock] = ()
+) -> Iterator[ReplayItem]:
+    """Correct the inputs of a replay with one clock per run; without any, give steady times."""
+    clocks, clock = iter(clocks), RunClock()
+    correct = clock.input_corrector()
+    for item in items:
+        if isinstance(item, RunStarted):
+            clock = next(clocks, clock.continued())
+            correct = clock.input_corrector()
+        yield (
+            replace(item, entry=correct(item.entry))
+            if isinstance(item, Step | Divergence)
+            else item
+        )
 
 
 def replay_entries(
@@ -290,3 +336,49 @@ class _SkippedInputs:
             times = f"{format_time(self.since_ms)} to {format_time(self.until_ms)}"
             yield Gap(times, f"{self.count:,} inputs cannot be replayed: {self.reason}")
         self.reason, self.count = "", 0
+
+
+def replayed_reports(runs: Sequence[RecordedRun]) -> Generator[ReplayedReports, None, None]:
+    """Yield the reports of each run from a replay, or from the cache of an earlier one."""
+    for encoded in map_runs_cached("report", encode_replayed_reports, runs, parallel=True):
+        yield decode_reports(encoded, ReplayedReports)
+
+
+def encode_replayed_reports(run: RecordedRun) -> bytes:
+    """Replay a run and return its encoded `ReplayedReports`."""
+    return encode(replay_reports(run.read(), RunClock()))
+
+
+def replay_reports(
+    entries: Iterable[Entry | Gap], clock: RunClock, since_ms: int | None = None
+) -> ReplayedReports:
+    """Replay a run and return its uncorrected reports, from `since_ms` on the timeline."""
+    correct = clock.input_corrector()
+    observer: RunObserver | None = None
+    gaps = []
+
+    def sample_stall(_playback: Playback, entry: Input) -> None:
+        if observer is not None and entry.mono_ms >= observer.next_sample_ms:
+            observer.sample_stall(entry.mono_ms)
+
+    for item in replay_entries(entries, sample_stall):
+        match item:
+            case RunStarted(start, playback):
+                observer = RunObserver(playback.replica, same_process=bool(start.same_process))
+            case Step(_, entry, effects) if observer is not None:
+                if since_ms is not None and correct(entry).wall_ms >= since_ms:
+                    since_ms = None
+                    observer.reset()
+                observer.observe(
+                    entry.kind, entry.mono_ms, entry.wall_ms, entry.arguments, effects, entry.error
+                )
+            case Divergence(_, error):
+                gaps.append(str(error))
+            case Gap(location, reason):
+                gaps.append(f"{location}: {reason}")
+            case _:
+                pass
+    run_reports = [] if observer is None else observer.reports()
+    if gaps and run_reports and run_reports[-1].report.runs[-1].end is None:
+        run_reports[-1].report.runs[-1].end = LOST
+    return ReplayedReports(run_reports, gaps)

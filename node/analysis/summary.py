@@ -6,11 +6,11 @@ from dataclasses import dataclass, replace
 
 from node.analysis.causes import find_incidents
 from node.analysis.incidents import Incident, Table
-from node.analysis.run_summaries import LOST, node_reports, slow_validators
+from node.analysis.run_summaries import node_reports, slow_validators
 from node.analysis.sources import Recording
 from node.analysis.time_format import format_duration, format_time, local_time
 from node.errors import OperatorError
-from node.recording.run_summary import STOPPED, NodeReport, NodeRun, Stall
+from node.recording.run_summary import LOST, STOPPED, NodeReport, NodeRun, Stall
 from node.storage.files import is_locked
 from node.views.next_game import join_names
 
@@ -118,14 +118,10 @@ def summarize(reports: Sequence[NodeReport], live: Sequence[bool]) -> RecordingS
     notes = (
         *_slow_notes(reports, names),
         *_fault_notes(reports, names),
-        *_clock_notes(reports, names),
     )
     gaps = tuple(f"gap       {gap}" for report in reports for gap in report.gaps)
     has_problems = bool(
-        any(
-            report.stalls or report.faults or report.halt_reason or report.clock_warning
-            for report in reports
-        )
+        any(report.stalls or report.faults or report.halt_reason for report in reports)
         or any(
             _ended_abnormally(run, is_last=run is report.runs[-1], is_running=is_running)
             for report, is_running in zip(reports, live, strict=True)
@@ -216,16 +212,11 @@ def _node_incidents(
             restart_text += " at most"
         yield Event(run.until_ms, f"{name}'s node {outcome}{restart_text}")
     for since_ms, jump_ms in report.clock_jumps:
-        if jump_ms < 0:
-            yield Event(since_ms, f"{name}'s clock was set back by {format_duration(-jump_ms)}")
-        elif report.clock_warning:  # The other nodes' clocks show that this one is wrong.
-            yield Event(since_ms, f"{name}'s clock was set forward by {format_duration(jump_ms)}")
-        else:
-            sleep_text = (
-                f"{name}'s computer slept, or its node was paused, for {format_duration(jump_ms)} "
-                "or more"
-            )
-            yield Event(since_ms, sleep_text)
+        sleep_text = (
+            f"{name}'s computer slept, or its node was paused, for {format_duration(jump_ms)} "
+            "or more"
+        )
+        yield Event(since_ms, sleep_text)
     if report.halt_reason:
         yield Event(report.runs[-1].until_ms, f"{name}'s node halted: {report.halt_reason}")
 
@@ -363,12 +354,6 @@ def _fault_notes(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterato
             f"fault     {_name(names, slot)}'s node violated the protocol {frequency}: "
             f"{mostly}{commonest}"
         )
-
-
-def _clock_notes(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterator[str]:
-    for report in reports:
-        if report.clock_warning:
-            yield f"clock     {_name(names, report.me)}: {report.clock_warning}"
 
 
 def summary_to_dict(summary: RecordingSummary) -> Mapping[str, object]:

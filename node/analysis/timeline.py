@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 from itertools import count
 from operator import itemgetter
@@ -32,8 +32,16 @@ from consensus.protocol.messages import (
 )
 from consensus.vss.dealing import AckPayload, DealHeader
 from consensus.vss.reveal import RevealPayload
+from node.analysis.clocks import RunClock
 from node.analysis.run_cache import RecordedRun
-from node.analysis.sources import Divergence, ReplayItem, RunStarted, Step, replay_entries
+from node.analysis.sources import (
+    Divergence,
+    ReplayItem,
+    RunStarted,
+    Step,
+    replay_entries,
+    with_corrected_times,
+)
 from node.analysis.time_format import format_time
 from node.game.receipts import describe
 from node.game.registry import rules_of_table
@@ -64,7 +72,7 @@ class TimelineEvent:
     """One event in a node's timeline.
 
     Attributes:
-        ms: The wall-clock time on that node.
+        ms: The Unix time on the common timeline. The cache holds steady times instead.
         node: The name of the node's player.
         kind: A message type or another value from `EVENT_KINDS`.
         direction: "<" for a received message, ">" for a sent one, otherwise "".
@@ -286,14 +294,14 @@ def _validator_name(index: int, replica: Replica) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventFilter:
-    """Selects timeline events. An unset field matches all; times are wall-clock ms."""
+    """Selects timeline events. An unset field matches all; ranges are inclusive."""
 
     since_ms: int | None = None
     until_ms: int | None = None
     peer: str = ""
     kinds: tuple[str, ...] = ()
-    block: int | None = None
-    view: int | None = None
+    blocks: tuple[int, int] | None = None
+    views: tuple[int, int] | None = None
 
     def is_in_time(self, event: TimelineEvent) -> bool:
         """Return True if the event is within the selected time range."""
@@ -307,9 +315,13 @@ class EventFilter:
             self.is_in_time(event)
             and (not self.peer or (event.peer >= 0 and names[event.peer] == self.peer))
             and (not self.kinds or event.kind in self.kinds)
-            and self.block in {None, event.block}
-            and self.view in {None, event.view}
+            and _overlaps(self.blocks, event.block, event.block)
+            and _overlaps(self.views, event.view, event.view)
         )
+
+
+def _overlaps(wanted: tuple[int, int] | None, first: int, last: int) -> bool:
+    return wanted is None or (wanted[0] <= last and first <= wanted[1])
 
 
 @dataclass(frozen=True, slots=True)
@@ -342,15 +354,14 @@ class EventChunk:
         """Decompress the chunk into (sequence number, event) pairs."""
         return decode(decompress(self.packed), type=list[tuple[int, TimelineEvent]])
 
-    def may_match(self, event_filter: EventFilter) -> bool:
+    def may_match(self, event_filter: EventFilter, clock: RunClock) -> bool:
         """Return True if the chunk's ranges overlap those of the filter."""
+        first_ms, last_ms = map(clock.correct, self.ms)
         return (
-            (event_filter.since_ms is None or self.ms[1] >= event_filter.since_ms)
-            and (event_filter.until_ms is None or self.ms[0] <= event_filter.until_ms)
-            and (
-                event_filter.block is None or self.blocks[0] <= event_filter.block <= self.blocks[1]
-            )
-            and (event_filter.view is None or self.views[0] <= event_filter.view <= self.views[1])
+            (event_filter.since_ms is None or last_ms >= event_filter.since_ms)
+            and (event_filter.until_ms is None or first_ms <= event_filter.until_ms)
+            and _overlaps(event_filter.blocks, *self.blocks)
+            and _overlaps(event_filter.views, *self.views)
         )
 
 
@@ -362,32 +373,20 @@ class RunEvents:
     names: tuple[str, ...]
     kinds: Mapping[str, Sequence[EventChunk]]
 
-    def select(self, event_filter: EventFilter) -> list[TimelineEvent]:
-        """Return the events that match the filter, in their original order."""
+    def select(self, event_filter: EventFilter, clock: RunClock) -> list[TimelineEvent]:
+        """Return the events that match the filter, in order and with corrected times."""
         matching = [
             (sequence, event)
             for kind, chunks in self.kinds.items()
             if not event_filter.kinds or kind in event_filter.kinds
             for chunk in chunks
-            if chunk.may_match(event_filter)
-            for sequence, event in chunk.read()
-            if event_filter.matches(event, self.names)
+            if chunk.may_match(event_filter, clock)
+            for sequence, cached in chunk.read()
+            if event_filter.matches(
+                event := replace(cached, ms=clock.correct(cached.ms)), self.names
+            )
         ]
         return [event for _, event in sorted(matching, key=itemgetter(0))]
-
-    def votes_near(self, view: int) -> list[TimelineEvent]:
-        """Return the votes in the chunks that cover `view`, which span a few hundred views."""
-        return [
-            event
-            for chunk in self.kinds.get("vote", ())
-            if chunk.views[0] <= view <= chunk.views[1]
-            for _, event in chunk.read()
-        ]
-
-    @property
-    def last_view(self) -> int:
-        """The highest view with a vote, or 0 if there are no votes."""
-        return max((chunk.views[1] for chunk in self.kinds.get("vote", ())), default=0)
 
 
 def encode_run_events(run: RecordedRun) -> bytes:
@@ -395,7 +394,7 @@ def encode_run_events(run: RecordedRun) -> bytes:
     builder = TimelineBuilder()
     kinds: defaultdict[str, list[tuple[int, TimelineEvent]]] = defaultdict(list)
     sequence = count()
-    for item in replay_entries(run.read()):
+    for item in with_corrected_times(replay_entries(run.read())):
         for event in builder.events(item):
             kinds[event.kind].append((next(sequence), event))
     packed = {

@@ -5,6 +5,7 @@ Exit codes: 0 no problem found, 1 problem found, 2 inconclusive, 64 usage error.
 
 import code
 import json
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
@@ -111,6 +112,18 @@ _since_option = click.option(
 _until_option = click.option("--until", metavar="TIME", help="End time, in the same form.")
 
 
+def _to_range(
+    _context: click.Context, _option: click.Parameter, text: str | None
+) -> tuple[int, int] | None:
+    """Parse `N` or `N..M` into an inclusive range."""
+    if text is None:
+        return None
+    match = re.fullmatch(r"([0-9]{1,20})(?:\.\.([0-9]{1,20}))?", text)
+    if match is None or not 1 <= int(match[1]) <= int(match[2] or match[1]):
+        raise CheckUsageError(f"{text!r} is not a positive number or a range such as 40..45")
+    return int(match[1]), int(match[2] or match[1])
+
+
 def _sources(paths: tuple[Path, ...], data_dir: DataDir) -> list[Recording]:
     return find_sources(paths or (data_dir.root,))
 
@@ -168,11 +181,13 @@ def summary(
     help="Show only this kind of event (vote, proposal, final, roll, ...); repeatable.",
 )
 @click.option(
-    "--block", type=click.IntRange(min=1), metavar="N", help="Show only events for block N."
-)
+    "--block", "blocks", callback=_to_range, metavar="N[..M]",
+    help="Show only events for block N, or for blocks N to M.",
+)  # fmt: skip
 @click.option(
-    "--view", type=click.IntRange(min=1), metavar="N", help="Show only events for view N."
-)
+    "--view", "views", callback=_to_range, metavar="N[..M]",
+    help="Show only events for view N, or for views N to M.",
+)  # fmt: skip
 @click.option("--follow", is_flag=True, help="Keep printing new events until Ctrl-C.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per event.")
 def show(  # noqa: PLR0917  # click passes every option by keyword
@@ -182,8 +197,8 @@ def show(  # noqa: PLR0917  # click passes every option by keyword
     until: str | None,
     peer: str,
     kinds: tuple[str, ...],
-    block: int | None,
-    view: int | None,
+    blocks: tuple[int, int] | None,
+    views: tuple[int, int] | None,
     *,
     follow: bool,
     as_json: bool,
@@ -207,7 +222,7 @@ def show(  # noqa: PLR0917  # click passes every option by keyword
             since_ms = span.last_session_ms
         is_empty = True
         event_filter = EventFilter(
-            since_ms=since_ms, until_ms=until_ms, peer=peer, kinds=kinds, block=block, view=view
+            since_ms=since_ms, until_ms=until_ms, peer=peer, kinds=kinds, blocks=blocks, views=views
         )
         for event, names in merged_events(sources, event_filter, tail=follow):
             _print_sanitized(

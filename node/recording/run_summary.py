@@ -25,11 +25,12 @@ from consensus.protocol.messages import (
     parse_vote,
 )
 from consensus.protocol.validators import ValidatorIndex
-from node.recording.entries import TIME_MS_MAX, InputKind, WallMs
+from node.recording.clock_log import CLOCK_JUMP_MS_MIN, ClockLog, ClockPeriod, OffsetMs
+from node.recording.entries import InputKind, WallMs
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted
 from node.replica.names import validate_name
 from node.replica.replica import Replica
-from node.views.diagnosis import Cause, clock_text, explain
+from node.views.diagnosis import Cause, explain
 
 STALL_MS = 5_000
 """Pending work without a final block for this long counts as a stall."""
@@ -37,12 +38,12 @@ SLOW_ROUND_MS = 1_000
 """A consensus round that takes at least this long is noticeable and counts as slow."""
 STALL_SAMPLE_MS = 1_000
 """Interval at which the cause of a stall is sampled, because it may change."""
-CLOCK_JUMP_MS_MIN = 2_000
-"""Difference between elapsed wall-clock and monotonic time that counts as a clock jump."""
 PLAY_SESSION_GAP_MS = 4 * 3_600_000
 """A pause of this length without any input starts a new play session."""
 STOPPED = "stopped"
 """Value of `NodeRun.end` after a clean shutdown."""
+LOST = "lost"
+"""Value of `NodeRun.end` if the rest of the run cannot be read or replayed."""
 SLOW_ROUND_TRIP_MS = 300
 """A validator is slow if its round-trip time is at least this and far above the median."""
 SLOW_ROUND_TRIP_FACTOR = 3
@@ -54,6 +55,7 @@ ROUND_BYTES_MAX = 4 << 20
 """Limit on the frames retained for one round. A peer can send a lot during a stall."""
 
 _RECEIVE, _END = int(InputKind.RECEIVE), int(InputKind.END)
+_STATUS = bytes((FrameType.STATUS,))
 _LINK_KINDS = frozenset(map(int, (InputKind.START, InputKind.PEER_UP, InputKind.PEER_DOWN)))
 _OBSERVED_EFFECTS = frozenset({Committed, BlockExecuted, PeerFault, Halt, StateSyncCompleted})
 _NEVER_MS = 1 << 63
@@ -66,8 +68,8 @@ _Arrival: TypeAlias = tuple[int, Sequence[tuple[int, bytes]]]
 class Stall(msgspec.Struct, array_like=True):
     """A period with pending work but no final block, in wall-clock milliseconds."""
 
-    since_ms: int
-    until_ms: int | None = None
+    since_ms: WallMs
+    until_ms: WallMs | None = None
     reasons: Counter[tuple[str, bool]] = msgspec.field(default_factory=Counter)
     """Number of samples for each (explanation for players, whether it names members) pair."""
 
@@ -78,15 +80,26 @@ class NodeRun(msgspec.Struct, array_like=True):
     `end` is the reason why it ended, or None if the node was killed or is still running.
     """
 
-    since_ms: int
-    until_ms: int
+    since_ms: WallMs
+    until_ms: WallMs
     end: str | None = None
+
+
+class ClockLead(msgspec.Struct, array_like=True, frozen=True):
+    """A period in which a member's clock was `lead_ms` ± `error_ms` ahead of the table's."""
+
+    slot: int
+    since_ms: WallMs
+    until_ms: WallMs
+    lead_ms: OffsetMs
+    error_ms: OffsetMs = 0
 
 
 class NodeReport(msgspec.Struct, array_like=True):
     """Summary of what one node observed during a play session.
 
-    Members are identified by slot, and times are wall-clock milliseconds.
+    Members are identified by slot. Every point in time must have the type `WallMs`, so that
+    `node/analysis/clocks.py` converts it from this node's clock to the common timeline.
     """
 
     me: int | None = None
@@ -95,13 +108,17 @@ class NodeReport(msgspec.Struct, array_like=True):
     quorum: int = 0
     runs: list[NodeRun] = []
     stalls: list[Stall] = []
-    offline: dict[int, list[tuple[int, int | None]]] = {}
+    offline: dict[int, list[tuple[WallMs, WallMs | None]]] = {}
     """Periods without a link to a previously connected member, by slot."""
-    linked_ms: dict[int, int] = {}
+    linked_ms: dict[int, WallMs] = {}
     """Time of the first link to each member, by slot."""
-    clock_jumps: list[tuple[int, int]] = []
-    """(time, jump in ms) for each time that this computer slept or its clock was changed."""
-    clock_warning: str = ""
+    clock_jumps: list[tuple[WallMs, OffsetMs]] = []
+    """(time, jump in ms) for each time that this computer slept.
+
+    Until the report's times are corrected, this also lists each time the clock was set forward.
+    """
+    clock_leads: list[ClockLead] = []
+    """The leads of this node's clock and its peers' clocks. Empty until the times are corrected."""
     rolls: int = 0
     height: int = 0
     slow_rounds_by_slot: Counter[int] = msgspec.field(default_factory=Counter)
@@ -134,6 +151,7 @@ class NodeReport(msgspec.Struct, array_like=True):
         self.linked_ms = {**later.linked_ms, **self.linked_ms}
         self.stalls += later.stalls
         self.clock_jumps += later.clock_jumps
+        self.clock_leads += later.clock_leads
         self.rolls += later.rolls
         self.height = max(self.height, later.height)
         self.slow_rounds_by_slot += later.slow_rounds_by_slot
@@ -142,10 +160,7 @@ class NodeReport(msgspec.Struct, array_like=True):
             self.late_ms[slot] = self.late_ms.get(slot, Counter()) + late_ms
         self.faults += later.faults
         self.gaps += later.gaps
-        self.clock_warning, self.halt_reason = (
-            later.clock_warning or self.clock_warning,
-            later.halt_reason or self.halt_reason,
-        )
+        self.halt_reason = later.halt_reason or self.halt_reason
         if later.names:
             self.me, self.names = later.me, later.names
             self.validators, self.quorum = later.validators, later.quorum
@@ -162,6 +177,8 @@ class RunReport(msgspec.Struct, array_like=True):
     """True if the previous report came from the same process."""
     first: tuple[int, WallMs]
     last: tuple[int, WallMs]
+    clock: list[ClockPeriod] = []
+    """The clock measurements of the whole run. Only its last report has them."""
 
 
 def decode_reports(data: bytes, kind: type[_Decoded]) -> _Decoded:
@@ -175,21 +192,13 @@ def _decode_counter(kind: type, value: object) -> Counter[object]:
 
 
 def is_valid_report(report: NodeReport) -> bool:
-    """Return True if a report's names, slots and times are valid, so it is safe to display."""
+    """Return True if a report's names and slots are valid, so it is safe to display."""
     slots = {
         *report.validators, *report.offline, *report.linked_ms, *report.slow_rounds_by_slot,
         *report.late_ms, *(slot for slot, _ in report.faults),
     }  # fmt: skip
-    spans = [
-        *((run.since_ms, run.until_ms) for run in report.runs),
-        *((stall.since_ms, stall.until_ms) for stall in report.stalls),
-        *report.clock_jumps,
-        *(span for periods in report.offline.values() for span in periods),
-    ]
-    return (
-        all(validate_name("nickname", name) is None for name in report.names)
-        and all(0 <= slot < len(report.names) for slot in slots)
-        and all(abs(ms or 0) < TIME_MS_MAX for span in spans for ms in span)
+    return all(validate_name("nickname", name) is None for name in report.names) and all(
+        0 <= slot < len(report.names) for slot in slots
     )
 
 
@@ -202,6 +211,7 @@ class RunObserver:
         self.next_sample_ms = _NEVER_MS
         """Monotonic time from which the caller should call `sample_stall` before an input."""
         self._replica = replica
+        self._clock = ClockLog()
         self._same_process = same_process
         self._linked: dict[int, None] = {}
         self._earlier_reports: list[RunReport] = []
@@ -235,7 +245,7 @@ class RunObserver:
         if diagnosis.cause is Cause.PLAYERS:
             return
         if self._stall is None:
-            self._stall = Stall(wall_ms - (mono_ms - self._waiting_since_ms))
+            self._stall = Stall(max(0, wall_ms - (mono_ms - self._waiting_since_ms)))
             self.report.stalls.append(self._stall)
         self._stall.reasons[diagnosis.player, bool(diagnosis.slots)] += 1
 
@@ -252,20 +262,16 @@ class RunObserver:
 
         A running node calls this for every input, so it must be fast.
         """
-        last_mono_ms, last_wall_ms = self._last
-        elapsed_ms = wall_ms - last_wall_ms
-        jump_ms = elapsed_ms - mono_ms + last_mono_ms
-        if (
-            elapsed_ms > PLAY_SESSION_GAP_MS
-            or not -CLOCK_JUMP_MS_MIN < jump_ms < CLOCK_JUMP_MS_MIN
-            or not self._first
-        ):
-            self._on_clock_change(mono_ms, wall_ms, jump_ms)
+        wall_ms = self._clock.read(mono_ms, wall_ms)
+        if self._clock.jump_ms or not self._first or wall_ms > self._last[1] + PLAY_SESSION_GAP_MS:
+            self._on_clock_change(mono_ms, wall_ms, self._clock.jump_ms)
         self._last = mono_ms, wall_ms
         if kind == _RECEIVE:
             self._round_frames.append((mono_ms, arguments))
-            for _, frame in arguments:
+            for sender, frame in arguments:
                 self._round_bytes += len(frame)
+                if frame[:1] == _STATUS:
+                    self._clock.on_status(sender, frame, wall_ms, self._validators)
             if self._round_bytes > ROUND_BYTES_MAX:  # No member will be blamed for this round.
                 self._round_frames, self._round_bytes = [], 0
         elif kind in _LINK_KINDS:
@@ -286,13 +292,15 @@ class RunObserver:
     def _on_clock_change(self, mono_ms: int, wall_ms: int, jump_ms: int) -> None:
         """Start a new play session after a long pause, or else record a wall clock jump."""
         last_wall_ms = self._last[1]
+        self._clock.begin_period(wall_ms)
         if self._first is not None and wall_ms > last_wall_ms + PLAY_SESSION_GAP_MS:
             self._earlier_reports, self._same_process = self.reports(), True
+            self._earlier_reports[-1].clock = []
             self.reset()
         if self._first is None:
             self._first = mono_ms, wall_ms
             self.report.runs.append(NodeRun(wall_ms, wall_ms))
-        else:
+        elif jump_ms > 0:
             # Date the jump from its end: the table may have been idle long before the sleep, but a
             # node that wakes up receives messages immediately.
             began_ms = max(last_wall_ms, wall_ms - jump_ms - CLOCK_JUMP_MS_MIN)
@@ -325,6 +333,7 @@ class RunObserver:
         report = self.report
         match effect:
             case Committed():
+                self._clock.on_block(effect.header.time_ms, wall_ms)
                 self._on_finalized(effect, mono_ms)
                 self._end_stall(wall_ms)
             case BlockExecuted():
@@ -364,7 +373,6 @@ class RunObserver:
             0,
         )
         timing = replica.engine.timing
-        report.clock_warning = clock_text(timing.clock_lead_ms or 0) or report.clock_warning
         if timing.longest_round_trip_ms >= SLOW_ROUND_TRIP_MS:
             self._record_slow_validators(validators, timing.round_trips_ms())
         self._waiting_since_ms, self.next_sample_ms = now_ms, now_ms + STALL_MS
@@ -400,7 +408,7 @@ class RunObserver:
         report.runs[-1].until_ms = self._last[1]
         return [
             *self._earlier_reports,
-            RunReport(report, self._same_process, self._first, self._last),
+            RunReport(report, self._same_process, self._first, self._last, self._clock.periods),
         ]
 
 

@@ -10,7 +10,7 @@ import pytest
 from consensus.protocol.messages import FrameType
 from consensus.simplex.engine import Engine
 from consensus.simplex.views import ViewState
-from node.analysis.merge import clock_offsets, merge, merged_events
+from node.analysis.merge import merge, merged_events
 from node.analysis.sources import find_sources
 from node.analysis.timeline import EventFilter, TimelineEvent
 from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
@@ -49,16 +49,8 @@ def test_merge_orders_send_before_receipt_despite_clock_skew() -> None:
         vote_event(30, "<", 0, b"lost"),
     ]
     nodes = {0: sent, 1: received}
-    ordered = list(merge(nodes, clock_offsets(nodes)))
+    ordered = list(merge(nodes))
     assert ordered == [sent[0], received[0], sent[1], received[1], received[2], sent[2]]
-
-
-def test_clock_offset_is_half_the_difference_of_the_two_one_way_delays() -> None:
-    nodes = {
-        0: [vote_event(1_000, ">", 1, b"a"), vote_event(1_050, "<", 1, b"b")],
-        1: [vote_event(61_010, "<", 0, b"a"), vote_event(61_030, ">", 0, b"b")],
-    }
-    assert clock_offsets(nodes) == {0: 0, 1: 59_995}
 
 
 @pytest.mark.slow
@@ -77,6 +69,10 @@ def test_log_show_filters_events_by_time_peer_kind_and_view(
         for line in log("show", node, "--kind", "final", "--json")[1].split("\n")[:-1]
     ]
     assert [event["block"] for event in finals] == [*range(1, len(finals) + 1)]
+    for option, field in ("--block", "block"), ("--view", "view"):
+        output = log("show", node, "--kind", "final", option, "3..5")[1]
+        assert re.findall(rf"{field} (\d+)", output) == ["3", "4", "5"]
+        assert log("show", node, option, "5..3")[0] == 64
     in_range = log("show", node, "--kind", "final", "--since", "22:13:24", "--until", "22:13:25")[1]
     assert (
         re.findall(r"^22:13:(\d\d)", in_range, re.MULTILINE) == ["24"] * in_range.count("\n") != []

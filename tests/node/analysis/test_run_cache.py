@@ -52,7 +52,9 @@ def test_saved_reports_equal_the_reports_from_a_replay(
 def test_last_play_session_of_a_long_run_is_summarized_without_replay(
     tmp_path: Path, cache_dir: Path, log: LogCommand
 ) -> None:
-    clock_jump = '[[fault]]\nkind = "clock"\nat = "2s"\nfor = "99s"\nstep = "5h"\nnodes = [2]\n'
+    # If all clocks jump together, the recordings look as if all computers had slept.
+    clock_jump = '[[fault]]\nkind = "clock"\nat = "2s"\nfor = "99s"\nstep = "5h"\n'
+    clock_jump += "nodes = [0, 1, 2, 3]\n"
     record_scenario(HEALTHY_SCENARIO.replace("9s", "4s") + clock_jump, tmp_path)
     summary = log(tmp_path / "node-2")
     assert summary[1].startswith("Wed 15 Nov 2023, 03:13:22 to 03:13:2")

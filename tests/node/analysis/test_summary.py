@@ -46,7 +46,6 @@ def test_summary_reports_each_fault_with_its_time_and_cause(
         r"player 3's node was killed .* or after this time; it was back after 1\.\d s at most",
         output,
     )
-    assert "clock     player 2: this computer's clock is 7 minutes ahead of most" in output
 
 
 @pytest.mark.parametrize("until_ms", [None, 30_000])

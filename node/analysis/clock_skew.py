@@ -1,0 +1,59 @@
+"""Detect clocks that differed from the clocks of most validators."""
+
+from collections.abc import Iterator
+
+import msgspec
+
+from node.analysis.clocks import SKEW_MS_MIN
+from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.time_format import format_duration
+from node.recording.run_summary import ClockLead
+
+
+def find_clock_skew(table: Table) -> Iterator[Incident]:
+    """Yield an incident for each period in which a member's clock was wrong.
+
+    A clock is wrong only if most validators agree on another time. Otherwise the incident has the
+    kind `unknown`.
+    """
+    skews = [skew for slot in range(len(table.names)) for skew in _skewed_periods(table, slot)]
+    for skew in skews:
+        middle_ms = (skew.since_ms + skew.until_ms) // 2
+        wrong = {other.slot for other in skews if other.since_ms <= middle_ms <= other.until_ms}
+        others = [slot for slot in table.validators if slot not in wrong]
+        side = "ahead of" if skew.lead_ms > 0 else "behind"
+        text = f"{table.name(skew.slot)}'s clock was {format_duration(abs(skew.lead_ms))} {side}"
+        end_ms = None if skew.until_ms > table.end_ms - SKEW_MS_MIN else skew.until_ms
+        if 2 * len(others) > len(table.validators):
+            text += " the others; the times shown here are corrected"
+            yield Incident(Kind.CLOCK_SKEW, (skew.slot,), skew.since_ms, end_ms, text)
+        else:
+            text += (
+                f" that of {table.join(others) or 'the table'}; no majority of the clocks agrees, "
+                "so the recordings cannot tell which is wrong"
+            )
+            yield Incident(Kind.UNKNOWN, (), skew.since_ms, end_ms, text)
+
+
+def _skewed_periods(table: Table, slot: int) -> list[ClockLead]:
+    """Return the periods in which one member's clock was off, joining those with the same lead.
+
+    The member's own recording dates a change exactly. Without it, the longest recording of a peer
+    is used.
+    """
+    own = [report for report in table.reports if report.me == slot]
+    leads = max(
+        ([lead for lead in each.clock_leads if lead.slot == slot] for each in own or table.reports),
+        key=lambda leads: sum(lead.until_ms - lead.since_ms for lead in leads),
+    )
+    periods: list[ClockLead] = []
+    for lead in leads:
+        if periods and abs(lead.lead_ms - periods[-1].lead_ms) < SKEW_MS_MIN + lead.error_ms:
+            periods[-1] = msgspec.structs.replace(periods[-1], until_ms=lead.until_ms)
+        else:
+            periods.append(lead)
+    return [
+        lead
+        for lead in periods
+        if abs(lead.lead_ms) - lead.error_ms >= SKEW_MS_MIN and lead.since_ms < lead.until_ms
+    ]

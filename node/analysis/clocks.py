@@ -1,0 +1,205 @@
+"""Put the recordings of all nodes on one timeline: the median of the validators' clocks.
+
+A node measures its peers' clocks while it runs (`node/recording/clock_log.py`), so each recording
+can be corrected by itself. A time is therefore the same whichever other recordings are given.
+
+A forward jump of a wall clock means either that the clock was set or that the computer slept. It
+was set if, afterwards, it is that much further ahead of the peers' clocks or of the block
+timestamps. Without such evidence the jump counts as sleep.
+"""
+
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import cache
+from itertools import pairwise
+from statistics import median_low
+from types import UnionType
+from typing import Any, Union, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from node.recording.clock_log import CLOCK_JUMP_MS_MIN, ClockPeriod, SteadyClock
+from node.recording.entries import TIME_MS_MAX, Input, WallMs
+from node.recording.run_summary import ClockLead, NodeReport, RunReport
+
+SKEW_MS_MIN = 5_000
+"""Clocks closer than this agree. It exceeds the lead that validators accept in a proposal."""
+STALE_BLOCKS_MAX = 3
+"""After a table resumes, this many blocks may still carry timestamps from before the stall."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Correction:
+    """From steady time `since_ms` on, the wall clock is `lead_ms` ahead of the timeline."""
+
+    period: ClockPeriod
+    since_ms: int
+    lead_ms: int
+    set_back_ms: int
+    step_ms: int
+    """The part of the period's jump by which the clock was set. The rest was sleep."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunClock:
+    """Converts the times of one run to the timeline. Without corrections, it keeps steady times."""
+
+    corrections: tuple[_Correction, ...] = ()
+
+    def correct(self, steady_ms: int) -> int:
+        """Return the time on the timeline for a steady time of this run."""
+        if not self.corrections:
+            return steady_ms
+        index = bisect_right(self.corrections, steady_ms, key=lambda each: each.since_ms)
+        correction = self.corrections[max(index - 1, 0)]
+        return min(max(steady_ms - correction.set_back_ms - correction.lead_ms, 0), TIME_MS_MAX - 1)
+
+    def input_corrector(self) -> Callable[[Input], Input]:
+        """Return a function that corrects `wall_ms` in each input of the run, given in order.
+
+        A corrected input must not be replayed.
+        """
+        clock = SteadyClock()
+        return lambda entry: msgspec.structs.replace(
+            entry, wall_ms=self.correct(clock.read(entry.mono_ms, entry.wall_ms))
+        )
+
+    def continued(self) -> "RunClock":
+        """Return the clock for a later run that has no measurements."""
+        return RunClock(tuple(replace(last, set_back_ms=0) for last in self.corrections[-1:]))
+
+    def correct_report(self, run: RunReport) -> RunReport:
+        """Return a copy of a report with every `WallMs` value corrected.
+
+        In the copy, `clock_jumps` holds only sleeps, and `clock_leads` is filled in.
+        """
+        first_ms, last_ms = self.correct(run.first[1]), self.correct(run.last[1])
+        report: NodeReport = _map_times(run.report, NodeReport, self.correct)
+        report.clock_jumps, report.clock_leads = [], []
+        for since_ms, jump_ms in run.report.clock_jumps:
+            index = self._next_period(since_ms)
+            sleep_ms = jump_ms - sum(each.step_ms for each in self.corrections[index : index + 1])
+            if sleep_ms >= CLOCK_JUMP_MS_MIN:
+                report.clock_jumps.append((self.correct(since_ms), sleep_ms))
+        first = max(self._next_period(run.first[1]) - 1, 0)
+        covered = self.corrections[first : self._next_period(run.last[1])]
+        times = [first_ms, *(self.correct(each.period.since_ms) for each in covered[1:]), last_ms]
+        for each, span in zip(covered, pairwise(times), strict=False):
+            report.clock_leads += self._leads(each, report, *span)
+        return RunReport(report, run.same_process, (run.first[0], first_ms), (run.last[0], last_ms))
+
+    def _next_period(self, steady_ms: int) -> int:
+        """Return the index of the first period that begins after a steady time."""
+        return bisect_right(self.corrections, steady_ms, key=lambda each: each.period.since_ms)
+
+    def _leads(
+        self, correction: _Correction, report: NodeReport, since_ms: int, until_ms: int
+    ) -> list[ClockLead]:
+        """Return the leads of this node's clock and of its peers' clocks during one period."""
+        lead_ms = correction.lead_ms
+        leads = [] if report.me is None else [ClockLead(report.me, since_ms, until_ms, lead_ms)]
+        for slot, (best, newest) in correction.period.peers.items():
+            has_jumped = abs(newest.offset_ms - best.offset_ms) > (
+                best.error_ms + newest.error_ms + CLOCK_JUMP_MS_MIN
+            )
+            jumped_ms = min(max(self.correct(newest.ms), since_ms), until_ms)
+            spans = [(best, since_ms, jumped_ms), (newest, jumped_ms, until_ms)]
+            for sample, begin_ms, end_ms in spans if has_jumped else [(best, since_ms, until_ms)]:
+                peer_lead_ms = lead_ms + sample.offset_ms
+                leads.append(ClockLead(slot, begin_ms, end_ms, peer_lead_ms, sample.error_ms))
+        return leads
+
+
+def run_clocks(runs: Sequence[Sequence[RunReport]]) -> list[RunClock]:
+    """Return the clock of each run of one recording, given the runs' reports, oldest first."""
+    corrections: list[list[_Correction]] = []
+    lead_ms, is_measured = 0, False
+    for reports in runs:
+        corrections.append([])
+        set_back_ms = 0
+        for period in reports[-1].clock if reports else ():
+            measured = _measured_lead(period, reports[-1].report)
+            step_ms = _step(period, lead_ms, measured)
+            lead_ms += step_ms
+            set_back_ms += max(0, -period.jump_ms)
+            # An imprecise measurement, as on a congested link, must not move the timeline.
+            if measured and not measured[0] <= lead_ms <= measured[1]:
+                change_ms = sum(measured) // 2 - lead_ms
+                lead_ms += change_ms
+                if not is_measured:  # The first measurement also applies to the time before it.
+                    corrections = [
+                        [replace(each, lead_ms=each.lead_ms + change_ms) for each in run]
+                        for run in corrections
+                    ]
+            is_measured |= measured is not None
+            # A report may date an event back from a later input, into the times that were skipped.
+            since_ms = period.since_ms - max(0, step_ms - 1)
+            corrections[-1].append(_Correction(period, since_ms, lead_ms, set_back_ms, step_ms))
+    clocks: list[RunClock] = []
+    for run in corrections:
+        clocks.append(RunClock(tuple(run)) if run or not clocks else clocks[-1].continued())
+    return clocks
+
+
+def _measured_lead(period: ClockPeriod, report: NodeReport) -> tuple[int, int] | None:
+    """Return bounds on the clock's lead over the median validator, if a majority was measured."""
+    samples = {slot: (best.offset_ms, best.error_ms) for slot, (best, _) in period.peers.items()}
+    offsets = [
+        (0, 0) if slot == report.me else samples[slot]
+        for slot in report.validators
+        if slot == report.me or slot in samples
+    ]
+    if 2 * len(offsets) <= len(report.validators):
+        return None
+    return (
+        -median_low(offset_ms + error_ms for offset_ms, error_ms in offsets),
+        -median_low(offset_ms - error_ms for offset_ms, error_ms in offsets),
+    )
+
+
+def _step(period: ClockPeriod, lead_ms: int, measured: tuple[int, int] | None) -> int:
+    """Return by how much the clock was set when `period` began. `lead_ms` is the lead before."""
+    if period.jump_ms <= 0:
+        return period.jump_ms
+    if measured is not None:
+        low_ms, high_ms = measured
+    elif period.blocks > STALE_BLOCKS_MAX:
+        low_ms = high_ms = period.block_age_ms
+    else:
+        return 0
+    was_set = low_ms - lead_ms > period.jump_ms // 2 and (
+        low_ms - SKEW_MS_MIN <= lead_ms + period.jump_ms <= high_ms + SKEW_MS_MIN
+    )
+    return period.jump_ms if was_set else 0
+
+
+def _map_times(value: Any, hint: Any, convert: Callable[[int], int]) -> Any:  # noqa: ANN401
+    """Return a copy of `value`, which has the type `hint`, with each `WallMs` converted."""
+    arguments = get_args(hint)
+    if hint == WallMs:
+        return convert(value)
+    if get_origin(hint) in {Union, UnionType}:  # Reports have no unions other than `X | None`.
+        return None if value is None else _map_times(value, arguments[0], convert)
+    match value:
+        case msgspec.Struct():
+            hints = _field_hints(type(value))
+            fields = {
+                name: _map_times(getattr(value, name), hints[name], convert) for name in hints
+            }
+            return msgspec.structs.replace(value, **fields)
+        case list() | tuple():
+            is_uniform = isinstance(value, list) or arguments[-1:] == (...,)
+            item_hints = arguments[:1] * len(value) if is_uniform else arguments
+            return type(value)(map(_map_times, value, item_hints, [convert] * len(value)))
+        case dict():
+            return type(value)(
+                {key: _map_times(item, arguments[-1], convert) for key, item in value.items()}
+            )
+        case _:
+            return value
+
+
+@cache
+def _field_hints(struct: type) -> dict[str, Any]:
+    return get_type_hints(struct, include_extras=True)

@@ -1,0 +1,114 @@
+"""Measure a node's wall clock against its peers' clocks during one run.
+
+`node/analysis/clocks.py` uses the measurements to put all recordings on one timeline.
+
+The times in a run's report are *steady times*: wall-clock times, plus all amounts by which the
+clock was set back earlier in the run. A wall-clock time can occur twice, but a steady time cannot.
+"""
+
+from collections.abc import Container
+from contextlib import suppress
+from typing import Annotated, TypeAlias
+
+import msgspec
+
+from consensus.encoding import DecodeError
+from consensus.protocol.messages import Status, parse_frame
+from node.recording.entries import TIME_MS_MAX, WallMs
+
+CLOCK_JUMP_MS_MIN = 2_000
+"""Difference between elapsed wall-clock and monotonic time that counts as a clock jump."""
+
+OffsetMs: TypeAlias = Annotated[int, msgspec.Meta(gt=-TIME_MS_MAX, lt=TIME_MS_MAX)]
+"""The difference between two clock readings."""
+
+
+class SteadyClock:
+    """Converts the clock readings of one run's inputs, given in order, to steady times."""
+
+    def __init__(self) -> None:
+        """Start before the first input."""
+        self.set_back_ms = 0
+        """The total by which the wall clock was set back so far."""
+        self.jump_ms = 0
+        """The jump of the wall clock just before the last reading, or 0."""
+        self._base_ms: int | None = None
+
+    def read(self, mono_ms: int, wall_ms: int) -> int:
+        """Return the steady time of the next input."""
+        base_ms = wall_ms - mono_ms
+        jump_ms = 0 if self._base_ms is None else base_ms - self._base_ms
+        self._base_ms, self.jump_ms = base_ms, 0
+        if not -CLOCK_JUMP_MS_MIN < jump_ms < CLOCK_JUMP_MS_MIN:
+            self.jump_ms = jump_ms
+            self.set_back_ms += max(0, -jump_ms)
+        return wall_ms + self.set_back_ms
+
+
+class ClockSample(msgspec.Struct, array_like=True, frozen=True):
+    """At steady time `ms`, a peer's clock was `offset_ms` ± `error_ms` ahead of this node's."""
+
+    ms: WallMs
+    offset_ms: OffsetMs
+    error_ms: OffsetMs
+
+
+class ClockPeriod(msgspec.Struct, array_like=True):
+    """A part of a run in which the wall clock did not jump.
+
+    Attributes:
+        since_ms: The steady time of the first input.
+        jump_ms: The jump that began this period, or 0 for the first period of a run.
+        peers: Two samples for each peer, by slot: the most precise one before the peer's clock
+            first jumped, and the newest one.
+        blocks: The number of blocks finalized.
+        block_age_ms: The least by which the wall clock was ahead of a block's timestamp when the
+            block became final.
+    """
+
+    since_ms: WallMs
+    jump_ms: OffsetMs = 0
+    peers: dict[int, tuple[ClockSample, ClockSample]] = {}
+    blocks: int = 0
+    block_age_ms: OffsetMs = TIME_MS_MAX - 1
+
+
+class ClockLog(SteadyClock):
+    """Collects the clock measurements of one run. It adds one period per clock jump."""
+
+    def __init__(self) -> None:
+        """Start before the first input."""
+        super().__init__()
+        self.periods: list[ClockPeriod] = []
+
+    def begin_period(self, steady_ms: int) -> None:
+        """Start a new period, if the last reading was the first one or followed a jump."""
+        if self.jump_ms or not self.periods:
+            self.periods.append(ClockPeriod(steady_ms, self.jump_ms))
+
+    def on_status(self, peer: int, frame: bytes, steady_ms: int, members: Container[int]) -> None:
+        """Take a sample from a `Status` response, assuming equal delays in both directions."""
+        with suppress(DecodeError):  # A peer may send malformed frames.
+            _, status = parse_frame(frame)
+            assert isinstance(status, Status), "the caller checked the frame type"
+            period, wall_ms = self.periods[-1], steady_ms - self.set_back_ms
+            round_trip_ms = wall_ms - status.echo_ms
+            if not (
+                peer in members
+                and 0 <= round_trip_ms <= steady_ms - period.since_ms
+                and status.echo_ms
+                and status.wall_ms < TIME_MS_MAX // 2
+            ):
+                return
+            error_ms = round_trip_ms // 2 + 1
+            sample = ClockSample(steady_ms, status.wall_ms + round_trip_ms // 2 - wall_ms, error_ms)
+            best, _ = period.peers.get(peer, (sample, sample))
+            if error_ms < best.error_ms and abs(sample.offset_ms - best.offset_ms) <= best.error_ms:
+                best = sample
+            period.peers[peer] = best, sample
+
+    def on_block(self, time_ms: int, steady_ms: int) -> None:
+        """Compare the wall clock with the timestamp of a block that has just become final."""
+        period = self.periods[-1]
+        period.blocks += 1
+        period.block_age_ms = min(period.block_age_ms, steady_ms - self.set_back_ms - time_ms)
