@@ -29,6 +29,7 @@ from netsim.runner.artifacts import DATABASE_FILE, RESULT_FILE, SCENARIO_FILE, c
 from netsim.runner.plugins import parse_with_sources, plugin_sources
 from netsim.runner.simulate import simulate
 from netsim.runner.workers import POLL_SECONDS, Responses, Worker
+from netsim.scenario.plugin_file import PluginError
 from netsim.scenario.schema import Scenario, format_scenario
 
 RERUN_EVERY = 20
@@ -49,7 +50,10 @@ def run_seed(text: str, seed: int, plugins: Mapping[str, str]) -> dict[str, Any]
     `plugins` holds the source code of each plug-in, by file name. Both the local engine and the
     Dask engine call this in their workers.
     """
-    outcome, _ = simulate(parse_with_sources(text, plugins), seed)
+    try:
+        outcome, _ = simulate(parse_with_sources(text, plugins), seed)
+    except PluginError as error:  # For example, this worker lacks a module that one imports.
+        return worker_failure_result(seed, "plugin", f"plugin: in a worker, {error}")
     return outcome.to_dict()
 
 
@@ -193,7 +197,7 @@ def needs_rerun(seed: int) -> bool:
 
 
 def worker_failure_result(seed: int, rule: str, text: str, seconds: float = 0) -> dict[str, Any]:
-    """Return a substitute result for a seed whose worker process crashed or hung."""
+    """Return a substitute result for a seed whose worker crashed, hung or could not run it."""
     return {
         "seed": seed, "verdict": "violated", "digest": "", "token": "", "events": 0,
         "violations": [{"rule": rule, "text": text, "table": 0, "at_ms": 0}],

@@ -58,7 +58,9 @@ def wait_until_workers_busy(address: str, workers: int, timeout_s: int = 60) -> 
 @pytest.mark.long
 def test_dask_sweep_completes_when_one_of_two_workers_is_killed(tmp_path: Path) -> None:
     file = tmp_path / "quick.toml"
-    file.write_text(QUICK_SCENARIO)
+    file.write_text(QUICK_SCENARIO + '[workload]\nplayers = ["mine"]\n')
+    plugin = tmp_path / "own.py"
+    plugin.write_text("import netsim\nclass Mine(netsim.RandomPlayer): pass\n")
     port = free_port()
     address = f"tcp://127.0.0.1:{port}"
     scheduler = ("scheduler", "--host", "127.0.0.1", "--port", str(port), "--no-dashboard")
@@ -68,6 +70,7 @@ def test_dask_sweep_completes_when_one_of_two_workers_is_killed(tmp_path: Path) 
         dask_process(*WORKER_ARGS, address),
     ):
         args = ["sweep", str(file), "--seeds", "38..43", "--engine", "dask", "--json"]
+        args += ["--plugin", str(plugin)]
         with subprocess.Popen(
             [sys.executable, "-m", "netsim", *args, "--scheduler", address, "--runs", tmp_path],
             stdout=subprocess.PIPE,

@@ -14,6 +14,7 @@ import pytest
 from netsim import Outcome, PluginError, ScenarioError, parse_scenario, simulate
 from netsim.__main__ import EXIT_USAGE, main
 from netsim.runner.simulate import simulate as simulate_with_options
+from netsim.runner.sweep import run_seed
 
 Netsim: TypeAlias = Callable[[str], tuple[object, str]]
 
@@ -128,6 +129,12 @@ def test_token_needs_its_plugins_unchanged_except_for_line_endings(netsim: Netsi
 def test_replay_reports_the_violation_of_an_added_invariant(netsim: Netsim) -> None:
     token = simulate_with_options(parse_scenario(SHORT), 1, until_ms=1)[0].token
     assert netsim(f"replay {token} --plugin {write_plugin(FAILS_AT_ONCE)}")[0] == 1
+
+
+def test_worker_that_cannot_load_a_plugin_reports_the_reason() -> None:
+    (violation,) = run_seed(SHORT, 1, {"own.py": "import nowhere"})["violations"]
+    assert violation["rule"] == "plugin"
+    assert "own.py, line 1: ModuleNotFoundError" in violation["text"]
 
 
 def test_scenario_cannot_load_the_plugin_that_it_names() -> None:
