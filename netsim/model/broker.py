@@ -72,9 +72,9 @@ class SimulatedSession:
 
     async def subscribe(self, topic: str) -> None:
         """Subscribe to a topic without wildcards, and wait for the acknowledgment."""
-        await trio.sleep(self._broker.draw_delay(self.host))
+        await trio.sleep(self._broker.draw_delay())
         self.topics.append(topic)
-        await trio.sleep(self._broker.draw_delay(self.host))
+        await trio.sleep(self._broker.draw_delay())
         while self.is_silent:
             await self._wait(math.inf)
         self._raise_if_closed()
@@ -85,7 +85,7 @@ class SimulatedSession:
         broker.published.append(Publication(now, self.host, topic, payload))
         if self.is_silent or self._closes_at < math.inf:
             return
-        self._sent_at = max(self._sent_at, now + broker.draw_delay(self.host))
+        self._sent_at = max(self._sent_at, now + broker.draw_delay())
         while self._accepted_at and self._accepted_at[0] <= self._sent_at - 1:
             self._accepted_at.popleft()
         if 0 < broker.conditions.rate <= len(self._accepted_at):
@@ -113,7 +113,7 @@ class SimulatedSession:
         if silent:
             self.is_silent = True
         else:
-            self._closes_at = trio.current_time() + self._broker.draw_delay(self.host)
+            self._closes_at = trio.current_time() + self._broker.draw_delay()
         self._changed.set()
 
     async def _wait(self, until: float) -> None:
@@ -140,7 +140,6 @@ class SimulatedBroker:
         self.drops = self.corruptions = self.rate_drops = self.disconnects = self.outages = 0
         self._rng = rng
         self._is_stopped = self._is_silent = False
-        self._held_until: dict[int, float] = {}
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[SimulatedSession]:
@@ -151,7 +150,7 @@ class SimulatedBroker:
         """
         host = HOST.get(0)
         for _ in range(CONNECT_ROUND_TRIPS):
-            await trio.sleep(self.draw_delay(host) + self.draw_delay(host))
+            await trio.sleep(self.draw_delay() + self.draw_delay())
             if self._is_silent:
                 await trio.sleep_forever()
             if self._is_stopped:
@@ -164,10 +163,9 @@ class SimulatedBroker:
             if session in self.sessions:
                 self.sessions.remove(session)
 
-    def draw_delay(self, host: int) -> float:
-        """Return a one-way delay between `host` and the broker, in seconds."""
-        held_seconds = max(self._held_until.get(host, 0) - trio.current_time(), 0)
-        return held_seconds + max(self.conditions.latency.draw(self._rng), 0) / US_PER_S
+    def draw_delay(self) -> float:
+        """Return a one-way delay between a host and the broker, in seconds."""
+        return max(self.conditions.latency.draw(self._rng), 0) / US_PER_S
 
     def route(self, at: float, topic: str, payload: bytes) -> None:
         """Forward a message that reaches the broker at the trio time `at` to its subscribers."""
@@ -181,11 +179,7 @@ class SimulatedBroker:
             if copy and self._rng.random() < self.conditions.corruption:
                 self.corruptions += 1
                 copy[self._rng.randrange(len(copy))] ^= 1 << self._rng.randrange(8)
-            session.deliver(at + self.draw_delay(session.host), topic, bytes(copy))
-
-    def hold(self, host: int, until: float) -> None:
-        """Delay new traffic from and to `host` until the trio time `until`."""
-        self._held_until[host] = until
+            session.deliver(at + self.draw_delay(), topic, bytes(copy))
 
     def disconnect(self, hosts: Collection[int] | None = None, *, silent: bool = False) -> None:
         """End the connections of `hosts`, or of all hosts. With `silent`, they appear open."""

@@ -312,6 +312,10 @@ class HostClock:
             at_ms += 1
         return at_ms
 
+    def shift(self, by_ms: int) -> None:
+        """Set the wall clock forward, or back if `by_ms` is negative."""
+        self.offset_ms += by_ms
+
     def freeze(self, now_ms: int) -> None:
         """Stop the wall clock at its current reading."""
         now = self.now(now_ms)

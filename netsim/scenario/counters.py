@@ -24,6 +24,7 @@ COUNTERS: Mapping[str, str] = {
     "equivocations": "Conflicting votes that faulty nodes sent, whether detected or not.",
     "pauses": "Times that a node's process was suspended.",
     "resets": "Connections that were reset.",
+    "long_waits": "Waits of a second or more for an action or a roll (node tier).",
     "corruptions": "Messages in which the network flipped a bit, in the node and process tiers.",
     "wipes": "Data directories that were erased, in the process tier.",
     "forks": "Tables whose chain more than f Byzantine validators forked.",

@@ -21,7 +21,7 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.BlackHole, s.ClockStep, s.Clog, s.Crash, s.Departure, s.DiskFull, s.LyingDisk,
     s.MisdirectedWrite, s.NewMember, s.Partition, s.Pause, s.Reset, s.Restore, s.BitRot, s.SlowHost,
     s.LatencySpike, s.Throttle, s.VersionChange, s.DegradedLinks, s.Wipe, s.FollowerFlood,
-    s.Removal, s.GameEnd, s.DegradedRelay, s.RelayDown, s.RelayDisconnect,
+    s.Removal, s.GameEnd, s.DegradedRelay, s.RelayDown, s.RelayDisconnect, s.FaultyLeader,
 )  # fmt: skip
 """Order in which a swarm decides whether to omit each kind of fault.
 

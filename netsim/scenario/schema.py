@@ -503,6 +503,21 @@ class VersionChange(Fault, tag="version", frozen=True):
     adds: Probability = 0.3
 
 
+class FaultyLeader(Fault, tag="faulty-leader", frozen=True):
+    """Full nodes misbehave in the views that they lead, and vote as usual in all others.
+
+    Attributes:
+        behavior: A `silent` leader sends no block, and a `slow` one sends it late. An `invalid`
+            block has a wrong state root. An `equivocating` leader signs two different blocks, and
+            a `censoring` one ignores the actions of the other players.
+        delay: How long a `slow` leader holds back its block.
+    """
+
+    nodes: Nodes = "random"
+    behavior: Literal["silent", "slow", "invalid", "equivocating", "censoring"] = "silent"
+    delay: Duration = Duration(1_000_000)
+
+
 class NewMember(Fault, tag="join", frozen=True):
     """A new member is admitted to the table, catches up, and requests to become a validator.
 
@@ -540,7 +555,7 @@ AnyFault: TypeAlias = (
     DegradedLinks | Partition | Clog | BlackHole | Reset | LatencySpike | Throttle | Crash | Pause
     | SlowHost | ClockStep | DiskFull | LyingDisk | BitRot | MisdirectedWrite | Wipe | Restore
     | VersionChange | NewMember | Departure | Removal | GameEnd | FollowerFlood | DegradedRelay
-    | RelayDown | RelayDisconnect
+    | RelayDown | RelayDisconnect | FaultyLeader
 )  # fmt: skip
 
 
@@ -889,9 +904,12 @@ def with_table_size(scenario: Scenario, size: int) -> Scenario:
 
 _NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike, Throttle)
 _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
-    "node": (*_NETWORK_FAULTS, Crash, Pause, VersionChange, RelayFault),
+    "node": (
+        *_NETWORK_FAULTS, Crash, Pause, SlowHost, ClockStep, VersionChange, RelayFault,
+        FaultyLeader,
+    ),
     "process": (*_NETWORK_FAULTS, Crash, Pause, Wipe),
-}
+}  # fmt: skip
 """Fault kinds that the node and process tiers support.
 
 All other kinds need the simulated disks and clocks of the core tier.
@@ -912,6 +930,8 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
         for index, fault in enumerate(scenario.fault):
             if isinstance(fault, Reset):
                 yield f"$.fault[{index}].kind", "a connection reset needs tier node or process"
+            if isinstance(fault, FaultyLeader):
+                yield f"$.fault[{index}].kind", "a faulty-leader needs tier node; use [[byzantine]]"
         return
     for index, fault in enumerate(scenario.fault):
         if not isinstance(fault, _TIER_FAULTS[tier]):
@@ -937,10 +957,8 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield "$.topology.kind", "topology room needs tier core"
     if scenario.nodes.newcomers:
         yield "$.nodes.newcomers", "newcomers need tier core"
-    if scenario.clocks != ClocksSection():
-        yield "$.clocks", "clock offsets and drift need tier core"
-    if scenario.nodes.cpu.us or scenario.nodes.write.us:
-        yield "$.nodes", "slow processors and disks need tier core"
+    if scenario.clocks.drift_ppm:
+        yield "$.clocks.drift_ppm", "clock drift needs tier core"
     if scenario.workload.kind == "bets-only":
         yield "$.workload.kind", "workload bets-only needs tier core"
     if tier == "process":
@@ -951,12 +969,17 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
 
 def _describe_supporting_tiers(fault: Fault) -> str:
     tiers = [tier for tier, kinds in _TIER_FAULTS.items() if isinstance(fault, kinds)]
-    return f"tier {' or '.join(('core', *tiers))}"
+    core = () if isinstance(fault, FaultyLeader | RelayFault) else ("core",)
+    return f"tier {' or '.join((*core, *tiers))}"
 
 
 def _validate_process_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
     """Yield an error for each setting that exceeds the limits of a multi-process run."""
     count, workload = scenario.nodes.count, scenario.workload
+    if scenario.clocks.offset != ClocksSection().offset:
+        yield "$.clocks", "clock offsets need tier core or node"
+    if scenario.nodes.cpu.us or scenario.nodes.write.us:
+        yield "$.nodes", "slow processors and disks need tier core or node"
     if scenario.table_count > 1:
         yield "$.nodes.table_size", "tier process supports only one table"
     if count > PROCESS_NODES_MAX:

@@ -198,12 +198,8 @@ class FaultInjector:
             clock.freeze(network.now_ms)
             network.at(end_ms, lambda: clock.thaw(network.now_ms))
             return
-
-        def shift(by_ms: int) -> None:
-            clock.offset_ms += by_ms
-
-        shift(step_ms)
-        network.at(end_ms, lambda: shift(-step_ms))
+        clock.shift(step_ms)
+        network.at(end_ms, lambda: clock.shift(-step_ms))
 
     def _switch_version(self, node: int, skew: VersionSkew | None) -> None:
         """Restart a node as another protocol version, or as the current one if `skew` is None."""

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 
 from consensus.protocol.effects import Now, Send
+from netsim.byzantine.faulty_leader import LeaderAttack
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.trace import Trace
 from node.recording.recorder import RecordedReplica
@@ -59,23 +60,29 @@ class FrameCapture:
 
 
 class CapturingReplica(RecordedReplica):
-    """A replica that captures its frames, and rewrites them to simulate version skew."""
+    """A replica that captures its frames, and rewrites them for version skew or an attack."""
 
     capture: FrameCapture | None = None
     """Destination of captured frames; None disables capture."""
     host: int = 0
     skew: VersionSkew | None = None
     """Rewrites outgoing frames while the node simulates another protocol version."""
+    attack: LeaderAttack | None = None
+    """Rewrites frames while the node is a faulty leader."""
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         """Capture the received frames, then process them as usual."""
         if self.capture is not None:
             for sender, data in batch:
                 self.capture.on_receive(sender, self.host, data)
+        if self.attack is not None:
+            batch = [(sender, data) for sender, data in batch if self.attack.accepts(data)]
         return super().receive(batch, now)
 
     def _step(self, now: Now) -> list[ReplicaEffect]:
         effects = super()._step(now)
+        if self.attack is not None:
+            effects = list(self.attack.rewrite(self, effects))
         if self.skew is not None:
             effects = [
                 rewritten for effect in effects for rewritten in _apply_skew(effect, self.skew)

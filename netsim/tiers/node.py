@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any
@@ -25,7 +26,8 @@ import trio
 import trio.testing
 
 from consensus.crypto.signing import key_id
-from consensus.protocol.effects import FinalLogged, LogRecord, Persist, SealLogged
+from consensus.protocol.effects import FinalLogged, LogRecord, Persist, SealLogged, Send
+from netsim.byzantine.faulty_leader import LeaderAttack
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.cluster.network_faults import build_network_model, inject_network_fault
@@ -34,18 +36,21 @@ from netsim.cluster.version_skew import VersionSkew
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import WALL_MS_START
-from netsim.model.network_model import pairs_of
+from netsim.model.process import PROCESS, Process, Suspender, process_time
 from netsim.model.trace import Trace
 from netsim.model.virtual_sockets import HOST, PORT, VirtualNetwork, address_of
 from netsim.scenario import schema as s
 from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, describe_fault
 from netsim.tiers.frame_capture import CapturingReplica, FrameCapture
+from netsim.tiers.node_runtime import ObservedJournal, SimulatedRuntime
 from netsim.tiers.outcome import Run, RunResult, Violation, rule_of
 from netsim.tiers.relays import Relays
 from node.errors import OperatorError
 from node.game.params import encode_params
+from node.recording.entries import InputKind
 from node.recording.recorder import RecordingTape
 from node.recording.ring_buffer import RecordingRing
+from node.replica.effects import PeerId
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime
@@ -86,10 +91,14 @@ def deterministic_environment(seed: int) -> Iterator[None]:
         return dispatch
 
     def wall_ns() -> int:
-        return now_ns() + WALL_MS_START * 1_000_000
+        process = PROCESS.get()
+        if process is None:
+            return now_ns() + WALL_MS_START * 1_000_000
+        return process.clock.now(now_ns() // 1_000_000).wall_ms * 1_000_000
 
     patches: list[tuple[Any, str, Any]] = [
         (run, "_ALLOW_DETERMINISTIC_SCHEDULING", True),
+        (trio, "current_time", process_time),
         (os, "urandom", for_this_thread(rng.randbytes, os.urandom)),
         (secrets, "randbelow", for_this_thread(rng.randrange, secrets.randbelow)),
         (time, "perf_counter_ns", for_this_thread(now_ns, time.perf_counter_ns)),
@@ -111,35 +120,25 @@ def deterministic_environment(seed: int) -> Iterator[None]:
         logging.disable(logging.NOTSET)
 
 
-class _ObservedJournal:
-    """Wraps a node's journal, and passes records to the invariant checker once durable."""
-
-    def __init__(
-        self, journal: NodeJournal, on_durable: Callable[[Sequence[LogRecord]], None]
-    ) -> None:
-        self._journal = journal
-        self._on_durable = on_durable
-
-    def append(self, records: Sequence[LogRecord]) -> None:
-        self._journal.append(records)
-        self._on_durable(records)
-
-    def checkpoint(self) -> None:
-        self._journal.checkpoint()
-
-
 @dataclass(slots=True)
 class _Node:
     """State of one simulated node that survives its crashes."""
 
     index: int
     data_dir: Path
+    process: Process
     scope: trio.CancelScope | None = None
     replica: CapturingReplica | None = None
     skew: VersionSkew | None = None
+    attack: LeaderAttack | None = None
     runtime: ProtocolRuntime | None = None
     boots: int = 0
     restart: trio.Event = field(default_factory=trio.Event)
+
+    def set_attack(self, attack: LeaderAttack | None) -> None:
+        self.attack = attack
+        if self.replica is not None:
+            self.replica.attack = attack
 
 
 class NodeTierRun:
@@ -180,7 +179,11 @@ class NodeTierRun:
             self._model, datagrams=link.transport == "udp", routers=link.nat
         )
         self.relays = Relays(scenario.relays, random.Random(f"relays {self._run_label}"))
-        self._nodes = [_Node(i, root / f"{table}-{i}") for i in range(n)]
+        self._nodes = [_Node(i, root / f"{table}-{i}", Process(self.network.at)) for i in range(n)]
+        clocks_rng = random.Random(f"clocks {self._run_label}")
+        for node in self._nodes:
+            node.process.clock.offset_ms = scenario.clocks.offset.draw(clocks_rng) // US_PER_MS
+            self._restore_speed(node)
         self.invariants = Invariants(
             self.table.validators(),
             self.table.chain_id,
@@ -200,17 +203,19 @@ class NodeTierRun:
         `progress` is called every virtual second with the time in milliseconds.
         """
         trio.socket.set_custom_socket_factory(self.network)
+        trio.lowlevel.add_instrument(Suspender())
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self.network.run)
+                nursery.start_soon(self._run_network)
                 nursery.start_soon(self._report_progress, progress)
+                for fault in self.scenario.fault:
+                    if not fault.tables or self._table_index in fault.tables:
+                        nursery.start_soon(self._inject, fault)
+                await trio.testing.wait_all_tasks_blocked()  # Faults at time 0 precede the boot.
                 for node in self._nodes:
                     nursery.start_soon(self._supervise, node)
                     is_paced = self.scenario.workload.roll_every.us
                     nursery.start_soon(self._play_paced if is_paced else self._play, node.index)
-                for fault in self.scenario.fault:
-                    if not fault.tables or self._table_index in fault.tables:
-                        nursery.start_soon(self._inject, fault)
                 with trio.move_on_after(math.inf if until_ms is None else until_ms / 1_000):
                     await self._heal_and_check_liveness()
                     self.done = True
@@ -225,6 +230,14 @@ class NodeTierRun:
         if self._capture is not None:
             self._capture.flush()
         self.trace.counters.update(self.relays.counters())
+
+    async def _run_network(self) -> None:
+        try:
+            await self.network.run()
+        finally:
+            for node in self._nodes:  # A suspended task cannot be cancelled.
+                node.process.cpu_us = node.process.write_us = 0
+                node.process.resume()
 
     async def _report_progress(self, progress: Callable[[int], None]) -> None:
         while True:
@@ -241,6 +254,7 @@ class NodeTierRun:
     async def _supervise(self, node: _Node) -> None:
         """Run a node, and restart it after each crash once its `restart` event is set."""
         HOST.set(node.index)
+        PROCESS.set(node.process)
         while True:
             self.network.dead.pop(node.index, None)
             with trio.CancelScope() as node.scope:
@@ -263,6 +277,7 @@ class NodeTierRun:
             replica_args = setup, journal.load(), journal.block
             replica = node.replica = CapturingReplica(tape, *replica_args)
             replica.capture, replica.host, replica.skew = self._capture, node.index, node.skew
+            replica.attack = node.attack
             final = replica.final
             self._register_epoch(replica)
             self.invariants.check_restart(node.index, replica.engine.final.height, final.root)
@@ -278,12 +293,21 @@ class NodeTierRun:
                         text = f"{record.height} view {record.view} by node {node.index}"
                         self.trace.note(self._now_ms(), -1, "final", text)
 
-            runtime = node.runtime = ProtocolRuntime(
-                replica, _ObservedJournal(journal, on_durable), self.table, credentials_of(keys)
-            )
+            observed = ObservedJournal(journal, node.process, on_durable)
+            runtime = node.runtime = SimulatedRuntime(
+                replica, observed, self.table, credentials_of(keys), node.process,
+                on_long_wait=partial(self.trace.count, "long_waits"),
+            )  # fmt: skip
             self.relays.attach(runtime.mesh)
-            await runtime.run(Address(address_of(node.index), PORT))
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(ring.run)
+                await runtime.run(Address(address_of(node.index), PORT))
+                nursery.cancel_scope.cancel()
         finally:
+            if node.index in self.network.dead:
+                ring.abandon()
+            elif node.runtime is not None:
+                tape.record_event(InputKind.END, node.runtime.now())
             ring.close()
             journal.close()
 
@@ -294,6 +318,7 @@ class NodeTierRun:
         )
 
     async def _play(self, index: int) -> None:
+        PROCESS.set(self._nodes[index].process)
         rng = random.Random(f"player {self._run_label} {index}")
         player = RandomPlayer(index, rng, self.scenario.workload)
         think_seconds = self.scenario.workload.think.us / 1_000_000
@@ -303,6 +328,7 @@ class NodeTierRun:
 
     async def _play_paced(self, index: int) -> None:
         """Act at random times between rolls, so that few actions share a block."""
+        PROCESS.set(self._nodes[index].process)
         rng = random.Random(f"player {self._run_label} {index}")
         player, node = PacedPlayer(index, rng, self.scenario.workload), self._nodes[index]
         period = self.scenario.workload.roll_every.us / 1_000_000
@@ -335,11 +361,14 @@ class NodeTierRun:
         self.trace.note(self._now_ms(), host, "fault", describe_fault(fault))
         match fault:
             case s.Pause():
-                # A suspended process keeps its connections open, but no data flows on them.
-                end_us = self.network.now_us + fault.duration.mean_us
-                self._model.clog(pairs_of(nodes, self._model.nodes), end_us)
-                self.relays.hold(nodes, end_us / 1_000_000)
+                for index in nodes:
+                    self._nodes[index].process.suspend(fault.duration.mean_us)
                 self.trace.count("pauses")
+            case s.SlowHost() | s.ClockStep() | s.FaultyLeader():
+                ends = [self._start_host_fault(self._nodes[index], fault) for index in nodes]
+                await trio.sleep(seconds)
+                for end in ends:
+                    end()
             case s.Crash():
                 for index in nodes:
                     self._crash(self._nodes[index])
@@ -365,6 +394,41 @@ class NodeTierRun:
                     self.network.heal_links,
                 )  # fmt: skip
 
+    def _start_host_fault(
+        self, node: _Node, fault: s.SlowHost | s.ClockStep | s.FaultyLeader
+    ) -> Callable[[], None]:
+        """Start a fault on one node, and return the function that ends it."""
+        process, clock = node.process, node.process.clock
+        match fault:
+            case s.SlowHost(cpu=cpu, write=write):
+                process.cpu_us, process.write_us = cpu.us, write.us
+                return lambda: self._restore_speed(node)
+            case s.ClockStep(step=step) if step.ms:
+                clock.shift(step.ms)
+                return lambda: clock.shift(-step.ms)
+            case s.ClockStep():
+                clock.freeze(self._now_ms())
+                return lambda: clock.thaw(self._now_ms())
+            case s.FaultyLeader():
+                peers = [PeerId(other.index) for other in self._nodes if other is not node]
+                key = self._keys[node.index].consensus
+                node.set_attack(LeaderAttack(fault, key, peers, partial(self._send_later, node)))
+                return lambda: node.set_attack(None)
+
+    def _restore_speed(self, node: _Node) -> None:
+        settings = self.scenario.nodes
+        node.process.cpu_us, node.process.write_us = settings.cpu.us, settings.write.us
+
+    def _send_later(self, node: _Node, delay_us: int, send: Send[PeerId]) -> None:
+        runtime = node.runtime
+
+        def send_now() -> None:
+            if runtime is not None and node.runtime is runtime:
+                runtime.mesh.send(send.to, send.frame)
+                runtime.mesh.flush()
+
+        self.network.at(self.network.now_us + delay_us, send_now)
+
     def _create_skew(self, index: int, fault: s.VersionChange) -> VersionSkew:
         skew = VersionSkew(
             random.Random(f"{VERSION_SEED_LABEL} {self._run_label} {index} {self._now_ms()}"), fault
@@ -386,6 +450,7 @@ class NodeTierRun:
         self.trace.note(self._now_ms(), node.index, "crash", "power")
         self.network.kill(node.index)
         self.relays.disconnect([node.index])
+        node.process.resume()
         if node.scope is not None:
             node.scope.cancel()
 
@@ -406,6 +471,9 @@ class NodeTierRun:
         self.trace.note(self._now_ms(), -1, "heal")
         for node in self._nodes:
             node.restart.set()
+            node.process.resume()
+            self._restore_speed(node)
+            node.set_attack(None)
             node.skew = None
             if node.replica is not None:
                 node.replica.skew = None

@@ -60,12 +60,6 @@ class Relays:
             case _:
                 raise AssertionError(f"{fault} is not a known relay fault")
 
-    def hold(self, nodes: Sequence[int], until: float) -> None:
-        """Delay the traffic of `nodes` until the trio time `until`."""
-        for broker in self.brokers:
-            for node in nodes:
-                broker.hold(node, until)
-
     def disconnect(self, nodes: Sequence[int]) -> None:
         """Close all connections of `nodes`."""
         for broker in self.brokers:

@@ -276,7 +276,7 @@ async def test_proxy_breaks_connection_if_target_is_not_listening() -> None:
         ),
         ("[link]\nreorder = 0.1\n", "line 5: TCP hides reorder"),
         ('[[byzantine]]\nstrategy = "sync-liar"\n', "line 4: Byzantine nodes need tier core"),
-        ('[clocks]\noffset = "1s"\n', "line 4: clock offsets and drift need tier core"),
+        ('[clocks]\noffset = "1s"\n', "line 4: clock offsets need tier core or node"),
         ('[nodes]\nwrite = "1ms"\n', "line 4: slow processors and disks need tier core"),
         ("[nodes]\ncount = 17\n", "line 5: 17 node processes exceed the limit of 16"),
         ("[nodes]\ncount = 8\ntable_size = 4\n", "line 6: tier process supports only one table"),

@@ -1,0 +1,79 @@
+"""The `faulty-leader` fault: a full node misbehaves in the views that it leads, and votes as usual.
+
+The node's replica stays honest. Only the frames between the replica and its runtime are changed.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from consensus.crypto.signing import Domain, Signer, sign_envelope
+from consensus.encoding import digest, encode
+from consensus.protocol.effects import Send
+from consensus.protocol.messages import (
+    Body,
+    FrameType,
+    Header,
+    Proposal,
+    VoteKind,
+    block_hash,
+    frame,
+    vote_payload,
+)
+from netsim.byzantine.consensus_attacks import read_proposal, read_vote
+from netsim.scenario.schema import FaultyLeader
+from node.replica.effects import PeerId, ReplicaEffect
+from node.replica.replica import Replica
+
+
+@dataclass(frozen=True, slots=True)
+class LeaderAttack:
+    """Changes the frames of one node as a `faulty-leader` fault specifies.
+
+    Attributes:
+        fault: The behavior, and the delay of a slow leader.
+        key: The node's consensus key in the first epoch.
+        peers: The slots of the other members.
+        send_later: Sends a frame after a number of microseconds.
+    """
+
+    fault: FaultyLeader
+    key: Signer
+    peers: Sequence[PeerId]
+    send_later: Callable[[int, Send[PeerId]], None]
+
+    def accepts(self, data: bytes) -> bool:
+        """Return False for a received frame that the replica must not see."""
+        return self.fault.behavior != "censoring" or data[0] != FrameType.ACTION
+
+    def rewrite(
+        self, replica: Replica, effects: Sequence[ReplicaEffect]
+    ) -> Iterator[ReplicaEffect]:
+        """Yield a replica's effects, with its own proposals withheld, delayed or replaced."""
+        for effect in effects:
+            if not isinstance(effect, Send) or self.fault.behavior == "censoring":
+                yield effect
+                continue
+            block, vote = read_proposal(effect.frame), read_vote(effect.frame)
+            is_notarize_vote = vote is not None and vote.kind == VoteKind.NOTARIZE
+            view = block[0].view if block else vote.view if vote and is_notarize_vote else None
+            if view is None or replica.validators.leader(view) != replica.engine.me:
+                yield effect
+            elif self.fault.behavior == "slow":
+                self.send_later(self.fault.delay.us, effect)
+            elif block is not None and self.fault.behavior != "silent":
+                yield from self._forge(effect.to, *block)
+
+    def _forge(self, to: PeerId | None, header: Header, body: Body) -> Iterator[Send[PeerId]]:
+        """Yield a signed proposal for each receiver: an invalid one, or one of two versions."""
+        for position, peer in enumerate(self.peers):
+            if to not in {None, peer}:
+                continue
+            if self.fault.behavior == "invalid":
+                forged = encode(replace(header, state_root=digest("wrong", b"")))
+            else:
+                forged = encode(replace(header, time_ms=header.time_ms + position % 2))
+            payload = vote_payload(VoteKind.NOTARIZE, header.epoch, header.view, block_hash(forged))
+            vote = sign_envelope(self.key, Domain.VOTE, header.chain_id, payload)
+            yield Send(peer, frame(FrameType.PROPOSAL, Proposal(forged, encode(body), vote)))
