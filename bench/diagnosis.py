@@ -1,0 +1,272 @@
+"""Measure how often `bitcraps log` names the fault that the simulator injected.
+
+Full nodes play in virtual time and write ordinary recordings. For each seed, there is one table for
+each kind of fault, one without a fault, and some with two overlapping faults. The summary of each
+table's recordings is compared with the injected faults.
+
+A fault has *delayed play* if it took a node down or paused it, or if any player waited a second or
+more for an action or a roll. The simulator decides this, not the summary. A fault is *named* if an
+incident that overlaps it in time has its kind, its nodes and its sides.
+
+    python -m bench.diagnosis --seeds 0..9
+    python -m bench.diagnosis --seeds 3 --only crash+slow-disk --dir runs/diagnosis --verbose
+"""
+
+import argparse
+import math
+import multiprocessing
+import os
+import random
+import shutil
+import statistics
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from bench.diagnosis_cases import FAULT_KINDS, Fault, draw_case
+from netsim.model.host import WALL_MS_START
+from netsim.runner.simulate import simulate
+from netsim.scenario.schema import parse_scenario
+from node.analysis.incidents import Kind
+from node.analysis.sources import find_sources
+from node.analysis.summary import summarize_recordings, summary_to_dict
+
+NO_FAULT = "none"
+TRUTH_FILE = "truth.json"
+COLUMNS = (
+    "Fault", "Runs", "Delayed play", "Named, of these", "Named, of all", "Healthy node blamed",
+    "Extra incident", "Start error", "End error",
+)  # fmt: skip
+
+
+class Truth(msgspec.Struct, frozen=True):
+    """What the simulator knows about a run."""
+
+    faults: tuple[Fault, ...]
+    has_delayed_play: bool
+
+
+class Reported(msgspec.Struct, frozen=True):
+    """The compared fields of an incident in `bitcraps log --json`. Times are Unix milliseconds."""
+
+    kind: Kind
+    slots: tuple[int, ...]
+    start: int
+    end: int | None
+    text: str
+    sides: tuple[tuple[str, ...], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Score:
+    """The comparison of one run's summary with the truth.
+
+    Attributes:
+        name: The kinds of the faults joined by "+", or `NO_FAULT`.
+        seed: The seed of the case and of its run.
+        truth: The injected faults.
+        matches: For each fault, the incident that names it, or None.
+        extras: The other incidents, except those of unknown cause.
+        unknowns: The incidents for which the summary says that the recordings cannot tell.
+    """
+
+    name: str
+    seed: int
+    truth: Truth
+    matches: tuple[Reported | None, ...]
+    extras: tuple[Reported, ...]
+    unknowns: tuple[Reported, ...]
+
+    @property
+    def is_named(self) -> bool:
+        """True if the summary names every fault."""
+        return None not in self.matches
+
+    @property
+    def blames_healthy_node(self) -> bool:
+        """True if an incident names a node that no fault affected."""
+        faulty = {node for fault in self.truth.faults for node in fault.nodes}
+        return any(not faulty.issuperset(incident.slots) for incident in self.extras)
+
+    @property
+    def is_correct(self) -> bool:
+        """True if there is no extra incident, and no fault that delayed play is missing."""
+        return not self.extras and (self.is_named or not self.truth.has_delayed_play)
+
+    def describe(self) -> str:
+        """Return the faults and the incidents, with their times in seconds of the run."""
+        delay = "delayed play" if self.truth.has_delayed_play else "no delay"
+        lines = [f"{self.name}-{self.seed}: {delay}{', BLAMED' * self.blames_healthy_node}"]
+        for fault, match in zip(self.truth.faults, self.matches, strict=True):
+            lines.append(
+                f"  {'named ' if match else 'MISSED'} {fault.kind} {fault.sides or fault.nodes} "
+                f"{_format_period(fault.start_ms, fault.end_ms)} {fault.variant}"
+            )
+        for incident in (*self.extras, *self.unknowns):
+            period = _format_period(incident.start, incident.end, WALL_MS_START)
+            lines.append(f"  extra  {incident.kind} {incident.slots} {period} {incident.text}")
+        return "\n".join(lines)
+
+
+def _format_period(start_ms: int, end_ms: int | None, origin_ms: int = 0) -> str:
+    end = "" if end_ms is None else f"{(end_ms - origin_ms) / 1_000:.1f}"
+    return f"{(start_ms - origin_ms) / 1_000:.1f}..{end}"
+
+
+def record_case(name: str, seed: int, directory: Path) -> None:
+    """Simulate a case. Write its nodes' data directories, scenario and truth to `directory`."""
+    case = draw_case([] if name == NO_FAULT else [Kind(kind) for kind in name.split("+")], seed)
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    (directory / "scenario.toml").write_text(case.scenario, encoding="utf-8")
+    scenario = parse_scenario(case.scenario)
+    outcome, _ = simulate(scenario, seed, until_ms=case.until_ms, directory=directory)
+    assert not outcome.violations, f"{name}-{seed}: {outcome.violations}"
+    has_delayed_play = any(outcome.counters.get(key) for key in ("long_waits", "crashes", "pauses"))
+    (directory / TRUTH_FILE).write_bytes(msgspec.json.encode(Truth(case.faults, has_delayed_play)))
+
+
+def score_case(name: str, seed: int, root: Path, *, replay: bool = False) -> Score:
+    """Compare a case's summary with the truth. The case is simulated unless `root` has it.
+
+    With `replay`, the summary ignores the reports that the nodes saved.
+    """
+    directory = root / f"{name}-{seed}"
+    if not (directory / TRUTH_FILE).exists():
+        record_case(name, seed, directory)
+    truth = msgspec.json.decode((directory / TRUTH_FILE).read_bytes(), type=Truth)
+    summary = summarize_recordings(find_sources([directory]), force_replay=replay)
+    incidents = msgspec.convert(summary_to_dict(summary)["incidents"], list[Reported])
+    return compare(name, seed, truth, incidents)
+
+
+def compare(name: str, seed: int, truth: Truth, incidents: Sequence[Reported]) -> Score:
+    """Match each fault with the first incident that names it."""
+    matches = tuple(
+        next((incident for incident in incidents if _names(incident, fault)), None)
+        for fault in truth.faults
+    )
+    rest = [incident for incident in incidents if all(incident is not match for match in matches)]
+    unknowns = tuple(item for item in rest if item.kind is Kind.UNKNOWN and not item.slots)
+    extras = tuple(incident for incident in rest if incident not in unknowns)
+    return Score(name, seed, truth, matches, extras, unknowns)
+
+
+def _names(incident: Reported, fault: Fault) -> bool:
+    sides = [sorted(side) for side in incident.sides]
+    true_sides = [[f"player {node}" for node in side] for side in fault.sides]
+    if fault.kind is Kind.PARTITION:
+        sides, true_sides = sorted(sides), sorted(true_sides)
+    return (
+        (incident.kind, tuple(sorted(incident.slots)), sides)
+        == (fault.kind, fault.nodes, true_sides)
+        and (fault.end_ms is None or incident.start - WALL_MS_START <= fault.end_ms)
+        and (incident.end is None or incident.end - WALL_MS_START >= fault.start_ms)
+    )
+
+
+def case_names(seed: int, pairs: int) -> list[str]:
+    """Return the cases of a seed: no fault, each fault alone, and `pairs` random pairs."""
+    rng = random.Random(f"pairs {seed}")
+    drawn = ["+".join(rng.sample(FAULT_KINDS, 2)) for _ in range(pairs)]
+    return list(dict.fromkeys((NO_FAULT, *map(str, FAULT_KINDS), *drawn)))
+
+
+def format_table(scores: Sequence[Score]) -> str:
+    """Return the results as a Markdown table. The errors are medians over the named faults."""
+    groups = {
+        **{str(kind): [score for score in scores if score.name == kind] for kind in FAULT_KINDS},
+        "all single faults": [score for score in scores if len(score.matches) == 1],
+        "pairs, both named": [score for score in scores if len(score.matches) == 2],
+        "no fault": [score for score in scores if not score.matches],
+    }
+    rows = [(label, *_format_cells(group)) for label, group in groups.items() if group]
+    return "\n".join(f"| {' | '.join(row)} |" for row in (COLUMNS, ["---"] * len(COLUMNS), *rows))
+
+
+def _format_cells(scores: Sequence[Score]) -> Iterator[str]:
+    delayed = [score for score in scores if score.truth.has_delayed_play]
+    yield from (str(len(scores)), str(len(delayed)))
+    for group in (delayed, scores):
+        named = sum(score.is_named for score in group)
+        yield f"{named} ({named / len(group):.0%})" if group and group[0].matches else "-"
+    yield str(sum(score.blames_healthy_node for score in scores))
+    yield str(sum(bool(score.extras) for score in scores))
+    found = [
+        (fault, match)
+        for score in scores
+        for fault, match in zip(score.truth.faults, score.matches, strict=True)
+        if match is not None
+    ]
+    for times in (
+        [(fault.start_ms, match.start) for fault, match in found],
+        [(fault.end_ms, match.end) for fault, match in found],
+    ):
+        errors_ms = [
+            abs(reported_ms - WALL_MS_START - true_ms)
+            for true_ms, reported_ms in times
+            if true_ms is not None and reported_ms is not None
+        ]
+        yield f"{statistics.median(errors_ms) / 1_000:.1f} s" if errors_ms else "-"
+
+
+def _parse_seeds(text: str) -> range:
+    first, _, last = text.partition("..")
+    return range(int(first), int(last or first) + 1)
+
+
+def _score_in_time(
+    case: tuple[str, int], root: Path, until: float, *, replay: bool
+) -> Score | None:
+    return score_case(*case, root, replay=replay) if time.monotonic() < until else None
+
+
+def main() -> None:
+    """Run the cases that the command line selects, and print the table of results."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("--seeds", type=_parse_seeds, default="0..9", help="a seed, or an inclusive range A..B")
+    add("--pairs", type=int, default=3, help="pairs of faults for each seed")
+    add("--only", nargs="+", metavar="CASE", help="cases such as crash, none or pause+slow-disk")
+    add("--dir", type=Path, help="keep the data directories here, and reuse those that exist")
+    add("--replay", action="store_true", help="ignore the reports that the nodes saved")
+    add("--seconds", type=float, default=math.inf, help="start no case after this time")
+    add("--jobs", type=int, default=os.cpu_count(), help="worker processes")
+    add("--verbose", action="store_true", help="describe every case, not only the wrong ones")
+    add("--json", action="store_true", help="print the score of each case instead of the table")
+    options = parser.parse_args()
+    cases = [
+        (name, seed)
+        for seed in options.seeds
+        for name in options.only or case_names(seed, options.pairs)
+    ]
+    scores = []
+    with (
+        tempfile.TemporaryDirectory(prefix="bitcraps-") as temporary,
+        ProcessPoolExecutor(options.jobs, multiprocessing.get_context("spawn")) as pool,
+    ):
+        run = partial(
+            _score_in_time,
+            root=options.dir or Path(temporary),
+            until=time.monotonic() + options.seconds,
+            replay=options.replay,
+        )
+        for score in filter(None, pool.map(run, cases)):
+            scores.append(score)
+            if not options.json and (options.verbose or not score.is_correct):
+                print(score.describe(), flush=True)
+    print(
+        msgspec.json.encode({"scores": scores}).decode() if options.json else format_table(scores)
+    )
+
+
+if __name__ == "__main__":
+    main()
