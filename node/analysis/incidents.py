@@ -2,9 +2,10 @@
 
 import enum
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 
+from node.analysis.traffic import Traffic
 from node.recording.run_summary import NodeReport
 from node.views.next_game import join_names
 
@@ -60,6 +61,8 @@ class Table:
 
     reports: Sequence[NodeReport]
     live: Sequence[bool]
+    traffic: Mapping[int, Traffic] = field(default_factory=dict)
+    """The timing of each recorded member's messages and disk writes, by slot."""
 
     @cached_property
     def names(self) -> tuple[str, ...]:

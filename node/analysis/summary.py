@@ -9,6 +9,7 @@ from node.analysis.incidents import Incident, Table
 from node.analysis.run_summaries import node_reports, slow_validators
 from node.analysis.sources import Recording
 from node.analysis.time_format import format_duration, format_time, local_time
+from node.analysis.traffic import Traffic, read_traffic
 from node.errors import OperatorError
 from node.recording.run_summary import LOST, STOPPED, NodeReport, NodeRun, Stall
 from node.storage.files import is_locked
@@ -92,11 +93,25 @@ def summarize_recordings(
         raise OperatorError("; ".join(gaps) or "nothing was recorded in that period")
     # A recording that is cut off by `until_ms` has not ended abnormally.
     live = [until_ms is not None or is_locked(source.data_dir) for source, _ in recorded]
-    summary = summarize([report for _, report in recorded], live)
+    # If a member has several recordings, the longest one replaces the others.
+    recorded_by_length = sorted(
+        recorded, key=lambda pair: pair[1].runs[-1].until_ms - pair[1].runs[0].since_ms
+    )
+    source_of = {
+        report.me: source for source, report in recorded_by_length if report.me is not None
+    }
+    traffic = {
+        slot: read_traffic(source_of[slot], since_ms, until_ms) for slot in sorted(source_of)
+    }
+    summary = summarize([report for _, report in recorded], live, traffic)
     return replace(summary, gaps=tuple(f"gap       {gap}" for gap in gaps))
 
 
-def summarize(reports: Sequence[NodeReport], live: Sequence[bool]) -> RecordingSummary:
+def summarize(
+    reports: Sequence[NodeReport],
+    live: Sequence[bool],
+    traffic: Mapping[int, Traffic] | None = None,
+) -> RecordingSummary:
     """Summarize the reports of one or more nodes; `live[i]` is True if node i still runs."""
     names = max((report.names for report in reports), key=len)
     incidents: list[Event] = []
@@ -128,7 +143,7 @@ def summarize(reports: Sequence[NodeReport], live: Sequence[bool]) -> RecordingS
             for run in report.runs
         )
     )
-    causes = tuple(find_incidents(Table(reports, live)))
+    causes = tuple(find_incidents(Table(reports, live, traffic or {})))
     return RecordingSummary(
         _header_lines(reports, names),
         causes,

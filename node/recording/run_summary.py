@@ -130,6 +130,8 @@ class NodeReport(msgspec.Struct, array_like=True):
     halt_reason: str = ""
     gaps: list[str] = []
     """Descriptions of the parts of the recording that could not be read or replayed."""
+    leaders: dict[int, tuple[int, ...]] = {}
+    """For each epoch, the slots of the leaders of views 0, 1 and so on. The order then repeats."""
 
     def extend(self, later: "NodeReport", *, same_process: bool) -> None:
         """Merge the report of the same node's next run into this report."""
@@ -160,6 +162,7 @@ class NodeReport(msgspec.Struct, array_like=True):
             self.late_ms[slot] = self.late_ms.get(slot, Counter()) + late_ms
         self.faults += later.faults
         self.gaps += later.gaps
+        self.leaders = {**self.leaders, **later.leaders}
         self.halt_reason = later.halt_reason or self.halt_reason
         if later.names:
             self.me, self.names = later.me, later.names
@@ -196,6 +199,7 @@ def is_valid_report(report: NodeReport) -> bool:
     slots = {
         *report.validators, *report.offline, *report.linked_ms, *report.slow_rounds_by_slot,
         *report.late_ms, *(slot for slot, _ in report.faults),
+        *(slot for order in report.leaders.values() for slot in order),
     }  # fmt: skip
     return all(validate_name("nickname", name) is None for name in report.names) and all(
         0 <= slot < len(report.names) for slot in slots
@@ -372,6 +376,11 @@ class RunObserver:
             [],
             0,
         )
+        if (epoch := replica.final.membership.epoch) not in report.leaders:
+            leader = replica.validators.leader
+            report.leaders[epoch] = tuple(
+                validators[leader(view)] for view in range(len(validators))
+            )
         timing = replica.engine.timing
         if timing.longest_round_trip_ms >= SLOW_ROUND_TRIP_MS:
             self._record_slow_validators(validators, timing.round_trips_ms())

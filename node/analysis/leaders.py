@@ -1,0 +1,215 @@
+"""Detect leaders that withhold, delay, corrupt or censor their blocks, or that equivocate.
+
+A view also fails if an honest leader is offline, slow or behind. A leader is therefore accused only
+if the other nodes show that its links were up and that it voted promptly in the neighboring views.
+The leader's own recording is not used, because a Byzantine node can write anything into it.
+"""
+
+import enum
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from consensus.protocol.messages import DRAFT_BYTES_MAX, VoteKind
+from consensus.protocol.validators import faults_tolerated
+from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.slow_nodes import split_where
+from node.analysis.traffic import ReceivedBlock, Traffic, ViewId, ViewLog
+from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS
+
+PROMPT_MS = 250
+"""A peer voted promptly if its vote arrived at most this long after the node's own vote."""
+LATE_BLOCK_MS = 100
+"""A block is late if it took this much longer than `LAG_FACTOR` times its leader's vote lag."""
+LAG_FACTOR = 3
+"""An action and the block that contains it take about twice as long as a vote."""
+SILENT_MS = 1_000 * (IDLE_TIMEOUT_SECONDS + 2 * PING_SECONDS)
+"""If a link stays up for this long without a frame, the peer runs and its pings arrive."""
+FAILED_TURNS_MIN = 3
+"""A leader must fail in this many of its views in a row, unless one failure is conclusive."""
+GOOD_TURNS_MAX = 4
+"""This many of a leader's views in a row without a failure end an incident."""
+WITNESSES_MIN = 2
+"""The recordings that must agree before a leader is named. A single one may be the liar's."""
+
+
+class _Failure(enum.Enum):
+    """What a leader did wrong in a view. The value describes it for a reader."""
+
+    EQUIVOCATED = "signed two different blocks"
+    SPLIT = "sent different blocks to different nodes"
+    INVALID = "proposed an invalid block"
+    SILENT = "sent nothing although its links were up"
+    WITHHELD = "proposed no block although it voted promptly for other blocks"
+    DELAYED = "proposed late although it voted promptly for other blocks"
+    CENSORED = "left out a pending action that the next leader included"
+
+
+_CONCLUSIVE = frozenset({_Failure.EQUIVOCATED, _Failure.INVALID})
+
+
+class _Turn(NamedTuple):
+    """One view of a leader. `failure` is None if the leader cannot be blamed for anything."""
+
+    ms: int
+    failure: _Failure | None
+    witnesses: tuple[int, ...]
+
+
+def find_byzantine_leaders(table: Table) -> Iterator[Incident]:
+    """Yield the periods in which a leader broke the protocol in its views."""
+    episodes = [
+        (leader, failed)
+        for leader, turns in _turns_by_leader(table).items()
+        for failed in _episodes(turns)
+    ]
+    for leader, failed in episodes:
+        start_ms, end_ms = failed[0].ms, failed[-1].ms
+        accused = {
+            other for other, turns in episodes if turns[0].ms <= end_ms and turns[-1].ms >= start_ms
+        }
+        is_conclusive = any(turn.failure in _CONCLUSIVE for turn in failed)
+        # If more leaders fail than can be Byzantine, they share some other cause.
+        if not is_conclusive and len(accused) > max(faults_tolerated(len(table.validators)), 1):
+            continue
+        witnesses = sorted({slot for turn in failed for slot in turn.witnesses})
+        counts = Counter(turn.failure for turn in failed if turn.failure is not None)
+        details = "; ".join(
+            f"in {count:,} view{'s' * (count != 1)} it {failure.value}"
+            for failure, count in counts.most_common()
+        )
+        name, seen_by = table.name(leader), table.join(witnesses)
+        if len(witnesses) >= WITNESSES_MIN:
+            text = f"{name}'s node misbehaved as leader, as recorded by {seen_by}: {details}"
+            yield Incident(Kind.BYZANTINE_LEADER, (leader,), start_ms, end_ms, text)
+        else:
+            text = (
+                f"only the recording of {seen_by} shows that {name}'s node misbehaved as leader "
+                f"({details}); another player's recording is needed to confirm it"
+            )
+            yield Incident(Kind.UNKNOWN, (), start_ms, end_ms, text)
+
+
+def _episodes(turns: Sequence[_Turn]) -> Iterator[list[_Turn]]:
+    """Yield the failed turns of each period in which a leader failed too often for chance."""
+    failed = [index for index, turn in enumerate(turns) if turn.failure is not None]
+    for indices in split_where(failed, lambda group, index: index - group[-1] > GOOD_TURNS_MAX):
+        streaks = split_where(indices, lambda streak, index: index > streak[-1] + 1)
+        if max(map(len, streaks)) >= FAILED_TURNS_MIN or any(
+            turns[index].failure in _CONCLUSIVE for index in indices
+        ):
+            yield [turns[index] for index in indices]
+
+
+def _turns_by_leader(table: Table) -> dict[int, list[_Turn]]:
+    """Judge each view in which a recorded node other than the leader voted."""
+    orders = {epoch: order for report in table.reports for epoch, order in report.leaders.items()}
+    rejected = {
+        (slot, peer)
+        for slot, report in table.recorded.items()
+        for peer, fault in report.faults
+        if "proposal" in fault
+    }
+    turns = defaultdict(list)
+    for view_id in sorted({view_id for node in table.traffic.values() for view_id in node.views}):
+        epoch, view = view_id
+        if not (order := orders.get(epoch)):
+            continue
+        leader = order[view % len(order)]
+        witnesses = {
+            slot: _Witness(node, view_id, leader, len(order), (slot, leader) in rejected)
+            for slot, node in table.traffic.items()
+            if slot != leader and view_id in node.views and node.views[view_id].own_votes
+        }
+        if witnesses:
+            turns[leader].append(_judge(witnesses))
+    return turns
+
+
+def _judge(witnesses: Mapping[int, "_Witness"]) -> _Turn:
+    """Combine the nodes' accounts of one view. Unless the blocks differ, they must all agree."""
+    ms = min(witness.voted_ms for witness in witnesses.values())
+    blocks = {slot: witness.block for slot, witness in witnesses.items() if witness.block}
+    headers = [header for block in blocks.values() for header in block.headers.items()]
+    if len({header for header, is_signed in headers if is_signed}) > 1:
+        return _Turn(ms, _Failure.EQUIVOCATED, tuple(blocks))
+    if len({header for header, _ in headers}) > 1:  # An honest leader can crash after a draft.
+        return _Turn(ms, _Failure.SPLIT, tuple(blocks))
+    failures = {witness.failure() for witness in witnesses.values()}
+    return _Turn(ms, failures.pop() if len(failures) == 1 else None, tuple(witnesses))
+
+
+class _Witness(NamedTuple):
+    """One node's account of a view in which it voted and another node was the leader."""
+
+    traffic: Traffic
+    view_id: ViewId
+    leader: int
+    validators: int
+    has_rejected_leader: bool
+    """True if the node reported an invalid proposal from this leader at any time."""
+
+    @property
+    def block(self) -> ReceivedBlock | None:
+        return self._log().blocks.get(self.leader)
+
+    @property
+    def voted_ms(self) -> int:
+        return min(self._log().own_votes.values())
+
+    def failure(self) -> _Failure | None:
+        """Return what this node saw the leader do wrong, or None."""
+        block, own_votes = self.block, self._log().own_votes
+        has_refused = own_votes.keys() == {VoteKind.NULLIFY}
+        if block and has_refused and self.has_rejected_leader and block.ms <= self.voted_ms:
+            return _Failure.INVALID
+        if block is None and self._is_leader_silent():
+            return _Failure.SILENT
+        lag_ms = self._vote_lag_ms()
+        if lag_ms is None or lag_ms > PROMPT_MS:
+            return None
+        if block is None:
+            return _Failure.WITHHELD if has_refused else None
+        if block.size > DRAFT_BYTES_MAX:  # It may be full, and it takes long to send.
+            return None
+        return self._failure_of_block(block, LATE_BLOCK_MS + LAG_FACTOR * lag_ms)
+
+    def _failure_of_block(self, block: ReceivedBlock, allowed_ms: int) -> _Failure | None:
+        # A node enters a view when it votes to finalize the previous one.
+        entered_ms = self._log(-1).own_votes.get(VoteKind.FINALIZE)
+        due_ms = self._log().own_votes.get(VoteKind.NULLIFY, block.ms)
+        if entered_ms is not None and block.action_ms is not None:
+            due_ms = min(due_ms, max(entered_ms, block.action_ms))
+        if block.ms - due_ms > allowed_ms:
+            return _Failure.DELAYED
+        if block.omitted_ms is not None and (
+            block.is_empty or block.ms - block.omitted_ms > allowed_ms
+        ):
+            return _Failure.CENSORED
+        return None
+
+    def _log(self, offset: int = 0) -> ViewLog:
+        epoch, view = self.view_id
+        return self.traffic.views.get((epoch, view + offset)) or ViewLog()
+
+    def _is_leader_silent(self) -> bool:
+        ms = self.voted_ms
+        return any(
+            self.traffic.is_linked(self.leader, *period)
+            and not self.traffic.has_frames_from(self.leader, *period)
+            for period in ((ms - SILENT_MS, ms), (ms, ms + SILENT_MS))
+        )
+
+    def _vote_lag_ms(self) -> int | None:
+        """Return how long after this node the leader voted for the previous and the next block.
+
+        The result is the longer of the two times, or None if the leader missed either vote.
+        """
+        lags_ms = [0]
+        for direction in (-1, 1):
+            logs = (self._log(direction * distance) for distance in range(1, self.validators))
+            log = next((log for log in logs if VoteKind.NOTARIZE in log.own_votes), None)
+            if log is None or self.leader not in log.votes:
+                return None
+            lags_ms.append(log.votes[self.leader] - log.own_votes[VoteKind.NOTARIZE])
+        return max(lags_ms)

@@ -1,0 +1,259 @@
+"""Read from a recording when a node signed and received each vote, block and action.
+
+The detectors of slow nodes and of Byzantine leaders compare these times between nodes. Reading them
+needs no replay, because a recording contains every received frame and every signed message.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import NamedTuple, TypeAlias
+
+from consensus.crypto.signing import SIGNATURE_BYTES, Domain, parse_envelope
+from consensus.encoding import DecodeError, decode_as
+from consensus.protocol.messages import (
+    Body,
+    Draft,
+    FrameType,
+    Header,
+    Proposal,
+    parse_frame,
+    parse_vote,
+)
+from consensus.protocol.timing import CLOCK_STEP_MS_MAX
+from node.analysis.sources import Recording
+from node.recording.entries import TIME_MS_MAX, Input, InputKind, RunStart
+
+CLOCK_PERIOD_MS = 600_000
+"""Longest use of one `Stamp.clock`. Two clocks drift apart by up to 60 ms in this time."""
+
+ViewId: TypeAlias = tuple[int, int]
+"""An epoch and a view in it."""
+Period: TypeAlias = tuple[int, int]
+"""The start and the end of a period, in Unix ms."""
+
+_VOTE, _ACTION = int(FrameType.VOTE), int(FrameType.ACTION)
+_LINK_KINDS = frozenset({InputKind.PEER_UP, InputKind.PEER_DOWN})
+_BLOCK_TYPES = frozenset({int(FrameType.DRAFT), int(FrameType.PROPOSAL)})
+
+
+class Stamp(NamedTuple):
+    """A time in Unix ms. Two stamps of a node with the same `clock` differ by the elapsed time."""
+
+    ms: int
+    clock: int
+
+
+@dataclass(slots=True)
+class ReceivedBlock:
+    """The proposals that one node received from one peer for one view.
+
+    Attributes:
+        ms: When the first of them arrived.
+        size: The size of its body in bytes.
+        authors: The key ids of the players that have an action in it.
+        is_empty: True if it has no actions and no system items.
+        action_ms: When the node first had one of its actions, or None if it had none of them.
+        headers: Each distinct header, and whether it came with the sender's vote.
+        omitted_ms: When the node first had an action that only this block left out, if any.
+    """
+
+    ms: int
+    size: int
+    authors: frozenset[bytes]
+    is_empty: bool
+    action_ms: int | None
+    headers: dict[bytes, bool] = field(default_factory=dict)
+    omitted_ms: int | None = None
+
+
+@dataclass(slots=True)
+class ViewLog:
+    """What one node signed and received in one view.
+
+    Attributes:
+        own_votes: When the node signed each `VoteKind`.
+        votes: When the first vote arrived from each peer, by slot.
+        blocks: The proposals from each peer, by slot.
+    """
+
+    own_votes: dict[int, int] = field(default_factory=dict)
+    votes: dict[int, int] = field(default_factory=dict)
+    blocks: dict[int, ReceivedBlock] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class Traffic:
+    """The timing of one node's messages and disk writes. Peers are identified by slot.
+
+    Attributes:
+        signed: When the node signed each of its votes, by signature, oldest first.
+        received: When each vote first arrived from each peer, by signature.
+        views: The votes and proposals of each view.
+        frames_ms: The arrival times of all frames from each peer.
+        links: The periods in which the link to each peer was up.
+        slow_syncs: The periods in which a write to the disk blocked the node.
+    """
+
+    signed: dict[bytes, Stamp] = field(default_factory=dict)
+    received: dict[int, dict[bytes, Stamp]] = field(default_factory=lambda: defaultdict(dict))
+    views: dict[ViewId, ViewLog] = field(default_factory=lambda: defaultdict(ViewLog))
+    frames_ms: dict[int, list[int]] = field(default_factory=lambda: defaultdict(list))
+    links: dict[int, list[Period]] = field(default_factory=lambda: defaultdict(list))
+    slow_syncs: list[Period] = field(default_factory=list)
+
+    def is_linked(self, peer: int, start_ms: int, end_ms: int) -> bool:
+        """Return True if one link to `peer` was up during the whole period."""
+        periods = self.links.get(peer, [])
+        index = bisect_right(periods, (start_ms, TIME_MS_MAX))
+        return index > 0 and periods[index - 1][1] >= end_ms
+
+    def has_frames_from(self, peer: int, start_ms: int, end_ms: int) -> bool:
+        """Return True if any frame arrived from `peer` in the period."""
+        times = self.frames_ms.get(peer, [])
+        return bisect_left(times, start_ms) < bisect_right(times, end_ms)
+
+    def blocked_ms(self, start_ms: int, end_ms: int) -> int:
+        """Return for how much of the period the node waited for slow writes."""
+        first = max(bisect_left(self.slow_syncs, (start_ms, 0)) - 1, 0)
+        syncs = self.slow_syncs[first : bisect_left(self.slow_syncs, (end_ms, 0))]
+        return sum(max(min(end, end_ms) - max(start, start_ms), 0) for start, end in syncs)
+
+
+def read_traffic(source: Recording, since_ms: int | None, until_ms: int | None) -> Traffic:
+    """Return the traffic in a recording for a range of times on the common timeline."""
+    reader = _TrafficReader()
+    for run in source.runs(since_ms, until_ms):
+        correct = run.clock.input_corrector()
+        for entry in run.read(until_ms):
+            if isinstance(entry, Input):
+                corrected = correct(entry)
+                if corrected.wall_ms >= (since_ms or 0) or entry.kind in _LINK_KINDS:
+                    reader.add(corrected)
+            elif not (isinstance(entry, RunStart) and entry.same_process):
+                reader.close_links()
+    reader.close_links()
+    return reader.traffic
+
+
+class _TrafficReader:
+    """Builds a `Traffic` from inputs. Malformed frames are skipped."""
+
+    def __init__(self) -> None:
+        self.traffic = Traffic()
+        self._now = Stamp(0, 0)
+        self._clock_start_ms = self._mono_offset_ms = 0
+        self._linked_ms: dict[int, int] = {}
+        self._action_ms: dict[bytes, int] = {}  # By signature; dropped when it is in a block.
+        self._last_blocks: list[ReceivedBlock] = []  # The last two, oldest first.
+
+    def add(self, entry: Input) -> None:
+        self._advance(entry.mono_ms, entry.wall_ms)
+        for value, frame in entry.arguments:
+            if entry.kind == InputKind.RECEIVE:
+                self.traffic.frames_ms[value].append(self._now.ms)
+                with suppress(DecodeError):
+                    self._on_frame(value, frame)
+            elif entry.kind == InputKind.PEER_UP:
+                self._linked_ms.setdefault(value, self._now.ms)
+            elif entry.kind == InputKind.PEER_DOWN:
+                self._close_link(value)
+            elif entry.kind == InputKind.SLOW_SYNC and self._now.ms + value < TIME_MS_MAX:
+                self._on_slow_sync(value)
+        for result in entry.results:
+            match result:
+                case (bytes(message), bytes(signature)) if len(signature) == SIGNATURE_BYTES:
+                    with suppress(DecodeError):
+                        self._on_signed(message, signature)
+                case _:
+                    pass
+
+    def close_links(self) -> None:
+        for peer in [*self._linked_ms]:
+            self._close_link(peer)
+
+    def _close_link(self, peer: int) -> None:
+        if peer in self._linked_ms:
+            self.traffic.links[peer].append((self._linked_ms.pop(peer), self._now.ms))
+
+    def _advance(self, mono_ms: int, ms: int) -> None:
+        """Follow the monotonic clock, and start a new `Stamp.clock` if it departs from `ms`."""
+        clock = self._now.clock
+        if (
+            abs(mono_ms + self._mono_offset_ms - ms) > CLOCK_STEP_MS_MAX
+            or ms - self._clock_start_ms > CLOCK_PERIOD_MS
+        ):
+            clock, self._clock_start_ms, self._mono_offset_ms = clock + 1, ms, ms - mono_ms
+        self._now = Stamp(mono_ms + self._mono_offset_ms, clock)
+
+    def _on_slow_sync(self, duration_ms: int) -> None:
+        syncs = self.traffic.slow_syncs
+        # All writes of one step are dated at the start of that step.
+        start_ms = max(self._now.ms, syncs[-1][1]) if syncs else self._now.ms
+        syncs.append((start_ms, start_ms + duration_ms))
+
+    def _on_signed(self, message: bytes, signature: bytes) -> None:
+        if message.startswith(bytes((Domain.VOTE,))):
+            vote = parse_vote(message[1:])
+            self.traffic.signed[signature] = self._now
+            self.traffic.views[vote.epoch, vote.view].own_votes[vote.kind] = self._now.ms
+        elif message.startswith(bytes((Domain.ACTION,))):
+            self._action_ms[signature] = self._now.ms
+
+    def _on_frame(self, peer: int, frame: bytes) -> None:
+        frame_type = frame[0] if frame else 0
+        if frame_type == _VOTE:
+            self._on_vote(peer, frame[1:])
+        elif frame_type == _ACTION:
+            self._action_ms.setdefault(frame[-SIGNATURE_BYTES:], self._now.ms)
+        elif frame_type in _BLOCK_TYPES:
+            _, proposal = parse_frame(frame)
+            assert isinstance(proposal, Proposal | Draft), "the frame type was checked"
+            self._on_proposal(peer, proposal)
+
+    def _on_vote(self, peer: int, data: bytes) -> None:
+        envelope = parse_envelope(data)
+        vote = parse_vote(envelope.payload)
+        self.traffic.received[peer].setdefault(envelope.signature, self._now)
+        self.traffic.views[vote.epoch, vote.view].votes.setdefault(peer, self._now.ms)
+
+    def _on_proposal(self, peer: int, proposal: Proposal | Draft) -> None:
+        header = decode_as(proposal.header, Header)
+        blocks = self.traffic.views[header.epoch, header.view].blocks
+        if peer not in blocks:
+            blocks[peer] = self._read_block(proposal.body)
+        headers = blocks[peer].headers
+        headers[proposal.header] = isinstance(proposal, Proposal) or headers.get(
+            proposal.header, False
+        )
+
+    def _read_block(self, encoded_body: bytes) -> ReceivedBlock:
+        """Describe a new block, and mark the previous one if only that left out an action."""
+        body = decode_as(encoded_body, Body)
+        authors, waiting_ms = set(), []
+        for envelope in body.actions:
+            with suppress(DecodeError):
+                action = parse_envelope(envelope)
+                authors.add(action.kid)
+                if (ms := self._action_ms.pop(action.signature, None)) is not None:
+                    waiting_ms.append(ms)
+                    self._mark_omission(action.kid, ms)
+        block = ReceivedBlock(
+            self._now.ms,
+            len(encoded_body),
+            frozenset(authors),
+            not body.actions and not body.system,
+            min(waiting_ms, default=None),
+        )
+        self._last_blocks = [*self._last_blocks[-1:], block]
+        return block
+
+    def _mark_omission(self, author: bytes, action_ms: int) -> None:
+        # If two leaders in a row left the action out, its author was probably rate limited.
+        match self._last_blocks:
+            case [earlier, last] if earlier.ms < action_ms <= last.ms:
+                if author not in last.authors and last.omitted_ms is None:
+                    last.omitted_ms = action_ms
+            case _:
+                pass
