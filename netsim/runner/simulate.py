@@ -173,7 +173,9 @@ def _find_missing_coverage(scenario: Scenario, counters: Mapping[str, int]) -> l
 
 
 def _build_outcome(run: Run, result: RunResult, wall_seconds: float) -> Outcome:
-    missing = [*_find_missing_coverage(run.resolved, result.counters), *result.missing]
+    # A violation ends a run early, so the coverage that it lacks says nothing about the scenario.
+    missing = [] if result.violations else _find_missing_coverage(run.resolved, result.counters)
+    missing += result.missing
     if not result.done:
         missing.append("the end of the run")
     return Outcome(
