@@ -200,7 +200,10 @@ def test_every_shell_block_marked_for_testing_is_run_by_a_test() -> None:
         for path in DOCUMENTS
         for label, _ in TESTED_BLOCK.findall(read_text(path))
     }
-    assert labels == {("README.md", "friends")}
+    assert labels == {
+        ("README.md", "friends"),
+        ("docs/tutorials/first-simulation.md", "simulation"),  # tests/netsim/test_tutorial.py
+    }
     for path in DOCUMENTS:
         text = read_text(path)
         assert text.count("<!-- test:") == len(TESTED_BLOCK.findall(text)), relative_name(path)

@@ -63,7 +63,7 @@ _SUPPRESSED_TYPES = frozenset(
 
 
 class MemoryFlooder(HonestStrategy):
-    """Responds to every received frame with several junk frames of random types."""
+    """Tries to fill its peers' memory: it answers every frame with junk frames of random types."""
 
     def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
         """Drop the honest node's signed messages, which could conflict with the generated ones."""

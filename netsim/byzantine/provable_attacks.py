@@ -110,7 +110,10 @@ class DoubleVoter(HonestStrategy):
 
 
 class DoubleDealer(HonestStrategy):
-    """Creates two dealings per batch. A holder can receive both if a DEAL is retransmitted."""
+    """Signs two different dealings for the same batch of secrets.
+
+    A holder can receive both if a DEAL is retransmitted.
+    """
 
     def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
         """Replace half of the DEAL frames with shares of a second, conflicting batch of secrets."""

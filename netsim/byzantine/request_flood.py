@@ -34,7 +34,7 @@ FLOOD_TYPES = tuple(dict.fromkeys((*EXPENSIVE_TYPES, *JUNK_BUILDERS)))
 
 
 class RequestFlooder(MemoryFlooder):
-    """Floods all peers with requests. Like `MemoryFlooder`, it leaves no evidence."""
+    """Floods all peers with requests that are expensive to answer, and leaves no evidence."""
 
     def __init__(self) -> None:
         """Create the strategy. The flood starts with the node's first outgoing frame."""

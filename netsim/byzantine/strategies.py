@@ -277,7 +277,7 @@ def _action_frame(adversary: a.Adversary, seq: int, operations: object) -> bytes
 
 
 class Coalition:
-    """A colluding validator that equivocates together with the other coalition members."""
+    """Equivocates together with the other `coalition` nodes, and withholds its dice shares."""
 
     def __init__(self, members: Sequence[int]) -> None:
         """Create the strategy. `members` are the hosts of all colluding validators."""

@@ -25,7 +25,7 @@ COUNTERS: Mapping[str, str] = {
     "pauses": "Times that a node's process was suspended.",
     "resets": "Connections that were reset.",
     "long_waits": "Waits of a second or more for an action or a roll (node tier).",
-    "corruptions": "Messages in which the network flipped a bit, in the node and process tiers.",
+    "corruptions": "Messages in which the network flipped a bit, in the process tier.",
     "wipes": "Data directories that were erased, in the process tier.",
     "forks": "Tables whose chain more than f Byzantine validators forked.",
     "offenders_identified": "Validators that the evidence of a fork identified.",

@@ -177,7 +177,8 @@ class WorkloadSection(_Section, frozen=True):
     """The `[workload]` section: what the simulated players do. Faulty hosts have no player.
 
     Attributes:
-        kind: Whether the players play craps, bet without rolling, or do nothing.
+        kind: With `play`, the players play craps. With `bets-only`, they place and take down one
+            bet, and never roll. With `idle`, they do nothing.
         players: For `play`: the behaviors of the players at nodes 0, 1, 2 and so on. A list that is
             shorter than the table is repeated.
         think: The mean time between two decisions of a player.
@@ -231,7 +232,7 @@ class Fault(_Section, tag_field="kind", frozen=True):
 
 
 class DegradedLinks(Fault, tag="degraded-links", frozen=True):
-    """All links temporarily use these settings in place of those in `[link]`.
+    """The latency and the error rates of all links temporarily differ from those in `[link]`.
 
     Attributes:
         latency: The one-way delay of a message. The default is that of `[link]`.
@@ -560,7 +561,7 @@ AnyFault: TypeAlias = (
 
 
 class Byzantine(_Section, frozen=True):
-    """A `[[byzantine]]` entry: hosts that attack the protocol, in the core tier.
+    """A `[[byzantine]]` entry: hosts that attack the protocol.
 
     Attributes:
         strategy: The attack. If it is a list, one strategy is drawn for each host.

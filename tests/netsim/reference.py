@@ -1,0 +1,359 @@
+"""Generate `docs/reference/netsim.md` from the simulator's types, registries and docstrings.
+
+The description of a scenario key is its entry under `Attributes:` in the docstring of its class or
+of a base class. Types, limits and defaults come from the schema itself.
+"""
+
+import inspect
+import json
+import re
+import textwrap
+import typing
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+
+import click
+import msgspec
+from msgspec import inspect as types
+
+from netsim.__main__ import cli
+from netsim.byzantine.strategies import STRATEGIES
+from netsim.checkers.rules import RULES
+from netsim.cluster.players import BEHAVIORS
+from netsim.model.distributions import ClockJump, Duration, DurationDistribution, Offset, Window
+from netsim.model.topology import CITIES
+from netsim.runner.planted_bugs import BUGS
+from netsim.scenario import schema as s
+from netsim.scenario.counters import COUNTERS
+from netsim.scenario.plugin_file import PluginFile
+from node.game.craps.bets import CrapsBet
+
+LINE_CHARS = 120
+TIME_TYPES: Mapping[type, tuple[str, str]] = {
+    Duration: (
+        "duration",
+        'A number with a unit, such as `"250us"`, `"20ms"`, `"1.5s"`, `"2m"` or `"1h"`.',
+    ),
+    ClockJump: ("signed duration", 'A duration that may be negative, such as `"-90s"`.'),
+    DurationDistribution: (
+        "distribution",
+        'A duration, or one of `"uniform(5ms,20ms)"` (bounds), `"normal(1s,200ms)"` (mean and '
+        'standard deviation), `"lognormal(20ms,0.5)"` (median and standard deviation of the '
+        'logarithm) and `"exp(8s)"` (mean).',
+    ),
+    Offset: ("signed distribution", "A distribution whose durations may be negative."),
+    Window: (
+        "time or range",
+        'A time since the start, such as `"10s"`, or a range such as `"2s..20s"` from which the '
+        "seed draws one.",
+    ),
+}
+"""The name and the syntax of each type of time."""
+HEADER = """\
+# netsim reference
+
+<!-- Generated from the code. To update it: python -m pytest tests/netsim/test_reference.py --rewrite -->
+
+This page lists everything that a scenario can contain, and every name that `netsim` prints. To get started, follow
+[Your first simulation](../tutorials/first-simulation.md). The [simulator guide](../netsim.md) explains how the parts
+work together, and [Extend netsim](../how-to/extend-netsim.md) shows how to add strategies, invariants and behaviors."""  # noqa: E501  (documents have longer lines)
+
+
+def generate_reference() -> str:
+    """Return the reference as Markdown.
+
+    Raises:
+        ValueError: An entry has no description, or a docstring describes a key that does not exist.
+    """
+    chapters = {
+        "Commands": _commands(cli, "netsim"),
+        "Scenario keys": _scenario_keys(),
+        "Faults": _faults(),
+        "Byzantine strategies": _registry(
+            "Use these names for `strategy` in a [`[[byzantine]]`](#byzantine) entry.", STRATEGIES
+        ),
+        "Player behaviors": _registry(
+            "Use these names for `players` under [`[workload]`](#workload).", BEHAVIORS
+        ),
+        "Invariants": _invariants(),
+        "Coverage counters": _counters(),
+        "Planted bugs": _planted_bugs(),
+        "Built-in scenarios": _builtin_scenarios(),
+    }
+    blocks = [HEADER, "\n".join(f"- {_link(title)}" for title in chapters)]
+    for title, chapter in chapters.items():
+        blocks += [f"## {title}", *chapter]
+    return "\n\n".join(blocks) + "\n"
+
+
+# Chapters. Each function yields Markdown blocks.
+
+
+def _commands(group: click.Group, prefix: str) -> Iterator[str]:
+    for name, command in sorted(group.commands.items()):
+        if isinstance(command, click.Group):
+            yield from _commands(command, f"{prefix} {name}")
+            continue
+        context = click.Context(command)
+        usage = [word for word in command.collect_usage_pieces(context) if word != "[OPTIONS]"]
+        yield f"### `{' '.join((prefix, name, *usage))}`"
+        yield from _paragraphs(name, command.help)
+        options = [each for each in command.params if isinstance(each, click.Option)]
+        if options:
+            yield _table(("Option", "Meaning"), map(_option_row, options))
+
+
+def _option_row(option: click.Option) -> tuple[str, str]:
+    value = option.metavar or option.type.name.split()[0].upper()
+    if isinstance(option.type, click.Choice):
+        value = "|".join(option.type.choices)
+    usage = option.opts[0] if option.is_flag else f"{option.opts[0]} {value}"
+    default = f" The default is `{option.default}`." if option.show_default else ""
+    return f"`{usage}`", f"{option.help}{default}" if option.help else ""
+
+
+def _scenario_keys() -> Iterator[str]:
+    yield _wrap(
+        "A scenario is a TOML file. Only `name` is required. Nodes, tables and relays are numbered "
+        "from 0. The simulator rejects an unknown key, an invalid value, or a feature that the "
+        "[tier](../netsim.md#choose-a-tier) lacks, and prints the line number and the reason."
+    )
+    yield "Times are strings of the following types:"
+    yield _table(("Type", "Syntax"), TIME_TYPES.values())
+    sections: dict[str, type[msgspec.Struct]] = {}
+    top_level = []
+    for field in _fields(s.Scenario):
+        match field.type:
+            case types.StructType(cls=section):
+                sections[f"[{field.encode_name}]"] = section
+            case types.VarTupleType(item_type=types.StructType(cls=section)):
+                sections[f"[[{field.encode_name}]]"] = section
+            case _ if field.name != "fault":
+                top_level.append(field)
+    yield "### Top level"
+    yield "These keys must come before the first section."
+    yield key_table(s.Scenario, top_level)
+    for heading, section in sections.items():
+        yield f"### `{heading}`"
+        first, *rest = _paragraphs(heading, section.__doc__)
+        summary = " ".join(first.split()).partition(": ")[2]  # The heading names the section.
+        yield from (_wrap(_sentence(summary)), *rest, key_table(section))
+        if section is s.TopologySection:
+            yield _wrap(f"The cities are {', '.join(f'`{city}`' for city in CITIES)}.")
+        elif section is s.ScriptedOperation:
+            kinds = (f"{bet.value} {bet.name.lower().replace('_', '-')}" for bet in CrapsBet)
+            yield _wrap(f"The kinds of [bets](../craps.md) are: {', '.join(kinds)}.")
+
+
+def _faults() -> Iterator[str]:
+    kinds = {str(kind.__struct_config__.tag): kind for kind in typing.get_args(s.AnyFault)}
+    common = [*_fields(s.Fault), *(field for field in _fields(s.Pause) if field.name == "nodes")]
+    yield "Each `[[fault]]` entry needs a `kind`:"
+    yield _table(
+        ("Kind", "Tiers", "Effect"),
+        (
+            (_link(f"`{tag}`"), ", ".join(_tiers_of(tag)), _summary(kind))
+            for tag, kind in kinds.items()
+        ),
+    )
+    yield "The kinds share these keys:"
+    yield key_table(s.Pause, common)
+    for tag, kind in kinds.items():
+        yield f"### `{tag}`"
+        yield from _paragraphs(tag, kind.__doc__)
+        fields = _fields(kind)
+        notes = []
+        if any(field.name == "nodes" for field in fields):
+            notes.append("Select the targets with `nodes`.")
+        if kind.counts_as_faulty:
+            notes.append("They count toward the limit `faulty` under [`[nodes]`](#nodes).")
+        if notes:
+            yield " ".join(notes)
+        if own := [field for field in fields if field not in common]:
+            yield key_table(kind, own)
+
+
+def _tiers_of(tag: str) -> Iterator[str]:
+    """Yield the tiers in which the simulator accepts some scenario with this kind of fault."""
+    for tier in typing.get_args(s.Tier):
+        text = f'name = "x"\ntier = "{tier}"\n[[fault]]\nkind = "{tag}"\nat = "1s"\n'
+        for prerequisite in ("", "[relays]\ncount = 1", "[nodes]\nnewcomers = 1"):
+            with suppress(s.ScenarioError):
+                s.parse_scenario(text + prerequisite)
+                yield tier
+                break
+
+
+def _registry(introduction: str, classes: Mapping[str, type]) -> Iterator[str]:
+    yield _wrap(introduction)
+    yield _table(
+        ("Name", "Behavior"), ((f"`{name}`", _summary(classes[name])) for name in sorted(classes))
+    )
+
+
+def _invariants() -> Iterator[str]:
+    yield _wrap(
+        "Each violation message starts with the name of the rule that failed. Some rules belong to "
+        "one tier or to a stress test. The numbered ones come from the "
+        "[specification](../protocol.md#71-safety)."
+    )
+    names = sorted(RULES)
+    yield _table(("Rule", "Requirement"), ((f"`{name}`", RULES[name]) for name in names))
+
+
+def _counters() -> Iterator[str]:
+    yield _wrap(
+        "A run prints the counters that are not zero, summed over its tables. To require one, list "
+        "it in [`[expect]`](#expect). The node and process tiers keep only some of them."
+    )
+    names = sorted(COUNTERS)
+    yield _table(("Counter", "What it counts"), ((f"`{name}`", COUNTERS[name]) for name in names))
+
+
+def _planted_bugs() -> Iterator[str]:
+    yield _wrap(
+        "`netsim selftest` plants each of these bugs in the node code, and must detect it within "
+        "the given number of seeds of a suitable scenario. You can also "
+        "[plant one in your own runs](../tutorials/first-simulation.md#3-find-a-bug)."
+    )
+    yield _table(
+        ("Name", "Seeds", "Bug"),
+        ((f"`{bug.name}`", str(bug.seeds), _sentence(bug.description)) for bug in BUGS),
+    )
+
+
+def _builtin_scenarios() -> Iterator[str]:
+    yield "`netsim run NAME` runs one of these scenarios, and `netsim show NAME` prints its file."
+    scenarios = {name: s.load_scenario(name) for name in s.list_builtin_scenarios()}
+    yield _table(
+        ("Name", "Tier", "Nodes", "Duration", "Description"),
+        (
+            (f"`{name}`", each.tier, _node_counts(each), str(each.duration), each.description)
+            for name, each in scenarios.items()
+        ),
+    )
+
+
+def _node_counts(scenario: s.Scenario) -> str:
+    sizes = scenario.swarm.table_sizes or (scenario.table_size,)
+    counts = (size * scenario.table_count for size in (min(sizes), max(sizes)))
+    return " to ".join(f"{count:,}" for count in dict.fromkeys(counts))
+
+
+# Keys.
+
+
+def key_table(section: type[msgspec.Struct], fields: Sequence[types.Field] | None = None) -> str:
+    """Return the table of a section's keys, or only of `fields`. See `generate_reference`."""
+    names = {field.name for field in _fields(section)}
+    if unknown := _attributes(section).keys() - names:
+        raise ValueError(f"{section.__name__} describes keys that it lacks: {sorted(unknown)}")
+    meanings = {
+        name: text for base in reversed(section.__mro__) for name, text in _attributes(base).items()
+    }
+    return _table(
+        ("Key", "Type", "Default", "Meaning"),
+        (
+            (
+                f"`{field.encode_name}`",
+                _type_name(field.type),
+                _default(field),
+                meanings.get(field.name, ""),
+            )
+            for field in fields or _fields(section)
+        ),
+    )
+
+
+def _fields(section: type[msgspec.Struct]) -> Sequence[types.Field]:
+    info = types.type_info(section)
+    assert isinstance(info, types.StructType)
+    return info.fields
+
+
+def _attributes(owner: type) -> dict[str, str]:
+    """Return the entries under `Attributes:` in the class's own docstring."""
+    block = inspect.cleandoc(owner.__doc__ or "").partition("\nAttributes:\n")[2]
+    entries = re.findall(r"^    (\w+): (.*(?:\n {8}.*)*)", block, re.MULTILINE)
+    return {name: " ".join(text.split()) for name, text in entries}
+
+
+def _default(field: types.Field) -> str:
+    if field.required:
+        return "required"
+    if field.default is None:
+        return "not set"
+    return f"`{json.dumps(field.default, default=str)}`"
+
+
+def _type_name(info: types.Type) -> str:
+    match info:
+        case types.BoolType():
+            name = "boolean"
+        case types.StrType(max_length=limit):
+            name = f"string of up to {limit} characters" if limit else "string"
+        case types.IntType() | types.FloatType():
+            name = _number_name(info)
+        case types.LiteralType(values=values):
+            *others, last = (f"`{json.dumps(value)}`" for value in values)
+            name = f"{', '.join(others)} or {last}" if others else last
+        case types.UnionType(types=choices):
+            name = ", or ".join(_type_name(each) for each in choices if each != types.NoneType())
+        case types.VarTupleType(item_type=item):
+            name = f"list of {_plural(item)}"
+        case types.TupleType(item_types=(first, second)) if first == second:
+            name = f"two {_plural(first)}"
+        case types.CustomType(cls=custom):
+            name = "string" if custom is PluginFile else TIME_TYPES[custom][0]
+        case _:
+            raise ValueError(f"the reference has no name for the type {info}")
+    return name
+
+
+def _plural(info: types.Type) -> str:
+    return re.sub(r"^\w+", r"\g<0>s", _type_name(info))
+
+
+def _number_name(info: types.IntType | types.FloatType) -> str:
+    low = f"from {info.ge:,}" if info.ge is not None else f"above {info.gt:,}"
+    if isinstance(info, types.IntType):
+        name, high = "integer", info.le if info.lt is None else info.lt - 1
+        return f"{name} {low}" if high is None else f"{name} {low} to {high:,}"
+    return f"number {low}{'' if info.gt is None else ', up'} to {info.le:,}"
+
+
+# Markdown.
+
+
+def _paragraphs(name: str, docstring: str | None) -> list[str]:
+    """Return the paragraphs of a docstring that precede `Attributes:`."""
+    text = inspect.cleandoc(docstring or "").partition("\nAttributes:\n")[0].strip()
+    if not text:
+        raise ValueError(f"{name} has no description")
+    return [_wrap(paragraph) for paragraph in text.split("\n\n")]
+
+
+def _summary(owner: type) -> str:
+    return " ".join(_paragraphs(owner.__name__, owner.__doc__)[0].split())
+
+
+def _sentence(text: str) -> str:
+    return text and f"{text[0].upper()}{text[1:].removesuffix('.')}."
+
+
+def _wrap(text: str) -> str:
+    words = " ".join(text.split())
+    return textwrap.fill(words, LINE_CHARS, break_long_words=False, break_on_hyphens=False)
+
+
+def _link(heading: str) -> str:
+    return f"[{heading}](#{heading.strip('`').lower().replace(' ', '-')})"
+
+
+def _table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    lines = [f"| {' | '.join(header)} |", "|---" * len(header) + "|"]
+    for row in rows:
+        if not all(row):
+            raise ValueError(f"{row[0]} has no description")
+        lines.append("| " + " | ".join(cell.replace("|", r"\|") for cell in row) + " |")
+    return "\n".join(lines)
