@@ -13,6 +13,7 @@ incident that overlaps it in time has its kind, its nodes and its sides.
 """
 
 import argparse
+import gc
 import math
 import multiprocessing
 import os
@@ -221,6 +222,11 @@ def _parse_seeds(text: str) -> range:
     return range(int(first), int(last or first) + 1)
 
 
+def _start_worker() -> None:
+    """Collect garbage rarely, which saves CPU time in the simulation."""
+    gc.set_threshold(100_000)
+
+
 def _score_in_time(
     case: tuple[str, int], root: Path, until: float, *, replay: bool
 ) -> Score | None:
@@ -251,7 +257,9 @@ def main() -> None:
     scores = []
     with (
         tempfile.TemporaryDirectory(prefix="bitcraps-") as temporary,
-        ProcessPoolExecutor(options.jobs, multiprocessing.get_context("spawn")) as pool,
+        ProcessPoolExecutor(
+            options.jobs, multiprocessing.get_context("spawn"), _start_worker
+        ) as pool,
     ):
         run = partial(
             _score_in_time,
