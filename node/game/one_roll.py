@@ -242,6 +242,11 @@ class OneRollRules:
         name = "" if line is None else line.name
         return _MESSAGES[refusal.code].format(*refusal.values, bet=name, game=self.name)
 
+    @property
+    def bet_keys(self) -> AbstractSet[BetKey]:
+        """The key of every bet of the game."""
+        return self._lines.keys()
+
     def bet_name(self, key: BetKey) -> str:
         """Return the command that makes this bet, without the amount."""
         return self._lines[key].name

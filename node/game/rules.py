@@ -16,7 +16,7 @@ the stake. A session can therefore update its total exposure by adding and subtr
 per bet.
 """
 
-from collections.abc import Hashable, Mapping, Sequence, Set as AbstractSet
+from collections.abc import Collection, Hashable, Mapping, Sequence, Set as AbstractSet
 from functools import lru_cache
 from typing import NamedTuple, Protocol, TypeAlias, final
 
@@ -215,6 +215,11 @@ class GameRules(Hashable, Protocol):
     @property
     def kind_names(self) -> Mapping[int, str]:
         """The display name of each kind of bet."""
+        ...
+
+    @property
+    def bet_keys(self) -> Collection[BetKey]:
+        """The key of every bet that a seat can hold. No two have the same `bet_name`."""
         ...
 
     @property

@@ -9,9 +9,10 @@ from node.client.web.app_server import JoinTableRequest, PracticeRequest, Resume
 from node.client.web.app_state import AppState
 from node.client.web.feed import BlockReply, PageState, RollReply
 from node.client.web.lobby import LobbyVisit, LobbyVisitReply
+from node.client.web.operations import OperationsRequest
 from node.client.web.reports import ReportReply
 from node.client.web.routes import API, OddsReply, OperationResult
-from node.client.web.server import GuestsReply, Operations
+from node.client.web.server import GuestsReply
 from node.group.new_table import TableForm, TableRequest
 from node.group.report import StandingsReport
 from node.runtime.control import (
@@ -69,7 +70,7 @@ _ENDPOINTS = (
     ),
     _Endpoint(
         "post /operations", "Submit operations and wait until each is final or refused.",
-        tuple[OperationResult, ...], Operations,
+        tuple[OperationResult, ...], OperationsRequest,
     ),
     _Endpoint("post /next-game", "Consent to the next game.", NextGameReply, NextGame),
     _Endpoint("post /decline", "Decline a join request.", DeclineReply, Decline),

@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Annotated
 
 import msgspec
 import trio
@@ -19,20 +18,12 @@ import trio
 from node.client.web.feed import TableFeed
 from node.client.web.guests import DEFAULT_GUEST_SEATS, GuestServer
 from node.client.web.http import EventStream, HttpServer, Request, Response
+from node.client.web.operations import decode_operations, needs_default_session, to_protocol
 from node.client.web.reports import route_reports
 from node.client.web.routes import BaseServer, error_response, json_response, query_parameter
 from node.errors import OperatorError
-from node.replica.mempool import AnyOperation
 from node.runtime.control import Decline, InviteReply, NextGame
 from node.runtime.guest_admission import check_guest_seats
-
-OPERATIONS_MAX = 64
-"""Maximum operations per request: more than the number of bets in any repeated layout."""
-
-Operations = Annotated[
-    tuple[AnyOperation, ...], msgspec.Meta(min_length=1, max_length=OPERATIONS_MAX)
-]
-_decode_operations = msgspec.json.Decoder(Operations).decode
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,11 +134,7 @@ class OwnerServer(BaseServer):
         """Handle the owner's routes: operations, invites and starting the guest server."""
         match request.method, path:
             case "POST", ["operations"]:
-                try:
-                    operations = _decode_operations(request.body)
-                except msgspec.DecodeError as error:
-                    return error_response(400, f"invalid operations: {error}")
-                return self.results_response(await self.feed.node.submit(operations))
+                return await self._submit(request.body)
             case _, ["report" | "standings" | "standings.csv" | "results", *_] if (
                 response := await route_reports(self.feed.node, request, path)
             ):
@@ -168,6 +155,21 @@ class OwnerServer(BaseServer):
                 return await self._host_guests(query_parameter(request, "seats"))
             case _:
                 return await super().route(request, path, viewer_key)
+
+    async def _submit(self, body: bytes) -> Response:
+        """Submit the named operations in `body`, or none of them if one is invalid."""
+        try:
+            named = decode_operations(body)
+        except OperatorError as error:
+            return error_response(400, str(error))
+        node, rules, session = self.feed.node, self.feed.rules, 0
+        if any(map(needs_default_session, named)):
+            session = max(0, (await node.view()).session)  # Sitting at 0 opens the first game.
+        try:
+            operations = [to_protocol(operation, rules, session) for operation in named]
+        except OperatorError as error:
+            return error_response(400, str(error))
+        return self.results_response(await node.submit(operations))
 
     async def _host_guests(self, seats_text: str) -> Response:
         """Start the guest server if necessary, and set its number of seats if one is given."""

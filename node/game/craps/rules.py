@@ -167,6 +167,7 @@ class CrapsRules:
             key: caps for key in ALL_KEYS if any((caps := board_caps(key))[POINT + 1 :])
         }
         self._line_minimum = params.line.minimum
+        self.bet_keys = ALL_KEYS.keys()
         self.history_dependent_bets = self._board_caps.keys()
         self._prizes = {key: _top_payout(params, key) for key in ALL_KEYS}
         self._rows: dict[tuple[Board | int, BetKey, int], _Row] = {}

@@ -53,6 +53,7 @@ class TinyGame:
         MOVE: "move",
         ACE: "ace",
     }
+    bet_keys = tuple(BetKey(kind, number) for kind in kind_names for number in range(7))
     bet_help: Sequence[tuple[str, str]] = ()
 
     def opening_board(self) -> Board:

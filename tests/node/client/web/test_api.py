@@ -41,6 +41,7 @@ def test_example_bot_in_api_docs_plays_a_game(address: str) -> None:
         check=False,
     )
     assert re.fullmatch(r"stack \d+\n", bot_run.stdout), bot_run.stderr
+    assert bot_run.stderr == ""  # Alone at the table, the bot is never refused.
 
 
 def http_status(url: str, headers: Mapping[str, str], data: bytes | None = None) -> int:
@@ -73,8 +74,10 @@ def http_status(url: str, headers: Mapping[str, str], data: bytes | None = None)
         ("api/v1/table", {}, None, 200),
         ("api/v1/table", {"Authorization": "Bearer x"}, None, 401),
         ("api/v1/table", {"Origin": "null"}, None, 403),
-        ("api/v1/operations", {"Authorization": ""}, b"[[9,0]]", 401),
-        ("api/v1/operations", {}, b"[[99,0]]", 400),
+        ("api/v1/operations", {"Authorization": ""}, b'{"op":"roll"}', 401),
+        ("api/v1/operations", {}, b"[[9,0]]", 400),
+        ("api/v1/operations", {}, b'{"op":"bet","bet":"lucky","amount":5}', 400),
+        ("api/v1/operations", {}, b'{"op":"unlock"}', 200),
         ("api/v1/operations", {}, b"[]", 400),
         ("api/v1/operations", {}, b"\xff", 400),
         ("api/v1/rolls/9999999999999", {}, None, 503),

@@ -13,13 +13,10 @@ from urllib.request import Request, urlopen
 
 import psutil
 import pytest
-from msgspec import to_builtins
 from playwright.sync_api import expect
 
 from node.cli.app import TOKEN_IDLE_MS_MAX
-from node.game.operations import Sit
 from node.replica.genesis import NO_INVITE, Join
-from node.replica.membership import EndGame
 from node.runtime.clock import wall_clock_ms
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir, saved_port
@@ -65,7 +62,7 @@ def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartAp
     anna.call("app/start", {})
     for app in apps:
         app.wait_for_stage("table")
-        app.call("operations", to_builtins([EndGame()]))
+        app.call("operations", {"op": "end_game"})
     first = anna.call("table")["chain"]
     for app in apps:
         app.wait_for_view(lambda view: view["ended"])
@@ -79,7 +76,7 @@ def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartAp
         assert any(chain.encode() in line for line in events)  # The guest server has moved too.
     urlopen(f"{api}join?{query}", join, timeout=TIMEOUT_SECONDS).close()
     ben.wait_for_view(lambda view: view["join_requests"] or len(view["players"]) > 2)
-    ben.call("operations", to_builtins([Sit(0)]))  # An approval would be final before this.
+    ben.call("operations", {"op": "sit"})  # An approval would be final before this.
     assert [request["approvals"] for request in ben.call("table")["view"]["join_requests"]] == [1]
 
 

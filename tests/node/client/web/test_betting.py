@@ -1,20 +1,21 @@
 """Tests of the rail and the bet sheets on chosen table states, in a browser without a node."""
 
+import json
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
+import msgspec
 import pytest
-from msgspec import Struct
 from playwright.sync_api import Browser, Locator, Page, expect
 
+from node.client.web.operations import decode_operations, to_protocol
 from node.game.craps.bet_names import bet_name
 from node.game.craps.bets import CrapsBet, bet_key
-from node.game.operations import PassDice, PlaceBet, PlaceBets, TakeDown, Working
 from node.views.table import BetView, PayoutView, RollView, TableView
 from tests.node.client.web.test_next_step import open_static_page, page_state
-from tests.node.view_fixtures import ANNA, BEN, CARLA, TABLE
+from tests.node.view_fixtures import ANNA, BEN, CARLA, RULES, TABLE
 
 SHOW_JS = """async (state) => {
   const { msUntil } = await import("/lib/api.js");
@@ -76,8 +77,27 @@ def sent_by(target: Locator) -> Any:
     return request.value.post_data_json
 
 
-def operation(record: type[Struct], *fields: object) -> list[object]:
-    return [record.__struct_config__.tag, TABLE.session, *fields]
+def operation(name: str, **fields: object) -> dict[str, object]:
+    return {"op": name, "session": TABLE.session, **fields}
+
+
+def test_guest_signs_what_the_node_signs_for_the_same_named_operation(show: Show) -> None:
+    page = show(table(bet(CrapsBet.COME, 10, 8), point=6))
+    named, signed = page.evaluate(
+        """async () => {
+          const { op, toProtocol } = await import("/lib/operations.js");
+          const named = [
+            op.sit(), op.leave(), op.bet("odds 8", 5), op.bets([["yo", 1], ["hop 1 2", 2]]),
+            op.reduce("place 6", 6), op.takeDown("come 8"), op.call("hard 4", true),
+            op.call("hard 4", false), op.passDice(), op.ready(), op.roll(), op.rebuy(),
+            op.admit({ join: "", stack: 1, replaces: [] }), op.remove(1), op.endGame(),
+            op.setLocked(true), op.setLocked(false), op.setPaused(true), op.setPaused(false),
+          ];
+          return [JSON.stringify(named), named.slice(0, 12).map(toProtocol)];
+        }"""
+    )
+    operations = [to_protocol(each, RULES, 0) for each in decode_operations(named.encode())]
+    assert json.loads(msgspec.json.encode(operations[:12])) == signed
 
 
 def test_tap_on_a_traveled_bet_offers_odds_and_the_second_tap_bets_the_maximum(show: Show) -> None:
@@ -87,10 +107,10 @@ def test_tap_on_a_traveled_bet_offers_odds_and_the_second_tap_bets_the_maximum(s
     expect(page.locator(".amounts button")).to_have_text(
         ["10 wins 12", "25 wins 30", "Max 50 wins 60"]
     )
-    assert sent_by(button(page, "Max 50")) == [operation(PlaceBet, CrapsBet.COME_ODDS, 8, 50)]
+    assert sent_by(button(page, "Max 50")) == [operation("bet", bet="odds 8", amount=50)]
     page.locator('[data-lane="4"]').click()
     expect(page.get_by_role("dialog", name="Lay odds on your Don’t Come 4")).to_be_visible()
-    assert sent_by(button(page, "Max")) == [operation(PlaceBet, CrapsBet.DONT_COME_ODDS, 4, 60)]
+    assert sent_by(button(page, "Max")) == [operation("bet", bet="layodds 4", amount=60)]
 
 
 def test_suggested_odds_pay_in_full_and_are_affordable(show: Show) -> None:
@@ -113,7 +133,7 @@ def test_shooter_without_a_line_bet_is_not_offered_the_roll(show: Show) -> None:
     expect(page.locator("#primary strong")).to_have_text("Bet 5 on Pass")
     expect(page.locator("#secondary")).to_have_text("Pass the dice")
     expect(show(as_shooter(rack=0)).locator("#primary strong")).to_have_text("Pass the dice")
-    assert sent_by(page.locator("#primary")) == [operation(PassDice)]
+    assert sent_by(page.locator("#primary")) == [operation("pass_dice")]
 
 
 def test_same_bets_leaves_out_what_the_player_cannot_afford(show: Show) -> None:
@@ -128,8 +148,8 @@ def test_same_bets_leaves_out_what_the_player_cannot_afford(show: Show) -> None:
 def test_combination_is_one_operation_with_the_amount_on_its_button(show: Show) -> None:
     page = show(table(bet(CrapsBet.PASS, 5), point=6))
     button(page, "More bets").click()
-    parts = [[CrapsBet.PLACE, 5, 5], [CrapsBet.PLACE, 8, 6], [CrapsBet.PLACE, 9, 5]]
-    assert sent_by(button(page, "Inside Bet 16")) == [operation(PlaceBets, parts)]
+    parts = [{"bet": f"place {number}", "amount": n} for number, n in ((5, 5), (8, 6), (9, 5))]
+    assert sent_by(button(page, "Inside Bet 16")) == [operation("bets", bets=parts)]
     for name in ("Horn", "C & E", "Hi-Lo", "Across"):
         expect(button(page, f"{name} Bet")).to_be_enabled()
 
@@ -138,7 +158,7 @@ def test_bets_off_turns_off_only_the_bets_that_allow_it(show: Show) -> None:
     page = show(table(bet(CrapsBet.PASS, 5), bet(CrapsBet.PLACE, 12, 8), point=6))
     button(page, "My bets").click()
     expect(button(page, "Bets on")).to_be_disabled()
-    assert sent_by(button(page, "Bets off")) == [operation(Working, CrapsBet.PLACE, 8, 2)]
+    assert sent_by(button(page, "Bets off")) == [operation("call", bet="place 8", working="off")]
 
 
 def test_gold_button_has_a_countdown_and_room_for_its_label(show: Show) -> None:
@@ -162,7 +182,7 @@ def test_double_tap_does_not_bet_on_what_a_sheet_covers_or_uncovers(show: Show) 
     page.on("request", lambda request: sent.extend(request.post_data_json or ()))
     tap_twice(button(page, "Max"), page.locator("#bet-field"))
     expect(page.locator(".my-chip.pending")).to_have_count(0)
-    assert sent == [operation(PlaceBet, CrapsBet.PASS_ODDS, 0, 20)]
+    assert sent == [operation("bet", bet="odds", amount=20)]
 
 
 def test_double_tap_takes_down_only_one_bet(show: Show) -> None:
@@ -172,17 +192,17 @@ def test_double_tap_takes_down_only_one_bet(show: Show) -> None:
     page.on("request", lambda request: sent.extend(request.post_data_json or ()))
     tap_twice(button(page, "Take down: Place 6"), button(page, "Take down: Place 8"))
     expect(button(page, "Take down:")).to_have_count(2)  # The refusal has arrived.
-    assert sent == [operation(TakeDown, CrapsBet.PLACE, 6)]
+    assert sent == [operation("take_down", bet="place 6")]
 
 
 def test_horn_beside_the_felt_places_the_bet(show: Show) -> None:
     page = show(table(point=0))
     page.set_viewport_size({"width": 1280, "height": 800})
     try:
-        [(tag, _, parts)] = sent_by(button(show(table(point=0)), "Horn"))
+        [sent] = sent_by(button(show(table(point=0)), "Horn"))
     finally:
         page.set_viewport_size({"width": 320, "height": 640})
-    assert (tag, len(parts)) == (PlaceBets.__struct_config__.tag, 4)
+    assert (sent["op"], len(sent["bets"])) == ("bets", 4)
 
 
 def test_tap_on_the_players_line_bet_offers_odds_once_the_point_is_set(show: Show) -> None:

@@ -6,7 +6,6 @@ import pytest
 from playwright.sync_api import Page, Route, expect
 
 from node.game.craps.rules import load_rules
-from node.game.operations import PlaceBet
 from node.runtime.inspection import dice_of
 from tests.node.client.web.conftest import play_one_roll
 
@@ -29,7 +28,7 @@ def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
     sit(page)
     primary, dice = page.locator("#primary"), page.locator("#history li")
     before, rolls = stack(page), dice.count()
-    operations: list[list[int]] = []
+    operations: list[dict[str, object]] = []
     page.on("request", lambda request: operations.extend(request.post_data_json or []))
     expect(primary).to_be_enabled()
     # The first tap bets 5 on Pass. The second would roll, but the tap guard ignores it.
@@ -38,7 +37,7 @@ def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
         chip = page.locator(f"#bet-{bet} .my-chip")
         expect(chip).to_have_text("5")
         expect(chip).not_to_have_class(re.compile("pending"))
-    assert {kind for kind, *_ in operations} == {PlaceBet.__struct_config__.tag}
+    assert {operation["op"] for operation in operations} == {"bet"}
     expect(page.locator(".stack strong")).to_have_text(f"{before - 10:,}")
     expect(primary).to_contain_text("Roll the dice")
     # The proof of a new roll must arrive with the event stream.

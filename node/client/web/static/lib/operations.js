@@ -1,4 +1,4 @@
-/** @file Builds operations (docs/protocol.md 11.8) and submits them, in batches if they queue up. */
+/** @file Builds operations (docs/api.md) and submits them, in batches if they queue up. */
 
 import { verifyResults } from "../screens/table/checks.js";
 import { TEXT } from "../screens/table/texts.js";
@@ -7,26 +7,51 @@ import { toast } from "./dialog.js";
 import * as guest from "./guest.js";
 import { game } from "./store.js";
 
-/** The operations in protocol form. `key` is a bet's [kind, number]. */
+const inGame = (name, fields = {}) => ({ op: name, session: Math.max(0, game.session), ...fields });
+
+/** The named operations of the HTTP API. `bet` is a bet's name. */
 export const op = {
-  sit: () => [2, Math.max(0, game.session)],
-  leave: () => [3, game.session],
-  bet: (key, amount) => [4, game.session, ...key, amount],
-  reduce: (key, amount) => [5, game.session, ...key, amount],
-  takeDown: (key) => [6, game.session, ...key],
-  working: (key, isOn) => [7, game.session, ...key, isOn ? 1 : 2],
-  passDice: () => [10, game.session],
-  /** Several bets, all or none. Each part is [kind, number, amount]. */
-  bets: (parts) => [15, game.session, parts],
-  ready: () => [8, game.session],
-  roll: () => [9, game.session],
-  rebuy: () => [16],
-  admit: ({ join, stack, replaces }) => [20, join, stack, replaces],
-  remove: (player) => [23, player],
-  endGame: () => [24],
-  setLocked: (isLocked) => [25, Number(isLocked)],
-  setPaused: (isPaused) => [26, Number(isPaused)],
+  sit: () => inGame("sit"),
+  leave: () => inGame("leave"),
+  bet: (bet, amount) => inGame("bet", { bet, amount }),
+  /** Several bets, all or none. Each stake is [bet, amount]. */
+  bets: (stakes) => inGame("bets", { bets: stakes.map(([bet, amount]) => ({ bet, amount })) }),
+  reduce: (bet, amount) => inGame("take_down", { bet, amount }),
+  takeDown: (bet) => inGame("take_down", { bet }),
+  call: (bet, isOn) => inGame("call", { bet, working: isOn ? "on" : "off" }),
+  passDice: () => inGame("pass_dice"),
+  ready: () => inGame("ready"),
+  roll: () => inGame("roll"),
+  rebuy: () => ({ op: "rebuy" }),
+  admit: ({ join, stack, replaces }) => ({ op: "admit", join, stack, replaces }),
+  remove: (player) => ({ op: "remove", player }),
+  endGame: () => ({ op: "end_game" }),
+  setLocked: (isLocked) => ({ op: isLocked ? "lock" : "unlock" }),
+  setPaused: (isPaused) => ({ op: isPaused ? "pause" : "resume" }),
 };
+
+const keyOf = (bet) => game.betKeys.get(bet);
+/** The operations that are open to guests, in the form that they sign (docs/protocol.md 11.8). */
+const PROTOCOL_FORMS = {
+  sit: ({ session }) => [2, session],
+  leave: ({ session }) => [3, session],
+  bet: ({ session, bet, amount }) => [4, session, ...keyOf(bet), amount],
+  take_down: ({ session, bet, amount }) =>
+    amount === undefined ? [6, session, ...keyOf(bet)] : [5, session, ...keyOf(bet), amount],
+  call: ({ session, bet, working }) => [7, session, ...keyOf(bet), working === "on" ? 1 : 2],
+  ready: ({ session }) => [8, session],
+  roll: ({ session }) => [9, session],
+  pass_dice: ({ session }) => [10, session],
+  bets: ({ session, bets }) => [
+    15,
+    session,
+    bets.map(({ bet, amount }) => [...keyOf(bet), amount]),
+  ],
+  rebuy: () => [16],
+};
+
+/** Return a named operation in the form that a guest signs. */
+export const toProtocol = (operation) => PROTOCOL_FORMS[operation.op](operation);
 
 let outbox = [];
 let isSending = false;
@@ -41,7 +66,7 @@ export function submit(operations) {
     return Promise.resolve(0);
   }
   return new Promise((resolve) => {
-    outbox.push({ operations, resolve });
+    outbox.push({ operations: isOwner ? operations : operations.map(toProtocol), resolve });
     if (!isSending) flushOutbox();
   });
 }

@@ -97,7 +97,7 @@ export function placeBet(name, amount) {
   if (n === requested)
     toast(fill(TEXT.placed, { n: stake + n, bet: describeBet(game, name)[0] }), true);
   else toast(fill(stake + n === area.max_bet ? TEXT.capped : TEXT.rounded, values));
-  return changeStakes([[name, n]], op.bet([area.kind, area.number], n));
+  return changeStakes([[name, n]], op.bet(name, n));
 }
 
 /** Bet the selected chip on a combination such as the horn. */
@@ -108,13 +108,12 @@ export function placeCombination(combination) {
   if (reason) return toast(reason);
   if (n > availableChips(game)) return toast(TEXT.notEnoughChips);
   toast(fill(TEXT.placed, { n, bet: combination.title }));
-  const parts = stakes.map(([name, chips]) => [...game.betKeys.get(name), chips]);
-  return changeStakes(stakes, op.bets(parts));
+  return changeStakes(stakes, op.bets(stakes));
 }
 
 /** Turn the named bets on or off for the coming rolls. */
 export async function callBets(names, isOn) {
-  if (await submit(names.map((name) => op.working(game.betKeys.get(name), isOn))))
+  if (await submit(names.map((name) => op.call(name, isOn))))
     toast(isOn ? TEXT.myBets.turnedOn : TEXT.myBets.turnedOff, true);
 }
 
@@ -122,11 +121,10 @@ export async function callBets(names, isOn) {
 export function takeDown(name, amount = Infinity) {
   const stake = game.displayedBets[name];
   if (!stake) return toast(TEXT.noBetHere);
-  const key = game.betKeys.get(name);
   toast(TEXT.takenDown, true);
   return amount < stake
-    ? changeStakes([[name, -amount]], op.reduce(key, amount))
-    : changeStakes([[name, -stake]], op.takeDown(key));
+    ? changeStakes([[name, -amount]], op.reduce(name, amount))
+    : changeStakes([[name, -stake]], op.takeDown(name));
 }
 
 export function repeatBets() {

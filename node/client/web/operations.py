@@ -1,0 +1,272 @@
+"""The named operations of `POST /operations`, and their translation to the protocol's form.
+
+A client names operations and bets, as in `{"op": "bet", "bet": "field", "amount": 10}`, so it needs
+none of the numbers of PROTOCOL 11.8. The docstrings and descriptions here become the OpenAPI file.
+"""
+
+import difflib
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Annotated, Literal, TypeAlias
+
+import msgspec
+from msgspec import Meta
+
+from node.errors import OperatorError
+from node.game import operations as game
+from node.game.registry import NUMBERS
+from node.game.rules import BetKey, GameRules
+from node.replica import membership
+from node.replica.mempool import AnyOperation
+
+OPERATIONS_MAX = 64
+"""Maximum operations per request: more than the number of bets in any repeated layout."""
+_BET_NAME_CHARS_MAX = 40
+_WORKING = {"default": 0, "on": 1, "off": 2}
+
+BetName = Annotated[
+    str,
+    Meta(
+        max_length=_BET_NAME_CHARS_MAX,
+        description="A `name` from the table's `betting_areas` or `bet_controls`.",
+        examples=["field", "place 6"],
+    ),
+]
+Chips = Annotated[game.Amount, Meta(description="A number of chips.")]
+
+
+class _Named(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", forbid_unknown_fields=True):
+    """Base class of the named operations."""
+
+
+class _InGame(_Named, frozen=True, kw_only=True):
+    """Base class of the operations that apply to one of the table's open games."""
+
+    session: Annotated[
+        game.Session | None,
+        Meta(description="The game, if several are open. The default is the view's `session`."),
+    ] = None
+
+
+class SitOperation(_InGame, frozen=True, tag="sit"):
+    """Take a seat. If no game is open, this opens one."""
+
+
+class LeaveOperation(_InGame, frozen=True, tag="leave"):
+    """Give up the seat. Contract bets stay up, and all other bets return to the stack."""
+
+
+class BetOperation(_InGame, frozen=True, tag="bet"):
+    """Make a bet, or add chips to a bet that is already up."""
+
+    bet: BetName
+    amount: Chips
+
+
+class BetPart(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """One of several bets that are made together."""
+
+    bet: BetName
+    amount: Chips
+
+
+class BetsOperation(_InGame, frozen=True, tag="bets"):
+    """Make several bets, such as the parts of a combination. Either all are accepted or none."""
+
+    bets: Annotated[tuple[BetPart, ...], Meta(min_length=1, max_length=game.PARTS_MAX)]
+
+
+class TakeDownOperation(_InGame, frozen=True, tag="take_down"):
+    """Take `amount` chips off a bet. Without `amount`, take down the whole bet."""
+
+    bet: BetName
+    amount: Chips | None = None
+
+
+class CallOperation(_InGame, frozen=True, tag="call"):
+    """Call a bet on or off for the coming rolls, or restore the game's default."""
+
+    bet: BetName
+    working: Literal["on", "off", "default"]
+
+
+class ReadyOperation(_InGame, frozen=True, tag="ready"):
+    """Declare that the player has finished betting for the next roll."""
+
+
+class RollOperation(_InGame, frozen=True, tag="roll"):
+    """Roll the dice, which closes the betting. Only the shooter may do this."""
+
+
+class PassDiceOperation(_InGame, frozen=True, tag="pass_dice"):
+    """Pass the dice to the next player."""
+
+
+class FinishGameOperation(_InGame, frozen=True, tag="finish_game"):
+    """Close a game that has no seated players and no bets. The table stays open."""
+
+
+class OpenGameOperation(_Named, frozen=True, tag="open_game"):
+    """Open another game at the table. It appears in the view's `games`."""
+
+
+class RebuyOperation(_Named, frozen=True, tag="rebuy"):
+    """Top the player's chips up to the buy-in."""
+
+
+class FundOperation(_Named, frozen=True, tag="fund"):
+    """Move chips from the stack into the bank, at a table whose bank the players fund."""
+
+    amount: Chips
+
+
+class WithdrawOperation(_Named, frozen=True, tag="withdraw"):
+    """Move chips from the player's share of the bank back to the stack."""
+
+    amount: Chips
+
+
+class AdmitOperation(_Named, frozen=True, tag="admit"):
+    """Approve a request to join. Copy the fields from its entry in the view's `join_requests`."""
+
+    join: Annotated[bytes, Meta(max_length=membership.JOIN_BYTES_MAX)]
+    stack: Chips
+    replaces: membership.OptionalSlot = ()
+
+
+class RemoveOperation(_Named, frozen=True, tag="remove"):
+    """Vote to remove a player permanently. `player` is an index into the view's `players`."""
+
+    player: membership.Slot
+
+
+class EndGameOperation(_Named, frozen=True, tag="end_game"):
+    """Vote to end play at the whole table. It takes a majority of the validators."""
+
+
+class LockOperation(_Named, frozen=True, tag="lock"):
+    """Stop admitting new players."""
+
+
+class UnlockOperation(_Named, frozen=True, tag="unlock"):
+    """Admit new players again."""
+
+
+class PauseOperation(_Named, frozen=True, tag="pause"):
+    """Pause all games at the table."""
+
+
+class ResumeOperation(_Named, frozen=True, tag="resume"):
+    """Resume play after a pause."""
+
+
+_GameOperation: TypeAlias = (
+    SitOperation | LeaveOperation | BetOperation | BetsOperation | TakeDownOperation
+    | CallOperation | ReadyOperation | RollOperation | PassDiceOperation | FinishGameOperation
+)  # fmt: skip
+_TableOperation: TypeAlias = (
+    OpenGameOperation | RebuyOperation | FundOperation | WithdrawOperation | AdmitOperation
+    | RemoveOperation | EndGameOperation | LockOperation | UnlockOperation | PauseOperation
+    | ResumeOperation
+)  # fmt: skip
+NamedOperation: TypeAlias = _GameOperation | _TableOperation
+OperationsRequest: TypeAlias = (
+    NamedOperation
+    | Annotated[tuple[NamedOperation, ...], Meta(min_length=1, max_length=OPERATIONS_MAX)]
+)
+"""The body of `POST /operations`: one operation, or several that are applied in order."""
+_decode = msgspec.json.Decoder(OperationsRequest).decode
+
+
+def decode_operations(body: bytes) -> tuple[NamedOperation, ...]:
+    """Decode a request's JSON body. Raises `OperatorError` if it is not an `OperationsRequest`."""
+    try:
+        request: OperationsRequest = _decode(body)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise OperatorError(
+            f"invalid operations: {str(error)[:200]}; send an object such as "
+            '{"op": "ready"}, or a list of them (see docs/api.md)'
+        ) from None
+    return request if isinstance(request, tuple) else (request,)
+
+
+def needs_default_session(operation: NamedOperation) -> bool:
+    """Return True if the operation applies to a game and does not say to which."""
+    return isinstance(operation, _InGame) and operation.session is None
+
+
+def to_protocol(operation: NamedOperation, rules: GameRules, default_session: int) -> AnyOperation:
+    """Return the operation that the node signs. The table decides whether it is allowed now.
+
+    Raises:
+        OperatorError: The operation names a bet that the game does not have.
+    """
+    if isinstance(operation, _InGame):
+        session = default_session if operation.session is None else operation.session
+        return _game_operation(operation, rules, session)
+    return _table_operation(operation, rules)
+
+
+def _game_operation(operation: _GameOperation, rules: GameRules, session: int) -> AnyOperation:
+    match operation:
+        case SitOperation():
+            return game.Sit(session)
+        case LeaveOperation():
+            return game.Leave(session)
+        case BetOperation(bet=bet, amount=amount):
+            return game.PlaceBet(session, *_key_of(bet, rules), amount)
+        case BetsOperation(bets=parts):
+            return game.place(session, [(_key_of(part.bet, rules), part.amount) for part in parts])
+        case TakeDownOperation(bet=bet, amount=amount):
+            key = _key_of(bet, rules)
+            if amount is None:
+                return game.TakeDown(session, *key)
+            return game.Reduce(session, *key, amount)
+        case CallOperation(bet=bet, working=working):
+            return game.Working(session, *_key_of(bet, rules), _WORKING[working])
+        case ReadyOperation():
+            return game.Ready(session)
+        case RollOperation():
+            return game.Roll(session)
+        case PassDiceOperation():
+            return game.PassDice(session)
+        case FinishGameOperation():
+            return game.Finish(session)
+
+
+def _table_operation(operation: _TableOperation, rules: GameRules) -> AnyOperation:
+    match operation:
+        case OpenGameOperation():
+            return game.CreateSession(NUMBERS[rules.name])
+        case RebuyOperation():
+            return game.Rebuy()
+        case FundOperation(amount=amount):
+            return game.Fund(amount)
+        case WithdrawOperation(amount=amount):
+            return game.Withdraw(amount)
+        case AdmitOperation(join=join, stack=stack, replaces=replaces):
+            return membership.Admit(join, stack, replaces)
+        case RemoveOperation(player=player):
+            return membership.Remove(player)
+        case EndGameOperation():
+            return membership.EndGame()
+        case LockOperation() | UnlockOperation():
+            return membership.SetLocked(int(isinstance(operation, LockOperation)))
+        case PauseOperation() | ResumeOperation():
+            return game.SetPaused(int(isinstance(operation, PauseOperation)))
+
+
+@lru_cache(maxsize=8)
+def _keys_by_name(rules: GameRules) -> Mapping[str, BetKey]:
+    return {rules.bet_name(key): key for key in rules.bet_keys}
+
+
+def _key_of(name: str, rules: GameRules) -> BetKey:
+    keys = _keys_by_name(rules)
+    if name not in keys:
+        similar = difflib.get_close_matches(name.lower(), keys, 1)
+        raise OperatorError(
+            f"{rules.name} has no bet {name!r}: use a name from the table's `betting_areas`"
+            + "".join(f", such as {match!r}" for match in similar)
+        )
+    return keys[name]
