@@ -25,7 +25,7 @@ from node.cli.options import (
     read_invite,
     unlock,
 )
-from node.cli.play import ReadLine, SeatOptions, check_strategy, keyboard, run_seat, seat_options
+from node.cli.play import ReadLine, SeatOptions, keyboard, run_seat, seat_options
 from node.cli.seating import (
     LocalPlayer,
     NewTable,
@@ -41,6 +41,7 @@ from node.cli.table_options import (
     table_options,
 )
 from node.client.status_text import as_sentence
+from node.client.strategies import check_strategy
 from node.errors import OperatorError
 from node.game.params import decode_params
 from node.game.registry import rules_of_table

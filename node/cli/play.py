@@ -14,7 +14,7 @@ import click
 import trio
 
 from node.cli.bluetooth import bluetooth_option, open_bluetooth
-from node.cli.lifecycle import run_until_ended
+from node.cli.lifecycle import run_until_ended, unwrap_operator_error
 from node.cli.options import (
     command_text,
     data_option,
@@ -29,9 +29,10 @@ from node.cli.web import add_gateway, guests_option, new_guest_server, page_opti
 from node.client.commands import LINE_CHARS_MAX
 from node.client.play import AutoApprover, Bot, Terminal, agree_to_offers
 from node.client.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts
-from node.client.strategies import STRATEGIES
+from node.client.strategies import STRATEGIES, check_strategy, find_strategy, is_strategy_file
 from node.client.strategies.moves import Strategy
-from node.errors import NodeEndedError, OperatorError, install_hint
+from node.client.strategies.user_file import StrategyError, check_strategy_file
+from node.errors import NodeEndedError, OperatorError, install_hint, printable_line
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules
 from node.network.mdns import LAN_POLL_SECONDS, advertise_table
@@ -72,7 +73,7 @@ class SeatOptions:
     The player is a bot if `bot` is set, else the user if there is a terminal, else nobody.
 
     Attributes:
-        bot: The name of the bot's strategy.
+        bot: The name of the bot's strategy, or the path of its file.
         rolls: The bot stops betting once this many rolls are settled.
         pace: Seconds between the bot's bets and its roll.
         exit_on_eof: Stop the node when standard input closes.
@@ -124,6 +125,27 @@ _no_vote_option = click.option(
     "--no-vote",
     is_flag=True,
     help="Play without voting on blocks, so that the table never waits for this computer.",
+)
+
+
+def _check_bot(_context: click.Context, _option: click.Parameter, bot: str | None) -> str | None:
+    """Check `--bot` as far as possible while the table's game is not known."""
+    if bot is not None and is_strategy_file(bot):
+        with input_validation():
+            check_strategy_file(bot)
+    elif bot is not None and bot not in _STRATEGY_NAMES:
+        raise click.BadParameter(
+            f"{bot!r} is not one of {', '.join(_STRATEGY_NAMES)}, or a file that ends in .py"
+        )
+    return bot
+
+
+_bot_option = click.option(
+    "--bot",
+    callback=_check_bot,
+    metavar="STRATEGY",
+    help="Let a bot play with the strategy in a Python file of your own (FILE.py), or with a "
+    f"built-in one: {', '.join(_STRATEGY_NAMES)}.",
 )
 
 
@@ -188,12 +210,7 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
             metavar="N",
             help="With --bot: stop betting and rolling after N rolls.",
         ),
-        click.option(
-            "--bot",
-            type=click.Choice(_STRATEGY_NAMES),
-            metavar="STRATEGY",
-            help=f"Let a bot play with this strategy: {', '.join(_STRATEGY_NAMES)}.",
-        ),
+        _bot_option,
     ):
         with_seat = option(with_seat)
     return page_options(internet_options(with_seat))
@@ -283,21 +300,16 @@ def _load(data_dir: DataDir) -> tuple[Table, Keys, Config]:
     return require_table(data_dir), unlock(data_dir), read_config(data_dir)
 
 
-def check_strategy(rules: GameRules, strategy_name: str | None) -> None:
-    """Raise `OperatorError` if the game has no bot strategy with this name."""
-    strategies = STRATEGIES[NUMBERS[rules.name]]
-    if strategy_name is not None and strategy_name not in strategies:
-        raise OperatorError(
-            f"{rules.name} has no bot strategy {strategy_name!r}; choose from "
-            f"{', '.join(strategies)}"
-        )
+def _make_strategy(rules: GameRules, name: str) -> Strategy:
+    """Return the named strategy, or the game's first one after a move to a game that lacks it.
 
-
-def _make_strategy(rules: GameRules, strategy_name: str) -> Strategy:
-    """Return the named strategy, or the game's first one after a move to a game that lacks it."""
+    Raises:
+        StrategyError: The strategy's file cannot be read or compiled.
+    """
     strategies = STRATEGIES[NUMBERS[rules.name]]
-    strategy = strategies.get(strategy_name) or next(iter(strategies.values()))
-    return strategy.make(rules, secrets.randbits(64))
+    if not (is_strategy_file(name) or name in strategies):
+        name = next(iter(strategies))
+    return find_strategy(rules, name, partial(click.echo, err=True))(rules, secrets.randbits(64))
 
 
 async def run_seat(
@@ -394,11 +406,20 @@ async def _run_player(runtime: ProtocolRuntime, seat: SeatOptions, read: ReadLin
     if seat.bot:
         # Wait for other players for half of the time until the automatic roll, in seconds.
         ready_timeout = params_of(runtime.table).betting_max_ms / 2000
-        bot = Bot(
-            Control(runtime), _make_strategy(rules, seat.bot), rules,
-            pace_seconds=seat.pace, ready_timeout_seconds=ready_timeout,
-        )  # fmt: skip
-        await _run_until_node_stops(partial(bot.run, seat.rolls))
+        try:
+            bot = Bot(
+                Control(runtime), _make_strategy(rules, seat.bot), rules,
+                pace_seconds=seat.pace, ready_timeout_seconds=ready_timeout,
+            )  # fmt: skip
+            await _run_until_node_stops(partial(bot.run, seat.rolls))
+        except* StrategyError as errors:
+            # The other players may need this node's vote, so only the bot stops.
+            click.echo(f"bitcraps: {printable_line(str(unwrap_operator_error(errors)))}", err=True)
+            click.echo(
+                "The bot has stopped betting, and the node keeps running. Correct the file, then "
+                "restart the node.",
+                err=True,
+            )
     elif read is not None:
         await _run_until_node_stops(
             partial(run_terminal, Control(runtime), rules, quit_texts=QUIT_STOPS_NODE, read=read)

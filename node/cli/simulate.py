@@ -2,7 +2,9 @@
 
 import importlib
 import json
+import sys
 from collections.abc import Sequence
+from contextlib import redirect_stdout
 from fractions import Fraction
 from pathlib import Path
 from types import ModuleType
@@ -13,7 +15,8 @@ import click
 from node.cli.options import data_option, input_validation
 from node.cli.table_options import game_option, load_or_parse_params, rules_option
 from node.client.simulation import Result, SimulationPlan, StrategyOutcome, simulate as play
-from node.client.strategies import STRATEGIES
+from node.client.strategies import STRATEGIES, check_strategy, is_strategy_file
+from node.client.strategies.user_file import check_strategy_file
 from node.errors import OperatorError, install_hint
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules
@@ -36,7 +39,7 @@ _PLOT_INCHES = (9.0, 5.0)
 @rules_option
 @click.option(
     "--strategy", "names", required=True, metavar="A,B,...",
-    help="Strategies to compare. "
+    help="Strategies to compare: Python files of your own (FILE.py), or built-in ones. "
     + "; ".join(f"{game}: {', '.join(STRATEGIES[NUMBERS[game]])}" for game in NUMBERS) + ".",
 )  # fmt: skip
 @click.option(
@@ -85,7 +88,8 @@ def simulate(  # noqa: PLR0917  # click passes every option by keyword
     are percentiles of the bankroll at the end of a session, including bets still on the layout. A
     strategy is ruined when it has no bets up and cannot afford its next bet.
     """
-    with input_validation():
+    # A strategy file may print, and standard output is only for the results.
+    with input_validation(), redirect_stdout(sys.stderr):
         params, game_rules = load_or_parse_params(context, data_dir, table, game, rules)
         if plot is not None:
             require_absent(plot)
@@ -94,20 +98,19 @@ def simulate(  # noqa: PLR0917  # click passes every option by keyword
             params=params, rules=game_rules, names=_parse_strategies(names, game_rules),
             hands=hands, session_hands=session_hands, buy_in=buy_in, seed=seed,
         )  # fmt: skip
-    result = play(plan)
+    with redirect_stdout(sys.stderr):
+        result = play(plan, warn=lambda text: click.echo(text, err=True))
     if plot is not None and plt is not None:
         _save_plot(plt, plot, plan, result)
     click.echo(json.dumps(_result_to_dict(plan, result)) if as_json else _result_text(plan, result))
 
 
 def _parse_strategies(names: str, rules: GameRules) -> tuple[str, ...]:
-    strategies = STRATEGIES[NUMBERS[rules.name]]
     selected = tuple(name.strip() for name in names.split(","))
     for name in selected:
-        if name not in strategies:
-            raise OperatorError(
-                f"{rules.name} has no strategy {name!r}; choose from {', '.join(strategies)}"
-            )
+        check_strategy(rules, name)
+        if is_strategy_file(name):
+            check_strategy_file(name)
     if len(selected) > STRATEGIES_MAX or len(dict.fromkeys(selected)) < len(selected):
         raise OperatorError(
             f"{names!r}: name each strategy once, and at most {STRATEGIES_MAX} of them"
@@ -147,16 +150,17 @@ def _result_to_dict(plan: SimulationPlan, result: Result) -> dict[str, Any]:
 
 def _result_text(plan: SimulationPlan, result: Result) -> str:
     sessions = len(result.outcomes[0].bankrolls)
+    width = max(12, *map(len, plan.names))
     lines = [
         f"{sessions:,} sessions of {plan.session_hands} hands at {plan.rules.name}, "
         f"{result.rolls:,} rolls, {plan.buy_in:,} starting chips, seed {plan.seed}",
-        f"{'strategy':<12}{'p5':>8}{'p25':>8}{'median':>8}{'p75':>8}{'p95':>8}"
+        f"{'strategy':<{width}}{'p5':>8}{'p25':>8}{'median':>8}{'p75':>8}{'p95':>8}"
         f"{'mean':>10}{'ruin':>9}",
     ]
     for outcome in result.outcomes:
         row = _outcome_to_dict(outcome)
         lines.append(
-            f"{outcome.name:<12}{row['p5']:>8}{row['p25']:>8}{row['median']:>8}{row['p75']:>8}"
+            f"{outcome.name:<{width}}{row['p5']:>8}{row['p25']:>8}{row['median']:>8}{row['p75']:>8}"
             f"{row['p95']:>8}{row['mean']:>10.1f}{row['ruin'] * 100:>8.1f}%"
         )
     return "\n".join(lines)

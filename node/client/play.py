@@ -8,6 +8,7 @@ poll.
 import logging
 import math
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from functools import partial
 from typing import TypeAlias
 
 import msgspec
@@ -35,6 +36,7 @@ from node.client.status_text import (
     quit_messages,
 )
 from node.client.strategies.moves import Move, Strategy
+from node.client.strategies.user_file import FileStrategy
 from node.client.terminal import WIDTH, describe_changes, help_text, render_table, wrap_lines
 from node.errors import NodeEndedError, OperatorError
 from node.game.receipts import Receipt, ReceiptCode, describe
@@ -417,6 +419,7 @@ class Bot:
 
         Raises:
             NodeEndedError: The node stopped.
+            StrategyError: The strategy's file has failed.
         """
         async with self._node.watch(*VIEW_EVENTS) as events:
             rolls_at_last_bet, bet_at = -1, trio.current_time()
@@ -429,14 +432,7 @@ class Bot:
                 moves: tuple[Move, ...] = ()
                 if rolls_max is None or view.rolls < rolls_max:
                     waited = trio.current_time() - bet_at
-                    wait_for_ready = waited < self._ready_timeout_seconds
-                    moves = next_moves(
-                        self._strategy,
-                        view,
-                        self._rules,
-                        rolls_at_last_bet,
-                        wait_for_ready=wait_for_ready,
-                    )
+                    moves = await self._next_moves(view, rolls_at_last_bet, waited)
                     if moves == ("roll",) and waited < self._pace_seconds:
                         view = await self._next_view(events, view, self._pace_seconds - waited)
                         continue
@@ -451,6 +447,20 @@ class Bot:
                 pause = RETRY_SECONDS if must_poll else math.inf
                 view = await self._next_view(events, view, pause)
 
+    async def _next_moves(
+        self, view: TableView, rolls_at_last_bet: int, waited_seconds: float
+    ) -> tuple[Move, ...]:
+        """Return the bot's moves, or none if the dice were rolled while a file chose them."""
+        choose = partial(
+            next_moves, self._strategy, view, self._rules, rolls_at_last_bet,
+            wait_for_ready=waited_seconds < self._ready_timeout_seconds,
+        )  # fmt: skip
+        if not isinstance(self._strategy, FileStrategy):
+            return choose()
+        # A user's code may take any time, and the node must keep voting meanwhile.
+        moves = await trio.to_thread.run_sync(choose, abandon_on_cancel=True)
+        return moves if moves and (await self._node.view()).rolls == view.rolls else ()
+
     async def _next_view(self, events: EventSource, view: TableView, seconds: float) -> TableView:
         """Return a fresh view as soon as `view` is out of date, or after `seconds`."""
         with trio.move_on_after(seconds):
@@ -463,6 +473,10 @@ class Bot:
         if not operations:
             return False
         answers = await _try_submit(self._node, operations)
+        if isinstance(self._strategy, FileStrategy):
+            for answer in answers[:-1]:  # The last operation is the bot's own, such as `ready`.
+                if answer.receipt.code:
+                    self._strategy.report_refusal(answer.receipt)
         return bool(answers) and answers[-1].receipt.code == 0
 
 

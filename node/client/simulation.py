@@ -5,18 +5,19 @@ bank, keeps a bet up so that the table's timer rolls the dice. Receipts, roll re
 ledger check after every block work as at a real table.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 import msgspec
 
 from consensus.encoding import Digest, digest
 from node.client.bots import operations_of
-from node.client.strategies import SHOOTER_BETS, STRATEGIES
+from node.client.strategies import SHOOTER_BETS, StrategyFactory, find_strategy
 from node.client.strategies.moves import Strategy
+from node.client.strategies.user_file import FileStrategy
 from node.game.operations import CreateSession, Operation, SetPaused, Sit, Tick
 from node.game.params import CHIPS_MAX, TIMER_MS_MAX, GameParams
-from node.game.receipts import ReceiptCode, RollResult
+from node.game.receipts import Receipt, ReceiptCode, RollResult
 from node.game.registry import NUMBERS, encode_choice
 from node.game.rules import GameRules
 from node.game.session import GameSession, Phase
@@ -36,7 +37,7 @@ class SimulationPlan:
     Attributes:
         params: The table parameters. Their timers, bank and buy-in are overridden.
         rules: The rules of the game.
-        names: The strategies to compare.
+        names: The strategies to compare: names of built-in ones, or paths of files.
         hands: The total number of hands to play.
         session_hands: The number of hands after which the bankrolls are reset.
         buy_in: The chips that each strategy has at the start of a session.
@@ -83,12 +84,19 @@ class Result:
     rolls: int
 
 
-def simulate(plan: SimulationPlan) -> Result:
-    """Run the simulation. The same plan gives the same result on every machine."""
+def simulate(plan: SimulationPlan, warn: Callable[[str], None] = lambda _text: None) -> Result:
+    """Run the simulation. The same plan gives the same result on every machine.
+
+    `warn` shows the user one line about a command from a strategy file that had no effect.
+
+    Raises:
+        OperatorError: A strategy does not exist, or its file has failed.
+    """
+    factories = [find_strategy(plan.rules, name, warn) for name in plan.names]
     outcomes = tuple(map(StrategyOutcome, plan.names))
     hands = rolls = number = 0
     while hands < plan.hands:
-        session = _SimulatedSession(plan, outcomes, number)
+        session = _SimulatedSession(plan, factories, outcomes, number)
         session.play(min(plan.session_hands, plan.hands - hands))
         hands += session.hands
         rolls += session.rolls
@@ -100,7 +108,11 @@ class _SimulatedSession:
     """One simulated session at a fresh table. Strategy i is player i; the house player is last."""
 
     def __init__(
-        self, plan: SimulationPlan, outcomes: Sequence[StrategyOutcome], number: int
+        self,
+        plan: SimulationPlan,
+        factories: Sequence[StrategyFactory],
+        outcomes: Sequence[StrategyOutcome],
+        number: int,
     ) -> None:
         game = NUMBERS[plan.rules.name]
         players = len(plan.names) + 1
@@ -114,8 +126,8 @@ class _SimulatedSession:
         self._seed = digest("simulate", plan.seed.to_bytes(8, "big") + number.to_bytes(8, "big"))
         self._shooter_bet = SHOOTER_BETS[game]
         self._strategies: dict[int, Strategy] = {
-            player: STRATEGIES[game][name].make(plan.rules, _strategy_seed(self._seed, player))
-            for player, name in enumerate(plan.names)
+            player: make(plan.rules, _strategy_seed(self._seed, player))
+            for player, make in enumerate(factories)
         }
         self._last: RollResult | None = None
         for outcome in outcomes:
@@ -159,13 +171,14 @@ class _SimulatedSession:
             player_view = replace(view, me=player)
             is_short = False
             for operation in operations_of(strategy(player_view), player_view, self._rules):
-                code = self._apply(player, operation, index)
+                receipt = self._apply(player, operation, index)
                 index += 1
-                is_short |= code == ReceiptCode.NOT_ENOUGH_CHIPS
-                self._outcomes[player].refused += code not in {
-                    ReceiptCode.DONE,
-                    ReceiptCode.NOT_ENOUGH_CHIPS,
-                }
+                if receipt.code == ReceiptCode.NOT_ENOUGH_CHIPS:
+                    is_short = True
+                elif receipt.code != ReceiptCode.DONE:
+                    self._outcomes[player].refused += 1
+                    if isinstance(strategy, FileStrategy):
+                        strategy.report_refusal(receipt)
             if is_short and not self._chips_on_layout(player):
                 self._outcomes[player].ruined += 1
                 del self._strategies[player]
@@ -186,8 +199,8 @@ class _SimulatedSession:
             state_root=_NO_ROOT,
         )
 
-    def _apply(self, player: int, operation: Operation, index: int) -> int:
-        return self._state.apply(player, operation, index).code
+    def _apply(self, player: int, operation: Operation, index: int) -> Receipt:
+        return self._state.apply(player, operation, index)
 
     def _session(self) -> GameSession:
         session = self._state.sessions[0]

@@ -11,7 +11,9 @@ from dataclasses import dataclass
 
 from node.client.strategies import craps, fuzz, sicbo
 from node.client.strategies.moves import Strategy
-from node.game.registry import CRAPS, SICBO
+from node.client.strategies.user_file import StrategyFile
+from node.errors import OperatorError
+from node.game.registry import CRAPS, NUMBERS, SICBO
 from node.game.rules import GameRules
 
 StrategyFactory = Callable[[GameRules, int], Strategy]
@@ -67,3 +69,33 @@ STRATEGIES: Mapping[int, Mapping[str, StrategyInfo]] = {
 
 SHOOTER_BETS: Mapping[int, str] = {CRAPS: craps.SHOOTER_BET, SICBO: sicbo.SHOOTER_BET}
 """For each game, a bet command that qualifies a player to roll the dice."""
+
+
+def is_strategy_file(name: str) -> bool:
+    """Return True if `name` is the path of a user's file, and not a built-in strategy."""
+    return name.endswith(".py")
+
+
+def find_strategy(rules: GameRules, name: str, warn: Callable[[str], None]) -> StrategyFactory:
+    """Return the factory of a built-in strategy or of a user's file. The file is not run yet.
+
+    `warn` shows the user one line about a command from the file that had no effect.
+
+    Raises:
+        OperatorError: The game has no such strategy, or the file is unreadable or not Python.
+    """
+    game = NUMBERS[rules.name]
+    if is_strategy_file(name):
+        return StrategyFile(name, craps.point_of if game == CRAPS else lambda _view: 0, warn)
+    check_strategy(rules, name)
+    return STRATEGIES[game][name].make
+
+
+def check_strategy(rules: GameRules, name: str | None) -> None:
+    """Raise `OperatorError` if `name` is neither a file nor a built-in strategy of the game."""
+    strategies = STRATEGIES[NUMBERS[rules.name]]
+    if not (name is None or is_strategy_file(name) or name in strategies):
+        raise OperatorError(
+            f"{rules.name} has no strategy {name!r}; choose from {', '.join(strategies)}, or name "
+            "a file that ends in .py"
+        )

@@ -313,7 +313,7 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         ([*HOST_ALONE, "--listen", "here"], "'here' is not host:port"),
         ([*HOST_ALONE, "--public", "0.0.0.0"], "wildcard address"),
         ([*HOST_ALONE, "--bot", "lucky"], "'lucky' is not one of"),
-        ([*HOST_ALONE, "--game", "sicbo", "--bot", "pass"], "sicbo has no bot strategy 'pass'"),
+        ([*HOST_ALONE, "--game", "sicbo", "--bot", "pass"], "sicbo has no strategy 'pass'"),
         ([*HOST_ALONE, "--game", "sicbo", "--rule", "bar=2"], "unknown rule 'bar'"),
         (
             [*HOST_ALONE, "--game", "sicbo", "--rule", "triple_pay=150"],
