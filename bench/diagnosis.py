@@ -13,6 +13,7 @@ incident that overlaps it in time has its kind, its nodes and its sides.
 """
 
 import argparse
+import enum
 import gc
 import math
 import multiprocessing
@@ -26,6 +27,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from pathlib import Path
 
 import msgspec
@@ -41,9 +43,17 @@ from node.analysis.summary import summarize_recordings, summary_to_dict
 NO_FAULT = "none"
 TRUTH_FILE = "truth.json"
 COLUMNS = (
-    "Fault", "Runs", "Delayed play", "Named, of these", "Named, of all", "Healthy node blamed",
-    "Extra incident", "Start error", "End error",
+    "Fault", "Runs", "Delayed play", "Named, of these", "Named, of all", "Cannot tell",
+    "Healthy node blamed", "Extra incident", "Start error", "End error",
 )  # fmt: skip
+
+
+class Scope(enum.StrEnum):
+    """The recordings that a summary is given."""
+
+    ALL = "all recordings"
+    OTHERS = "without the faulty node's recording"
+    OWN = "only the faulty node's recording"
 
 
 class Truth(msgspec.Struct, frozen=True):
@@ -71,6 +81,7 @@ class Score:
     Attributes:
         name: The kinds of the faults joined by "+", or `NO_FAULT`.
         seed: The seed of the case and of its run.
+        scope: The recordings that the summary was given.
         truth: The injected faults.
         matches: For each fault, the incident that names it, or None.
         extras: The other incidents, except those of unknown cause.
@@ -79,6 +90,7 @@ class Score:
 
     name: str
     seed: int
+    scope: Scope
     truth: Truth
     matches: tuple[Reported | None, ...]
     extras: tuple[Reported, ...]
@@ -97,13 +109,19 @@ class Score:
 
     @property
     def is_correct(self) -> bool:
-        """True if there is no extra incident, and no fault that delayed play is missing."""
+        """True if there is no extra incident, and no fault that delayed play is missing.
+
+        If recordings are missing, it is enough that no healthy node is blamed.
+        """
+        if self.scope is not Scope.ALL:
+            return not self.blames_healthy_node
         return not self.extras and (self.is_named or not self.truth.has_delayed_play)
 
     def describe(self) -> str:
         """Return the faults and the incidents, with their times in seconds of the run."""
         delay = "delayed play" if self.truth.has_delayed_play else "no delay"
-        lines = [f"{self.name}-{self.seed}: {delay}{', BLAMED' * self.blames_healthy_node}"]
+        blame = ", HEALTHY NODE BLAMED" if self.blames_healthy_node else ""
+        lines = [f"{self.name}-{self.seed}, {self.scope}: {delay}{blame}"]
         for fault, match in zip(self.truth.faults, self.matches, strict=True):
             lines.append(
                 f"  {'named ' if match else 'MISSED'} {fault.kind} {fault.sides or fault.nodes} "
@@ -133,21 +151,33 @@ def record_case(name: str, seed: int, directory: Path) -> None:
     (directory / TRUTH_FILE).write_bytes(msgspec.json.encode(Truth(case.faults, has_delayed_play)))
 
 
-def score_case(name: str, seed: int, root: Path, *, replay: bool = False) -> Score:
+def score_case(name: str, seed: int, root: Path, *, replay: bool = False) -> list[Score]:
     """Compare a case's summary with the truth. The case is simulated unless `root` has it.
 
+    The first score is for all recordings. A single fault is also scored for the other `Scope`s.
     With `replay`, the summary ignores the reports that the nodes saved.
     """
     directory = root / f"{name}-{seed}"
     if not (directory / TRUTH_FILE).exists():
         record_case(name, seed, directory)
     truth = msgspec.json.decode((directory / TRUTH_FILE).read_bytes(), type=Truth)
-    summary = summarize_recordings(find_sources([directory]), force_replay=replay)
-    incidents = msgspec.convert(summary_to_dict(summary)["incidents"], list[Reported])
-    return compare(name, seed, truth, incidents)
+    sources = find_sources([directory])
+    selections = {Scope.ALL: sources}
+    if len(truth.faults) == 1:
+        faulty = sources[truth.faults[0].nodes[0]]
+        selections[Scope.OTHERS] = [source for source in sources if source is not faulty]
+        selections[Scope.OWN] = [faulty]
+    scores = []
+    for scope, selected in selections.items():
+        summary = summary_to_dict(summarize_recordings(selected, force_replay=replay))
+        incidents = msgspec.convert(summary["incidents"], list[Reported])
+        scores.append(compare(name, seed, scope, truth, incidents))
+    return scores
 
 
-def compare(name: str, seed: int, truth: Truth, incidents: Sequence[Reported]) -> Score:
+def compare(
+    name: str, seed: int, scope: Scope, truth: Truth, incidents: Sequence[Reported]
+) -> Score:
     """Match each fault with the first incident that names it."""
     matches = tuple(
         next((incident for incident in incidents if _names(incident, fault)), None)
@@ -156,7 +186,7 @@ def compare(name: str, seed: int, truth: Truth, incidents: Sequence[Reported]) -
     rest = [incident for incident in incidents if all(incident is not match for match in matches)]
     unknowns = tuple(item for item in rest if item.kind is Kind.UNKNOWN and not item.slots)
     extras = tuple(incident for incident in rest if incident not in unknowns)
-    return Score(name, seed, truth, matches, extras, unknowns)
+    return Score(name, seed, scope, truth, matches, extras, unknowns)
 
 
 def _names(incident: Reported, fault: Fault) -> bool:
@@ -181,11 +211,16 @@ def case_names(seed: int, pairs: int) -> list[str]:
 
 def format_table(scores: Sequence[Score]) -> str:
     """Return the results as a Markdown table. The errors are medians over the named faults."""
+    complete = [score for score in scores if score.scope is Scope.ALL]
     groups = {
-        **{str(kind): [score for score in scores if score.name == kind] for kind in FAULT_KINDS},
-        "all single faults": [score for score in scores if len(score.matches) == 1],
-        "pairs, both named": [score for score in scores if len(score.matches) == 2],
-        "no fault": [score for score in scores if not score.matches],
+        **{str(kind): [score for score in complete if score.name == kind] for kind in FAULT_KINDS},
+        "all single faults": [score for score in complete if len(score.matches) == 1],
+        "pairs, both named": [score for score in complete if len(score.matches) == 2],
+        "no fault": [score for score in complete if not score.matches],
+        **{
+            f"single faults, {scope}": [score for score in scores if score.scope is scope]
+            for scope in (Scope.OTHERS, Scope.OWN)
+        },
     }
     rows = [(label, *_format_cells(group)) for label, group in groups.items() if group]
     return "\n".join(f"| {' | '.join(row)} |" for row in (COLUMNS, ["---"] * len(COLUMNS), *rows))
@@ -197,6 +232,7 @@ def _format_cells(scores: Sequence[Score]) -> Iterator[str]:
     for group in (delayed, scores):
         named = sum(score.is_named for score in group)
         yield f"{named} ({named / len(group):.0%})" if group and group[0].matches else "-"
+    yield str(sum(bool(score.unknowns) and not score.is_named for score in scores))
     yield str(sum(score.blames_healthy_node for score in scores))
     yield str(sum(bool(score.extras) for score in scores))
     found = [
@@ -227,10 +263,8 @@ def _start_worker() -> None:
     gc.set_threshold(100_000)
 
 
-def _score_in_time(
-    case: tuple[str, int], root: Path, until: float, *, replay: bool
-) -> Score | None:
-    return score_case(*case, root, replay=replay) if time.monotonic() < until else None
+def _score_in_time(case: tuple[str, int], root: Path, until: float, *, replay: bool) -> list[Score]:
+    return score_case(*case, root, replay=replay) if time.monotonic() < until else []
 
 
 def main() -> None:
@@ -267,7 +301,7 @@ def main() -> None:
             until=time.monotonic() + options.seconds,
             replay=options.replay,
         )
-        for score in filter(None, pool.map(run, cases)):
+        for score in chain.from_iterable(pool.map(run, cases)):
             scores.append(score)
             if not options.json and (options.verbose or not score.is_correct):
                 print(score.describe(), flush=True)
