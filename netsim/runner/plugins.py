@@ -2,7 +2,7 @@
 
 A scenario carries the source code of its plug-ins. Workers receive that code instead of a path, so
 they need no shared file system, and editing a file does not disturb a running sweep. The code is
-executed anew for each run, so that its global variables cannot carry state between seeds.
+executed again for each run, so that its global variables cannot carry state between seeds.
 """
 
 # ruff: noqa: ANN401
@@ -75,8 +75,8 @@ def activate_plugins(scenario: Scenario, text: str = "", source: str = "") -> It
 
     See `attach_plugins` for the arguments and errors.
     """
-    if scenario.plugins and scenario.tier != "core":
-        raise PluginError("plug-ins need tier core")
+    if scenario.plugins and scenario.tier == "process":
+        raise PluginError("plug-ins need tier core or node")
     registry, patcher = Registry(), Patcher()
     try:
         for plugin in scenario.plugins:

@@ -20,7 +20,7 @@ from netsim.runner.parallel import (
     can_run_in_parallel,
     run_sequentially,
 )
-from netsim.runner.plugins import plugin_sources
+from netsim.runner.plugins import activate_plugins, plugin_sources
 from netsim.scenario.replay_token import encode_scenario
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario, format_scenario
@@ -84,9 +84,10 @@ def simulate(
         case "node":
             from netsim.tiers.node import run_node_tier
 
-            result = run_node_tier(
-                run, trace_limit=trace_limit, until_ms=until_ms, progress=progress
-            )
+            with activate_plugins(resolved) as registry:
+                result = run_node_tier(
+                    run, registry, trace_limit=trace_limit, until_ms=until_ms, progress=progress
+                )
         case "process":
             from netsim.tiers.process import run_process_tier
 

@@ -869,8 +869,8 @@ def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
     if workload.players != WorkloadSection().players:
         if workload.kind != "play" or workload.roll_every.us:
             yield "$.workload.players", "player behaviors need kind play, without roll_every"
-        if scenario.tier != "core":
-            yield "$.workload.players", "player behaviors need tier core"
+        if scenario.tier == "process":
+            yield "$.workload.players", "player behaviors need tier core or node"
 
 
 def _validate_relays(scenario: Scenario) -> Iterator[tuple[str, str]]:

@@ -69,6 +69,8 @@ class CapturingReplica(RecordedReplica):
     """Rewrites outgoing frames while the node simulates another protocol version."""
     attack: LeaderAttack | None = None
     """Rewrites frames while the node is a faulty leader."""
+    observe: Callable[[object], None] | None = None
+    """Called with each effect, before the runtime performs it."""
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         """Capture the received frames, then process them as usual."""
@@ -81,6 +83,9 @@ class CapturingReplica(RecordedReplica):
 
     def _step(self, now: Now) -> list[ReplicaEffect]:
         effects = super()._step(now)
+        if self.observe is not None:
+            for effect in effects:
+                self.observe(effect)
         if self.attack is not None:
             effects = list(self.attack.rewrite(self, effects))
         if self.skew is not None:

@@ -28,10 +28,11 @@ import trio.testing
 from consensus.crypto.signing import key_id
 from consensus.protocol.effects import FinalLogged, LogRecord, Persist, SealLogged, Send
 from netsim.byzantine.faulty_leader import LeaderAttack
+from netsim.checkers.custom import TICK_MS, InvariantMonitor, TableView
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.cluster.network_faults import build_network_model, inject_network_fault
-from netsim.cluster.players import PacedPlayer, RandomPlayer, table_params
+from netsim.cluster.players import PacedPlayer, table_params
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard
 from netsim.model.distributions import US_PER_MS
@@ -44,6 +45,7 @@ from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, describe
 from netsim.tiers.frame_capture import CapturingReplica, FrameCapture
 from netsim.tiers.node_runtime import ObservedJournal, SimulatedRuntime
 from netsim.tiers.outcome import Run, RunResult, Violation, rule_of
+from netsim.tiers.registry import Registry
 from netsim.tiers.relays import Relays
 from node.errors import OperatorError
 from node.game.params import encode_params
@@ -145,7 +147,14 @@ class NodeTierRun:
     """Simulation of one table of full nodes in virtual time."""
 
     def __init__(
-        self, scenario: s.Scenario, seed: int, table: int, root: Path, trace_limit: int = 0
+        self,
+        scenario: s.Scenario,
+        seed: int,
+        table: int,
+        root: Path,
+        trace_limit: int = 0,
+        *,
+        registry: Registry | None = None,
     ) -> None:
         """Create the keys, the table parameters and the virtual network. `run` starts the nodes.
 
@@ -155,6 +164,7 @@ class NodeTierRun:
             table: The index of this table in the scenario.
             root: The parent directory of the nodes' data directories.
             trace_limit: The number of most recent trace events to retain.
+            registry: The player behaviors and invariants. The default has no plug-ins.
         """
         self.scenario = scenario
         self.violation: Violation | None = None
@@ -193,6 +203,23 @@ class NodeTierRun:
         self._capture = FrameCapture(self.trace, n, self._now_ms) if trace_limit else None
         self._height = 0
         self._skews: list[VersionSkew] = []
+        self._registry = registry or Registry()
+        self._faulty = {
+            index
+            for fault in scenario.fault
+            if isinstance(fault, s.FaultyLeader) and (not fault.tables or table in fault.tables)
+            for index in s.listed_nodes(fault)
+        }
+        self._monitor = InvariantMonitor(
+            self._registry.invariants, TableView(self._now_ms, self._nonfaulty_replicas)
+        )
+
+    def _nonfaulty_replicas(self) -> dict[int, Replica]:
+        return {
+            node.index: node.replica
+            for node in self._nodes
+            if node.replica is not None and node.index not in self._faulty
+        }
 
     def _now_ms(self) -> int:
         return self.network.now_us // US_PER_MS
@@ -206,8 +233,9 @@ class NodeTierRun:
         trio.lowlevel.add_instrument(Suspender())
         try:
             async with trio.open_nursery() as nursery:
+                self._monitor.start()
                 nursery.start_soon(self._run_network)
-                nursery.start_soon(self._report_progress, progress)
+                nursery.start_soon(self._tick, progress)
                 for fault in self.scenario.fault:
                     if not fault.tables or self._table_index in fault.tables:
                         nursery.start_soon(self._inject, fault)
@@ -218,6 +246,7 @@ class NodeTierRun:
                     nursery.start_soon(self._play_paced if is_paced else self._play, node.index)
                 with trio.move_on_after(math.inf if until_ms is None else until_ms / 1_000):
                     await self._heal_and_check_liveness()
+                    self._monitor.end()
                     self.done = True
                 nursery.cancel_scope.cancel()
         except* InvariantViolationError as group:
@@ -239,9 +268,10 @@ class NodeTierRun:
                 node.process.cpu_us = node.process.write_us = 0
                 node.process.resume()
 
-    async def _report_progress(self, progress: Callable[[int], None]) -> None:
+    async def _tick(self, progress: Callable[[int], None]) -> None:
         while True:
-            await trio.sleep(1)
+            await trio.sleep(TICK_MS / 1_000)
+            self._monitor.tick()
             progress(self._now_ms())
 
     def _record_violation(self, rule: str, text: str) -> None:
@@ -278,6 +308,8 @@ class NodeTierRun:
             replica = node.replica = CapturingReplica(tape, *replica_args)
             replica.capture, replica.host, replica.skew = self._capture, node.index, node.skew
             replica.attack = node.attack
+            if self._registry.invariants and node.index not in self._faulty:
+                replica.observe = partial(self._monitor.observe, node.index)
             final = replica.final
             self._register_epoch(replica)
             self.invariants.check_restart(node.index, replica.engine.final.height, final.root)
@@ -320,7 +352,7 @@ class NodeTierRun:
     async def _play(self, index: int) -> None:
         PROCESS.set(self._nodes[index].process)
         rng = random.Random(f"player {self._run_label} {index}")
-        player = RandomPlayer(index, rng, self.scenario.workload)
+        player = self._registry.make_player(index, rng, self.scenario.workload)
         think_seconds = self.scenario.workload.think.us / 1_000_000
         while self.scenario.workload.kind != "idle":
             await trio.sleep(think_seconds * (0.5 + rng.random()))
@@ -562,7 +594,12 @@ class NodeTierRun:
 
 
 def run_node_tier(
-    run: Run, *, trace_limit: int, until_ms: int | None, progress: Callable[[int], None]
+    run: Run,
+    registry: Registry,
+    *,
+    trace_limit: int,
+    until_ms: int | None,
+    progress: Callable[[int], None],
 ) -> RunResult:
     """Simulate a scenario with complete nodes, one table at a time, each with its own clock."""
     scenario, seed = run.resolved, run.seed
@@ -572,7 +609,9 @@ def run_node_tier(
     counters: dict[str, int] = {}
     for number in range(scenario.table_count):
         with tempfile.TemporaryDirectory(prefix="netsim-") as root, deterministic_environment(seed):
-            table = NodeTierRun(scenario, seed, number, run.directory or Path(root), trace_limit)
+            table = NodeTierRun(
+                scenario, seed, number, run.directory or Path(root), trace_limit, registry=registry
+            )
             clock = trio.testing.MockClock(rate=0, autojump_threshold=0)
 
             async def run_table(table: NodeTierRun = table) -> float:

@@ -169,6 +169,34 @@ class Mine(Invariant):
     assert violation.text.startswith("mine: ([0, 2, 3], [0, 2, 3])")
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize(
+    ("hook", "expected"),
+    [
+        ("on_block(self, table, node, result): assert not result.actions", "mine-only: an"),
+        ("on_tick(self, table): assert False, list(table.replicas)", "mine-only: [0]"),
+        ("on_end(self, table): 1 / 0", "plugin: MineOnly.on_end failed"),
+    ],
+)
+def test_node_tier_runs_behaviors_and_invariants(hook: str, expected: str) -> None:
+    code = f"""
+from node.game.operations import CreateSession
+class Mine(Behavior):
+    def next_operations(self, replica): return [] if replica.final.height else [CreateSession(1)]
+class MineOnly(Invariant):
+    def {hook}
+"""
+    text = f'tier = "node"\n{PLAYED}[nodes]\ncount = 1\n[liveness]\nrolls = 0'
+    (violation,) = simulate(parse_scenario(text, [write_plugin(code)]), 1).violations
+    assert violation.text.startswith(expected)
+
+
+def test_process_tier_rejects_plugins() -> None:
+    with pytest.raises(PluginError, match="need tier core or node"):
+        parse_scenario(f'tier = "process"\n{SHORT}', ["checks.py"])
+
+
 @pytest.mark.simulation
 def test_behaviors_are_assigned_in_turn_and_global_variables_start_fresh() -> None:
     code = """
