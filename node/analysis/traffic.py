@@ -8,6 +8,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import NamedTuple, TypeAlias
 
 from consensus.crypto.signing import SIGNATURE_BYTES, Domain, parse_envelope
@@ -22,6 +23,7 @@ from consensus.protocol.messages import (
     parse_vote,
 )
 from consensus.protocol.timing import CLOCK_STEP_MS_MAX
+from node.analysis.periods import Period
 from node.analysis.sources import Recording
 from node.recording.entries import TIME_MS_MAX, Input, InputKind, RunStart
 
@@ -30,8 +32,6 @@ CLOCK_PERIOD_MS = 600_000
 
 ViewId: TypeAlias = tuple[int, int]
 """An epoch and a view in it."""
-Period: TypeAlias = tuple[int, int]
-"""The start and the end of a period, in Unix ms."""
 
 _VOTE, _ACTION = int(FrameType.VOTE), int(FrameType.ACTION)
 _LINK_KINDS = frozenset({InputKind.PEER_UP, InputKind.PEER_DOWN})
@@ -51,6 +51,7 @@ class ReceivedBlock:
 
     Attributes:
         ms: When the first of them arrived.
+        height: The height in its header.
         size: The size of its body in bytes.
         authors: The key ids of the players that have an action in it.
         is_empty: True if it has no actions and no system items.
@@ -60,6 +61,7 @@ class ReceivedBlock:
     """
 
     ms: int
+    height: int
     size: int
     authors: frozenset[bytes]
     is_empty: bool
@@ -83,7 +85,7 @@ class ViewLog:
     blocks: dict[int, ReceivedBlock] = field(default_factory=dict)
 
 
-@dataclass(slots=True)
+@dataclass
 class Traffic:
     """The timing of one node's messages and disk writes. Peers are identified by slot.
 
@@ -113,6 +115,15 @@ class Traffic:
         """Return True if any frame arrived from `peer` in the period."""
         times = self.frames_ms.get(peer, [])
         return bisect_left(times, start_ms) < bisect_right(times, end_ms)
+
+    @cached_property
+    def signed_ms(self) -> list[int]:
+        """The times at which the node signed a vote, in order. Use it only after reading."""
+        return sorted(stamp.ms for stamp in self.signed.values())
+
+    def has_voted(self, start_ms: int, end_ms: int) -> bool:
+        """Return True if the node signed a vote in the period."""
+        return bisect_left(self.signed_ms, start_ms) < bisect_right(self.signed_ms, end_ms)
 
     def blocked_ms(self, start_ms: int, end_ms: int) -> int:
         """Return for how much of the period the node waited for slow writes."""
@@ -222,13 +233,13 @@ class _TrafficReader:
         header = decode_as(proposal.header, Header)
         blocks = self.traffic.views[header.epoch, header.view].blocks
         if peer not in blocks:
-            blocks[peer] = self._read_block(proposal.body)
+            blocks[peer] = self._read_block(header.height, proposal.body)
         headers = blocks[peer].headers
         headers[proposal.header] = isinstance(proposal, Proposal) or headers.get(
             proposal.header, False
         )
 
-    def _read_block(self, encoded_body: bytes) -> ReceivedBlock:
+    def _read_block(self, height: int, encoded_body: bytes) -> ReceivedBlock:
         """Describe a new block, and mark the previous one if only that left out an action."""
         body = decode_as(encoded_body, Body)
         authors, waiting_ms = set(), []
@@ -241,6 +252,7 @@ class _TrafficReader:
                     self._mark_omission(action.kid, ms)
         block = ReceivedBlock(
             self._now.ms,
+            height,
             len(encoded_body),
             frozenset(authors),
             not body.actions and not body.system,

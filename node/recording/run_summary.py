@@ -38,6 +38,10 @@ SLOW_ROUND_MS = 1_000
 """A consensus round that takes at least this long is noticeable and counts as slow."""
 STALL_SAMPLE_MS = 1_000
 """Interval at which the cause of a stall is sampled, because it may change."""
+FREEZE_MS_MIN = 1_000
+"""A timer that fires this late shows that the process did not run."""
+SKIPPED_MS_MIN = 200
+"""If the wall clock gains this much between two inputs, the monotonic clock has skipped a pause."""
 PLAY_SESSION_GAP_MS = 4 * 3_600_000
 """A pause of this length without any input starts a new play session."""
 STOPPED = "stopped"
@@ -108,10 +112,8 @@ class NodeReport(msgspec.Struct, array_like=True):
     quorum: int = 0
     runs: list[NodeRun] = []
     stalls: list[Stall] = []
-    offline: dict[int, list[tuple[WallMs, WallMs | None]]] = {}
-    """Periods without a link to a previously connected member, by slot."""
-    linked_ms: dict[int, WallMs] = {}
-    """Time of the first link to each member, by slot."""
+    freezes: list[tuple[WallMs, WallMs]] = []
+    """Periods in which the process did not run, but that may be too short for `clock_jumps`."""
     clock_jumps: list[tuple[WallMs, OffsetMs]] = []
     """(time, jump in ms) for each time that this computer slept.
 
@@ -145,12 +147,7 @@ class NodeReport(msgspec.Struct, array_like=True):
             self.runs += later.runs
         if self.stalls and self.stalls[-1].until_ms is None and later.runs:
             self.stalls[-1].until_ms = until_ms
-        for peer, periods in self.offline.items():
-            if periods and periods[-1][1] is None and peer in later.linked_ms:
-                periods[-1] = periods[-1][0], later.linked_ms[peer]
-        for peer, periods in later.offline.items():
-            self.offline.setdefault(peer, []).extend(periods)
-        self.linked_ms = {**later.linked_ms, **self.linked_ms}
+        self.freezes += later.freezes
         self.stalls += later.stalls
         self.clock_jumps += later.clock_jumps
         self.clock_leads += later.clock_leads
@@ -197,7 +194,7 @@ def _decode_counter(kind: type, value: object) -> Counter[object]:
 def is_valid_report(report: NodeReport) -> bool:
     """Return True if a report's names and slots are valid, so it is safe to display."""
     slots = {
-        *report.validators, *report.offline, *report.linked_ms, *report.slow_rounds_by_slot,
+        *report.validators, *report.slow_rounds_by_slot,
         *report.late_ms, *(slot for slot, _ in report.faults),
         *(slot for order in report.leaders.values() for slot in order),
     }  # fmt: skip
@@ -221,6 +218,7 @@ class RunObserver:
         self._earlier_reports: list[RunReport] = []
         self._first: tuple[int, int] | None = None
         self._last = (0, 0)  # Monotonic and wall-clock time of the last input.
+        self._deadline_ms: int | None = None  # The replica's next timer after the last input.
         self._validators: tuple[int, ...] = ()
         self._lacks_quorum = True  # Fewer than a quorum of validators are connected.
         self._waiting_since_ms: int | None = None  # Start of the current wait for a block.
@@ -269,7 +267,9 @@ class RunObserver:
         wall_ms = self._clock.read(mono_ms, wall_ms)
         if self._clock.jump_ms or not self._first or wall_ms > self._last[1] + PLAY_SESSION_GAP_MS:
             self._on_clock_change(mono_ms, wall_ms, self._clock.jump_ms)
-        self._last = mono_ms, wall_ms
+        elif mono_ms - self._last[0] >= FREEZE_MS_MIN:
+            self._check_for_freeze(mono_ms, wall_ms)
+        self._last, self._deadline_ms = (mono_ms, wall_ms), self._replica.deadline_ms
         if kind == _RECEIVE:
             self._round_frames.append((mono_ms, arguments))
             for sender, frame in arguments:
@@ -279,7 +279,7 @@ class RunObserver:
             if self._round_bytes > ROUND_BYTES_MAX:  # No member will be blamed for this round.
                 self._round_frames, self._round_bytes = [], 0
         elif kind in _LINK_KINDS:
-            self._on_link_change(kind, arguments, wall_ms)
+            self._on_link_change(kind, arguments)
         if kind == _END or error:
             self.report.runs[-1].end = self.report.runs[-1].end or error or STOPPED
         for effect in effects:
@@ -311,20 +311,23 @@ class RunObserver:
             self.report.clock_jumps.append((began_ms, jump_ms))
             self._has_slept = True
 
-    def _on_link_change(
-        self, kind: int, arguments: Sequence[tuple[int, bytes]], wall_ms: int
-    ) -> None:
+    def _check_for_freeze(self, mono_ms: int, wall_ms: int) -> None:
+        """Record the time since the last input if a timer is overdue or the clocks moved apart."""
+        last_mono_ms, last_wall_ms = self._last
+        skipped_ms = (wall_ms - last_wall_ms) - (mono_ms - last_mono_ms)
+        if skipped_ms >= SKIPPED_MS_MIN:
+            since_ms = max(last_wall_ms, wall_ms - skipped_ms - CLOCK_JUMP_MS_MIN)
+            self.report.freezes.append((since_ms, wall_ms))
+        elif self._deadline_ms is not None and mono_ms - self._deadline_ms >= FREEZE_MS_MIN:
+            self.report.freezes.append((last_wall_ms, wall_ms))
+
+    def _on_link_change(self, kind: int, arguments: Sequence[tuple[int, bytes]]) -> None:
         if kind != InputKind.START:
             ((peer, _),) = arguments
-            periods = self.report.offline.setdefault(peer, [])
             if kind == InputKind.PEER_UP:
                 self._linked[peer] = None
-                self.report.linked_ms.setdefault(peer, wall_ms)
-                if periods and periods[-1][1] is None:
-                    periods[-1] = (periods[-1][0], wall_ms)
-            elif peer in self._linked:
-                del self._linked[peer]
-                periods.append((wall_ms, None))
+            else:
+                self._linked.pop(peer, None)
         self._update_quorum()
 
     def _update_quorum(self) -> None:

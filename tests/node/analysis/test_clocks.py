@@ -33,7 +33,7 @@ def test_partition_is_reported_once_and_at_its_true_time_despite_a_wrong_clock(
     record_scenario(HEALTHY_SCENARIO.replace("9s", "21s") + faults, tmp_path)
     output = log(tmp_path)[1]
     assert re.match(r".* 22:13:20 to 22:13:4\d,", output), output
-    assert len(re.findall("stalled", output)) == 1, output
+    assert len(re.findall(" stall ", output)) == 1, output
     assert "slept" not in output
     for report in node_reports(find_sources([tmp_path])):
         (stall,) = report.stalls

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from node.analysis import run_summaries
 from node.recording import run_summary
 from tests.netsim.test_cli import run_netsim
 from tests.node.analysis.recordings import LogCommand, pseudonymized
@@ -57,23 +56,21 @@ def test_summary_finds_faults_from_data_dirs_from_their_bundle_and_from_a_subset
     assert code == 0, out + err
     nodes = Path(json.loads(out)["run"]) / "nodes"
     monkeypatch.setattr(run_summary, "STALL_MS", 1_500)
-    monkeypatch.setattr(run_summaries, "SLOW_BLOCKS_MIN", 1)
     # The nodes' saved reports used the default threshold and omit such a short stall, so replay.
     code, output = log(nodes, "--replay")
     assert code == 1
-    # The two nodes may pause before a vote, or between the close of betting and their reveals.
-    stall = (
-        r"stalled: (waiting for .*player [12].*: 3 of 4 nodes must (vote|be online)"
-        r"|the roll is waiting for .*player [12].*: 3 of 4 nodes must reveal)"
-    )
+    stall = r"stall +the table finalized no block"
+    assert sorted(re.findall(r"pause +(player \d).* for [789]", output)) == ["player 1", "player 2"]
     assert re.search(stall, output), output
     assert re.search(r"player 3's node was killed or lost power .*; it was back after", output), (
         output
     )
-    assert re.search("player 0's node took .* to respond", output), output
+    assert re.search("slow-link +player 0's link was slow", output), output
     assert log("bundle", tmp_path / "bundle.zip", nodes)[0] == 0
     assert log(tmp_path / "bundle.zip", "--replay") == (code, pseudonymized(output))
     subset_output = log(*(nodes / f"node-{index}" for index in range(3)), "--replay")[1]
     assert re.search(stall, subset_output), subset_output
-    assert re.search(r"player 3 was offline for \d", subset_output), subset_output
+    assert re.search(r"unknown .* received nothing from player 3 for \d", subset_output), (
+        subset_output
+    )
     assert log("diff", nodes / "node-0", nodes / "node-3")[0] == 0

@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from node.analysis.stalls import SharedStall
 from node.analysis.summary import summarize
 from node.recording.entries import Entry, Input, InputKind, RunStart
 from node.recording.ring_buffer import RING_DIR, Gap, RecordingRing, read_entries, ring_files
@@ -39,9 +40,8 @@ def test_summary_reports_each_fault_with_its_time_and_cause(
 ) -> None:
     code, output = log(faulty_table)
     assert code == 1
-    stall = re.search(r"22:13:2\d to 22:13:3\d\s+stalled: (.*)", output)
-    assert stall is not None, output
-    assert "waiting for player 1 and player 2: 3 of 4 nodes must vote and 2 have" in stall[1]
+    assert re.search(r"22:13:2\d to 22:13:3\d +stall +the table finalized no block for", output)
+    assert sorted(re.findall(r"pause +(player \d)'s computer", output)) == ["player 1", "player 2"]
     assert re.search(
         r"player 3's node was killed .* or after this time; it was back after 1\.\d s at most",
         output,
@@ -67,10 +67,10 @@ def test_stall_is_attributed_to_members_if_most_samples_name_them_in_any_wording
     reasons["behind", False] = behind_samples
     stalls = [Stall(15_000, 25_000, reasons)]
     anna = NodeReport(0, ("anna", "ben"), runs=[NodeRun(1_000, 50_000, STOPPED)], stalls=stalls)
-    assert f"stalled: {expected}" in summarize([anna], [False]).text
+    assert f"anna's node reported: {expected}" in summarize([anna], [False]).text
 
 
-def stall_lines(*observations: tuple[list[Stall], list[tuple[int, int]]]) -> list[str]:
+def stalls_of(*observations: tuple[list[Stall], list[tuple[int, int]]]) -> tuple[SharedStall, ...]:
     """Summarize the (stalls, clock jumps) of some of four validators, and return the stalls."""
     reports = [
         NodeReport(
@@ -79,8 +79,7 @@ def stall_lines(*observations: tuple[list[Stall], list[tuple[int, int]]]) -> lis
         )
         for me, (stalls, clock_jumps) in enumerate(observations)
     ]  # fmt: skip
-    incidents = summarize(reports, [False] * len(reports)).events
-    return [incident.text for incident in incidents if incident.text.startswith("stalled")]
+    return summarize(reports, [False] * len(reports)).stalls
 
 
 def test_stalls_that_follow_each_other_closely_are_reported_separately() -> None:
@@ -88,18 +87,25 @@ def test_stalls_that_follow_each_other_closely_are_reported_separately() -> None
         Stall(10_000, 20_000, Counter({("waiting for carla", True): 1})),
         Stall(20_500, 40_000, Counter({("waiting for dan", True): 1})),
     ]
-    assert stall_lines((stalls, []), (stalls, [])) == [
-        "stalled: waiting for carla",
-        "stalled: waiting for dan",
+    assert [stall.reason for stall in stalls_of((stalls, []), (stalls, []))] == [
+        "anna's node reported: waiting for carla",
+        "anna's node reported: waiting for dan",
     ]
 
 
-def test_stall_is_attributed_to_sleeping_validators_if_the_awake_node_cannot_name_them() -> None:
-    behind = [Stall(10_000, 20_000, Counter({("this node is behind", False): 1}))]
-    assert stall_lines((behind, []), ([], [(11_000, 6_000)]), ([], [(11_000, 6_000)])) == [
-        "stalled: waiting for ben and carla: 3 of 4 nodes must be online"
+def test_stall_of_one_node_is_the_stall_of_the_table_only_if_no_quorum_was_left() -> None:
+    waiting = [Stall(10_000, 20_000, Counter({("waiting for ben, carla and dan", True): 1}))]
+    asleep, awake = [(11_000, 6_000)], list[tuple[int, int]]()
+    texts = [
+        stall.text
+        for others in ([], [awake, awake, awake], [awake, asleep, asleep])
+        for stall in stalls_of((waiting, []), *(([], jumps) for jumps in others))
     ]
-    assert stall_lines((behind, []), ([], [(11_000, 6_000)])) == ["stalled: this node is behind"]
+    assert texts == [
+        "no block reached anna for 10 s; the others may have kept playing",
+        "no block reached anna for 10 s, but ben, carla and dan saw no stall",
+        "the table finalized no block for 10 s",
+    ]
 
 
 def test_roll_count_sums_recordings_of_a_moved_player_but_not_of_a_copied_directory() -> None:
@@ -157,7 +163,7 @@ def test_start_of_computer_sleep_at_an_idle_table_is_computed_from_the_wakeup_ti
         first, kind=InputKind.END, mono_ms=first.mono_ms + 32_000, wall_ms=first.wall_ms + 50_000
     )
     write_recording(tmp_path, start, first, wakeup)
-    assert re.search(r"22:13:50 +player 1's computer slept.* 18 s or more", log(tmp_path)[1])
+    assert re.search(r"22:13:50 to 22:14:10 +pause +player 1's .* 20 s", log(tmp_path)[1])
 
 
 @pytest.mark.slow
@@ -191,7 +197,8 @@ def test_summary_names_the_validator_that_delayed_a_slow_round(
     record_scenario(HEALTHY_SCENARIO.replace("9s", "4s") + pause, tmp_path)
     output = log(tmp_path / "node-0")[1]
     assert re.search(
-        "slow      1 round took more than a second, 1 waiting for player [12]", output
+        "slow      at player 0's node, 1 round took more than a second, 1 waiting for player [12]",
+        output,
     ), output
 
 
@@ -219,7 +226,7 @@ def test_three_of_four_recordings_and_their_bundle_give_the_same_summary(
     code, output = log(*data_dirs)
     assert code == 1
     assert "recorded by the nodes of player 0, player 1 and player 2\n" in output
-    assert "stalled: waiting for player 1 and player 2" in output
+    assert "the table finalized no block" in output
     bundle = tmp_path / "bundle.zip"
     mapping = ", ".join(
         f"player {index} is {pseudonymized(f'player {index}')}" for index in range(4)

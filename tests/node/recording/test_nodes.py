@@ -10,6 +10,7 @@ from trio.testing import wait_all_tasks_blocked
 from consensus.protocol.effects import Send
 from node.analysis.run_summaries import node_reports
 from node.analysis.sources import Recording
+from node.analysis.traffic import read_traffic
 from node.cli.main import run_command
 from node.game.operations import CreateSession, Sit
 from node.network.channel import PathRank
@@ -94,6 +95,6 @@ async def test_link_down_and_up_in_one_event_loop_turn_are_recorded_in_order(
             mesh._record_link_change(mesh._peers[1], up=up)
         await wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
-    [report] = node_reports([Recording(node.data_dir.require_current().root)])
-    [(since_ms, until_ms)] = report.offline[1]
-    assert until_ms == since_ms
+    traffic = read_traffic(Recording(node.data_dir.require_current().root), None, None)
+    [(_, closed_ms), (reopened_ms, _)] = traffic.links[1]
+    assert reopened_ms == closed_ms

@@ -1,0 +1,312 @@
+"""Find partitions and one-way loss by comparing what one node sent with what another received.
+
+Nodes send nothing while the table is idle, so a period without frames proves nothing by itself.
+The diagnosis has three steps:
+
+1. Find the *gaps*: periods in which a running node received nothing from another, although the
+   other signed a vote, which it sends to everyone, or although their link had closed.
+2. Check whether frames still arrived in the opposite direction of each link with a gap.
+3. Combine the links that failed at the same time into one incident.
+
+A silent member without a recording may as well have crashed, so its incident has no known cause.
+"""
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+
+from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.node_faults import absences, running_periods
+from node.analysis.periods import Period, group_overlapping, merge_periods, overlap_ms, subtract
+from node.analysis.time_format import format_duration
+from node.analysis.traffic import Traffic
+from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS, TIMEOUT_POLL_SECONDS
+
+GAP_MS_MIN = 2_000
+"""A shorter time without frames is no gap, because a few retransmissions take as long."""
+OVERDUE_MS_MIN = 900
+"""A gap is an outage only if a frame was overdue for this long."""
+IN_FLIGHT_MS = 300
+"""Frames that were sent before a fault may arrive this long after the first one was lost."""
+RECOVERY_MS = 1_000
+"""When a fault ends, the links that stayed open resume within this time of each other."""
+CONNECT_MS = 8_000
+"""Time that two nodes may need to open a link, once both are running and can reach each other."""
+LINK_TIMEOUT_MS = 1_000 * (IDLE_TIMEOUT_SECONDS + TIMEOUT_POLL_SECONDS)
+"""A link that delivers nothing at all closes within this time."""
+OPEN_LINK_MS_MAX = LINK_TIMEOUT_MS + 1_000 * PING_SECONDS
+"""If a link stays open through a longer gap, it delivers pings: the network is not at fault."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Gap:
+    """A period in which `receiver` got nothing from `sender`, although neither is known to be down.
+
+    Attributes:
+        sender: The slot of the silent member.
+        receiver: The slot of the member whose recording shows the gap.
+        start_ms: The earliest time at which the fault can have begun.
+        due_ms: The time at which the first frame was missed or the link closed.
+        end_ms: The time of the next frame, or at which either node stopped.
+        has_closed: True if the link was down at some time during the gap.
+    """
+
+    sender: int
+    receiver: int
+    start_ms: int
+    due_ms: int
+    end_ms: int
+    has_closed: bool
+
+    @property
+    def period(self) -> Period:
+        return self.due_ms, self.end_ms
+
+    @property
+    def overdue_ms(self) -> int:
+        return self.end_ms - self.due_ms
+
+    @property
+    def link(self) -> frozenset[int]:
+        return frozenset((self.sender, self.receiver))
+
+
+def find_network_faults(table: Table, slow: Sequence[Incident]) -> Iterator[Incident]:
+    """Yield partitions, one-way loss, and members that were unreachable for an unknown reason.
+
+    `slow` holds the incidents of slow or Byzantine nodes. They also explain gaps on open links.
+    """
+    away = {slot: absences(table, report) for slot, report in table.recorded.items()}
+    gaps: list[_Gap] = []
+    unverified: list[_Gap] = []
+    for receiver, traffic in table.traffic.items():
+        for sender in range(len(table.names)):
+            if sender != receiver and (sender in traffic.links or sender in table.validators):
+                absent = merge_periods([*away[receiver], *away.get(sender, ())])
+                for gap, is_verified in _gaps(table, sender, receiver, absent):
+                    (gaps if is_verified else unverified).append(gap)
+    explained = {
+        slot: merge_periods(
+            (incident.start_ms - GAP_MS_MIN, (incident.end_ms or table.end_ms) + GAP_MS_MIN)
+            for incident in slow
+            if slot in incident.nodes
+        )
+        for slot in range(len(table.names))
+    }
+
+    def is_outage(gap: _Gap) -> bool:
+        is_explained = any(
+            overlap_ms(gap.period, explained[slot])
+            or (slot in table.traffic and table.traffic[slot].blocked_ms(*gap.period) > GAP_MS_MIN)
+            for slot in gap.link
+        )
+        return gap.overdue_ms >= OVERDUE_MS_MIN and (gap.has_closed or not is_explained)
+
+    for outages in group_overlapping(filter(is_outage, gaps), lambda gap: gap.period):
+        for incident in _incidents(table, outages, gaps, unverified):
+            unverified = [gap for gap in unverified if not _explains(incident, gap)]
+            yield incident
+    yield from _unreachable(table, [*filter(is_outage, unverified)])
+
+
+def _gaps(
+    table: Table, sender: int, receiver: int, absent: Sequence[Period]
+) -> Iterator[tuple[_Gap, bool]]:
+    """Yield the gaps in one direction, and whether the sender's recording shows that it ran."""
+    traffic, runs = table.traffic[receiver], table.recorded[receiver].runs
+    links = merge_periods(traffic.links.get(sender, ()))
+    recorded = running_periods(table.recorded[sender]) if sender in table.traffic else []
+    signed_ms = table.traffic[sender].signed_ms if recorded else []
+    awaited_ms = _unanswered_votes(traffic, sender) if sender in table.validators else []
+    first_ms = runs[0].since_ms
+    for silence in pairwise((first_ms, *traffic.frames_ms.get(sender, ()), runs[-1].until_ms)):
+        if silence[1] - silence[0] < GAP_MS_MIN:
+            continue
+        started = [(0, recorded[0][0])] if recorded and silence[0] == first_ms else []
+        for start_ms, end_ms in subtract(silence, merge_periods([*absent, *started])):
+            is_verified = 2 * overlap_ms((start_ms, end_ms), recorded) >= end_ms - start_ms
+            votes_ms = signed_ms if is_verified else awaited_ms
+            index = bisect_right(votes_ms, start_ms)
+            closed_ms, opened_ms = next(subtract((start_ms, end_ms), links), (end_ms, end_ms))
+            due_ms = min(closed_ms, *votes_ms[index : index + 1], end_ms)
+            is_resuming = start_ms > silence[0] or start_ms == first_ms
+            if is_resuming and closed_ms < start_ms + GAP_MS_MIN:
+                is_gap = opened_ms - start_ms >= CONNECT_MS and (is_verified or start_ms > first_ms)
+            else:
+                is_gap = end_ms - start_ms >= GAP_MS_MIN and due_ms < end_ms
+            if is_gap:
+                has_closed = closed_ms < end_ms
+                if has_closed:  # At an idle table, the last frame may be much older.
+                    start_ms = min(max(start_ms, closed_ms - LINK_TIMEOUT_MS), due_ms)  # noqa: PLW2901
+                yield _Gap(sender, receiver, start_ms, due_ms, end_ms, has_closed), is_verified
+
+
+def _unanswered_votes(traffic: Traffic, peer: int) -> list[int]:
+    """Return the times, in order, at which a node first voted in a view before `peer` had."""
+    return sorted(
+        own_ms
+        for view in traffic.views.values()
+        if view.own_votes
+        and (own_ms := min(view.own_votes.values())) < view.votes.get(peer, own_ms + 1)
+    )
+
+
+def _incidents(
+    table: Table, outages: Sequence[_Gap], gaps: Sequence[_Gap], unverified: Sequence[_Gap]
+) -> Iterator[Incident]:
+    """Yield the incidents for outages that overlap in time."""
+    by_link: dict[frozenset[int], list[_Gap]] = defaultdict(list)
+    for gap in outages:
+        by_link[gap.link].append(gap)
+    one_way, two_way = [], []
+    for link_gaps in by_link.values():
+        for group in group_overlapping(link_gaps, lambda gap: gap.period):
+            first = group[0]
+            if not _is_one_way(table, first, group):
+                two_way.append(first)
+            elif first.has_closed or first.overdue_ms <= OPEN_LINK_MS_MAX:
+                one_way.append(first)
+    if one_way:
+        senders = {gap.sender for gap in one_way}
+        receivers = {gap.receiver for gap in one_way}
+        one_way += [
+            gap
+            for gap in gaps
+            if _is_simultaneous(gap, one_way[0])
+            and gap.sender not in receivers
+            and gap.receiver not in senders
+            and (gap.sender in senders or gap.receiver in receivers)
+        ]
+        covered = {gap.link for gap in one_way}
+        two_way = [gap for gap in two_way if gap.link not in covered]
+        yield _one_way_loss(table, one_way)
+    if two_way:
+        yield _partition(table, two_way, gaps, unverified)
+
+
+def _is_one_way(table: Table, lost: _Gap, gaps: Sequence[_Gap]) -> bool:
+    """Return True if frames still arrived in the opposite direction. `gaps` are those of the link.
+
+    The end of the gap does not count, because one direction may have recovered earlier.
+    """
+    since_ms = lost.due_ms + IN_FLIGHT_MS
+    if any(gap.sender == lost.receiver and gap.start_ms <= since_ms for gap in gaps):
+        return False
+    until_ms = lost.end_ms - min(RECOVERY_MS, lost.overdue_ms // 3)
+    return table.traffic[lost.sender].has_frames_from(lost.receiver, since_ms, until_ms)
+
+
+def _is_simultaneous(gap: _Gap, other: _Gap) -> bool:
+    """Return True if one fault can have begun both gaps, and if they last about equally long."""
+    slack_ms = CONNECT_MS if gap.has_closed and other.has_closed else RECOVERY_MS
+    return max(gap.start_ms, other.start_ms) <= min(
+        gap.due_ms, other.due_ms
+    ) + IN_FLIGHT_MS and gap.end_ms >= max(other.due_ms, other.end_ms - slack_ms)
+
+
+def _period_of(table: Table, gaps: Sequence[_Gap]) -> tuple[int, int | None]:
+    """Estimate when a fault began and ended from the gaps that it caused.
+
+    It began after the last frame that got through, and ended when the first link recovered for
+    good. The other links may have needed longer to reconnect.
+    """
+    first_due_ms = min(gap.due_ms for gap in gaps)
+    start_ms = max(gap.start_ms for gap in gaps if gap.start_ms <= first_due_ms + IN_FLIGHT_MS)
+    last_ms = max(gap.end_ms for gap in gaps)
+    recovered_ms = [
+        gap.end_ms
+        for gap in gaps
+        if last_ms - CONNECT_MS <= gap.end_ms < table.recorded[gap.receiver].runs[-1].until_ms
+        and table.traffic[gap.receiver].has_frames_from(gap.sender, gap.end_ms, gap.end_ms)
+    ]
+    if not recovered_ms and last_ms < table.end_ms - CONNECT_MS:  # The nodes stopped first.
+        return start_ms, last_ms
+    return start_ms, min(recovered_ms, default=None)
+
+
+def _one_way_loss(table: Table, gaps: Sequence[_Gap]) -> Incident:
+    senders = tuple(sorted({gap.sender for gap in gaps}))
+    receivers = tuple(sorted({gap.receiver for gap in gaps}))
+    if len(senders) == len(receivers):
+        nodes = tuple(sorted({*senders, *receivers}))
+    else:
+        nodes = min(senders, receivers, key=len)
+    text = (
+        f"messages from {table.join(senders)} did not reach {table.join(receivers)}, but messages "
+        "in the other direction arrived"
+    )
+    start_ms, end_ms = _period_of(table, gaps)
+    return Incident(Kind.ONE_WAY_LOSS, nodes, start_ms, end_ms, text, sides=(senders, receivers))
+
+
+def _partition(
+    table: Table, outages: Sequence[_Gap], gaps: Sequence[_Gap], unverified: Sequence[_Gap]
+) -> Incident:
+    """Describe a partition. A member without a recording joins the side that still heard it."""
+    longest = max(outages, key=lambda gap: gap.overdue_ms)
+    cut: dict[int, set[int]] = defaultdict(set)
+    for gap in (*outages, *(gap for gap in gaps if _is_simultaneous(gap, longest))):
+        cut[gap.sender].add(gap.receiver)
+        cut[gap.receiver].add(gap.sender)
+    witnesses = set(cut)
+    middle_ms = sum(longest.period) // 2
+    for sender in {gap.sender for gap in unverified} - witnesses:
+        deaf = {
+            gap.receiver
+            for gap in unverified
+            if gap.sender == sender and gap.start_ms <= middle_ms <= gap.end_ms
+        }
+        if deaf and any(
+            table.traffic[slot].has_frames_from(sender, longest.due_ms + IN_FLIGHT_MS, middle_ms)
+            for slot in witnesses - deaf
+        ):
+            cut[sender] = deaf
+    sides: list[list[int]] = []
+    for slot in sorted(cut, key=lambda slot: (slot not in witnesses, -len(cut[slot]), slot)):
+        if side := next((side for side in sides if cut[slot].isdisjoint(side)), None):
+            side.append(slot)
+        else:
+            sides.append([slot])
+    ordered = sorted((tuple(sorted(side)) for side in sides), key=lambda side: (len(side), side))
+    smaller = ordered[:-1] if len(ordered[-1]) > len(ordered[-2]) else ordered
+    nodes = tuple(sorted(slot for side in smaller for slot in side))
+    first, *others = map(table.join, ordered)
+    text = f"the network separated {first} from {', and from '.join(others)}"
+    return Incident(Kind.PARTITION, nodes, *_period_of(table, outages), text, sides=tuple(ordered))
+
+
+def _explains(incident: Incident, gap: _Gap) -> bool:
+    """Return True if `gap` lies between two sides of an incident."""
+    return (
+        sum(not gap.link.isdisjoint(side) for side in incident.sides) == len(gap.link)
+        and incident.start_ms <= gap.end_ms
+        and gap.start_ms <= (incident.end_ms or gap.end_ms)
+    )
+
+
+def _unreachable(table: Table, gaps: Sequence[_Gap]) -> Iterator[Incident]:
+    """Yield an incident for each period in which members without a recording were silent."""
+    # Links also close when everyone stops at the end of the play session.
+    gaps = [gap for gap in gaps if gap.overdue_ms >= GAP_MS_MIN]
+    by_sender = [
+        group
+        for sender in sorted({gap.sender for gap in gaps})
+        for group in group_overlapping(
+            (gap for gap in gaps if gap.sender == sender), lambda gap: gap.period
+        )
+    ]
+    for groups in group_overlapping(
+        by_sender, lambda group: (group[0].due_ms, group[0].due_ms + GAP_MS_MIN)
+    ):
+        together = [gap for group in groups for gap in group]
+        senders = table.join(sorted({gap.sender for gap in together}))
+        receivers = table.join(sorted({gap.receiver for gap in together}))
+        start_ms, end_ms = _period_of(table, together)
+        length = "any more" if end_ms is None else f"for {format_duration(end_ms - start_ms)}"
+        text = (
+            f"{receivers} received nothing from {senders} {length}; without a recording from "
+            f"{senders}, this may be a crash, a pause or a network fault at either end"
+        )
+        yield Incident(Kind.UNKNOWN, (), start_ms, end_ms, text)

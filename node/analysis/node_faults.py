@@ -1,0 +1,103 @@
+"""Find crashes, stops and pauses. Only a node's own recording can tell them apart."""
+
+from collections.abc import Iterator
+
+from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.periods import Period, merge_periods
+from node.analysis.time_format import format_duration
+from node.analysis.traffic import Traffic
+from node.recording.clock_log import CLOCK_JUMP_MS_MIN
+from node.recording.run_summary import FREEZE_MS_MIN, LOST, STOPPED, NodeReport
+
+SESSION_END_WINDOW_MS = 60_000
+"""A node that stops within this time of the end is assumed to have stopped with the others."""
+
+
+def find_node_faults(table: Table) -> Iterator[Incident]:
+    """Yield every crash, halt, stop and pause, except clean stops at the end of the session."""
+    # The play session cannot have been ending before the last stall ended or the last node started.
+    ending_ms = max(
+        table.end_ms - SESSION_END_WINDOW_MS,
+        *(report.runs[-1].since_ms - 1 for report in table.reports),
+        *((stall.until_ms or 0) - 1 for report in table.reports for stall in report.stalls),
+    )
+    for report, is_running in zip(table.reports, table.live, strict=True):
+        last_ms = table.end_ms - SESSION_END_WINDOW_MS if is_running else ending_ms
+        yield from _ended_runs(table, report, last_ms, is_running=is_running)
+        for start_ms, end_ms in _pauses(table, report):
+            text = (
+                f"{table.name(report.me)}'s computer slept, or its node was paused, for "
+                f"{format_duration(end_ms - start_ms)}"
+            )
+            yield Incident(Kind.PAUSE, _slots(report), start_ms, end_ms, text)
+
+
+def absences(table: Table, report: NodeReport) -> list[Period]:
+    """Return the periods in which a node was down or paused, in order."""
+    down = [
+        (run.until_ms, table.end_ms + 1 if later is None else later.since_ms)
+        for run, later in zip(report.runs, (*report.runs[1:], None), strict=True)
+        if run.end != LOST
+    ]
+    return merge_periods([*down, *_pauses(table, report)])
+
+
+def running_periods(report: NodeReport) -> list[Period]:
+    """Return the periods that a node's recording covers, in order."""
+    return merge_periods((run.since_ms, run.until_ms) for run in report.runs)
+
+
+def _slots(report: NodeReport) -> tuple[int, ...]:
+    return () if report.me is None else (report.me,)
+
+
+def _ended_runs(
+    table: Table, report: NodeReport, ending_ms: int, *, is_running: bool
+) -> Iterator[Incident]:
+    name = table.name(report.me)
+    for run, later in zip(report.runs, (*report.runs[1:], None), strict=True):
+        if later is None and report.halt_reason:
+            text = f"{name}'s node halted: {report.halt_reason}"
+            yield Incident(Kind.CRASH, _slots(report), run.until_ms, None, text)
+            break
+        is_last = later is None and run.until_ms > ending_ms
+        if run.end == LOST or (is_last and run.end == STOPPED):
+            continue
+        if later is None and run.end is None and is_running:
+            break
+        if run.end is None:
+            kind, text = Kind.CRASH, "was killed or lost power at or after this time"
+        elif run.end == STOPPED:
+            kind, text = Kind.STOP, "was stopped"
+        else:
+            kind, text = Kind.CRASH, f"stopped with an error ({run.end})"
+        if later is not None:
+            text += f"; it was back after {format_duration(later.since_ms - run.until_ms)}"
+            text += " at most" * (run.end is None)  # Only the time of the last input is known.
+        end_ms = None if later is None else later.since_ms
+        yield Incident(kind, _slots(report), run.until_ms, end_ms, f"{name}'s node {text}")
+
+
+def _pauses(table: Table, report: NodeReport) -> list[Period]:
+    """Return the periods in which a node's process did not run, unless it waited for its disk.
+
+    A short freeze counts only if a peer voted meanwhile. Otherwise it did no harm, or it was a
+    small adjustment of the clock.
+    """
+    freezes = [
+        (since_ms, until_ms)
+        for since_ms, until_ms in report.freezes
+        if any(
+            traffic.has_voted(since_ms, until_ms - FREEZE_MS_MIN // 2)
+            for slot, traffic in table.traffic.items()
+            if slot != report.me
+        )
+    ]
+    # The monotonic clock counts the first seconds of a sleep, so the jump is shorter than it.
+    sleeps = [(ms, ms + jump_ms + CLOCK_JUMP_MS_MIN) for ms, jump_ms in report.clock_jumps]
+    own = table.traffic.get(-1 if report.me is None else report.me, Traffic())
+    return [
+        (start_ms, end_ms)
+        for start_ms, end_ms in merge_periods([*freezes, *sleeps])
+        if 3 * own.blocked_ms(start_ms, end_ms) < end_ms - start_ms
+    ]

@@ -1,0 +1,142 @@
+"""Combine the stalls that single nodes recorded, and tell them from stalls of the whole table.
+
+A node that is cut off waits for everyone else while the others keep playing. A stall therefore
+counts as the table's only if the recordings show that no quorum of validators was left.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from node.analysis.incidents import Table
+from node.analysis.node_faults import absences
+from node.analysis.periods import Period, overlap_ms
+from node.analysis.time_format import format_duration
+from node.recording.run_summary import NodeReport, Stall
+
+STALL_OVERLAP_MS = 1_000
+"""Stalls that overlap within this tolerance are reported as one."""
+
+
+@dataclass(frozen=True, slots=True)
+class SharedStall:
+    """A period in which some nodes had pending work but finalized no block.
+
+    Attributes:
+        start_ms: The Unix time at which it began.
+        end_ms: The Unix time at which it ended, or None if it outlasted the recordings.
+        nodes: The slots of the nodes that recorded it.
+        is_table_wide: True if the remaining validators were too few to finalize a block.
+        text: Which nodes stalled, for a reader.
+        reason: One node's explanation, which names that node because it is only its view.
+    """
+
+    start_ms: int
+    end_ms: int | None
+    nodes: tuple[int, ...]
+    is_table_wide: bool
+    text: str
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class _ObservedStall:
+    report: NodeReport
+    stall: Stall
+
+    @property
+    def period(self) -> Period:
+        return self.stall.since_ms, self.stall.until_ms or self.report.runs[-1].until_ms
+
+    def overlap_ms(self, other: "_ObservedStall") -> int:
+        """Return how long two stalls overlap; negative for the gap between them."""
+        return min(self.period[1], other.period[1]) - max(self.period[0], other.period[0])
+
+
+def find_stalls(table: Table) -> list[SharedStall]:
+    """Return each stall once, in order. A node that was itself paused does not count as stalled."""
+    away = [absences(table, report) for report in table.reports]
+    observed = (
+        seen
+        for report, absent in zip(table.reports, away, strict=True)
+        for stall in report.stalls
+        if not _is_mostly_within((seen := _ObservedStall(report, stall)).period, absent)
+    )
+    stalls = [_combine(table, group, away) for group in _group(observed)]
+    return sorted(stalls, key=lambda stall: stall.start_ms)
+
+
+def _is_mostly_within(period: Period, others: Sequence[Period]) -> bool:
+    return 2 * overlap_ms(period, others) > period[1] - period[0]
+
+
+def _group(stalls: Iterator[_ObservedStall]) -> list[list[_ObservedStall]]:
+    """Group the stalls that different nodes recorded at the same time.
+
+    Each stall joins the group that it overlaps most. Two stalls of one node never share a group,
+    because the node finalized a block between them.
+    """
+    groups: list[list[_ObservedStall]] = []
+    for seen in stalls:
+        overlaps = [
+            (max(map(seen.overlap_ms, group)), index)
+            for index, group in enumerate(groups)
+            if all(other.report is not seen.report for other in group)
+        ]
+        longest_ms, index = max(overlaps, default=(-STALL_OVERLAP_MS, 0))
+        if longest_ms > -STALL_OVERLAP_MS:
+            groups[index].append(seen)
+        else:
+            groups.append([seen])
+    return groups
+
+
+def _combine(
+    table: Table, group: Sequence[_ObservedStall], away: Sequence[Sequence[Period]]
+) -> SharedStall:
+    """Describe simultaneous stalls by the longest one during which no quorum was left."""
+    by_length = sorted(group, key=lambda seen: seen.period[0] - seen.period[1])
+    shown, is_table_wide = by_length[0], False
+    for count, seen in enumerate(by_length, 1):
+        blocked = {other.report.me for other in by_length[:count]} | {
+            report.me
+            for report, absent in zip(table.reports, away, strict=True)
+            if overlap_ms(seen.period, absent) > STALL_OVERLAP_MS
+        }
+        if len(set(table.validators) - blocked) < table.quorum:
+            shown, is_table_wide = seen, True
+            break
+    nodes = sorted({seen.report.me for seen in group if seen.report.me is not None})
+    stalled = table.join(nodes) if nodes else table.name(None)
+    others = [
+        slot
+        for report, absent in zip(table.reports, away, strict=True)
+        if (slot := report.me) is not None
+        and slot not in nodes
+        and report.runs[0].since_ms <= shown.period[0]
+        and not _is_mostly_within(shown.period, absent)
+    ]
+    length = format_duration(shown.period[1] - shown.period[0])
+    text = f"no block reached {stalled} for {length}"
+    if is_table_wide:
+        text = f"the table finalized no block for {length}"
+    elif others:
+        text += f", but {table.join(sorted(set(others)))} saw no stall"
+    else:
+        text += "; the others may have kept playing"
+    witness = max(by_length, key=lambda seen: _main_reason(seen.stall)[1])
+    reason = f"{table.name(witness.report.me)}'s node reported: {_main_reason(witness.stall)[0]}"
+    return SharedStall(
+        shown.stall.since_ms, shown.stall.until_ms, tuple(nodes), is_table_wide, text, reason
+    )
+
+
+def _main_reason(stall: Stall) -> tuple[str, bool]:
+    """Return the explanation that best describes a stall, and whether it names members.
+
+    The explanations that name members count together, because their wording changes as votes
+    arrive and links close.
+    """
+    named = Counter({reason: count for reason, count in stall.reasons.items() if reason[1]})
+    reasons = named if 2 * named.total() >= stall.reasons.total() else stall.reasons
+    return max(reasons, key=reasons.__getitem__, default=("no reason", False))
