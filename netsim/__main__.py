@@ -11,7 +11,7 @@ import re
 import sqlite3
 import sys
 import traceback
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -26,7 +26,6 @@ from netsim.api import load_scenario
 from netsim.checkers.dice_fairness import CHI_SQUARE_MAX
 from netsim.checkers.house_edge import SIGMAS_MAX
 from netsim.model.distributions import parse_duration
-from netsim.model.trace import TraceEvent
 from netsim.runner.artifacts import save_run
 from netsim.runner.plugins import attach_plugins
 from netsim.runner.record import record_table
@@ -53,9 +52,9 @@ from node.system import count_cores, create_private, remove, use_utf8_streams
 EXIT_CODES = {"ok": 0, "violated": 1, "unknown": 2}
 EXIT_USAGE = 64
 TABLE_TRACE_MAX = 40_000
-"""Number of most recent trace events that a run retains per table for its report."""
+"""Limit on the messages that a run retains per table for its report."""
 RUN_TRACE_MAX = 400_000
-"""Limit on retained trace events for all tables of a run together; about 100 MiB."""
+"""Limit on retained messages for all tables of a run together; about 100 MiB."""
 SEED_BITS = 48
 LINE_CHARS = 100
 """Width to which a progress line is padded, so that it overwrites the previous one."""
@@ -263,7 +262,7 @@ def replay(  # noqa: PLR0917  (one parameter per option)
     )
     is_reproduced = until_ms is not None or outcome.digest == parsed.digest
     if node is not None and not as_json:
-        _print_node(finished.traces.get(table, []), node)
+        _print_node(finished, table, node)
     _print_outcome(outcome, as_json=as_json, extra={"same": is_reproduced})
     # An added invariant that fails ends the run early. Its verdict matters more than the digest.
     has_added_plugins = len(parsed.scenario.plugins) > len(parsed.plugins)
@@ -593,8 +592,14 @@ def _run_with_progress(
     return result
 
 
-def _print_node(events: Iterable[TraceEvent], node: int) -> None:
-    for event in events:
+def _print_node(finished: Run, table: int, node: int) -> None:
+    if table in finished.traffic and (from_ms := finished.traffic[table].complete_from_ms):
+        click.echo(
+            f"The messages before {from_ms} ms are a sample. "
+            "To see all messages before an earlier time, pass that time to --until.",
+            err=True,
+        )
+    for event in finished.traces.get(table, []):
         if node in {event.host, event.peer}:
             destination = (
                 f" -> {event.peer} at {event.at_ms} ({event.size} bytes)" if event.peer >= 0 else ""

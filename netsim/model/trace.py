@@ -1,27 +1,28 @@
-"""The trace of a simulation: a hash of all events, and optionally the most recent events.
+"""The trace of a simulation: a hash of all events, and optionally the events for a report.
 
 The hash includes the kind and text of each note. Rewording a note changes the digest of every run
 that records it.
 """
 
 import json
-from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 from pathlib import Path
 from struct import Struct
-from typing import NamedTuple
 
 import msgspec
 
-from consensus.protocol.messages import FrameType
+from consensus.protocol.effects import CertificateLogged, EvidenceLogged, LogRecord
+from consensus.protocol.messages import FrameType, VoteKind
+from node.analysis.event_log import EventLog, TraceEvent, Traffic
+from node.replica.membership import Membership, offence_text
 from node.storage.files import open_regular
 
 DIGEST_BYTES = 16
 CHECKPOINT_EVENTS = 10_000
 """The number of inputs between checkpoint hashes, which quickly locate where two runs diverge."""
-FILE_BYTES_MAX = 64 << 20
-"""Limit for reading an events file. A run saves at most 400,000 events of about 50 bytes."""
+FILE_BYTES_MAX = 1 << 30
+"""Limit for reading an events file. It has room for about 20 million events."""
 LINE_BYTES_MAX = 1 << 20
 """Limit for reading one event, whose text may be a whole error message."""
 _HEAD = Struct(">QHHI")
@@ -31,25 +32,14 @@ _EVENT_LINE = msgspec.json.Decoder(tuple[int, int, int, str, int, int, int, str]
 FRAME_NAMES = {frame_type.value: frame_type.name.lower() for frame_type in FrameType}
 
 
-class TraceEvent(NamedTuple):
-    """One event in a trace. For a message, `at_ms` is the arrival time, or -1 if it is lost."""
-
-    ms: int
-    host: int
-    kind: str
-    peer: int = -1
-    at_ms: int = 0
-    size: int = 0
-    text: str = ""
-
-
 class Trace:
-    """Hashes the events of a run, and retains the most recent `keep` of them for reports."""
+    """Hashes the events of a run, and retains them for reports in an `EventLog`."""
 
     __slots__ = (
         "_hash",
+        "_log",
         "_next_checkpoint",
-        "_retained",
+        "_noted",
         "_unhashed",
         "checkpoints",
         "counters",
@@ -58,7 +48,7 @@ class Trace:
     )
 
     def __init__(self, keep: int = 0) -> None:
-        """Create an empty trace. If `keep` is 0, no events are retained."""
+        """Create a trace that retains up to `keep` messages and all other events; nothing if 0."""
         self.keep = keep
         self.events = 0
         """The number of inputs delivered to nodes: frames, timers, operations, entropy, new
@@ -70,7 +60,8 @@ class Trace:
         self._hash = blake2b(digest_size=DIGEST_BYTES)
         self._unhashed = bytearray()
         self._next_checkpoint = CHECKPOINT_EVENTS  # value of `events` at the next checkpoint
-        self._retained: deque[TraceEvent] = deque(maxlen=keep)
+        self._log = EventLog(keep)
+        self._noted: set[tuple[str, int, int]] = set()
 
     @property
     def digest(self) -> str:
@@ -104,22 +95,57 @@ class Trace:
         self._unhashed += _HEAD.pack(at_ms & 0xFFFFFFFFFFFFFFFF, host, peer, 0)
         if self.keep:
             name = FRAME_NAMES.get(data[0], str(data[0]))
-            self._retained.append(TraceEvent(ms, host, name, peer, at_ms, len(data)))
+            self._log.add(TraceEvent(ms, host, name, peer, at_ms, len(data)))
 
     def segment(self, ms: int, host: int, peer: int, at_ms: int, size: int) -> None:
         """Record a segment of an encrypted stream, whose contents the simulator cannot read."""
         self.events += 1
-        self._retained.append(TraceEvent(ms, host, "encrypted", peer, at_ms, size))
+        if self.keep:
+            self._log.add(TraceEvent(ms, host, "encrypted", peer, at_ms, size))
 
     def note(self, ms: int, host: int, kind: str, text: str = "") -> None:
         """Record any other event, such as a crash. Host -1 stands for the whole table."""
         self._unhashed += f"{ms} {host} {kind} {text}".encode()
         if self.keep:
-            self._retained.append(TraceEvent(ms, host, kind, text=text))
+            self._log.add(TraceEvent(ms, host, kind, text=text))
+
+    def note_records(self, ms: int, host: int, records: Sequence[LogRecord]) -> None:
+        """Retain the view changes and the evidence among the records that an honest node stores.
+
+        They follow from the frames, which are hashed, so they are not hashed themselves.
+        """
+        for record in records if self.keep else ():
+            match record:
+                case CertificateLogged(kind=VoteKind.NULLIFY, epoch=epoch, view=view):
+                    text = f"view {view} of epoch {epoch} was nullified"
+                    self._retain_once(TraceEvent(ms, -1, "view-change", text=text), epoch, view)
+                case EvidenceLogged(slot=slot):
+                    text = f"against node {slot}"
+                    self._retain_once(TraceEvent(ms, host, "evidence", text=text), host, slot)
+                case _:
+                    pass
+
+    def note_convictions(self, ms: int, membership: Membership) -> None:
+        """Retain the convictions that are new in a finalized membership, without hashing them."""
+        for slot, member in enumerate(membership.members) if self.keep else ():
+            if member.offence:
+                event = TraceEvent(ms, slot, "conviction", text=offence_text(member))
+                self._retain_once(event, slot, member.offence)
+
+    def _retain_once(self, event: TraceEvent, first: int, second: int) -> None:
+        """Retain an event unless one of its kind was retained with the same two numbers."""
+        if (key := (event.kind, first, second)) not in self._noted:
+            self._noted.add(key)
+            self._log.add(event)
 
     def retained_events(self) -> list[TraceEvent]:
         """Return the retained events, sorted by time."""
-        return sorted(self._retained, key=lambda event: event.ms)
+        return self._log.events()
+
+    @property
+    def traffic(self) -> Traffic:
+        """The statistics of all messages; empty if no events are retained."""
+        return self._log.traffic
 
 
 def write_events(path: Path, tables: Mapping[int, Iterable[TraceEvent]]) -> int:

@@ -5,13 +5,15 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+import msgspec
+
 from netsim.model.trace import write_events
 from netsim.scenario.schema import format_scenario
 from netsim.tiers.outcome import Outcome, Run
 from node.system import is_link, remove
 
 SCENARIO_FILE, RESULT_FILE = "scenario.toml", "result.json"
-EVENTS_FILE, DATABASE_FILE = "events.jsonl", "results.sqlite"
+EVENTS_FILE, TRAFFIC_FILE, DATABASE_FILE = "events.jsonl", "traffic.json", "results.sqlite"
 _SCHEMA = (
     "CREATE TABLE run (name TEXT, seed INTEGER, verdict TEXT, digest TEXT, token TEXT,"
     " events INTEGER, sim_seconds REAL, wall_seconds REAL)",
@@ -29,7 +31,7 @@ def clear_results(directory: Path) -> None:
     if is_link(directory):
         raise OSError(f"{directory} is a link, but must be a directory")
     directory.mkdir(parents=True, exist_ok=True)
-    for name in (SCENARIO_FILE, RESULT_FILE, EVENTS_FILE, DATABASE_FILE):
+    for name in (SCENARIO_FILE, RESULT_FILE, EVENTS_FILE, TRAFFIC_FILE, DATABASE_FILE):
         remove(directory / name)
 
 
@@ -41,6 +43,7 @@ def save_run(root: Path, outcome: Outcome, run: Run) -> Path:
     result = json.dumps(outcome.to_dict(), indent=1)
     (directory / RESULT_FILE).write_bytes(f"{result}\n".encode())
     write_events(directory / EVENTS_FILE, run.traces)
+    (directory / TRAFFIC_FILE).write_bytes(msgspec.json.encode(run.traffic))
     with closing(sqlite3.connect(directory / DATABASE_FILE)) as db, db:
         _write_database(db, outcome, run)
     return directory
@@ -61,14 +64,12 @@ def _write_database(db: sqlite3.Connection, outcome: Outcome, run: Run) -> None:
         [(v.rule, v.text, v.table, v.at_ms) for v in outcome.violations],
     )
     db.executemany("INSERT INTO counter VALUES (?, ?)", sorted(outcome.counters.items()))
-    for table, events in run.traces.items():
-        traffic: dict[tuple[int, str], list[int]] = {}
-        for event in events:
-            if event.peer >= 0:
-                row = traffic.setdefault((event.host, event.kind), [0, 0])
-                row[0] += 1
-                row[1] += event.size
-        db.executemany(
-            "INSERT INTO traffic VALUES (?, ?, ?, ?, ?)",
-            [(table, host, kind, *row) for (host, kind), row in sorted(traffic.items())],
-        )
+    db.executemany(
+        "INSERT INTO traffic VALUES (?, ?, ?, ?, ?)",
+        sorted(
+            (table, host, kind, totals.count, totals.size)
+            for table, traffic in run.traffic.items()
+            for kind, senders in traffic.totals.items()
+            for host, totals in senders.items()
+        ),
+    )

@@ -1,38 +1,35 @@
-"""Write a self-contained HTML report of a run: violations, message timeline, faults and plots."""
+"""Read a saved run and write its HTML report, which `node.analysis.html_report` renders."""
 
-import json
 import re
 from collections.abc import Iterator, Sequence
-from html import escape
-from importlib import resources
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
 from netsim.checkers.rules import RULES
-from netsim.model.trace import TraceEvent, read_events
-from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE
+from netsim.model.trace import read_events
+from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE, TRAFFIC_FILE
 from netsim.scenario import schema as s
 from netsim.scenario.replay_token import TOKEN_PATTERN
-from netsim.tiers.outcome import Outcome
+from netsim.tiers.outcome import Outcome, Violation
+from node.analysis.event_log import TraceEvent, Traffic
+from node.analysis.html_report import Period, Report, ShownViolation, TableReport, render_report
 from node.errors import OperatorError
 from node.storage.files import open_regular, write_file
 from node.system import limit_memory
 
-MESSAGES_MAX = 10_000
-"""Limit on message arrows per report, so that a browser can draw them without delay."""
-EVENTS_MAX = 4_000
-"""Limit on listed events per table, such as boots, crashes and finalized blocks."""
-TRAFFIC_BUCKETS = 240
-"""Number of time buckets in the traffic plot; about as many as its width can resolve."""
-MARGIN_MS = 50
-"""How long after a violation, or after the last event, the report continues."""
-RESULT_BYTES_MAX = 16 << 20
-"""Limit for reading a run's result, which has room for thousands of violations."""
+JSON_BYTES_MAX = 16 << 20
+"""Limit for reading a run's result or traffic, which has room for thousands of tables."""
 MEMORY_BYTES_MAX = 512 << 20
-"""Limit on the memory for one report. It allows over 1 kB for each event of the largest run."""
+"""Limit on the memory for one report, which has room for about half a million blocks."""
 REPORT_FILE = "report.html"
+_VERDICT_TEXTS = {"ok": "PASSED", "violated": "VIOLATED", "unknown": "INCONCLUSIVE"}
+_COUNTER_LABELS = {
+    "rolls": "rolls",
+    "bets_settled": "bets settled",
+    "crashes": "crashes",
+    "partitions": "partitions",
+}
 
 
 class ReportError(Exception):
@@ -56,148 +53,106 @@ def write_report(directory: Path) -> Path:
         ) from None
 
 
-def _read_result(path: Path) -> bytes:
+def _read_json(path: Path) -> bytes:
     with open_regular(path) as file:
-        content = file.read(RESULT_BYTES_MAX + 1)
-    if len(content) > RESULT_BYTES_MAX:
-        raise ValueError(f"{path} exceeds the limit of {RESULT_BYTES_MAX:,} bytes")
+        content = file.read(JSON_BYTES_MAX + 1)
+    if len(content) > JSON_BYTES_MAX:
+        raise ValueError(f"{path} exceeds the limit of {JSON_BYTES_MAX:,} bytes")
     return content
 
 
 def _write_report(directory: Path) -> Path:
     try:
-        result = msgspec.json.decode(_read_result(directory / RESULT_FILE))
-        # The run may be someone else's, and the report's script inserts numbers without escaping.
-        outcome = msgspec.convert(result, Outcome)
-        if not TOKEN_PATTERN.fullmatch(outcome.token):  # The report offers it as a shell command.
-            raise ValueError(f"{RESULT_FILE} has an invalid replay token")  # noqa: TRY301
-        with open_regular(directory / SCENARIO_FILE) as file:
-            scenario = s.parse_scenario(file.read(s.SCENARIO_CHARS_MAX + 1).decode())
-        traces: dict[int, list[TraceEvent]] = {}
-        for table, item in read_events(directory / EVENTS_FILE):
-            traces.setdefault(table, []).append(item)
+        html = render_report(_read_report(directory))
     except (OSError, ValueError, RecursionError, s.ScenarioError) as error:
         raise ReportError(f"{directory} does not contain a saved run: {error}") from None
-    violation_times = {item["table"]: item["at_ms"] for item in reversed(result["violations"])}
-    tables = [table for table in traces if table in violation_times] or list(traces)[:1]
-    messages_per_table = MESSAGES_MAX // max(len(tables), 1)
-    for item in result["violations"]:
-        item["explanation"] = RULES.get(item["rule"], "")
-        item["nodes"] = sorted(
-            {int(node) for node in re.findall(r"(?:host|node) (\d{1,5})\b", item["text"])}
-        )
-    kinds: dict[str, int] = {}
-    data = {
-        "result": result,
-        "description": scenario.description,
-        "tier": scenario.tier,
-        "tables": {
-            table: _TableReport(scenario, table, traces[table], violation_times.get(table)).to_dict(
-                messages_per_table, kinds
-            )
-            for table in tables
-        },
-        "kinds": list(kinds),
-    }
-    template = resources.files("netsim").joinpath("runner", REPORT_FILE).read_text(encoding="utf-8")
-    title = f"{result['name']}, seed {result['seed']}: {result['verdict']}"
-    # "</script" and "<!--" would change where the script that holds the data ends.
-    text = json.dumps(data, separators=(",", ":")).replace("<", "\\u003c")
-    path = directory / REPORT_FILE
-    html = re.sub("__(TITLE|DATA)__", lambda m: text if m[1] == "DATA" else escape(title), template)
     try:
-        write_file(path, html.encode(), replace=True)
+        write_file(directory / REPORT_FILE, html, replace=True)
     except OperatorError as error:
         raise ReportError(str(error)) from None
-    return path
+    return directory / REPORT_FILE
 
 
-class _TableReport:
-    """Converts one table's trace and faults into the data that the report's script draws."""
+def _read_report(directory: Path) -> Report:
+    """Read the tables that have a violation, or else the first table."""
+    # The run may be someone else's, so the type of every value is checked.
+    outcome = msgspec.json.decode(_read_json(directory / RESULT_FILE), type=Outcome)
+    if not TOKEN_PATTERN.fullmatch(outcome.token):  # The report offers it as a shell command.
+        raise ValueError(f"{RESULT_FILE} has an invalid replay token")
+    with open_regular(directory / SCENARIO_FILE) as file:
+        scenario = s.parse_scenario(file.read(s.SCENARIO_CHARS_MAX + 1).decode())
+    traffic = msgspec.json.decode(_read_json(directory / TRAFFIC_FILE), type=dict[int, Traffic])
+    shown = [violation.table for violation in outcome.violations] or [min(traffic, default=0)]
+    traces: dict[int, list[TraceEvent]] = {table: [] for table in shown}
+    for table, event in read_events(directory / EVENTS_FILE):
+        if event.ms < 0:
+            raise ValueError(f"{EVENTS_FILE} has an event at the negative time {event.ms}")
+        if table in traces:
+            traces[table].append(event)
+    return Report(
+        title=f"{outcome.name}, seed {outcome.seed}",
+        description=scenario.description,
+        verdict=outcome.verdict,
+        verdict_text=_VERDICT_TEXTS[outcome.verdict],
+        facts=list(_facts(scenario, outcome)),
+        tables={
+            table: _table_report(scenario, table, events, traffic.get(table, Traffic()))
+            for table, events in traces.items()
+        },
+        violations=[_explain(violation) for violation in outcome.violations],
+        missing=[f"missing: {text}" for text in outcome.missing],
+        notes=[outcome.note] if outcome.note else [],
+        command=f"netsim replay {outcome.token}",
+    )
 
-    def __init__(
-        self,
-        scenario: s.Scenario,
-        table: int,
-        events: Sequence[TraceEvent],
-        violation_ms: int | None,
-    ) -> None:
-        self._scenario = scenario
-        self._faults = [item for item in scenario.fault if not item.tables or table in item.tables]
-        self._byzantine = {
+
+def _facts(scenario: s.Scenario, outcome: Outcome) -> Iterator[tuple[str, str]]:
+    yield f"{outcome.sim_seconds:.1f} s", "real time" if scenario.tier == "process" else "simulated"
+    yield f"{outcome.events:,}", "events" if scenario.tier == "core" else "network segments"
+    for name, label in _COUNTER_LABELS.items():
+        if count := outcome.counters.get(name):
+            yield f"{count:,}", label
+
+
+def _explain(violation: Violation) -> ShownViolation:
+    rule, text = violation.rule, violation.text
+    nodes = sorted({int(node) for node in re.findall(r"(?:host|node) (\d{1,5})\b", text)})
+    return ShownViolation(rule, RULES.get(rule, ""), text, violation.table, violation.at_ms, nodes)
+
+
+def _table_report(
+    scenario: s.Scenario, table: int, events: Sequence[TraceEvent], traffic: Traffic
+) -> TableReport:
+    return TableReport(
+        names=[f"node {host}" for host in range(scenario.table_size + scenario.nodes.newcomers)],
+        # The periods describe the faults in more detail than the trace does.
+        events=[event for event in events if event.kind != "fault"],
+        traffic=traffic,
+        periods=[
+            _fault_period(fault, scenario.table_size)
+            for fault in scenario.fault
+            if not fault.tables or table in fault.tables
+        ],
+        byzantine={
             node: str(item.strategy)
             for item in scenario.byzantine
             if not item.tables or table in item.tables
             for node in item.nodes
-        }
-        self._messages = [item for item in events if item.peer >= 0]
-        self._events = [item for item in events if item.peer < 0]
-        self._violation_ms = violation_ms
-        ends = [max(item.ms, item.at_ms) for item in events]
-        self._begin_ms = min((item.ms for item in events), default=0)
-        self._end_ms = max(ends, default=0) + MARGIN_MS
+        },
+    )
 
-    def to_dict(self, messages_max: int, kinds: dict[str, int]) -> dict[str, Any]:
-        """Return the table's data, with the last messages before the violation or the end.
 
-        Args:
-            messages_max: Limit on the number of messages.
-            kinds: Index of each message type, shared by all tables. New types are added to it.
-        """
-        until_ms = self._end_ms if self._violation_ms is None else self._violation_ms + MARGIN_MS
-        messages = [item for item in self._messages if item.ms <= until_ms][-messages_max:]
-        bands = [band for item in self._faults for band in self._fault_bands(item)]
-        return {
-            "hosts": self._scenario.table_size + self._scenario.nodes.newcomers,
-            "byzantine": self._byzantine,
-            "begin": self._begin_ms,
-            "end": self._end_ms,
-            "total": len(self._messages),
-            "m": [
-                [item.ms, item.host, kinds.setdefault(item.kind, len(kinds)), item.peer,
-                 item.at_ms, item.size]
-                for item in messages
-            ],
-            "e": self._list_events(bands),
-            "bands": bands,
-            "flow": self._traffic(kinds),
-        }  # fmt: skip
-
-    def _list_events(self, bands: Sequence[Sequence[Any]]) -> list[list[Any]]:
-        """Return the events other than messages in time order, with the scenario's faults."""
-        rows = [
-            [event.ms, event.host, event.kind, event.text]
-            for event in self._events[-EVENTS_MAX:]
-            if event.kind != "fault"
-        ]
-        rows += [
-            [begin_ms, node, "fault", f"{kind} for {(end_ms - begin_ms) / 1000:.1f} s {text}"]
-            for begin_ms, end_ms, node, kind, text in bands
-        ]
-        return sorted(rows, key=lambda event: event[0])
-
-    def _traffic(self, kinds: dict[str, int]) -> dict[str, Any]:
-        """Return the bytes sent per message type, in time buckets of equal length."""
-        step_ms = max(1, -(-(self._end_ms - self._begin_ms) // TRAFFIC_BUCKETS))
-        steps = (self._end_ms - self._begin_ms) // step_ms + 1
-        buckets: dict[int, list[int]] = {}
-        for message in self._messages:
-            row = buckets.setdefault(kinds.setdefault(message.kind, len(kinds)), [0] * steps)
-            row[(message.ms - self._begin_ms) // step_ms] += message.size
-        return {"step": step_ms, "bytes": buckets}
-
-    def _fault_bands(self, fault: s.AnyFault) -> Iterator[list[Any]]:
-        """Yield a fault's timeline bars as [start, end, node or -1 for all, kind, details]."""
-        begin_ms = fault.at.first_us // 1_000
-        end_ms = begin_ms + fault.duration.mean_us // 1_000
-        if isinstance(fault, s.Reset):
-            end_ms = begin_ms
-        if end_ms >= self._begin_ms and begin_ms <= self._end_ms:
-            kind = type(fault).__struct_config__.tag
-            nodes = s.listed_nodes(fault)
-            span = [max(begin_ms, self._begin_ms), min(end_ms, self._end_ms)]
-            for node in nodes if 0 < len(nodes) < self._scenario.table_size else (-1,):
-                yield [*span, node, kind, _describe_parameters(fault)]
+def _fault_period(fault: s.AnyFault, table_size: int) -> Period:
+    start_ms = fault.at.first_us // 1_000
+    duration_ms = 0 if isinstance(fault, s.Reset) else fault.duration.mean_us // 1_000
+    nodes = s.listed_nodes(fault)
+    return Period(
+        start_ms,
+        start_ms + duration_ms,
+        str(type(fault).__struct_config__.tag),
+        nodes if len(nodes) < table_size else (),
+        _describe_parameters(fault),
+    )
 
 
 def _describe_parameters(fault: s.AnyFault) -> str:

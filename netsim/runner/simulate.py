@@ -53,7 +53,8 @@ def simulate(
     Args:
         scenario: The scenario to run.
         seed: Determines all random choices.
-        trace_limit: The number of most recent trace events to retain per table.
+        trace_limit: Limit on retained messages per table. All other events are retained, unless
+            the limit is 0.
         traced_table: If set, the core tier retains trace events only for this table.
         until_ms: If set, stop at this virtual time. The verdict then cannot be `ok`.
         progress: Called with the elapsed virtual milliseconds, averaged over all tables.
@@ -148,6 +149,7 @@ def merge_results(
         last_ms = max(last_ms, result.now_ms)
         done = done and result.done
         run.traces[result.table] = result.traces
+        run.traffic[result.table] = result.traffic
     return RunResult(
         violations=tuple(sorted(violations, key=lambda result: (result.at_ms, result.table))),
         digest=digest.hexdigest(),

@@ -75,7 +75,7 @@ class CoreTierRun:
             seed: The seed of the run.
             table: The index of this table in the scenario.
             registry: The strategies, behaviors and invariants. The default has no plug-ins.
-            trace_limit: The number of most recent trace events to retain.
+            trace_limit: Limit on retained messages; 0 retains no events.
             record: Called with the host and the entry for each entry of a replica's recording.
         """
         self.scenario = scenario

@@ -90,6 +90,8 @@ class EffectObserver:
             return
         match effect:
             case Persist(records):
+                if host not in self._faulty:
+                    self._trace.note_records(self._network.now_ms, host, records)
                 for record in records:
                     if isinstance(record, RollLogged) and host not in self._faulty:
                         self._ledger.record_proof(host, record.session, record.number, record.proof)
@@ -221,6 +223,7 @@ class EffectObserver:
             if height > self._cashed_out_height:  # All hosts have the same state at one height.
                 self._cashed_out_height = height
                 self._check_lifecycle(host, state)
+                self._trace.note_convictions(self._network.now_ms, state.membership)
 
     def _check_lifecycle(self, host: int, state: ChainState) -> None:
         membership = state.membership

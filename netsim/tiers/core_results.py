@@ -86,6 +86,7 @@ class ResultReporter:
             done=done,
             dice=table_sums(self._strategies, tally.outcome_counts, tally.bet_sums),
             traces=trace.retained_events(),
+            traffic=trace.traffic,
         )
 
 

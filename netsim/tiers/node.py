@@ -163,7 +163,7 @@ class NodeTierRun:
             seed: The seed of the run.
             table: The index of this table in the scenario.
             root: The parent directory of the nodes' data directories.
-            trace_limit: The number of most recent trace events to retain.
+            trace_limit: Limit on retained messages; 0 retains no events.
             registry: The player behaviors and invariants. The default has no plug-ins.
         """
         self.scenario = scenario
@@ -319,6 +319,8 @@ class NodeTierRun:
                 if any(isinstance(record, SealLogged) for record in records):
                     self._register_epoch(replica)
                 self.invariants.observe(node.index, Persist(tuple(records)))
+                self.trace.note_records(self._now_ms(), node.index, records)
+                self.trace.note_convictions(self._now_ms(), replica.final.membership)
                 for record in records:
                     if isinstance(record, FinalLogged) and record.height > self._height:
                         self._height = record.height
@@ -626,6 +628,7 @@ def run_node_tier(
             digest.update(f"{round(message.at * 1e6)} {message.host} ".encode() + message.payload)
         tables.append(table)
         run.traces[number] = table.trace.retained_events()
+        run.traffic[number] = table.trace.traffic
         for name, count in table.trace.counters.items():
             counters[name] = counters.get(name, 0) + count
     return RunResult(

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from netsim.checkers.house_edge import ALL_TABLES, Sums
-from netsim.model.trace import TraceEvent
 from netsim.scenario.schema import Scenario, Verdict
+from node.analysis.event_log import TraceEvent, Traffic
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +46,7 @@ class TableResult:
     done: bool
     dice: Sums
     traces: list[TraceEvent]
+    traffic: Traffic = field(default_factory=Traffic)
 
 
 @dataclass(slots=True)
@@ -60,6 +61,8 @@ class Run:
     seed: int
     directory: Path | None = None
     traces: dict[int, list[TraceEvent]] = field(default_factory=dict)
+    traffic: dict[int, Traffic] = field(default_factory=dict)
+    """The statistics of all messages of each table, including those that were not retained."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

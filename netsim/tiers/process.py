@@ -458,6 +458,7 @@ def run_process_tier(
         table = ProcessTierRun(run.resolved, run.seed, root, trace_limit)
         seconds = trio.run(_run_until_signal, table, until_ms, progress)
         run.traces[0] = table.trace.retained_events()
+        run.traffic[0] = table.trace.traffic
     return RunResult(
         violations=() if table.violation is None else (table.violation,),
         digest=scenario_hash(run.resolved),

@@ -55,6 +55,7 @@ def test_run_prints_json_with_token_that_replays_it_in_another_process(
     run_dir = Path(first["run"])
     assert {path.name for path in run_dir.iterdir()} == {
         "scenario.toml",
+        "traffic.json",
         "result.json",
         "events.jsonl",
         "results.sqlite",

@@ -16,9 +16,9 @@ from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType, frame
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, flip_bit, send_to_all
 from netsim.cluster.counter_cluster import FakeSignatureScheme, FakeSigningKey
-from netsim.model.trace import TraceEvent
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
+from node.analysis.event_log import TraceEvent
 from node.replica.effects import PeerId
 
 BETS_SCENARIO = (

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from netsim.__main__ import EXIT_USAGE, cli
-from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE, save_run
+from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE, TRAFFIC_FILE, save_run
 from netsim.runner.report import ReportError, write_report
 from netsim.runner.simulate import simulate
 from netsim.runner.sweep import Sweep, save_sweep
@@ -53,8 +53,20 @@ def test_saving_results_follows_no_link(finished: tuple[Outcome, Run], tmp_path:
         (RESULT_FILE, '"short"', '"\\ud800"'),
         (SCENARIO_FILE, "=", ""),
         (EVENTS_FILE, "[0,", '["<img src=x onerror=alert(1)>",'),
+        (EVENTS_FILE, "[0,0,", "[0,-1,"),
+        (TRAFFIC_FILE, '"step_ms":', '"step_ms":"1","x":'),
     ],
-    ids=["markup", "missing", "nested", "command", "surrogate", "scenario", "event"],
+    ids=[
+        "markup",
+        "missing",
+        "nested",
+        "command",
+        "surrogate",
+        "scenario",
+        "event",
+        "time",
+        "step",
+    ],
 )
 def test_report_of_a_forged_run_is_refused(
     name: str, old: str, new: str, finished: tuple[Outcome, Run], tmp_path: Path
@@ -66,7 +78,7 @@ def test_report_of_a_forged_run_is_refused(
 
 
 @pytest.mark.parametrize(
-    ("name", "size"), [(EVENTS_FILE, 2 << 20), (EVENTS_FILE, 65 << 20), (RESULT_FILE, 17 << 20)]
+    ("name", "size"), [(EVENTS_FILE, 2 << 20), (TRAFFIC_FILE, 17 << 20), (RESULT_FILE, 17 << 20)]
 )
 def test_report_refuses_an_oversized_line_or_file(
     name: str, size: int, finished: tuple[Outcome, Run], tmp_path: Path

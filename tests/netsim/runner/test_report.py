@@ -1,19 +1,21 @@
-"""HTML reports: self-contained, limited to 10,000 messages, and showing the violation."""
+"""HTML reports: self-contained, covering the whole run, and showing the violation."""
 
-import json
 import re
-import shutil
-import subprocess
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+from playwright.sync_api import Browser
 
 import netsim
 from netsim.checkers.rules import RULES
-from netsim.runner.artifacts import save_run
-from netsim.runner.report import MESSAGES_MAX, ReportError, write_report
+from netsim.runner.artifacts import DATABASE_FILE, save_run
+from netsim.runner.report import ReportError, write_report
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
+from node.analysis.html_report import MESSAGES_MAX
+from tests.node.analysis.reports import open_report
 
 LIVENESS_FAILURE_SCENARIO = (
     'name = "stuck"\nduration = "4s"\n[nodes]\ncount = 4\n[liveness]\nwithin = "4s"\nrolls = 999\n'
@@ -22,61 +24,65 @@ LIVENESS_FAILURE_SCENARIO = (
 )
 """A scenario that violates liveness, because no table completes 999 rolls in 4 s."""
 
-CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
-RENDER_MS_MAX = 2_000
-RENDER_ATTEMPTS = 3
-"""Other tests may slow the machine down, so the fastest of this many renderings counts."""
+LONG_SCENARIO = """
+name = "long"
+duration = "60s"
+nodes.count = 7
+link.loss = 0.05
+workload.think = "1s"
+byzantine = [{strategy = "equivocator", nodes = [6]}]
+fault = [{kind = "partition", at = "10s", for = "15s", groups = [[0, 1, 2], [3, 4, 5, 6]]}]
+"""
 
 
-def render(path: Path) -> str:
-    """Render a report in Chromium and return its DOM. Fail if that takes over 2 s."""
-    if CHROMIUM is None:
-        pytest.skip("chromium is not installed")
-    drawn_ms = []
-    for _ in range(RENDER_ATTEMPTS):
-        page = subprocess.run(
-            [
-                CHROMIUM, "--headless", "--no-sandbox", "--disable-gpu", "--window-size=1400,1000",
-                f"--user-data-dir={path.parent / 'browser'}", "--dump-dom", path.as_uri(),
-            ],
-            capture_output=True, text=True, check=True, timeout=120,
-        ).stdout  # fmt: skip
-        match = re.search(r'data-drawn-ms="(\d+)"', page)
-        assert match is not None, "a script in the report failed"
-        drawn_ms.append(int(match[1]))
-        if drawn_ms[-1] < RENDER_MS_MAX:
-            return page
-    pytest.fail(f"rendering took {drawn_ms} ms; the limit is {RENDER_MS_MAX} ms")
-
-
-def embedded_data(path: Path) -> dict[str, object]:
-    match = re.search(r'type="application/json">(.*?)</script>', path.read_text("utf-8"), re.DOTALL)
-    assert match is not None
-    data: dict[str, object] = json.loads(match[1])
-    return data
-
-
-@pytest.mark.process
-def test_report_is_self_contained_and_shows_first_violation(tmp_path: Path) -> None:
-    outcome, run = simulate(parse_scenario(LIVENESS_FAILURE_SCENARIO), 1, trace_limit=40_000)
-    assert outcome.verdict == "violated"
+def test_report_is_self_contained_and_shows_first_violation(
+    browser: Browser, tmp_path: Path
+) -> None:
+    outcome, run = simulate(parse_scenario(LIVENESS_FAILURE_SCENARIO), 1, trace_limit=1_000)
     path = write_report(save_run(tmp_path, outcome, run))
-    text = path.read_text("utf-8")
-    assert not re.search(r"(?:src|href)\s*=|https?://", text)
-    data = embedded_data(path)
-    tables = data["tables"]
-    assert isinstance(tables, dict)
-    [table] = tables.values()
-    assert any(event[2] == "violation" for event in table["e"])
-    assert table["bands"]
-    assert 0 < len(table["m"]) <= MESSAGES_MAX
-    assert sum(table["flow"]["bytes"][str(table["m"][0][2])]) > 0
-    page = render(path)
-    assert ">VIOLATED</span>" in page
-    assert RULES["L"] in page  # the rule's description, not only its code
-    assert "the last one, <b>partition</b> on all nodes" in page
-    assert "Byzantine nodes: node 0 (silent)" in page
-    assert "netsim replay netsim1:" in page
+    assert not re.search(r"(?:src|href)\s*=|https?://", path.read_text("utf-8"))
+    with open_report(browser, path) as page:
+        assert page.inner_text("#verdict") == "VIOLATED"
+        findings = page.inner_text("#findings")
+        assert RULES["L"] in findings  # the rule's description, not only its code
+        assert "the last one, partition" in findings
+        assert "Byzantine nodes: node 0 (silent)" in findings
+        assert "violation" in page.inner_text("#events")
+        assert page.inner_text("#command") == f"netsim replay {outcome.token}"
+        # The page opens at the violation, and the messages that lead up to it are complete.
+        assert re.fullmatch(r"[1-9]\d+ messages shown", page.inner_text("#shown"))
+
+
+def test_report_of_long_run_shows_its_early_partition_stall_and_conviction(
+    browser: Browser, tmp_path: Path
+) -> None:
+    limit = 2 * MESSAGES_MAX
+    outcome, run = simulate(parse_scenario(LONG_SCENARIO), 1, trace_limit=limit)
+    directory = save_run(tmp_path, outcome, run)
+    events = run.traces[0]
+    assert sum(event.peer >= 0 for event in events) == limit
+    assert run.traffic[0].complete_from_ms > 25_000  # after the partition
+    heights = [int(event.text.split()[0]) for event in events if event.kind == "final"]
+    assert heights == list(range(1, len(heights) + 1))
+    with closing(sqlite3.connect(directory / DATABASE_FILE)) as db:
+        [(sent,)] = db.execute("SELECT sum(frames) FROM traffic")
+    assert sent > limit
+
+    path = write_report(directory)
+    assert path.stat().st_size < 1_000_000
+    with open_report(browser, path) as page:
+        assert page.inner_text("#verdict") == "PASSED"
+        counts = rf"{len(heights)} finalized blocks, [1-9]\d* view changes?, {sent:,} messages"
+        assert re.search(counts, page.inner_text("#overview-heading"))
+        listed = page.inner_text("#events")
+        assert "partition 0 1 2 | 3 4 5 6, for 15.0 s" in listed
+        assert "evidence\tagainst node 6" in listed
+        assert listed.count("node 6\tconviction") == 1
+        stall = re.search(r"longest (\S+) s from (\S+) s", page.inner_text("#intervals-heading"))
+        assert stall is not None
+        assert float(stall[1]) >= 15
+        assert float(stall[2]) < 10.5
+        assert page.inner_text("#shown").startswith("10,000 messages shown; those before")
 
 
 def test_every_violation_rule_has_a_description() -> None:
@@ -88,20 +94,6 @@ def test_every_violation_rule_has_a_description() -> None:
     }
     assert len(raised) > 25
     assert raised <= set(RULES), raised - set(RULES)
-
-
-@pytest.mark.process
-def test_report_of_long_run_is_limited_in_messages_and_file_size(tmp_path: Path) -> None:
-    scenario = parse_scenario('name = "long"\nduration = "8s"\n[nodes]\ncount = 8\n')
-    outcome, run = simulate(scenario, 1, trace_limit=40_000)
-    path = write_report(save_run(tmp_path, outcome, run))
-    tables = embedded_data(path)["tables"]
-    assert isinstance(tables, dict)
-    assert len(tables["0"]["m"]) == MESSAGES_MAX < tables["0"]["total"]
-    assert path.stat().st_size < 1_000_000
-    page = render(path)
-    assert ">PASSED</span>" in page
-    assert "the report contains 10,000 of" in page
 
 
 def test_report_fails_for_directory_without_saved_run(tmp_path: Path) -> None:

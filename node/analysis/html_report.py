@@ -1,0 +1,178 @@
+"""Render the self-contained HTML report of `netsim report` and `bitcraps log report`.
+
+All times are milliseconds since the start of the run. Nodes are identified by their slots.
+"""
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from html import escape
+from importlib import resources
+from itertools import pairwise
+from typing import Literal
+
+from node.analysis.event_log import EventLog, TraceEvent, Traffic
+
+MESSAGES_MAX = 10_000
+"""Limit on message arrows per report, so that a browser can draw them without delay."""
+MARGIN_MS = 50
+"""How long the timeline continues after the last event."""
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """An injected fault or a diagnosed incident. Without `nodes`, it concerns the whole table."""
+
+    start_ms: int
+    end_ms: int
+    kind: str
+    nodes: Sequence[int]
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class ShownViolation:
+    """A violated rule with its one-sentence explanation, and the nodes that `text` names."""
+
+    rule: str
+    explanation: str
+    text: str
+    table: int
+    at_ms: int
+    nodes: Sequence[int]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TableReport:
+    """What the report shows of one table.
+
+    Attributes:
+        names: The name of each node.
+        events: The retained events in time order. The page draws the kinds `final`, `view-change`,
+            `conviction`, `boot`, `crash`, `stop` and `heal` specially, and lists all others.
+        traffic: The statistics of all messages, including those that are not in `events`.
+        periods: The faults or incidents.
+        byzantine: The strategy of each node that is known to be Byzantine.
+    """
+
+    names: Sequence[str]
+    events: Sequence[TraceEvent]
+    traffic: Traffic
+    periods: Sequence[Period]
+    byzantine: Mapping[int, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Report:
+    """The contents of a report. Any text may come from an attacker; the page escapes it.
+
+    Attributes:
+        title: The heading.
+        description: The line below the heading.
+        verdict: Selects the color of `verdict_text`.
+        verdict_text: The verdict in one or two words.
+        facts: Pairs of a value and its label, shown beside the heading.
+        tables: The tables to show, by number. There must be at least one.
+        violations: The violated rules, earliest first.
+        missing: The reasons why the verdict is inconclusive.
+        notes: Remarks about the whole run.
+        command: The shell command that repeats the run, if there is one.
+        clock_ms: For recordings, the local time of day at the start. The page then shows times of
+            day, and presents the periods as diagnosed incidents instead of injected faults.
+    """
+
+    title: str
+    description: str
+    verdict: Literal["ok", "violated", "unknown"]
+    verdict_text: str
+    facts: Sequence[tuple[str, str]]
+    tables: Mapping[int, TableReport]
+    violations: Sequence[ShownViolation] = ()
+    missing: Sequence[str] = ()
+    notes: Sequence[str] = ()
+    command: str = ""
+    clock_ms: int | None = None
+
+
+def render_report(report: Report) -> bytes:
+    """Return the report as an HTML page in UTF-8 that loads nothing from the network."""
+    kinds: dict[str, int] = {}
+    data = {
+        **{name: getattr(report, name) for name in Report.__slots__},
+        "violations": [asdict(violation) for violation in report.violations],
+        "tables": {
+            number: _table_data(table, MESSAGES_MAX // len(report.tables), kinds)
+            for number, table in report.tables.items()
+        },
+        "kinds": list(kinds),
+    }
+    directory = resources.files("node.analysis")
+    template, style, script = (
+        directory.joinpath(f"report.{suffix}").read_text(encoding="utf-8")
+        for suffix in ("html", "css", "js")
+    )
+    parts = {
+        "TITLE": escape(f"{report.title}: {report.verdict_text}"),
+        "STYLE": style,
+        # "</script" and "<!--" would change where the script that holds the data ends.
+        "DATA": json.dumps(data, separators=(",", ":")).replace("<", "\\u003c"),
+        "SCRIPT": script,
+    }
+    return re.sub("__([A-Z]+)__", lambda match: parts[match[1]], template).encode()
+
+
+def _table_data(table: TableReport, messages_max: int, kinds: dict[str, int]) -> dict[str, object]:
+    """Return the data that the page draws. New message types are numbered in `kinds`."""
+
+    def number_of(kind: str) -> int:
+        return kinds.setdefault(kind, len(kinds))
+
+    shown, traffic = EventLog(messages_max), table.traffic
+    for event in table.events:
+        shown.add(event)
+    events = shown.events()
+    last_ms = max((max(event.ms, event.at_ms) for event in events), default=0)
+    end_ms = last_ms + MARGIN_MS
+    return {
+        "names": table.names,
+        "byzantine": table.byzantine,
+        "end": end_ms,
+        "completeFrom": max(traffic.complete_from_ms, shown.traffic.complete_from_ms),
+        "messages": [
+            [item.ms, item.host, number_of(item.kind), item.peer, item.at_ms, item.size]
+            for item in events
+            if item.peer >= 0
+        ],
+        "events": [[item.ms, item.host, item.kind, item.text] for item in events if item.peer < 0],
+        "periods": [
+            {**asdict(period), "end_ms": min(period.end_ms, end_ms)}
+            for period in table.periods
+            if period.start_ms <= end_ms
+        ],
+        "intervals": _block_intervals([item.ms for item in events if item.kind == "final"]),
+        "step": traffic.step_ms,
+        "buckets": {number_of(kind): row for kind, row in traffic.buckets.items()},
+        "totals": {
+            number_of(kind): {
+                name: sum(getattr(totals, name) for totals in senders.values())
+                for name in ("count", "size", "lost")
+            }
+            for kind, senders in traffic.totals.items()
+        },
+    }
+
+
+def _block_intervals(finalized_ms: Sequence[int]) -> dict[str, int] | None:
+    """Return percentiles of the time between blocks, or None if there are fewer than two blocks.
+
+    The longest interval is included, because one stall among many blocks moves no percentile.
+    """
+    intervals = sorted((later - earlier, earlier) for earlier, later in pairwise(finalized_ms))
+    if not intervals:
+        return None
+    return {
+        **{f"p{rank}": intervals[len(intervals) * rank // 100][0] for rank in (50, 90, 99)},
+        "longest": intervals[-1][0],
+        "longestFrom": intervals[-1][1],
+    }

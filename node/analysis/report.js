@@ -1,0 +1,765 @@
+// Draws the HTML report from the data that html_report.py embeds. Times are milliseconds since the
+// start of the run. Every text may come from an attacker, so it is inserted only as a text node.
+
+const $ = (id) => document.getElementById(id);
+const report = JSON.parse($("data").textContent);
+const isRecording = report.clock_ms !== null;
+const periodsLabel = isRecording ? "incidents" : "faults";
+
+// Special arrival times of a message, as in event_log.py.
+const LOST = -1;
+const UNKNOWN = -2;
+/** Margins of the overview and the timeline, in CSS pixels. */
+const LEFT = 92;
+const RIGHT = 14;
+/** Limit on listed events of one kind, so that a frequent kind cannot displace a rare one. */
+const LISTED_PER_KIND_MAX = 100;
+const BLUE = "#2f7fd1";
+const AMBER = "#d98b1c";
+const MESSAGE_COLORS = {
+  vote: BLUE,
+  proposal: "#e0812b",
+  certificate: "#8a63d2",
+  action: "#2b9f63",
+  deal: "#c79a15",
+  ack: "#a3863a",
+  reveal: "#cf4a9c",
+  status: "#7d8995",
+  get_blocks: "#d1524b",
+  blocks: "#b5443e",
+  get_cert: "#6d78d8",
+  system_items: "#1f9c9c",
+  encrypted: BLUE,
+};
+const FALLBACK_COLORS = ["#5f8dd3", "#7cb342", "#ec407a", "#8d6e63", "#00acc1", "#9575cd"];
+const PERIOD_COLORS = [
+  [/partition|reset|one-way|byzantine/, "#d9534f"],
+  [/crash|wipe|stop/, "#555f6b"],
+  [/pause/, "#8e6cc9"],
+  [/clog|latency|stall/, AMBER],
+  [/throttle|slow/, "#b08900"],
+  [/degraded/, "#3d8fb8"],
+  [/clock/, "#6a8f3c"],
+  [/full|disk|bit-rot|restore/, "#a0522d"],
+];
+
+/** The table that is shown, and the range of time in its timeline. */
+let table;
+let from = 0;
+let until = 1;
+let filterTerms = [];
+const hiddenKinds = new Set();
+/** Line segments of the timeline that have a tooltip. */
+let targets = [];
+let hoveredMessage = null;
+
+// Formatting.
+
+const css = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
+const number = (value) => value.toLocaleString("en");
+const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
+const duration = (ms) => (ms < 1000 ? `${ms} ms` : `${(ms / 1000).toFixed(1)} s`);
+const sum = (values) => values.reduce((total, value) => total + value, 0);
+const largest = (values) => values.reduce((most, value) => Math.max(most, value), 1);
+const nameOf = (node) => table.names[node] ?? `node ${node}`;
+const namesOf = (nodes) => nodes.map(nameOf).join(", ");
+const messageColor = (kind) =>
+  MESSAGE_COLORS[report.kinds[kind]] ?? FALLBACK_COLORS[kind % FALLBACK_COLORS.length];
+const periodColor = (kind) => PERIOD_COLORS.find(([names]) => names.test(kind))?.[1] ?? "#7a8490";
+
+/** Formats a time as seconds since the start, or as the time of day for a recording. */
+function time(ms, decimals = 3) {
+  if (!isRecording) return `${(ms / 1000).toFixed(decimals)} s`;
+  return new Date(report.clock_ms + ms).toISOString().slice(11, decimals ? 20 + decimals : 19);
+}
+
+function describePeriod({ kind, nodes, text }) {
+  if (isRecording) return `${kind}: ${text}`;
+  return [kind, namesOf(nodes), text].filter(Boolean).join(" ");
+}
+
+function element(tag, properties, ...children) {
+  const created = Object.assign(document.createElement(tag), properties);
+  created.append(...children);
+  return created;
+}
+
+const bulletList = (lines) => element("ul", {}, ...lines.map((line) => element("li", {}, line)));
+
+/** Returns a table row. The cells at the indices in `numeric` are aligned to the right. */
+function row(tag, cells, numeric, properties = {}) {
+  const cell = (content, index) =>
+    element(tag, { className: numeric.includes(index) ? "r" : "" }, content);
+  return element("tr", properties, ...cells.map(cell));
+}
+
+// The data of a table.
+
+function prepareTable(data, tableNumber) {
+  const messages = data.messages.map(([ms, sender, kind, receiver, arrival, size]) => {
+    return { ms, sender, kind, receiver, arrival, size };
+  });
+  const events = data.events.map(([ms, node, kind, text]) => ({ ms, node, kind, text }));
+  const ofKind = (kind) => events.filter((event) => event.kind === kind);
+  const downtimes = [];
+  const down = new Map();
+  for (const { ms, node, kind } of events) {
+    if ((kind === "crash" || kind === "stop") && !down.has(node)) {
+      down.set(node, { node, start: ms, end: data.end });
+      downtimes.push(down.get(node));
+    } else if (kind === "boot" && down.has(node)) {
+      down.get(node).end = ms;
+      down.delete(node);
+    }
+  }
+  return {
+    ...data,
+    messages,
+    events,
+    downtimes,
+    periods: data.periods.toSorted((a, b) => a.start_ms - b.start_ms),
+    blocks: ofKind("final"),
+    viewChanges: ofKind("view-change"),
+    convictions: ofKind("conviction"),
+    healed: ofKind("heal")[0],
+    violation: report.violations.find((violation) => violation.table === tableNumber),
+  };
+}
+
+const tables = new Map(
+  Object.entries(report.tables).map(([key, data]) => [+key, prepareTable(data, +key)]),
+);
+
+const matchesFilter = (describe) =>
+  filterTerms.every((term) => describe().toLowerCase().includes(term));
+
+function matchesEvent({ kind, node, text }) {
+  return matchesFilter(() => `${kind} ${node < 0 ? "" : nameOf(node)} ${text}`);
+}
+
+function matchesMessage({ kind, sender, receiver, arrival }) {
+  const link = () => `${sender}>${receiver} ${nameOf(sender)}>${nameOf(receiver)}`;
+  const describe = () => `${report.kinds[kind]} ${link()}${arrival === LOST ? " lost" : ""}`;
+  return !hiddenKinds.has(kind) && matchesFilter(describe);
+}
+
+// The header: the verdict and its reasons.
+
+function showHeader() {
+  $("verdict").textContent = report.verdict_text;
+  $("verdict").classList.add(report.verdict);
+  $("title").textContent = report.title;
+  $("description").textContent = report.description;
+  for (const [value, label] of report.facts) {
+    $("facts").append(element("div", {}, element("b", {}, value), element("span", {}, label)));
+  }
+  $("replay").hidden = !report.command;
+  $("command").textContent = report.command;
+  $("copy").onclick = () => navigator.clipboard?.writeText(report.command);
+}
+
+function showFindings() {
+  const card = (style, ...children) =>
+    element("section", { className: `card why ${style}` }, ...children);
+  const cards = [];
+  if (table.violation) cards.push(card("", ...describeViolation(table.violation)));
+  if (isRecording && table.periods.length) {
+    cards.push(card("", element("h3", {}, "Incidents"), incidentTable()));
+  }
+  if (report.missing.length && !table.violation) {
+    const heading = isRecording ? "Parts cannot be read" : "This run is inconclusive";
+    cards.push(card("inconclusive", element("h3", {}, heading), bulletList(report.missing)));
+  }
+  if (report.notes.length) {
+    cards.push(card("plain", ...report.notes.map((note) => element("div", {}, note))));
+  }
+  $("findings").replaceChildren(...cards);
+}
+
+function incidentTable() {
+  const rows = table.periods.map((period) => {
+    const times = `${time(period.start_ms, 0)} to ${time(period.end_ms, 0)}`;
+    const onclick = () => {
+      const margin = Math.max((period.end_ms - period.start_ms) / 4, 500);
+      showRange(period.start_ms - margin, period.end_ms + margin);
+    };
+    const cells = [times, element("b", {}, period.kind), period.text];
+    return row("td", cells, [0], { className: "go", onclick });
+  });
+  return element("div", { className: "list" }, element("table", {}, ...rows));
+}
+
+function describeViolation(violation) {
+  const ms = violation.at_ms;
+  const block = table.blocks.findLast((event) => event.ms <= ms);
+  const down = table.downtimes.filter(({ start, end }) => start <= ms && ms < end);
+  const byzantine = Object.entries(table.byzantine).map(([n, name]) => `${nameOf(n)} (${name})`);
+  const others = report.violations.filter((other) => other !== violation);
+  const context = [
+    [`at ${time(ms)}`, `table ${violation.table}`, ...violation.nodes.map(nameOf)].join(", "),
+    describeFaultsAt(ms),
+    down.length && `down at that time: ${namesOf(down.map(({ node }) => node))}`,
+    block
+      ? `last finalized block: ${block.text}, ${duration(ms - block.ms)} earlier`
+      : "no block had been finalized",
+    byzantine.length && `Byzantine nodes: ${byzantine.join(", ")}`,
+    others.length && `${plural(others.length, "more violation")}; select a table below`,
+  ];
+  const button = (text, className, target) =>
+    element("button", { className, onclick: () => jumpTo(target) }, text);
+  return [
+    element("h3", {}, violation.explanation || violation.rule),
+    element("div", { className: "exact" }, violation.text),
+    bulletList(context.filter(Boolean)),
+    button("show the violation", "main", ms),
+    " ",
+    block ? button("show the last finalized block", "", block.ms) : "",
+  ];
+}
+
+function describeFaultsAt(ms) {
+  const started = table.periods.filter((period) => period.start_ms <= ms);
+  const active = started.filter((period) => period.end_ms >= ms);
+  if (active.length) {
+    const describe = (period) => `${describePeriod(period)} since ${time(period.start_ms)}`;
+    return `active faults: ${active.slice(0, 4).map(describe).join("; ")}`;
+  }
+  const [last] = started.toSorted((a, b) => b.end_ms - a.end_ms);
+  if (!last) return "no earlier fault";
+  const ago = duration(ms - last.end_ms);
+  return `no active fault; the last one, ${describePeriod(last)}, ended ${ago} earlier`;
+}
+
+// Canvas helpers. Coordinates are CSS pixels.
+
+/** Clears a canvas and draws the axis of a range of time. `x` converts a time to a coordinate. */
+function startPlot(id, height, start, end, left = LEFT) {
+  const canvas = $(id);
+  const width = canvas.clientWidth;
+  canvas.style.height = `${height}px`;
+  canvas.width = Math.round(width * devicePixelRatio);
+  canvas.height = Math.round(height * devicePixelRatio);
+  const g = canvas.getContext("2d");
+  g.scale(devicePixelRatio, devicePixelRatio);
+  g.font = "11px system-ui, sans-serif";
+  const x = (ms) => left + ((ms - start) / (end - start)) * (width - left - RIGHT);
+
+  const step = tickStep((end - start) / Math.max((width - left) / 95, 1));
+  const decimals = Math.max(3 - Math.floor(Math.log10(step)), 0);
+  const origin = report.clock_ms ?? 0;
+  for (let ms = Math.ceil((origin + start) / step) * step - origin; ms <= end; ms += step) {
+    g.fillStyle = css("--line");
+    g.fillRect(Math.round(x(ms)), 0, 1, height);
+    g.fillStyle = css("--dim");
+    const label = time(ms, decimals);
+    if (x(ms) + 3 + g.measureText(label).width < width) g.fillText(label, x(ms) + 3, 10);
+  }
+  return { g, x, width, height };
+}
+
+/** Returns a round number of milliseconds that is at least `minimum`. */
+function tickStep(minimum) {
+  const unit = isRecording && minimum > 30_000 ? 60_000 : 1;
+  const power = unit * 10 ** Math.max(Math.floor(Math.log10(minimum / unit)), 0);
+  return [1, 2, 5, 10].map((factor) => factor * power).find((step) => step >= minimum);
+}
+
+/** Draws a colored box with as much of a text as fits. */
+function drawLabel(g, text, color, left, top, width) {
+  g.save();
+  g.fillStyle = color;
+  g.beginPath();
+  g.rect(left, top, width, 14);
+  g.fill();
+  g.clip();
+  g.fillStyle = "#fff";
+  if (width > 30) g.fillText(text, left + 4, top + 11);
+  g.restore();
+}
+
+/** Draws a vertical line from `top` downward, with a label. */
+function drawFlag({ g, x, width, height }, ms, top, color, text) {
+  const labelWidth = g.measureText(text).width + 8;
+  g.fillStyle = color;
+  g.fillRect(x(ms) - 1, top, 2, height);
+  drawLabel(
+    g,
+    text,
+    color,
+    x(ms) + labelWidth > width ? x(ms) - labelWidth : x(ms),
+    top,
+    labelWidth,
+  );
+}
+
+function drawTicks({ g, x }, events, top, color) {
+  g.fillStyle = color;
+  for (const { ms } of events) g.fillRect(x(ms) - 0.75, top, 1.5, 10);
+}
+
+/** Marks the range of the timeline and the violation in a plot of the whole run. */
+function drawSelection({ g, x, height }) {
+  g.fillStyle = css("--view");
+  if (until - from < table.end) g.fillRect(x(from), 0, Math.max(x(until) - x(from), 2), height);
+  g.fillStyle = css("--bad");
+  if (table.violation) g.fillRect(x(table.violation.at_ms) - 1, 0, 2, height);
+}
+
+/** Returns the bytes of the given message types in each time bucket of the run. */
+function bytesOf(kinds) {
+  const length = largest(Object.values(table.buckets).map((bytes) => bytes.length));
+  return Array.from({ length }, (_, i) => sum(kinds.map((kind) => table.buckets[kind][i] ?? 0)));
+}
+
+function drawArea({ g, x }, bytes, color, bottom, pixelsPerByte) {
+  g.fillStyle = color;
+  g.beginPath();
+  g.moveTo(x(0), bottom);
+  for (const [i, size] of bytes.entries()) {
+    g.lineTo(x(Math.min((i + 0.5) * table.step, table.end)), bottom - size * pixelsPerByte);
+  }
+  g.lineTo(x(Math.min(bytes.length * table.step, table.end)), bottom);
+  g.fill();
+}
+
+// Plots of the whole run.
+
+/** Returns a row for each period, so that periods overlap only if all `rowsMax` rows are taken. */
+function assignRows(periods, rowsMax, widthMinMs) {
+  const ends = [];
+  return periods.map((period) => {
+    let index = ends.findIndex((end) => end <= period.start_ms);
+    if (index < 0) index = ends.length < rowsMax ? ends.length : ends.indexOf(Math.min(...ends));
+    ends[index] = Math.max(period.end_ms, period.start_ms + widthMinMs);
+    return index;
+  });
+}
+
+function drawOverview() {
+  const rows = assignRows(table.periods, 7, table.end / 200);
+  const periodsTop = 66;
+  const ticksTop = periodsTop + (rows.length && largest(rows.map((index) => index + 1))) * 16 + 2;
+  const plot = startPlot("overview", ticksTop + 30, 0, table.end);
+  const { g, x } = plot;
+  g.fillText("bytes", 8, 56);
+  if (rows.length) g.fillText(periodsLabel, 8, periodsTop + 11);
+  g.fillText("view changes", 8, ticksTop + 9);
+  g.fillText("blocks", 8, ticksTop + 25);
+  const bytes = bytesOf(Object.keys(table.buckets));
+  drawArea(plot, bytes, `${BLUE}aa`, 60, 44 / largest(bytes));
+  for (const [i, period] of table.periods.entries()) {
+    const left = x(period.start_ms);
+    const width = Math.max(x(period.end_ms) - left, 3);
+    const top = periodsTop + rows[i] * 16;
+    drawLabel(g, describePeriod(period), periodColor(period.kind), left, top, width);
+  }
+  drawTicks(plot, table.viewChanges, ticksTop, AMBER);
+  drawTicks(plot, table.blocks, ticksTop + 16, css("--ok"));
+  drawSelection(plot);
+  if (table.healed && rows.length) drawFlag(plot, table.healed.ms, 14, css("--ok"), "healed");
+  for (const [i, { ms, node }] of table.convictions.entries()) {
+    drawFlag(plot, ms, 14 + (i % 3) * 15, css("--bad"), `${nameOf(node)} convicted`);
+  }
+  if (table.violation) drawFlag(plot, table.violation.at_ms, 0, css("--bad"), "violation");
+}
+
+/** Draws each interval between two blocks as a bar that spans it. */
+function drawIntervals() {
+  const plot = startPlot("intervals", 150, 0, table.end, 60);
+  const { g, x, height } = plot;
+  const { blocks, intervals } = table;
+  if (!intervals) return;
+  g.fillText(duration(intervals.longest), 2, 28);
+  g.fillText("0", 2, height - 3);
+  for (let i = 1; i < blocks.length; i++) {
+    const [start, end] = [blocks[i - 1].ms, blocks[i].ms];
+    const barHeight = Math.max(((end - start) / (intervals.longest || 1)) * (height - 22), 1);
+    g.fillStyle = end - start > 2 * intervals.p90 ? AMBER : BLUE;
+    g.fillRect(x(start), height - barHeight, Math.max(x(end) - x(start) - 0.5, 1), barHeight);
+  }
+  drawSelection(plot);
+}
+
+function drawTraffic() {
+  const plot = startPlot("traffic", 150, 0, table.end, 60);
+  const kinds = kindsBySize().filter((kind) => !hiddenKinds.has(kind) && table.buckets[kind]);
+  const peak = largest(bytesOf(kinds));
+  plot.g.fillText(`${number(Math.round((peak * 1000) / table.step / 1024))} KiB`, 2, 28);
+  plot.g.fillText("0", 2, plot.height - 3);
+  for (let count = kinds.length; count > 0; count--) {
+    const stacked = bytesOf(kinds.slice(0, count));
+    drawArea(plot, stacked, messageColor(kinds[count - 1]), plot.height, (plot.height - 22) / peak);
+  }
+  drawSelection(plot);
+}
+
+// The timeline, with one lane per node.
+
+function drawLanes() {
+  const lane = Math.max(15, Math.min(44, 620 / table.names.length));
+  const top = table.periods.length ? 66 : 34;
+  const base = startPlot("lanes", top + table.names.length * lane + 8, from, until);
+  const plot = { ...base, top, lane, y: (node) => top + (node + 0.5) * lane };
+  const { g, y, width, height } = plot;
+  const involved = table.violation?.nodes ?? [];
+  for (const [node, name] of table.names.entries()) {
+    const strategy = table.byzantine[node];
+    g.fillStyle = css("--line");
+    g.fillRect(LEFT, Math.round(y(node)), width, 1);
+    g.fillStyle = css(strategy || involved.includes(node) ? "--bad" : "--fg");
+    g.fillText(name, 8, y(node) + 4, LEFT - 12);
+    if (strategy && lane > 26) g.fillText(strategy, 8, y(node) + 17, LEFT - 12);
+  }
+  g.beginPath();
+  g.rect(LEFT, 0, width, height);
+  g.clip();
+  targets = [];
+  drawPeriods(plot);
+  const count = drawMessages(plot);
+  drawEvents(plot);
+  if (table.violation && from <= table.violation.at_ms && table.violation.at_ms <= until) {
+    drawFlag(plot, table.violation.at_ms, 0, css("--bad"), table.violation.rule);
+  }
+  const isSample = from < table.completeFrom;
+  const sampleNote = `; those before ${time(table.completeFrom, 1)} are only a sample`;
+  $("shown").textContent = `${plural(count, "message")} shown${isSample ? sampleNote : ""}`;
+}
+
+function drawPeriods({ g, x, y, top, lane, height }) {
+  const shade = (color, start, end, nodes) => {
+    const width = Math.max(x(end) - x(start), 3);
+    g.fillStyle = `${color}${nodes.length ? "38" : "1c"}`;
+    if (!nodes.length) g.fillRect(x(start), top, width, height);
+    for (const node of nodes) g.fillRect(x(start), y(node) - lane / 2 + 1, width, lane - 2);
+  };
+  for (const { node, start, end } of table.downtimes) {
+    if (end < from || start > until) continue;
+    shade(css("--down"), start, end, [node]);
+    g.fillStyle = css("--dim");
+    const left = Math.max(x(start), LEFT);
+    if (x(end) - left > 45) g.fillText("down", left + 9, y(node) - lane / 2 + 12);
+  }
+  const periods = table.periods.filter(
+    ({ start_ms, end_ms }) => end_ms >= from && start_ms <= until,
+  );
+  const rows = assignRows(periods, 2, (until - from) / 200);
+  for (const [i, period] of periods.entries()) {
+    const [color, text] = [periodColor(period.kind), describePeriod(period)];
+    shade(color, period.start_ms, period.end_ms, period.nodes);
+    const left = Math.max(x(period.start_ms), LEFT);
+    const right = Math.max(x(Math.min(period.end_ms, until)), left + 3);
+    const middle = 22 + rows[i] * 15;
+    drawLabel(g, text, color, left, middle - 7, right - left);
+    const tip = `${text}\n${time(period.start_ms)} to ${time(period.end_ms)}`;
+    targets.push({ line: [left, middle, right, middle], tip });
+  }
+}
+
+/** Draws an arrow for each message that passes the filter, and returns their number. */
+function drawMessages({ g, x, y }) {
+  const messages = table.messages.filter(
+    (message) =>
+      message.ms <= until &&
+      Math.max(message.ms, message.arrival) >= from &&
+      matchesMessage(message),
+  );
+  const isSparse = messages.length < 1500;
+  const paths = new Map(); // One path per message type is much faster than one per message.
+  for (const message of messages) {
+    const isLost = message.arrival === LOST;
+    const [x1, y1] = [x(message.ms), y(message.sender)];
+    const x2 = isLost ? x1 + (isSparse ? 12 : 0) : x(Math.max(message.ms, message.arrival));
+    const y2 = y1 + (y(message.receiver) - y1) * (isLost ? 0.38 : 1);
+    if (!paths.has(message.kind)) paths.set(message.kind, new Path2D());
+    const path = paths.get(message.kind);
+    const segment = (a, b, c, d) => {
+      path.moveTo(a, b);
+      path.lineTo(c, d);
+    };
+    segment(x1, y1, x2, y2);
+    if (isLost) {
+      segment(x2 - 3, y2 - 3, x2 + 3, y2 + 3);
+      segment(x2 + 3, y2 - 3, x2 - 3, y2 + 3);
+    } else if (isSparse) {
+      const angle = Math.atan2(y2 - y1, x2 - x1);
+      for (const side of [angle - 0.4, angle + 0.4]) {
+        segment(x2, y2, x2 - 6 * Math.cos(side), y2 - 6 * Math.sin(side));
+      }
+    }
+    targets.push({ line: [x1, y1, x2, y2], message });
+  }
+  g.globalAlpha = messages.length < 400 ? 0.85 : isSparse ? 0.55 : 0.22;
+  for (const [kind, path] of paths) {
+    g.strokeStyle = messageColor(kind);
+    g.stroke(path);
+  }
+  g.globalAlpha = 1;
+  const hovered = targets.find(({ message }) => message && message === hoveredMessage);
+  if (hovered) {
+    const [x1, y1, x2, y2] = hovered.line;
+    g.strokeStyle = css("--fg");
+    g.lineWidth = 2.5;
+    g.stroke(new Path2D(`M${x1} ${y1}L${x2} ${y2}`));
+  }
+  return messages.length;
+}
+
+function drawEvents({ g, x, y, top }) {
+  const colors = { final: css("--ok"), boot: css("--ok"), crash: css("--bad") };
+  colors.conviction = colors.crash;
+  let labelsEnd = 0;
+  for (const event of table.events) {
+    const { ms, node, kind, text } = event;
+    const isTick = kind === "final" || kind === "view-change";
+    if (ms < from || ms > until || (node < 0 && !isTick) || !matchesEvent(event)) continue;
+    const [left, middle] = [x(ms), isTick ? top - 9 : y(node)];
+    g.fillStyle = colors[kind] ?? AMBER;
+    if (isTick) g.fillRect(left - 0.75, middle - 5, 1.5, 10);
+    else if (kind === "crash" || kind === "stop") g.fillRect(left - 5, middle - 5, 10, 10);
+    else if (kind === "boot") g.fill(new Path2D(`M${left - 5} ${middle - 6}l11 6l-11 6`));
+    else g.fill(new Path2D(`M${left} ${middle - 6}l6 6l-6 6l-6 -6`));
+    if (kind === "conviction") drawLabel(g, "convicted", colors.crash, left + 8, middle - 7, 64);
+    if (kind === "final" && left > labelsEnd && until - from < 10_000) {
+      const [height] = text.split(" ");
+      g.fillText(height, left + 4, middle + 4);
+      labelsEnd = left + g.measureText(height).width + 12;
+    }
+    const tip = `${time(ms)}  ${kind} ${node < 0 ? "" : nameOf(node)}\n${text}`;
+    targets.push({ line: [left - 4, middle, left + 4, middle], tip });
+  }
+}
+
+function describeMessage({ ms, kind, sender, receiver, arrival, size }) {
+  const route = `${nameOf(sender)} to ${nameOf(receiver)}`;
+  const first = `${report.kinds[kind]}: ${route}, ${number(size)} bytes`;
+  if (arrival === UNKNOWN) return `${first}\n${time(ms)}; only one end was recorded`;
+  const end = arrival === LOST ? "lost" : `arrived ${time(arrival)} (${number(arrival - ms)} ms)`;
+  return `${first}\nsent ${time(ms)}, ${end}`;
+}
+
+/** Returns the target nearest to a point, within a few pixels. Events take precedence. */
+function targetAt(x, y) {
+  let nearest;
+  let least = 90;
+  for (const target of targets) {
+    const [x1, y1, x2, y2] = target.line;
+    const [dx, dy] = [x2 - x1, y2 - y1];
+    const projected = ((x - x1) * dx + (y - y1) * dy) / (dx * dx + dy * dy || 1);
+    const along = Math.max(0, Math.min(1, projected));
+    const squared = (x1 + along * dx - x) ** 2 + (y1 + along * dy - y) ** 2 - (target.tip ? 20 : 0);
+    if (squared < least) [nearest, least] = [target, squared];
+  }
+  return nearest;
+}
+
+function showTooltip(target, x, y) {
+  if (hoveredMessage !== target?.message) scheduleDraw();
+  hoveredMessage = target?.message;
+  const tip = $("tip");
+  tip.style.display = target ? "block" : "none";
+  if (!target) return;
+  tip.textContent = target.tip ?? describeMessage(target.message);
+  tip.style.left = `${Math.min(x + 14, $("lanes").clientWidth - tip.offsetWidth - 4)}px`;
+  tip.style.top = `${Math.max(y - tip.offsetHeight - 8, 0)}px`;
+}
+
+// Headings and lists.
+
+function kindsBySize() {
+  const kinds = Object.keys(table.totals).map(Number);
+  return kinds.sort((a, b) => table.totals[b].size - table.totals[a].size);
+}
+
+function showHeadings() {
+  const { blocks, viewChanges, intervals, totals, violation } = table;
+  const counts = [
+    plural(blocks.length, "finalized block"),
+    plural(viewChanges.length, "view change"),
+    plural(sum(Object.values(totals).map(({ count }) => count)), "message"),
+  ];
+  $("overview-heading").textContent =
+    `The whole run: ${counts.join(", ")}. Drag to select the range shown below.`;
+  let text = "fewer than two blocks were finalized";
+  if (intervals) {
+    text = `median ${duration(intervals.p50)}, 99th percentile ${duration(intervals.p99)}, `;
+    text += `longest ${duration(intervals.longest)} from ${time(intervals.longestFrom, 1)}`;
+    const silence = (violation?.at_ms ?? table.end) - blocks.at(-1).ms;
+    if (silence > intervals.longest) text += `; no block in the last ${duration(silence)}`;
+  }
+  $("intervals-heading").textContent = `Time between finalized blocks: ${text}`;
+}
+
+function showMessageTypes() {
+  const rows = [row("th", ["type", "messages", "bytes", "lost"], [1, 2, 3])];
+  const buttons = [];
+  for (const kind of kindsBySize()) {
+    const { count, size, lost } = table.totals[kind];
+    const share = lost ? `${number(lost)} (${((100 * lost) / count).toFixed(1)}%)` : "0";
+    rows.push(row("td", [report.kinds[kind], number(count), number(size), share], [1, 2, 3]));
+    const onclick = () => {
+      if (!hiddenKinds.delete(kind)) hiddenKinds.add(kind);
+      showMessageTypes();
+      scheduleDraw();
+    };
+    const properties = { className: hiddenKinds.has(kind) ? "off" : "", title: "show or hide" };
+    const swatch = element("i", { style: `background: ${messageColor(kind)}` });
+    buttons.push(element("button", { ...properties, onclick }, swatch, report.kinds[kind]));
+  }
+  $("totals").replaceChildren(...rows);
+  $("legend").replaceChildren(...buttons);
+}
+
+function showEvents() {
+  const periods = table.periods.map((period) => {
+    const text = `${describePeriod(period)}, for ${duration(period.end_ms - period.start_ms)}`;
+    const node = period.nodes.length === 1 ? period.nodes[0] : -1;
+    return { ms: period.start_ms, node, kind: isRecording ? "incident" : "fault", text };
+  });
+  const events = [...table.events, ...periods]
+    .filter((event) => (event.kind !== "final" || filterTerms.length) && matchesEvent(event))
+    .sort((a, b) => a.ms - b.ms);
+  const rows = [row("th", ["time", "node", "event", ""], [0])];
+  const counts = new Map();
+  for (const { ms, node, kind, text } of events) {
+    counts.set(kind, (counts.get(kind) ?? 0) + 1);
+    if (counts.get(kind) > LISTED_PER_KIND_MAX) continue;
+    const className = kind === "violation" || kind === "conviction" ? "go hot" : "go";
+    const cells = [time(ms), node < 0 ? "" : nameOf(node), kind, text];
+    rows.push(row("td", cells, [0], { className, onclick: () => jumpTo(ms) }));
+  }
+  for (const [kind, count] of counts) {
+    const text = `${number(count - LISTED_PER_KIND_MAX)} more; see the timeline, or use the filter`;
+    if (count > LISTED_PER_KIND_MAX) rows.push(row("td", ["", "", kind, text], []));
+  }
+  $("events").replaceChildren(...rows);
+}
+
+// Navigation.
+
+function draw() {
+  drawLanes();
+  drawOverview();
+  drawIntervals();
+  drawTraffic();
+}
+
+let frameRequest = 0;
+function scheduleDraw() {
+  cancelAnimationFrame(frameRequest);
+  frameRequest = requestAnimationFrame(draw);
+}
+
+function showRange(start, end) {
+  const span = Math.max(Math.min(end - start, table.end), 8);
+  from = Math.max(0, Math.min(start, table.end - span));
+  until = from + span;
+  scheduleDraw();
+}
+
+/** Shows the hundred or so messages that lead up to a time. */
+function focusOn(ms) {
+  const [first] = table.messages.filter((message) => message.ms <= ms).slice(-90);
+  const span = first ? Math.max((ms - first.ms) * 1.5, 60) : 1000;
+  showRange(ms - span * 0.62, ms + span * 0.38);
+}
+
+function jumpTo(ms) {
+  focusOn(ms);
+  $("lanes").scrollIntoView({ block: "center" });
+}
+
+const pan = (ms) => showRange(from + ms, until + ms);
+const zoom = (factor, center = (from + until) / 2) =>
+  showRange(center - (center - from) * factor, center + (until - center) * factor);
+const showStart = () =>
+  table.violation ? focusOn(table.violation.at_ms) : showRange(0, table.end);
+
+/** Returns the position of a pointer as a fraction of the time axis. */
+const fractionAt = (event) => (event.offsetX - LEFT) / (event.target.clientWidth - LEFT - RIGHT);
+
+function listenToTimeline() {
+  const lanes = $("lanes");
+  let grabbedMs = null;
+  const timeAt = (event) => from + fractionAt(event) * (until - from);
+  lanes.onwheel = (event) => {
+    event.preventDefault();
+    zoom(1.0018 ** event.deltaY, timeAt(event));
+  };
+  lanes.onpointerdown = (event) => {
+    grabbedMs = timeAt(event);
+    lanes.classList.add("held");
+    lanes.setPointerCapture(event.pointerId);
+  };
+  lanes.onlostpointercapture = () => {
+    grabbedMs = null;
+    lanes.classList.remove("held");
+  };
+  lanes.onpointermove = (event) => {
+    const { offsetX: x, offsetY: y } = event;
+    showTooltip(grabbedMs === null ? targetAt(x, y) : undefined, x, y);
+    if (grabbedMs !== null) pan(grabbedMs - timeAt(event));
+  };
+  lanes.onpointerleave = () => showTooltip();
+}
+
+/** A drag in the overview selects a range, and a click centers the current range there. */
+function listenToOverview() {
+  const overview = $("overview");
+  let anchor = null;
+  overview.onpointerdown = (event) => {
+    anchor = fractionAt(event);
+    overview.setPointerCapture(event.pointerId);
+    pan(anchor * table.end - (from + until) / 2);
+  };
+  overview.onpointermove = (event) => {
+    if (anchor === null || Math.abs(fractionAt(event) - anchor) < 0.002) return;
+    const times = [anchor * table.end, fractionAt(event) * table.end];
+    showRange(Math.min(...times), Math.max(...times));
+  };
+  overview.onlostpointercapture = () => (anchor = null);
+}
+
+function listenToControls() {
+  $("table").onchange = showTable;
+  $("filter").oninput = () => {
+    filterTerms = $("filter").value.toLowerCase().split(/\s+/).filter(Boolean);
+    showEvents();
+    scheduleDraw();
+  };
+  $("zoom-in").onclick = () => zoom(0.5);
+  $("zoom-out").onclick = () => zoom(2);
+  $("whole").onclick = () => showRange(0, table.end);
+  $("jump").onclick = showStart;
+  const keys = {
+    ArrowLeft: () => pan((from - until) / 4),
+    ArrowRight: () => pan((until - from) / 4),
+    "+": () => zoom(0.5),
+    "-": () => zoom(2),
+    v: showStart,
+  };
+  window.onkeydown = (event) => event.target.matches("input, select") || void keys[event.key]?.();
+  window.onresize = scheduleDraw;
+  matchMedia("(prefers-color-scheme: dark)").onchange = scheduleDraw;
+}
+
+function showTable() {
+  table = tables.get(+$("table").value);
+  $("jump").hidden = !table.violation;
+  showFindings();
+  showHeadings();
+  showMessageTypes();
+  showEvents();
+  showStart();
+}
+
+for (const key of tables.keys()) $("table").append(new Option(`table ${key}`, key));
+$("table").value = report.violations[0]?.table ?? $("table").value;
+$("table").hidden = tables.size === 1;
+showHeader();
+listenToTimeline();
+listenToOverview();
+listenToControls();
+showTable();
+cancelAnimationFrame(frameRequest);
+draw();
+document.documentElement.dataset.drawn = "";
