@@ -19,6 +19,7 @@ const AMBER = "#d98b1c";
 const MESSAGE_COLORS = {
   vote: BLUE,
   proposal: "#e0812b",
+  draft: "#e8a25f",
   certificate: "#8a63d2",
   action: "#2b9f63",
   deal: "#c79a15",
@@ -184,7 +185,7 @@ function incidentTable() {
       showRange(period.start_ms - margin, period.end_ms + margin);
     };
     const cells = [times, element("b", {}, period.kind), period.text];
-    return row("td", cells, [0], { className: "go", onclick });
+    return row("td", cells, [], { className: "go", onclick });
   });
   return element("div", { className: "list" }, element("table", {}, ...rows));
 }
@@ -279,7 +280,7 @@ function drawLabel(g, text, color, left, top, width) {
 
 /** Draws a vertical line from `top` downward, with a label. */
 function drawFlag({ g, x, width, height }, ms, top, color, text) {
-  const labelWidth = g.measureText(text).width + 8;
+  const labelWidth = Math.max(g.measureText(text).width + 8, 31);
   g.fillStyle = color;
   g.fillRect(x(ms) - 1, top, 2, height);
   drawLabel(

@@ -12,7 +12,15 @@ from msgspec.msgpack import decode, encode
 
 from consensus.crypto.signing import Envelope, parse_envelope
 from consensus.encoding import DecodeError, decode_as
-from consensus.protocol.effects import Committed, Halt, PeerFault, Send
+from consensus.protocol.effects import (
+    CertificateLogged,
+    Committed,
+    EvidenceLogged,
+    Halt,
+    PeerFault,
+    Persist,
+    Send,
+)
 from consensus.protocol.messages import (
     Blocks,
     Body,
@@ -51,6 +59,7 @@ from node.recording.entries import InputKind
 from node.recording.playback import submission_of
 from node.recording.ring_buffer import Gap
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted, SubmissionResult
+from node.replica.membership import offence_text
 from node.replica.mempool import ActionBody
 from node.replica.replica import Replica
 
@@ -63,6 +72,7 @@ EVENT_KINDS = (
     *(number.name.lower() for number in FrameType if number is not FrameType.DRAFT),
     "malformed", "start", "link", "submit", "relay", "entropy", "deadline", "end", "error",
     "final", "roll", "receipt", "fault", "halt", "state-sync", "gap", "divergence", "slow-sync",
+    "view-change", "evidence", "conviction",
 )  # fmt: skip
 """All event kinds: message types, other inputs of a node, and their results."""
 
@@ -91,6 +101,8 @@ class TimelineEvent:
     text: str = ""
     frame_hash: bytes = b""
     """Hash of the message's frame, which matches a receipt to its send."""
+    size: int = 0
+    """Length of the message's frame in bytes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,13 +127,16 @@ class TimelineBuilder:
         # Height of each proposed block by hash, because a vote contains only the hash.
         self._heights: dict[bytes, int] = {}
         self._recovered_count = 0
+        self._convicted: set[int] = set()
         self._ms = 0
 
     def events(self, item: ReplayItem) -> Iterator[TimelineEvent]:
         """Yield the events of one replay item in order."""
         match item:
-            case RunStarted(start, _):
+            case RunStarted(start, playback):
                 self._recovered_count = len(start.recovered)
+                members = playback.replica.final.membership.members
+                self._convicted = {slot for slot, member in enumerate(members) if member.offence}
             case Gap(location, reason):
                 yield self._event("gap", f"{location}: {reason}")
             case Divergence(entry, error):
@@ -188,7 +203,7 @@ class TimelineBuilder:
         return TimelineEvent(
             ms=self._ms, node=self.name, kind=kind, direction=direction, peer=peer,
             view=info.view, block=self._heights.get(info.hash, info.block), text=info.text,
-            frame_hash=blake2b(frame, digest_size=FRAME_HASH_BYTES).digest(),
+            frame_hash=blake2b(frame, digest_size=FRAME_HASH_BYTES).digest(), size=len(frame),
         )  # fmt: skip
 
     def _effect_events(
@@ -204,6 +219,17 @@ class TimelineBuilder:
                 for roll in result.rolls:
                     dice = " ".join(map(str, roll.dice)) or roll.failure
                     yield self._event("roll", f"{roll.number} is {dice}", block=height)
+                for slot, member in enumerate(replica.final.membership.members):
+                    if member.offence and slot not in self._convicted:
+                        self._convicted.add(slot)
+                        yield self._event("conviction", offence_text(member), peer=slot)
+            case Persist(records):
+                for record in records:
+                    if isinstance(record, CertificateLogged) and record.kind == VoteKind.NULLIFY:
+                        text = f"view {record.view} of epoch {record.epoch} was nullified"
+                        yield self._event("view-change", text, view=record.view)
+                    elif isinstance(record, EvidenceLogged):
+                        yield self._event("evidence", "proof of cheating stored", peer=record.slot)
             case SubmissionResult(_, height, receipt):
                 yield self._event("receipt", describe(receipt, rules), block=height)
             case PeerFault(peer, fault):
@@ -213,7 +239,7 @@ class TimelineBuilder:
             case StateSyncCompleted(height):
                 yield self._event("state-sync", "resumed from a downloaded snapshot", block=height)
             case _:
-                pass  # Other effects, such as writes, follow from the messages already shown.
+                pass  # Other effects follow from the messages already shown.
 
 
 def _short_hash(block_digest: bytes) -> str:

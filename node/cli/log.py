@@ -7,7 +7,7 @@ import code
 import json
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
@@ -18,9 +18,11 @@ from node.analysis.bet_timeline import explain_bet
 from node.analysis.bundle import memory_allowance, write_bundle
 from node.analysis.debugger import Breakpoint, ReplayDebugger
 from node.analysis.divergence import compare
+from node.analysis.html_report import render_report
 from node.analysis.merge import merged_events
 from node.analysis.perfetto import trace_events
 from node.analysis.pseudonyms import original_segments, pseudonyms_for, with_pseudonyms
+from node.analysis.recording_report import report_of_recordings
 from node.analysis.sources import Recording, find_sources, span_of
 from node.analysis.summary import summarize_recordings, summary_to_dict
 from node.analysis.time_format import format_date, parse_time
@@ -151,15 +153,11 @@ def summary(
 ) -> int:
     """Summarize the last play session."""
     sources = _sources(paths, data_dir)
-    span = span_of(sources)
-    since_ms, until_ms = _to_ms(since, span.last_ms), _to_ms(until, span.last_ms)
-    _check_times(since_ms, until_ms)
-    if since_ms is None:
-        since_ms = span.last_session_ms
+    since_ms, until_ms = _time_range(sources, since, until)
     report = summarize_recordings(sources, since_ms, until_ms, force_replay=replay)
     _print_sanitized(json.dumps(summary_to_dict(report)) if as_json else report.text)
-    if since is None and not as_json and span.first_ms < since_ms:
-        click.echo(f"earlier   recordings go back to {format_date(span.first_ms)}; see --since")
+    if since is None and not as_json and (first_ms := span_of(sources).first_ms) < since_ms:
+        click.echo(f"earlier   recordings go back to {format_date(first_ms)}; see --since")
     if report.has_problems:
         return EXIT_PROBLEM
     return EXIT_INCONCLUSIVE if report.gaps else EXIT_OK
@@ -215,11 +213,7 @@ def show(  # noqa: PLR0917  # click passes every option by keyword
         sources = _sources(paths, data_dir)
         if follow and len(sources) > 1:
             raise CheckUsageError("--follow needs the data directory of a single node")
-        span = span_of(sources)
-        since_ms, until_ms = _to_ms(since, span.last_ms), _to_ms(until, span.last_ms)
-        _check_times(since_ms, until_ms)
-        if since_ms is None:
-            since_ms = span.last_session_ms
+        since_ms, until_ms = _time_range(sources, since, until)
         is_empty = True
         event_filter = EventFilter(
             since_ms=since_ms, until_ms=until_ms, peer=peer, kinds=kinds, blocks=blocks, views=views
@@ -237,9 +231,15 @@ def show(  # noqa: PLR0917  # click passes every option by keyword
     return EXIT_OK
 
 
-def _check_times(since_ms: int | None, until_ms: int | None) -> None:
+def _time_range(
+    sources: Sequence[Recording], since: str | None, until: str | None
+) -> tuple[int, int | None]:
+    """Parse `--since` and `--until` into Unix ms. The default is the last play session."""
+    span = span_of(sources)
+    since_ms, until_ms = _to_ms(since, span.last_ms), _to_ms(until, span.last_ms)
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
         raise CheckUsageError("--since is later than --until")
+    return span.last_session_ms if since_ms is None else since_ms, until_ms
 
 
 def _to_ms(text: str | None, end_ms: int) -> int | None:
@@ -394,4 +394,27 @@ def export(paths: tuple[Path, ...], data_dir: DataDir, file: Path) -> int:
             for index, event in enumerate(events):  # A whole trace may exceed the memory limit.
                 stream.write(b", " * bool(index) + json.dumps(event).encode())
             stream.write(b"]}")
+    return EXIT_OK
+
+
+@log.command("report")
+@_paths_argument
+@data_option
+@_since_option
+@_until_option
+@click.option("--out", "file", default="report.html", show_default=True, metavar="FILE",
+              type=click.Path(path_type=Path), help="Write to this new file.")  # fmt: skip
+def write_report(
+    paths: tuple[Path, ...], data_dir: DataDir, since: str | None, until: str | None, file: Path
+) -> int:
+    """Write an HTML report of the last play session.
+
+    It shows the incidents, blocks and messages on one timeline, and contains the players' names.
+    """
+    with _inconclusive_on_error():
+        sources = _sources(paths, data_dir)
+        since_ms, until_ms = _time_range(sources, since, until)
+        with atomic_file(file, replace=False) as stream:
+            stream.write(render_report(report_of_recordings(sources, since_ms, until_ms)))
+    _print_sanitized(str(file))
     return EXIT_OK

@@ -1,0 +1,189 @@
+"""Convert the recordings of a table's nodes to the contents of an HTML report."""
+
+from collections import deque
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from node.analysis.event_log import LOST, UNKNOWN, EventLog, TraceEvent
+from node.analysis.html_report import MESSAGES_MAX, Period, Report, TableReport
+from node.analysis.incidents import Incident
+from node.analysis.merge import Transmission, merged_events
+from node.analysis.run_summaries import node_reports
+from node.analysis.sources import Recording
+from node.analysis.summary import summarize_recordings
+from node.analysis.time_format import local_time
+from node.analysis.timeline import EventFilter, TimelineEvent
+from node.views.next_game import join_names
+
+DELIVERY_MS_MAX = 60_000
+"""A message that has not arrived after this long is lost; a link times out much earlier."""
+LAST_MESSAGES_MS = 1_000
+"""A message that was sent this close to the end of its receiver's recording is not called lost."""
+_OMITTED_KINDS = frozenset({"submit", "relay", "entropy", "deadline", "receipt", "gap"})
+"""Routine inputs, which `log show` lists, and gaps, which the summary describes."""
+_REPORT_KINDS = {"start": "boot", "end": "stop", "fault": "peer-fault"}
+
+
+def report_of_recordings(
+    sources: Sequence[Recording], since_ms: int | None, until_ms: int | None
+) -> Report:
+    """Replay recordings, and return the report for a range of Unix times.
+
+    Raises:
+        OperatorError: Nothing readable was recorded in that range.
+    """
+    summary = summarize_recordings(sources, since_ms, until_ms)
+    runs = [
+        (node.me, run) for node in node_reports(sources, since_ms, until_ms) for run in node.runs
+    ]
+    start_ms = max(min(run.since_ms for _, run in runs), since_ms or 0)
+    end_ms = max(run.until_ms for _, run in runs)
+    spans: dict[int, tuple[int, int]] = {}
+    for slot, run in runs:
+        if slot is not None:
+            first_ms, last_ms = spans.get(slot, (run.since_ms, run.until_ms))
+            spans[slot] = min(first_ms, run.since_ms), max(last_ms, run.until_ms)
+    converter = _TimelineConverter(start_ms, spans)
+    for event, names in merged_events(sources, EventFilter(since_ms=since_ms, until_ms=until_ms)):
+        if event.node in names:  # A node that is not yet a member has no lane.
+            converter.add(event, names)
+    log = converter.finish()
+
+    notes = list(summary.notes)
+    if unrecorded := [summary.names[slot] for slot in sorted(converter.nodes - spans.keys())]:
+        notes.append(
+            f"There is no recording of {join_names(unrecorded)}. The report shows only the "
+            "messages that a recorded node sent or received, and cannot tell which of those "
+            "to an unrecorded node were lost."
+        )
+    has_problems, is_complete = summary.has_problems, not summary.gaps
+    start = local_time(start_ms)
+    return Report(
+        title=summary.header[0],
+        description="; ".join(summary.header[1:]),
+        verdict="violated" if has_problems else "ok" if is_complete else "unknown",
+        verdict_text=(
+            "PROBLEMS FOUND" if has_problems else "NO PROBLEMS" if is_complete else "INCONCLUSIVE"
+        ),
+        facts=(),
+        tables={
+            0: TableReport(
+                names=summary.names,
+                events=log.events(),
+                traffic=log.traffic,
+                periods=[_period(incident, start_ms, end_ms) for incident in summary.incidents],
+            )
+        },
+        missing=summary.gaps,
+        notes=notes,
+        clock_ms=((start.hour * 60 + start.minute) * 60 + start.second) * 1_000 + start_ms % 1_000,
+    )
+
+
+def _period(incident: Incident, start_ms: int, end_ms: int) -> Period:
+    """Return an incident as a period of a report that covers `start_ms` to `end_ms`."""
+    first_ms = max(incident.start_ms - start_ms, 0)
+    last_ms = max((incident.end_ms or end_ms) - start_ms, first_ms)
+    return Period(first_ms, last_ms, incident.kind, incident.nodes, incident.text)
+
+
+@dataclass(slots=True)
+class _Message:
+    """A message as one of its ends recorded it. `arrival_ms` is a Unix time, LOST or UNKNOWN."""
+
+    event: TimelineEvent
+    transmission: Transmission
+    arrival_ms: int
+
+
+class _TimelineConverter:
+    """Matches sends with receipts, and keeps one copy of the events that every node records."""
+
+    def __init__(self, start_ms: int, spans: Mapping[int, tuple[int, int]]) -> None:
+        """Start at a Unix time. `spans` has the first and last recorded time of each slot."""
+        self.nodes = set(spans)
+        """The slots of the members that are known to run a node. Guests receive no messages."""
+        self._start_ms = start_ms
+        self._spans = spans
+        self._log = EventLog(MESSAGES_MAX)
+        self._recent: deque[_Message] = deque()
+        self._in_flight: dict[Transmission, list[_Message]] = {}
+        self._link_up_ms: dict[tuple[int, int], int] = {}
+        self._seen: set[tuple[int, int, str, str]] = set()
+
+    def add(self, event: TimelineEvent, names: Sequence[str]) -> None:
+        """Add the next event in causal order."""
+        slot = names.index(event.node)
+        if event.direction == ">":
+            for peer in sorted(self.nodes - {slot}) if event.peer < 0 else (event.peer,):
+                self._add_send(event, (slot, peer, event.frame_hash))
+        elif event.direction == "<":
+            self.nodes.add(event.peer)
+            self._add_receipt(event, (event.peer, slot, event.frame_hash))
+        elif event.kind not in _OMITTED_KINDS:
+            self._add_other(event, slot, names)
+        while self._recent and self._recent[0].event.ms < event.ms - DELIVERY_MS_MAX:
+            self._log_oldest_message()
+
+    def finish(self) -> EventLog:
+        """Return the log of all events that were added."""
+        while self._recent:
+            self._log_oldest_message()
+        return self._log
+
+    def _is_recorded(self, slot: int, ms: int, margin_ms: int = 0) -> bool:
+        return (
+            slot in self._spans and self._spans[slot][0] <= ms <= self._spans[slot][1] - margin_ms
+        )
+
+    def _add_send(self, event: TimelineEvent, transmission: Transmission) -> None:
+        is_recorded = self._is_recorded(transmission[1], event.ms, LAST_MESSAGES_MS)
+        message = _Message(event, transmission, LOST if is_recorded else UNKNOWN)
+        self._recent.append(message)
+        self._in_flight.setdefault(transmission, []).append(message)
+
+    def _add_receipt(self, event: TimelineEvent, transmission: Transmission) -> None:
+        if copies := self._in_flight.get(transmission):
+            # A link delivers in order, but the copies that were sent before it came up are lost.
+            up_ms = self._link_up_ms.get(transmission[:2], 0)
+            index = next((i for i, copy in enumerate(copies) if copy.event.ms >= up_ms), 0)
+            message = copies.pop(index)
+            message.arrival_ms = max(event.ms, message.event.ms)
+        elif not self._is_recorded(event.peer, event.ms):
+            self._recent.append(_Message(event, transmission, UNKNOWN))
+
+    def _log_oldest_message(self) -> None:
+        message = self._recent.popleft()
+        copies = self._in_flight.get(message.transmission, [])
+        if copies and copies[0] is message:
+            del copies[0]
+        if not copies:
+            self._in_flight.pop(message.transmission, None)
+        event, (sender, receiver, _) = message.event, message.transmission
+        at_ms = message.arrival_ms if message.arrival_ms < 0 else self._elapsed(message.arrival_ms)
+        self._log.add(
+            TraceEvent(self._elapsed(event.ms), sender, event.kind, receiver, at_ms, event.size)
+        )
+
+    def _add_other(self, event: TimelineEvent, slot: int, names: Sequence[str]) -> None:
+        host, text, second = slot, event.text, -1
+        match event.kind:
+            case "final":
+                host, text = -1, f"{event.block} view {event.view}"
+            case "view-change" | "roll":
+                host = -1
+            case "conviction":
+                host = event.peer
+            case _:
+                # A peer can cause an event with every frame, so keep one copy for each second.
+                second = event.ms // 1_000
+                text = f"{names[event.peer]}: {text}" if event.peer >= 0 else text
+        if (event.kind, event.text) == ("link", "up"):
+            self._link_up_ms[slot, event.peer] = event.ms
+        if (key := (second, host, event.kind, text)) not in self._seen:
+            self._seen.add(key)
+            kind = _REPORT_KINDS.get(event.kind, event.kind)
+            self._log.add(TraceEvent(self._elapsed(event.ms), host, kind, text=text))
+
+    def _elapsed(self, unix_ms: int) -> int:
+        return max(unix_ms - self._start_ms, 0)
