@@ -102,12 +102,12 @@ class ClocksSection(_Section, frozen=True):
 
 
 class TopologySection(_Section, frozen=True):
-    """The `[topology]` section: where the nodes are. Only the core tier uses it.
+    """The `[topology]` section: one LAN, cities around the world, or phones in a room.
 
     Attributes:
         kind: On a `lan`, only `[link]` applies. `cities` adds the delay of optical fiber between
             cities. In a `room`, phones move and forward frames for each other, and each hop adds
-            the latency and loss of `[link]`.
+            the latency and loss of `[link]`. A `room` needs the core tier.
         cities: For `cities`: the cities to which the nodes are assigned round-robin.
         area_m: For `room`: its length and width in meters.
         range_m: For `room`: the radio range of a phone in meters.
@@ -189,7 +189,8 @@ class WorkloadSection(_Section, frozen=True):
             resume it.
         manage_per_min: How often per minute each player rebuys or locks the table. If set, closing
             stacks are checked too.
-        bank: Chips in the table's bank. A small bank has to reject bets that it could not pay.
+        bank: Chips in the table's bank, in the core tier. A small bank has to reject bets that it
+            could not pay.
         roll_every: If set, `play` has a human pace: one roll in this time, and two actions by each
             player. Node tier only.
     """
@@ -670,8 +671,8 @@ class Scenario(_Section, frozen=True):
         tier: What runs: replicas only (`core`), complete nodes in one process (`node`), or one real
             process per node (`process`).
         duration: The time for which the players play and faults occur.
-        signatures: Fast keyed hashes (`fake`), real signatures (`ed25519`), or real signatures with
-            cached results (`cached`).
+        signatures: What the core tier uses: fast keyed hashes (`fake`), real signatures
+            (`ed25519`), or real signatures with cached results (`cached`).
         plugins: The names of the plug-in files without which the scenario must not run. Naming a
             file does not load it; only the option `--plugin` does.
     """
