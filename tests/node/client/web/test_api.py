@@ -33,6 +33,13 @@ def test_example_bot_in_api_docs_plays_a_game(address: str) -> None:
     text = (DOCS / "api.md").read_text(encoding="utf-8")
     match = re.search(r"<!-- example bot -->\n```python\n(.*?)```", text, re.DOTALL)
     assert match is not None
+    # The bot names no session, so its operations must go to the game in which it has a seat.
+    base, _, secret = address.partition("#")
+    second_game = [{"op": "open_game"}, {"op": "open_game"}, {"op": "sit", "session": 1}]
+    headers = {"Authorization": f"Bearer {secret}"}
+    request = Request(f"{base}api/v1/operations", json.dumps(second_game).encode(), headers)
+    with urlopen(request) as response:
+        assert [result["refused"] for result in json.load(response)] == [""] * 3
     bot_run = subprocess.run(
         [sys.executable, "-c", match[1], address],
         capture_output=True,
