@@ -25,8 +25,8 @@ LAG_FACTOR = 3
 """An action and the block that contains it take about twice as long as a vote."""
 SILENT_MS = 1_000 * (IDLE_TIMEOUT_SECONDS + 2 * PING_SECONDS)
 """If a link stays up for this long without a frame, the peer runs and its pings arrive."""
-FAILED_TURNS_MIN = 3
-"""A leader must fail in this many of its views in a row, unless one failure is conclusive."""
+FAILED_TURNS_MIN, RECENT_TURNS = 3, 5
+"""A leader must fail in three of five of its views in a row, unless one failure is conclusive."""
 GOOD_TURNS_MAX = 4
 """This many of a leader's views in a row without a failure end an incident."""
 WITNESSES_MIN = 2
@@ -40,7 +40,7 @@ class _Failure(enum.Enum):
     SPLIT = "sent different blocks to different nodes"
     INVALID = "proposed an invalid block"
     SILENT = "sent nothing although its links were up"
-    WITHHELD = "proposed no block although it voted promptly for other blocks"
+    WITHHELD = "ignored pending actions or sent no block, although it voted promptly for others"
     DELAYED = "proposed late although it voted promptly for other blocks"
     CENSORED = "left out a pending action that the next leader included"
 
@@ -94,10 +94,11 @@ def _episodes(turns: Sequence[_Turn]) -> Iterator[list[_Turn]]:
     """Yield the failed turns of each period in which a leader failed too often for chance."""
     failed = [index for index, turn in enumerate(turns) if turn.failure is not None]
     for indices in split_where(failed, lambda group, index: index - group[-1] > GOOD_TURNS_MAX):
-        streaks = split_where(indices, lambda streak, index: index > streak[-1] + 1)
-        if max(map(len, streaks)) >= FAILED_TURNS_MIN or any(
-            turns[index].failure in _CONCLUSIVE for index in indices
-        ):
+        is_frequent = any(
+            last - first < RECENT_TURNS
+            for first, last in zip(indices, indices[FAILED_TURNS_MIN - 1 :], strict=False)
+        )
+        if is_frequent or any(turns[index].failure in _CONCLUSIVE for index in indices):
             yield [turns[index] for index in indices]
 
 
@@ -195,9 +196,9 @@ class _Witness(NamedTuple):
     def _is_leader_silent(self) -> bool:
         ms = self.voted_ms
         return any(
-            self.traffic.is_linked(self.leader, *period)
-            and not self.traffic.has_frames_from(self.leader, *period)
-            for period in ((ms - SILENT_MS, ms), (ms, ms + SILENT_MS))
+            self.traffic.link_end_ms(self.leader, start_ms) >= start_ms + SILENT_MS
+            and not self.traffic.has_frames_from(self.leader, start_ms, start_ms + SILENT_MS)
+            for start_ms in (ms - SILENT_MS, ms)
         )
 
     def _vote_lag_ms(self) -> int | None:

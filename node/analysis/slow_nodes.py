@@ -15,6 +15,7 @@ from typing import NamedTuple, TypeVar
 from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.time_format import format_duration
 from node.analysis.traffic import Traffic
+from node.recording.entries import TIME_MS_MAX
 
 EPISODE_GAP_MS = 30_000
 """Slow writes or late votes that are closer together belong to one incident.
@@ -39,10 +40,17 @@ After an outage, a pause or a lost packet, all delayed votes arrive in one or tw
 """
 BURST_MS = 300
 """Votes that arrive within this time of a burst's first vote belong to that burst."""
+CONGESTED_MS = 2_000
+"""A link is congested if it delivers a frame while a vote is late, and that vote this much later.
+
+A link that recovers from an outage delivers all delayed frames within a few round trips.
+"""
 
 _Item = TypeVar("_Item")
 _Route = tuple[int, int]
 """The slots of a sender and a receiver."""
+_Clocks = tuple[int, int, int, int]
+"""The slot and `Stamp.clock` of a sender, and those of a receiver."""
 
 
 def split_where(
@@ -76,14 +84,23 @@ def find_slow_disks(table: Table) -> Iterator[Incident]:
 
 
 def _typical(durations_ms: Sequence[int]) -> str:
-    return (
-        f"a median of {format_duration(median_low(durations_ms))} "
-        f"and at most {format_duration(max(durations_ms))}"
-    )
+    median, longest = _format_delay(median_low(durations_ms)), _format_delay(max(durations_ms))
+    return median if median == longest else f"a median of {median} and at most {longest}"
+
+
+def _format_delay(ms: int) -> str:
+    return f"{ms} ms" if ms < 1_000 else format_duration(ms)
 
 
 class _Transit(NamedTuple):
-    """One vote on one link. `delay_ms` excludes slow writes at both ends."""
+    """One vote on one link.
+
+    Attributes:
+        sent_ms: When the vote was signed, on the sender's clock.
+        arrived_ms: When it or a later vote arrived, or else the link closed, on the receiver's
+            clock. A link delivers in order, so it does not explain a wait beyond that time.
+        delay_ms: The time between them, without slow writes at either end.
+    """
 
     sent_ms: int
     arrived_ms: int
@@ -92,10 +109,19 @@ class _Transit(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _SlowRoute:
-    """A period in which most votes from one node to another were late."""
+    """A period in which most votes from one node to another were late.
+
+    Attributes:
+        route: The sender and the receiver.
+        late: The late votes, in the order of their signing.
+        is_steady: True if they arrived in at least `LATE_BURSTS_MIN` bursts.
+        is_congested: True if one of them was queued for `CONGESTED_MS` behind a late frame.
+    """
 
     route: _Route
     late: Sequence[_Transit]
+    is_steady: bool
+    is_congested: bool
 
     @property
     def start_ms(self) -> int:
@@ -103,99 +129,135 @@ class _SlowRoute:
 
     @property
     def end_ms(self) -> int:
-        return max(transit.arrived_ms for transit in self.late)
+        return self.late[-1].arrived_ms
 
 
 def find_slow_links(table: Table) -> Iterator[Incident]:
     """Yield the periods in which the messages to or from a node took far longer than usual."""
-    transits = _transits(table.traffic)
+    nodes = table.traffic
+    fastest_ms = _fastest_votes(nodes)
+    transits = {route: _transits(nodes, route, fastest_ms) for route in permutations(nodes, 2)}
     delays = sorted(transit.delay_ms for route in transits.values() for transit in route)
     if not delays:
         return
     # One slow node affects up to two thirds of the routes, at a table of three.
     usual_ms = max(delays[len(delays) // 4], 0)
     late_ms = max(LATE_MS_MIN, LATE_FACTOR * usual_ms)
-    slow = sorted(
-        (
-            _SlowRoute(route, late)
-            for route, route_transits in transits.items()
-            for late in _late_periods(route_transits, late_ms)
-        ),
-        key=lambda slow_route: slow_route.start_ms,
-    )
+    slow = [
+        period
+        for route, route_transits in transits.items()
+        for period in _late_periods(route, route_transits, nodes[route[1]], late_ms)
+        if period.is_steady or period.is_congested
+    ]
     for together in split_where(
-        slow, lambda group, item: item.start_ms > max(other.end_ms for other in group)
+        sorted(slow, key=lambda period: period.start_ms),
+        lambda group, period: period.start_ms > max(other.end_ms for other in group),
     ):
         yield from _attribute(table, together, usual_ms)
 
 
-def _transits(nodes: Mapping[int, Traffic]) -> dict[_Route, list[_Transit]]:
-    """Return the votes that crossed each route on one link, in the order of their signing.
-
-    The clock offset of two nodes comes from the fastest vote in each direction.
-    """
-    fastest: dict[tuple[int, int, int, int], int] = {}
-    matches = defaultdict(list)
+def _fastest_votes(nodes: Mapping[int, Traffic]) -> dict[_Clocks, int]:
+    """Return the smallest difference between a vote's arrival and signing for each two clocks."""
+    fastest_ms: dict[_Clocks, int] = {}
     for sender, receiver in permutations(nodes, 2):
-        received = nodes[receiver].received.get(sender, {})
-        for signature, sent in nodes[sender].signed.items():
-            if (arrived := received.get(signature)) is not None:
+        signed = nodes[sender].signed
+        for signature, arrived in nodes[receiver].received.get(sender, {}).items():
+            if (sent := signed.get(signature)) is not None:
                 clocks, ms = (sender, sent.clock, receiver, arrived.clock), arrived.ms - sent.ms
-                fastest[clocks] = min(ms, fastest.get(clocks, ms))
-                matches[sender, receiver].append((sent, arrived))
-    transits = defaultdict(list)
-    for (sender, receiver), stamps in matches.items():
-        for sent, arrived in stamps:
-            back_ms = fastest.get((receiver, arrived.clock, sender, sent.clock))
+                fastest_ms[clocks] = min(ms, fastest_ms.get(clocks, ms))
+    return fastest_ms
+
+
+def _transits(
+    nodes: Mapping[int, Traffic], route: _Route, fastest_ms: Mapping[_Clocks, int]
+) -> list[_Transit]:
+    """Return the votes that were signed while a route's link was up, oldest first.
+
+    The offset between two clocks comes from the fastest vote in each direction, as in NTP.
+    """
+    sender, receiver = route
+    source, target = nodes[sender], nodes[receiver]
+    received = target.received.get(sender, {})
+    transits = []
+    lead_ms, next_ms = 0, TIME_MS_MAX
+    for signature, sent in reversed(source.signed.items()):
+        if (arrived := received.get(signature)) is not None:
+            next_ms = min(next_ms, arrived.ms)
+            back_ms = fastest_ms.get((receiver, arrived.clock, sender, sent.clock))
             if back_ms is None:
                 continue
-            lead_ms = (fastest[sender, sent.clock, receiver, arrived.clock] - back_ms) // 2
-            delay_ms = arrived.ms - lead_ms - sent.ms
-            if nodes[receiver].is_linked(sender, arrived.ms - delay_ms, arrived.ms):
-                delay_ms -= nodes[sender].blocked_ms(sent.ms, sent.ms + delay_ms)
-                delay_ms -= nodes[receiver].blocked_ms(sent.ms + lead_ms, arrived.ms)
-                transits[sender, receiver].append(_Transit(sent.ms, arrived.ms - lead_ms, delay_ms))
-    return transits
+            lead_ms = (fastest_ms[sender, sent.clock, receiver, arrived.clock] - back_ms) // 2
+        sent_ms = sent.ms + lead_ms
+        closed_ms = min(
+            source.link_end_ms(receiver, sent.ms) + lead_ms, target.link_end_ms(sender, sent_ms)
+        )
+        if closed_ms > sent_ms:
+            arrived_ms = min(next_ms, closed_ms)
+            blocked_ms = source.blocked_ms(sent.ms, arrived_ms - lead_ms)
+            blocked_ms += target.blocked_ms(sent_ms, arrived_ms)
+            transits.append(_Transit(sent.ms, arrived_ms, arrived_ms - sent_ms - blocked_ms))
+    return transits[::-1]
 
 
-def _late_periods(transits: Sequence[_Transit], late_ms: int) -> Iterator[list[_Transit]]:
-    """Yield the late votes of each period in which one route was slow."""
+def _late_periods(
+    route: _Route, transits: Sequence[_Transit], receiver: Traffic, late_ms: int
+) -> Iterator[_SlowRoute]:
+    """Yield each period in which most votes on a route were late, for whatever reason."""
     late = [index for index, transit in enumerate(transits) if transit.delay_ms >= late_ms]
     for indices in split_where(late, lambda group, index: index - group[-1] > TIMELY_VOTES_MAX):
+        if 2 * len(indices) <= indices[-1] - indices[0]:
+            continue
         votes = [transits[index] for index in indices]
         bursts = split_where(
-            sorted(vote.arrived_ms for vote in votes), lambda burst, ms: ms - burst[0] > BURST_MS
+            (vote.arrived_ms for vote in votes), lambda burst, ms: ms - burst[0] > BURST_MS
         )
-        if len(bursts) >= LATE_BURSTS_MIN and 2 * len(votes) > indices[-1] - indices[0]:
-            yield votes
+        is_congested = any(
+            receiver.has_frames_from(route[0], ms - delay_ms + late_ms, ms - CONGESTED_MS)
+            for _, ms, delay_ms in votes
+        )
+        yield _SlowRoute(route, votes, len(bursts) >= LATE_BURSTS_MIN, is_congested)
 
 
 def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Iterator[Incident]:
     """Explain routes that were slow at the same time with as few nodes as possible."""
     while slow:
         peers = defaultdict(set)
-        for sender, receiver in (slow_route.route for slow_route in slow):
+        for sender, receiver in (period.route for period in slow):
             peers[sender].add(receiver)
             peers[receiver].add(sender)
         node = max(sorted(peers), key=lambda slot: len(peers[slot]))
-        own = [slow_route for slow_route in slow if node in slow_route.route]
-        slow = [slow_route for slow_route in slow if node not in slow_route.route]
-        receivers = sorted({item.route[1] for item in own} - {node})
-        senders = sorted({item.route[0] for item in own} - {node})
-        name, nodes = table.name(node), (node, *peers[node])
-        if len(peers[node]) == 1:
-            subject = f"the link between {table.join(nodes)} was slow, at either end"
+        own = [period for period in slow if node in period.route]
+        slow = [period for period in slow if node not in period.route]
+        directions = _describe_directions(table, node, own)
+        if len(peers[node]) > 1:
+            part = "link" if len(directions) > 1 else next(iter(directions))
+            nodes, subject = [node], f"{table.name(node)}'s {part} was slow"
+        elif any(period.is_steady for period in own):
+            nodes = sorted((node, *peers[node]))
+            subject = (
+                f"the link between {table.join(nodes)} was slow; the recordings do not show at "
+                "which end"
+            )
         else:
-            part = "link" if senders and receivers else "uplink" if receivers else "downlink"
-            subject, nodes = f"{name}'s {part} was slow", (node,)
-        directions = [f"from {name} to {table.join(receivers)}"] * bool(receivers)
-        directions += [f"from {table.join(senders)} to {name}"] * bool(senders)
-        delays = [transit.delay_ms for item in own for transit in item.late]
+            continue  # A few lost packets in a row can congest one link.
         yield Incident(
             Kind.SLOW_LINK,
-            nodes,
-            min(item.start_ms for item in own),
-            max(item.end_ms for item in own),
-            f"{subject}: votes {' and '.join(directions)} took {_typical(delays)}, "
-            f"instead of the usual {format_duration(usual_ms)}",
+            tuple(nodes),
+            min(period.start_ms for period in own),
+            max(period.end_ms for period in own),
+            f"{subject}: {'; '.join(directions.values())}; the usual delay at this table is "
+            f"{_format_delay(usual_ms)}",
         )
+
+
+def _describe_directions(table: Table, node: int, slow: Sequence[_SlowRoute]) -> dict[str, str]:
+    """Describe the delays on a node's "uplink" and "downlink", for those that were slow."""
+    texts = {}
+    for part, end in (("uplink", 0), ("downlink", 1)):
+        if periods := [period for period in slow if period.route[end] == node]:
+            senders, receivers = (
+                table.join(sorted({period.route[side] for period in periods})) for side in (0, 1)
+            )
+            delays = [transit.delay_ms for period in periods for transit in period.late]
+            texts[part] = f"votes from {senders} to {receivers} took {_typical(delays)}"
+    return texts

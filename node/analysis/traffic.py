@@ -105,11 +105,11 @@ class Traffic:
     links: dict[int, list[Period]] = field(default_factory=lambda: defaultdict(list))
     slow_syncs: list[Period] = field(default_factory=list)
 
-    def is_linked(self, peer: int, start_ms: int, end_ms: int) -> bool:
-        """Return True if one link to `peer` was up during the whole period."""
+    def link_end_ms(self, peer: int, ms: int) -> int:
+        """Return when the link to `peer` that was up at `ms` closed; `ms` if there was none."""
         periods = self.links.get(peer, [])
-        index = bisect_right(periods, (start_ms, TIME_MS_MAX))
-        return index > 0 and periods[index - 1][1] >= end_ms
+        index = bisect_right(periods, (ms, TIME_MS_MAX))
+        return max(periods[index - 1][1], ms) if index else ms
 
     def has_frames_from(self, peer: int, start_ms: int, end_ms: int) -> bool:
         """Return True if any frame arrived from `peer` in the period."""
