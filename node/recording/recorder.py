@@ -84,6 +84,11 @@ class RecordingTape:
         self._overrides.clear()
         return self
 
+    @property
+    def observer(self) -> RunObserver | None:
+        """The observer of the current run, or None if it has failed."""
+        return self._observer
+
     def encode_reports(self) -> bytes:
         """Return the encoded reports of the current run so far, or b"" if it has no observer."""
         return b"" if self._observer is None else msgspec.msgpack.encode(self._observer.reports())

@@ -235,6 +235,11 @@ class RunObserver:
         self.report, self._first = NodeReport(), None
         self._stall = None
 
+    @property
+    def waiting_since_ms(self) -> int | None:
+        """The monotonic time since which pending work has waited for a block, or None if idle."""
+        return self._waiting_since_ms
+
     def sample_stall(self, now_ms: int) -> None:
         """Record why the table is making no progress. Call this at or after `next_sample_ms`."""
         assert self._waiting_since_ms is not None, "stalls are sampled only while work is pending"

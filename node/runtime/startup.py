@@ -292,7 +292,7 @@ async def serve_node(
             nursery.start_soon(save_statistics_periodically, runtime, table_dir.root)
             nursery.start_soon(keep_results)
             nursery.start_soon(next_game.run)
-            nursery.start_soon(run_status_log, runtime, data_dir.root)
+            nursery.start_soon(run_status_log, runtime, tape, data_dir.root)
             await nursery.start(serve_control, runtime, data_dir.root)
             task_status.started(runtime)
             await runtime.ended.wait()

@@ -1,6 +1,7 @@
 """Status lines in `node.log`: node start, progress, stalls, clock jumps and low disk space.
 
 Normal play produces at most one line per minute. The details are in the node's recording.
+Stalls are measured by the recorder's `RunObserver`, so that `bitcraps log` gives the same lengths.
 """
 
 import logging
@@ -13,7 +14,9 @@ from pathlib import Path
 import trio
 
 from node.recording.entries import Input, InputKind
+from node.recording.recorder import RecordingTape
 from node.recording.ring_buffer import newest_entry
+from node.recording.run_summary import Stall
 from node.runtime.clock import wall_clock_ms
 from node.runtime.reporting import diagnose
 from node.runtime.runtime import ProtocolRuntime
@@ -49,6 +52,10 @@ class StatusSample:
     cause: Cause
     reason: str
     free_bytes: int
+    waiting_since_ms: int | None = None
+    """The monotonic time since which pending work has waited for a block, or None if idle."""
+    stall: Stall | None = None
+    """The newest stall in the node's recording."""
 
 
 class StatusLog:
@@ -57,7 +64,7 @@ class StatusLog:
     def __init__(self, first: StatusSample) -> None:
         """Use `first`, taken when the node starts, as the baseline."""
         self._last = first
-        self._progressed_ms = self._reported_ms = first.mono_ms
+        self._reported_ms = first.mono_ms
         self._reported_rolls = first.rolls
         self._stalled = self._is_disk_low = False
 
@@ -83,12 +90,19 @@ class StatusLog:
         self._is_disk_low = is_disk_low
 
     def _stall_lines(self, last: StatusSample, sample: StatusSample) -> Iterator[LogLine]:
-        if sample.height != last.height or sample.cause in _NORMAL_CAUSES:
-            if self._stalled:
-                seconds = (sample.mono_ms - self._progressed_ms) // 1000
-                yield logging.INFO, "stall ended seconds=%d height=%d", (seconds, sample.height)
-            self._stalled, self._progressed_ms = False, sample.mono_ms
-        elif not self._stalled and sample.mono_ms - self._progressed_ms >= STALL_MS:
+        since_ms, stall = last.waiting_since_ms, sample.stall
+        if self._stalled and since_ms is not None and sample.waiting_since_ms != since_ms:
+            self._stalled, length_ms = False, sample.mono_ms - since_ms
+            if stall is not None and stall.until_ms is not None:  # Else a new run has just begun.
+                length_ms = stall.until_ms - stall.since_ms
+            values = (length_ms + 500) // 1000, sample.height
+            yield logging.INFO, "stall ended seconds=%d height=%d", values
+        if (
+            not self._stalled
+            and sample.waiting_since_ms is not None
+            and sample.mono_ms - sample.waiting_since_ms >= STALL_MS
+            and sample.cause is not Cause.PLAYERS
+        ):
             self._stalled = True
             yield logging.WARNING, "stall height=%d reason=%s", (sample.height, sample.reason)
 
@@ -98,21 +112,22 @@ def is_blocked(runtime: ProtocolRuntime) -> bool:
     return diagnose(runtime).cause not in _NORMAL_CAUSES
 
 
-async def run_status_log(runtime: ProtocolRuntime, data_dir: Path) -> None:
+async def run_status_log(runtime: ProtocolRuntime, tape: RecordingTape, data_dir: Path) -> None:
     """Sample the node's status every 2 s and log notable changes, until cancelled."""
-    status_log = StatusLog(_take_sample(runtime, data_dir))
+    status_log = StatusLog(_take_sample(runtime, tape, data_dir))
     while True:
         await trio.sleep(POLL_SECONDS)
-        for level, text, values in status_log.update(_take_sample(runtime, data_dir)):
+        for level, text, values in status_log.update(_take_sample(runtime, tape, data_dir)):
             log.log(level, text, *values)
 
 
-def _take_sample(runtime: ProtocolRuntime, data_dir: Path) -> StatusSample:
+def _take_sample(runtime: ProtocolRuntime, tape: RecordingTape, data_dir: Path) -> StatusSample:
     diagnosis, (height, rolls) = diagnose(runtime), runtime.progress
     try:
         free = shutil.disk_usage(data_dir).free
     except OSError:  # If the disk has failed, the journal stops the node.
         free = 0
+    observer = tape.observer
     return StatusSample(
         round(trio.current_time() * 1000),
         wall_clock_ms(),
@@ -121,6 +136,8 @@ def _take_sample(runtime: ProtocolRuntime, data_dir: Path) -> StatusSample:
         diagnosis.cause,
         diagnosis.player,
         free,
+        None if observer is None else observer.waiting_since_ms,
+        observer.report.stalls[-1] if observer and observer.report.stalls else None,
     )
 
 

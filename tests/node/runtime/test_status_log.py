@@ -3,6 +3,7 @@
 import logging
 from dataclasses import replace
 
+from node.recording.run_summary import Stall
 from node.runtime.status_log import (
     CLOCK_JUMP_MS,
     PROGRESS_INTERVAL_MS,
@@ -24,18 +25,24 @@ def sample_at(ms: int, **changes: object) -> StatusSample:
     return replace(FIRST_SAMPLE, mono_ms=ms, wall_ms=FIRST_SAMPLE.wall_ms + ms, **changes)  # type: ignore[arg-type]
 
 
-def test_stall_logs_its_reason_at_the_start_and_its_duration_at_the_end() -> None:
-    offline = {"cause": Cause.VOTES, "reason": "Ben is offline"}
+def test_stall_logs_its_reason_at_the_start_and_its_recorded_length_at_the_end() -> None:
+    offline = {"cause": Cause.VOTES, "reason": "Ben is offline", "waiting_since_ms": 700}
     samples = [sample_at(ms, **offline) for ms in range(1_000, STALL_MS + 20_000, 1_000)]
-    assert logged_lines(*samples, sample_at(60_000, height=11)) == [
+    assert logged_lines(*samples, sample_at(60_000, height=11, stall=Stall(700, 58_300))) == [
         "stall height=10 reason=Ben is offline",
-        "stall ended seconds=60 height=11",
+        "stall ended seconds=58 height=11",
     ]
 
 
 def test_waiting_for_players_or_slow_progress_is_not_logged_as_a_stall() -> None:
-    assert logged_lines(sample_at(1_000), sample_at(50_000), sample_at(100_000)) == []
-    slow = [sample_at(ms, cause=Cause.SHARES, height=ms // 5_000) for ms in range(0, 60_000, 2_500)]
+    assert (
+        logged_lines(sample_at(1_000), sample_at(50_000, waiting_since_ms=0), sample_at(100_000))
+        == []
+    )
+    slow = [
+        sample_at(ms, cause=Cause.SHARES, waiting_since_ms=ms - ms % 5_000)
+        for ms in range(0, 60_000, 2_500)
+    ]
     assert logged_lines(*slow) == []
 
 
@@ -74,7 +81,9 @@ def test_low_disk_space_is_logged_once_each_time_it_falls_below_the_threshold() 
 
 def test_stall_is_logged_as_a_warning() -> None:
     status_log = StatusLog(FIRST_SAMPLE)
-    stalled = [sample_at(ms, cause=Cause.BEHIND, reason="x") for ms in (0, STALL_MS)]
+    stalled = [
+        sample_at(ms, cause=Cause.BEHIND, reason="x", waiting_since_ms=0) for ms in (0, STALL_MS)
+    ]
     assert [level for sample in stalled for level, *_ in status_log.update(sample)] == [
         logging.WARNING
     ]
