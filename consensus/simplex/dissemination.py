@@ -269,6 +269,19 @@ class Dissemination:
             self.fetcher.deadline_ms,
         )
 
+    def timers(self, *, active: bool, needs_certificate: bool) -> dict[str, int | None]:
+        """Return the times of which `deadline_ms` is the earliest, by name."""
+        if len(self.peers) == 1:
+            return {}
+        round_ms = self._round_ms if self._me >= self._validators.n else None
+        return {
+            "status request": earliest(self._status_ms, round_ms),
+            "vote retransmission": self._retry_ms if active else None,
+            "certificate request": self._request_ms if needs_certificate else None,
+            "certificate relay": earliest(self._relay_ms, self._relay_all_ms),
+            "block request": self.fetcher.deadline_ms,
+        }
+
     def _relay(
         self, peers: Sequence[tuple[ValidatorIndex, Peer]], progress: tuple[int, int], now: Now
     ) -> None:

@@ -304,6 +304,22 @@ class Engine:
         peers = self._dissemination.peers.others
         return [(index, peer.final_view) for index, peer in peers if peer.sent_status]
 
+    def timers(self) -> dict[str, int | None]:
+        """Return the monotonic time at which each timer expires, by name; None if it is off."""
+        if self.is_over:
+            return {}
+        start_ms, view_state = self._timers_start_ms, self._views.get(self.view)
+        if self._rules_ms == start_ms:
+            name = "finalization timeout"
+        elif view_state is None or view_state.proposal is None:
+            name = "proposal timeout"
+        else:
+            name = "notarization timeout"
+        sends = self._dissemination.timers(
+            active=start_ms is not None, needs_certificate=self._unsettled is not None
+        )
+        return {name: self._rules_ms, "early proposal": self._early_ms, **sends}
+
     def progress(self) -> EngineProgress:
         """Return a read-only snapshot of views and votes, for diagnosing a stall."""
         return engine_progress(

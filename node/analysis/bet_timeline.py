@@ -4,6 +4,8 @@ The agreed facts are the same ones that `bitcraps prove --bet` proves to a third
 are those at which the recording node saw each event.
 """
 
+from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import suppress
 
 from consensus.crypto.signing import Envelope, parse_envelope
@@ -11,6 +13,7 @@ from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import Committed, Send
 from consensus.protocol.messages import Certificate, FrameType
 from consensus.vss.reveal import RevealPayload
+from node.analysis.bet_delays import DelayTracker, delay_lines
 from node.analysis.sources import Recording, Step
 from node.analysis.time_format import format_date, format_time
 from node.errors import OperatorError
@@ -27,26 +30,45 @@ from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.replica import Replica
 
 
-def explain_bet(source: Recording, bet_id: BetId) -> list[str]:
-    """Return the timeline of a bet as one node observed it, one event per line.
+def explain_bet(sources: Sequence[Recording], bet_id: BetId) -> list[str]:
+    """Return the timeline of a bet, one event per line, and then where it spent its time.
+
+    The timeline comes from one recording: that of the player's own node, if it is among `sources`,
+    because only that node saw the submission.
 
     Raises:
-        OperatorError: The recording does not contain the bet.
+        OperatorError: No recording contains the bet.
     """
+    timeline: _BetTimeline | None = None
+    for source in sources:
+        if timeline is None:
+            timeline = _follow_bet(source, bet_id)
+    if timeline is None:
+        raise OperatorError(
+            f"block {bet_id.height} is not in this recording: `bitcraps prove --list` shows "
+            "the bet ids"
+        )
+    for source in sources:
+        if not timeline.is_own and timeline.player in source.slots:
+            timeline = _follow_bet(source, bet_id) or timeline
+    if not timeline.is_complete:
+        timeline.lines.append("the bet is still on the layout at the end of the recording")
+    return [
+        f"{format_date(timeline.final_ms)}, as seen by {timeline.observer}'s node:",
+        *timeline.lines,
+        *delay_lines(timeline.delays.phases, sources),
+    ]
+
+
+def _follow_bet(source: Recording, bet_id: BetId) -> "_BetTimeline | None":
+    """Replay a recording until the bet is decided. Return None if it lacks the bet's block."""
     timeline = _BetTimeline(bet_id)
     for item in source.replay():
         if isinstance(item, Step):
             timeline.process(item)
             if timeline.is_complete:
                 break
-    if timeline.lines and not timeline.is_complete:
-        timeline.lines.append("the bet is still on the layout at the end of the recording")
-    if not timeline.lines:
-        raise OperatorError(
-            f"block {bet_id.height} is not in this recording: `bitcraps prove --list` shows "
-            "the bet ids"
-        )
-    return [f"{format_date(timeline.final_ms)}:", *timeline.lines]
+    return timeline if timeline.lines else None
 
 
 class _BetTimeline:
@@ -57,14 +79,20 @@ class _BetTimeline:
         self.is_complete = False
         self.final_ms = 0
         """Wall-clock time at which this node finalized the block that placed the bet."""
+        self.player = 0
+        """The slot of the player who placed the bet."""
+        self.is_own = False
+        """True if the recording node belongs to that player."""
+        self.observer = "a new player"
+        self.delays = DelayTracker(bet_id.height)
         self._bet_id = bet_id
         self._ms = 0
-        # When the local player last submitted each operation.
-        self._submitted_ms: dict[AnyOperation, int] = {}
+        # When the local player submitted each operation.
+        self._submitted_ms: defaultdict[AnyOperation, list[int]] = defaultdict(list)
         self._first_seen_ms: dict[bytes, int] = {}  # When this node first saw each action.
         self._block: Committed | None = None
         self._tracker: BetTracker | None = None
-        self._player = self._slot = 0
+        self._slot = 0
         self._previous_game: ProvedGame | None = None  # The session after the previous block.
         # Numbers of the pending beacon rolls for the bet's session.
         self._pending_rolls: dict[int, None] = {}
@@ -75,8 +103,9 @@ class _BetTimeline:
         """Process one replayed input and its effects."""
         replica, entry = step.playback.replica, step.entry
         self._ms = entry.wall_ms
+        self.delays.observe(step)
         for ticket, operation in entry.arguments if entry.kind == InputKind.SUBMIT else ():
-            self._submitted_ms[submission_of(ticket, operation).operation] = self._ms
+            self._submitted_ms[submission_of(ticket, operation).operation].append(self._ms)
         for _, frame in entry.arguments if entry.kind == InputKind.RECEIVE else ():
             self._record_action(frame)
         for frame_type, message in step.messages if self._pending_rolls else ():
@@ -156,11 +185,18 @@ class _BetTimeline:
         assert block is not None, "a block is finalized before it is executed"
         name = membership.members[player].nickname
         text = operation_text(operation, rules, membership.names())
-        submitted_ms = self._submitted_ms.get(operation) if player == replica.player else None
+        self.player, self.is_own = player, player == replica.player
+        if replica.player is not None:
+            self.observer = membership.members[replica.player].nickname
+        seen_ms = self._first_seen_ms.get(envelope)
+        # The player may have submitted the same operation again while this one was pending.
+        submissions = self._submitted_ms[operation] if self.is_own else ()
+        submitted_ms = max((ms for ms in submissions if ms <= (seen_ms or now_ms)), default=None)
+        self.delays.on_final(block, submitted_ms, seen_ms)
         if submitted_ms is not None:
             self._ms = submitted_ms
             self._add_line(f"{name} submitted a request to {text}")
-        self._ms = self._first_seen_ms.get(envelope, now_ms)
+        self._ms = seen_ms or self.delays.proposed_ms(block) or now_ms
         request = "" if submitted_ms is not None else f" to {text}"
         self._add_line(f"this node first saw {name}'s signed action{request}")
         self._ms = now_ms
@@ -182,7 +218,7 @@ class _BetTimeline:
             self.is_complete = True
             return
         placed: PlaceBet = bets[self._bet_id.part or 0]
-        self._player, self._slot = player, placed.session
+        self._slot = placed.session
         self._tracker = BetTracker(player, placed, self._bet_id)
         self._previous_game = self._game(replica)
 
@@ -203,6 +239,7 @@ class _BetTimeline:
         for roll in result.rolls:
             if roll.session == self._slot:
                 self._pending_rolls.clear()
+                self.delays.on_roll()
                 if tracker.row_of(roll) is None:
                     self._pending_lines.clear()
                     board_change = _board_change_text(roll, before)
@@ -215,6 +252,7 @@ class _BetTimeline:
                     tracker.apply_roll(ProvedRoll(height=executed.height, result=roll, game=before))
                     self._describe_payout(tracker, roll, replica)
         if self._slot in result.closed:
+            self.delays.on_betting_closed()
             self._pending_rolls = {
                 number: None
                 for number, slots in replica.final.closed.items()
@@ -241,7 +279,7 @@ class _BetTimeline:
             outcome = f"the bet's {row.returned:,} chips were returned"
         else:
             outcome = f"the bet moved to {rules.bet_name(BetKey(row.new_kind, row.new_number))}"
-        stack = f"{replica.final.game.accounts[self._player].chips:,} after block {tracker.height}"
+        stack = f"{replica.final.game.accounts[self.player].chips:,} after block {tracker.height}"
         if row.returned:
             stack = f"{row.returned:,} chips went to the player's stack, which is {stack}"
         else:

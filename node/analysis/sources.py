@@ -103,6 +103,11 @@ class Recording:
             timed_runs.append(TimedRun(run, each, clock, sessions))
         return timed_runs
 
+    @property
+    def slots(self) -> set[int | None]:
+        """The member slots that the node had, with None for the time before it was admitted."""
+        return {each.report.me for run in self._runs for each in run.reports.run_reports}
+
     def replay(self, until_ms: int | None = None) -> Iterator["ReplayItem"]:
         """Replay the recording up to a time. Each item's `entry.wall_ms` is on the timeline."""
         for run in self.runs(None, until_ms):

@@ -178,10 +178,19 @@ class TimelineBuilder:
                 yield self._event("end", entry.error or "stopped")
             case InputKind.SLOW_SYNC:
                 yield self._event("slow-sync", f"the disk took {entry.arguments[0][0]:,} ms")
+            case InputKind.DEADLINE:
+                pass  # Any input can fire a timer, so this event is added below.
             case InputKind.START:
                 yield self._event("start", f"with {_plural(self._recovered_count, 'record')}")
             case kind:
                 yield self._event(kind.name.lower(), "")
+        view, timers = step.playback.expired
+        if timers or entry.kind == InputKind.DEADLINE:
+            text = ", ".join(timers) or "no timer had expired"
+            if "proposal timeout" in timers:
+                leader = _validator_name(replica.validators.leader(view), replica)
+                text += f"; the leader is {leader}"
+            yield self._event("deadline", text, view=view)
         if entry.error and entry.kind != InputKind.END:
             yield self._event("error", entry.error)
         for effect in step.effects:

@@ -274,13 +274,12 @@ def diff(paths: tuple[Path, ...]) -> int:
 @_paths_argument
 @data_option
 def explain(bet: BetId, paths: tuple[Path, ...], data_dir: DataDir) -> int:
-    """Trace one bet from submission to payout.
+    """Trace one bet from submission to payout, and show where it spent its time.
 
     `prove --list` shows the HEIGHT.INDEX of each bet.
     """
     with _inconclusive_on_error():
-        (source, *_) = _sources(paths, data_dir)
-        _print_sanitized("\n".join(explain_bet(source, bet)))
+        _print_sanitized("\n".join(explain_bet(_sources(paths, data_dir), bet)))
     return EXIT_OK
 
 

@@ -104,6 +104,11 @@ class Playback:
         )
         setup, load_block = attach_tape(setup, lambda _hash: None, self._tape)
         recovered = decode_recovered(start.recovered)
+        self.expired: tuple[int, tuple[str, ...]] = 0, ()
+        """The view and the names of the expired timers, just before the last input.
+
+        Any input to the replica fires the timers that have expired, not only a deadline.
+        """
         self.replica = Replica(setup, recovered, load_block, _signing_floor_of(start))
 
     def play(self, entry: Input) -> list[ReplicaEffect]:
@@ -127,6 +132,8 @@ class Playback:
 
     def _dispatch(self, entry: Input) -> list[ReplicaEffect]:
         replica, now, arguments = self.replica, Now(entry.mono_ms, entry.wall_ms), entry.arguments
+        is_due = replica.deadline_ms is not None and replica.deadline_ms <= now.mono_ms
+        self.expired = replica.engine.view, replica.expired_timers(now.mono_ms) if is_due else ()
         match InputKind(entry.kind):
             case InputKind.START:
                 return replica.start(now)
@@ -143,6 +150,7 @@ class Playback:
             case InputKind.DEADLINE:
                 return replica.handle_deadline(now)
             case InputKind.PEER_DOWN | InputKind.END | InputKind.SLOW_SYNC:
+                self.expired = 0, ()
                 return []
 
 

@@ -263,6 +263,15 @@ class Epoch:
         """True if `advance` has work to do before its deadline."""
         return self.engine.has_pending_work or self._change_count() != self._processed_changes
 
+    def timers(self) -> dict[str, int | None]:
+        """Return the monotonic time at which each timer expires, by name; None if it is off."""
+        beacon = self.beacon if self.engine.sealed is None else None
+        return {
+            **self.engine.timers(),
+            "dice retransmission": None if beacon is None else beacon.deadline_ms,
+            "delayed action": self.execution.eligible_ms(),
+        }
+
     def _change_count(self) -> int:
         """Return a counter that increases whenever new content for a block may be available."""
         changes = self._mempool.changes + self.evidence.changes
@@ -295,8 +304,8 @@ class Epoch:
         self.deadline_ms = engine.deadline_ms
         if beacon is not None and beacon.deadline_ms is not None and engine.sealed is None:
             self.deadline_ms = earliest(engine.deadline_ms, beacon.deadline_ms)
-        if (wait_ms := self.execution.wait_ms()) is not None:
-            self.deadline_ms = earliest(now.mono_ms + wait_ms, self.deadline_ms)
+        if (eligible_ms := self.execution.eligible_ms()) is not None:
+            self.deadline_ms = earliest(eligible_ms, self.deadline_ms)
         if self.evidence.new_records:
             effects.insert(0, Persist(self.evidence.pop_records()))
         if self._queued_effects:

@@ -310,13 +310,15 @@ class Execution:
         due_ms = self._due_cache[2]
         return due_ms is not None and before_ms < due_ms <= clock_ms
 
-    def wait_ms(self) -> int | None:
-        """Return the time until the first delayed action becomes eligible for a block.
+    def eligible_ms(self) -> int | None:
+        """Return the monotonic time at which the first delayed action becomes eligible for a block.
 
         Return None if no action is pending or one is eligible already.
         """
         due_ms = self._due_cache[2]
-        return None if due_ms is None or due_ms <= self._clock_ms else due_ms - self._clock_ms
+        if due_ms is None or due_ms <= self._clock_ms:
+            return None
+        return self._now_ms + due_ms - self._clock_ms
 
 
 class _Transition:

@@ -289,6 +289,20 @@ class Replica:
 
     # Queries.
 
+    def expired_timers(self, mono_ms: int) -> tuple[str, ...]:
+        """Return the names of the timers that have expired by a monotonic time, for `log show`."""
+        timers = {
+            **self._epoch.timers(),
+            "action retransmission": self._relay.deadline_ms,
+            "game timer": self._timers.deadline_ms,
+        }
+        if self._transfer.is_syncing:  # The other components are paused.
+            timers = {}
+        timers["state sync request"] = self._transfer.deadline_ms
+        timers["postponed frames"] = self.budget.deadline_ms
+        timers["deferred write"] = self._flush_ms
+        return tuple(name for name, ms in timers.items() if ms is not None and ms <= mono_ms)
+
     def verify_action(self, envelope: bytes) -> Action | str:
         """Decode and verify a signed action without storing it. Return it or an error message."""
         return self._mempool.verify_action(envelope, self.final.membership)

@@ -135,7 +135,39 @@ def test_log_explain_traces_a_bet_from_submission_to_payout(
         r"final in block \d+, proposed by player \d and finalized by \d of 4", timeline
     )
     assert "betting closed in block" in timeline
+    assert re.search(r"finish betting\n.* s  waiting for the dice shares", timeline)
     assert re.search(r"rolled \d \d: the bet (won|lost) \d+", timeline)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_log_explain_attributes_the_delay_of_a_bet_to_the_phase_in_which_the_table_stalled(
+    faulty_table: Path, log: LogCommand
+) -> None:
+    node = faulty_table / "node-0"
+    output = log("show", node, "--kind", "receipt", "--since", "22:13:33", "--json")[1]
+    height = next(
+        event["block"] for event in map(json.loads, output.splitlines()) if event["block"]
+    )
+    outputs = (
+        log("explain", f"{height}.{index}", faulty_table / "node-3", node)[1] for index in range(9)
+    )
+    output = next(output for output in outputs if "player 0 submitted" in output)
+    assert "as seen by player 0's node" in output
+    phases = {text: float(s) for s, text in re.findall(r"([\d.]+) s  (.*)", output)}
+    assert next(iter(phases)) == "queued at the player's node"
+    longest = max(list(phases)[:3], key=phases.__getitem__)
+    assert 5 < phases[longest] < 10
+    assert re.search(r"view \d+ \(led by player [12]\) ended without a block", longest)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_log_show_names_the_timer_of_every_deadline(faulty_table: Path, log: LogCommand) -> None:
+    output = log("show", faulty_table / "node-0", faulty_table / "node-3", "--kind", "deadline")[1]
+    assert "no timer had expired" not in output
+    assert re.search(r"view \d+ +proposal timeout.*; the leader is player [123]", output)
+    assert "vote retransmission" in output
 
 
 @pytest.mark.slow

@@ -221,10 +221,10 @@ def test_rate_limited_action_does_not_trigger_a_new_block_until_the_limit_expire
     execution, free_ms = validator.execution, validator.execution.final.game.accounts[0].free_ms
     assert not execution.set_clocks(1, free_ms - 7, 1)
     assert not execution.has_work(validator.tip)
-    assert execution.wait_ms() == 7
+    assert execution.eligible_ms() == 8
     assert execution.set_clocks(8, free_ms, 1)
     assert execution.has_work(validator.tip)
-    assert execution.wait_ms() is None
+    assert execution.eligible_ms() is None
     assert not execution.set_clocks(9, free_ms + 1, 1)
 
 

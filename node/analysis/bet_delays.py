@@ -1,0 +1,124 @@
+"""Divide the life of a bet into consecutive phases, to show where a slow bet spent its time."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from consensus.encoding import DecodeError, decode_as
+from consensus.protocol.effects import Committed, Send
+from consensus.protocol.messages import Draft, FrameType, Header, Proposal, block_hash, parse_frame
+from node.analysis.incidents import Kind
+from node.analysis.sources import Recording, Step
+from node.analysis.summary import summarize_recordings
+from node.analysis.time_format import format_duration
+from node.recording.run_summary import SLOW_ROUND_MS
+from node.views.next_game import join_names
+
+FAILED_VIEWS_SHOWN = 4
+"""More views without a block than this are counted instead of listed."""
+_PROPOSAL_TYPES = frozenset({FrameType.PROPOSAL, FrameType.DRAFT})
+_BETTING = "waiting for the players to finish betting"
+_ROLLING = "waiting for the dice shares and the block with the roll"
+
+
+@dataclass(frozen=True, slots=True)
+class Phase:
+    """A period in which a bet waited for one thing."""
+
+    text: str
+    since_ms: int
+    until_ms: int
+
+
+class DelayTracker:
+    """Collects the phases of one bet from the steps of a replay."""
+
+    def __init__(self, height: int) -> None:
+        """Track a bet that is placed in the block at `height`."""
+        self.phases: list[Phase] = []
+        self._height = height
+        self._ms = 0
+        self._proposed_ms: dict[bytes, int] = {}  # When each block at that height was first seen.
+        self._views: dict[int, tuple[int, str]] = {}  # When each view was last current; its leader.
+
+    def observe(self, step: Step) -> None:
+        """Note the time, the view and the proposals of a step. Call this before other methods."""
+        self._ms, replica = step.entry.wall_ms, step.playback.replica
+        if self.phases:
+            return
+        membership, view = replica.final.membership, replica.engine.view
+        if self._views:
+            previous = next(reversed(self._views))
+            self._views[previous] = self._ms, self._views[previous][1]
+        leader = membership.validator_slots[replica.validators.leader(view)]
+        self._views[view] = self._ms, membership.members[leader].nickname
+        messages = [message for _, message in step.messages]
+        for effect in step.effects:
+            if isinstance(effect, Send) and effect.frame[0] in _PROPOSAL_TYPES:
+                messages.append(parse_frame(effect.frame)[1])
+            elif isinstance(effect, Committed):
+                self._views.pop(effect.header.view, None)
+        for message in messages:
+            with suppress(DecodeError):  # A peer may send a malformed header.
+                if (
+                    isinstance(message, Proposal | Draft)
+                    and decode_as(message.header, Header).height == self._height
+                ):
+                    self._proposed_ms.setdefault(block_hash(message.header), self._ms)
+
+    def proposed_ms(self, block: Committed) -> int | None:
+        """Return when the node first saw the bet's block, or None if it had to fetch the block."""
+        return self._proposed_ms.get(block.hash)
+
+    def on_final(self, block: Committed, submitted_ms: int | None, seen_ms: int | None) -> None:
+        """Add the phases up to the bet's block, given when its action was submitted and seen."""
+        proposed_ms = self.proposed_ms(block)
+        sent_ms = min(seen_ms or self._ms, proposed_ms or self._ms)
+        if submitted_ms is not None:
+            self.phases.append(Phase("queued at the player's node", submitted_ms, sent_ms))
+        if proposed_ms is None:
+            text = "waiting for the block, which this node fetched after it missed the proposal"
+            self.phases.append(Phase(text, sent_ms, self._ms))
+            return
+        failed = [
+            f"view {view} (led by {leader})"
+            for view, (last_ms, leader) in self._views.items()
+            if last_ms > sent_ms and view < block.header.view
+        ]
+        text = "waiting for a leader to propose it"
+        if failed:
+            views = (
+                join_names(failed) if len(failed) <= FAILED_VIEWS_SHOWN else f"{len(failed)} views"
+            )
+            text += f"; {views} ended without a block"
+        self.phases += (
+            Phase(text, sent_ms, proposed_ms),
+            Phase(f"waiting for the votes on block {block.height}", proposed_ms, self._ms),
+        )
+
+    def on_betting_closed(self) -> None:
+        """End a phase in which the table took bets."""
+        self.phases.append(Phase(_BETTING, self.phases[-1].until_ms, self._ms))
+
+    def on_roll(self) -> None:
+        """End a phase in which the table produced a roll."""
+        self.phases.append(Phase(_ROLLING, self.phases[-1].until_ms, self._ms))
+
+
+def delay_lines(phases: Sequence[Phase], sources: Sequence[Recording]) -> Iterator[str]:
+    """Yield the total time of each kind of phase, and the incidents during the slow ones."""
+    totals_ms: dict[str, int] = {}
+    for phase in phases:
+        totals_ms[phase.text] = totals_ms.get(phase.text, 0) + phase.until_ms - phase.since_ms
+    yield f"time spent, {format_duration(sum(totals_ms.values()))} in total:"
+    for text, ms in totals_ms.items():
+        yield f"{ms / 1_000:10.3f} s  {text}"
+    slow = [phase for phase in phases if phase.until_ms - phase.since_ms >= SLOW_ROUND_MS]
+    for incident in summarize_recordings(sources).incidents if slow else ():
+        # A wrong clock can last for the whole game without delaying anything.
+        if incident.kind is not Kind.CLOCK_SKEW and any(
+            incident.start_ms < phase.until_ms
+            and (incident.end_ms is None or phase.since_ms < incident.end_ms)
+            for phase in slow
+        ):
+            yield f"during this time: {incident.text}"
