@@ -14,7 +14,7 @@ import msgspec
 
 from consensus.protocol.effects import CertificateLogged, EvidenceLogged, LogRecord
 from consensus.protocol.messages import FrameType, VoteKind
-from node.analysis.event_log import EventLog, TraceEvent, Traffic
+from node.analysis.event_log import EventLog, MessageStatistics, TraceEvent
 from node.replica.membership import Membership, offence_text
 from node.storage.files import open_regular
 
@@ -143,7 +143,7 @@ class Trace:
         return self._log.events()
 
     @property
-    def traffic(self) -> Traffic:
+    def traffic(self) -> MessageStatistics:
         """The statistics of all messages; empty if no events are retained."""
         return self._log.traffic
 

@@ -12,7 +12,7 @@ from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE, TRA
 from netsim.scenario import schema as s
 from netsim.scenario.replay_token import TOKEN_PATTERN
 from netsim.tiers.outcome import Outcome, Violation
-from node.analysis.event_log import TraceEvent, Traffic
+from node.analysis.event_log import MessageStatistics, TraceEvent
 from node.analysis.html_report import Period, Report, ShownViolation, TableReport, render_report
 from node.errors import OperatorError
 from node.storage.files import open_regular, write_file
@@ -81,7 +81,9 @@ def _read_report(directory: Path) -> Report:
         raise ValueError(f"{RESULT_FILE} has an invalid replay token")
     with open_regular(directory / SCENARIO_FILE) as file:
         scenario = s.parse_scenario(file.read(s.SCENARIO_CHARS_MAX + 1).decode())
-    traffic = msgspec.json.decode(_read_json(directory / TRAFFIC_FILE), type=dict[int, Traffic])
+    traffic = msgspec.json.decode(
+        _read_json(directory / TRAFFIC_FILE), type=dict[int, MessageStatistics]
+    )
     shown = [violation.table for violation in outcome.violations] or [min(traffic, default=0)]
     traces: dict[int, list[TraceEvent]] = {table: [] for table in shown}
     for table, event in read_events(directory / EVENTS_FILE):
@@ -96,7 +98,7 @@ def _read_report(directory: Path) -> Report:
         verdict_text=_VERDICT_TEXTS[outcome.verdict],
         facts=list(_facts(scenario, outcome)),
         tables={
-            table: _table_report(scenario, table, events, traffic.get(table, Traffic()))
+            table: _table_report(scenario, table, events, traffic.get(table, MessageStatistics()))
             for table, events in traces.items()
         },
         violations=[_explain(violation) for violation in outcome.violations],
@@ -121,7 +123,7 @@ def _explain(violation: Violation) -> ShownViolation:
 
 
 def _table_report(
-    scenario: s.Scenario, table: int, events: Sequence[TraceEvent], traffic: Traffic
+    scenario: s.Scenario, table: int, events: Sequence[TraceEvent], traffic: MessageStatistics
 ) -> TableReport:
     return TableReport(
         names=[f"node {host}" for host in range(scenario.table_size + scenario.nodes.newcomers)],

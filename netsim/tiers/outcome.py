@@ -7,7 +7,7 @@ from typing import Any
 
 from netsim.checkers.house_edge import ALL_TABLES, Sums
 from netsim.scenario.schema import Scenario, Verdict
-from node.analysis.event_log import TraceEvent, Traffic
+from node.analysis.event_log import MessageStatistics, TraceEvent
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class TableResult:
     done: bool
     dice: Sums
     traces: list[TraceEvent]
-    traffic: Traffic = field(default_factory=Traffic)
+    traffic: MessageStatistics = field(default_factory=MessageStatistics)
 
 
 @dataclass(slots=True)
@@ -61,7 +61,7 @@ class Run:
     seed: int
     directory: Path | None = None
     traces: dict[int, list[TraceEvent]] = field(default_factory=dict)
-    traffic: dict[int, Traffic] = field(default_factory=dict)
+    traffic: dict[int, MessageStatistics] = field(default_factory=dict)
     """The statistics of all messages of each table, including those that were not retained."""
 
 

@@ -44,7 +44,7 @@ class MessageTotals(msgspec.Struct, array_like=True):
     lost: int = 0
 
 
-class Traffic(msgspec.Struct):
+class MessageStatistics(msgspec.Struct):
     """Statistics of all messages of a table, including those that were not retained.
 
     Attributes:
@@ -69,7 +69,7 @@ class EventLog:
 
     def __init__(self, messages_max: int) -> None:
         """Create an empty log that retains at most `messages_max` messages."""
-        self.traffic = Traffic()
+        self.traffic = MessageStatistics()
         self._sample_max = messages_max // 2
         self._recent_max = messages_max - self._sample_max
         self._buckets_max = min(max(messages_max // MESSAGES_PER_BUCKET, 2), TRAFFIC_BUCKETS_MAX)

@@ -12,7 +12,7 @@ from importlib import resources
 from itertools import pairwise
 from typing import Literal
 
-from node.analysis.event_log import EventLog, TraceEvent, Traffic
+from node.analysis.event_log import EventLog, MessageStatistics, TraceEvent
 
 MESSAGES_MAX = 10_000
 """Limit on message arrows per report, so that a browser can draw them without delay."""
@@ -58,7 +58,7 @@ class TableReport:
 
     names: Sequence[str]
     events: Sequence[TraceEvent]
-    traffic: Traffic
+    traffic: MessageStatistics
     periods: Sequence[Period]
     byzantine: Mapping[int, str] = field(default_factory=dict)
 

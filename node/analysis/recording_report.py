@@ -1,7 +1,7 @@
 """Convert the recordings of a table's nodes to the contents of an HTML report."""
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from node.analysis.event_log import LOST, UNKNOWN, EventLog, TraceEvent
@@ -10,7 +10,8 @@ from node.analysis.incidents import Incident
 from node.analysis.merge import Transmission, merged_events
 from node.analysis.run_summaries import node_reports
 from node.analysis.sources import Recording
-from node.analysis.summary import summarize_recordings
+from node.analysis.stalls import SharedStall
+from node.analysis.summary import RecordingSummary, incident_text, stall_text, summarize_recordings
 from node.analysis.time_format import local_time
 from node.analysis.timeline import EventFilter, TimelineEvent
 from node.views.next_game import join_names
@@ -52,9 +53,8 @@ def report_of_recordings(
     notes = list(summary.notes)
     if unrecorded := [summary.names[slot] for slot in sorted(converter.nodes - spans.keys())]:
         notes.append(
-            f"There is no recording of {join_names(unrecorded)}. The report shows only the "
-            "messages that a recorded node sent or received, and cannot tell which of those "
-            "to an unrecorded node were lost."
+            f"There is no recording of {join_names(unrecorded)}. A dotted line is a message of "
+            "which only one end was recorded, so its delay is unknown and it may have been lost."
         )
     has_problems, is_complete = summary.has_problems, not summary.gaps
     start = local_time(start_ms)
@@ -71,7 +71,7 @@ def report_of_recordings(
                 names=summary.names,
                 events=log.events(),
                 traffic=log.traffic,
-                periods=[_period(incident, start_ms, end_ms) for incident in summary.incidents],
+                periods=list(_periods(summary, start_ms, end_ms)),
             )
         },
         missing=summary.gaps,
@@ -80,11 +80,18 @@ def report_of_recordings(
     )
 
 
-def _period(incident: Incident, start_ms: int, end_ms: int) -> Period:
-    """Return an incident as a period of a report that covers `start_ms` to `end_ms`."""
-    first_ms = max(incident.start_ms - start_ms, 0)
-    last_ms = max((incident.end_ms or end_ms) - start_ms, first_ms)
-    return Period(first_ms, last_ms, incident.kind, incident.nodes, incident.text)
+def _periods(summary: RecordingSummary, start_ms: int, end_ms: int) -> Iterator[Period]:
+    """Yield the incidents and stalls, for a report that covers `start_ms` to `end_ms`."""
+
+    def span(item: Incident | SharedStall) -> tuple[int, int]:
+        first_ms = max(item.start_ms - start_ms, 0)
+        return first_ms, max((item.end_ms or end_ms) - start_ms, first_ms)
+
+    for incident in summary.incidents:
+        yield Period(*span(incident), incident.kind, incident.nodes, incident_text(incident))
+    for stall in summary.stalls:
+        nodes = () if stall.is_table_wide else stall.nodes
+        yield Period(*span(stall), "stall", nodes, stall_text(stall, summary))
 
 
 @dataclass(slots=True)

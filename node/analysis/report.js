@@ -172,7 +172,9 @@ function showFindings() {
     cards.push(card("inconclusive", element("h3", {}, heading), bulletList(report.missing)));
   }
   if (report.notes.length) {
-    cards.push(card("plain", ...report.notes.map((note) => element("div", {}, note))));
+    cards.push(
+      card("plain", ...report.notes.map((note) => element("div", { className: "note" }, note))),
+    );
   }
   $("findings").replaceChildren(...cards);
 }
@@ -465,12 +467,14 @@ function drawMessages({ g, x, y }) {
       matchesMessage(message),
   );
   const isSparse = messages.length < 1500;
-  const paths = new Map(); // One path per message type is much faster than one per message.
+  // One path per message type is much faster than one per message.
+  const [dotted, solid] = [new Map(), new Map()];
   for (const message of messages) {
     const isLost = message.arrival === LOST;
     const [x1, y1] = [x(message.ms), y(message.sender)];
     const x2 = isLost ? x1 + (isSparse ? 12 : 0) : x(Math.max(message.ms, message.arrival));
     const y2 = y1 + (y(message.receiver) - y1) * (isLost ? 0.38 : 1);
+    const paths = message.arrival === UNKNOWN ? dotted : solid;
     if (!paths.has(message.kind)) paths.set(message.kind, new Path2D());
     const path = paths.get(message.kind);
     const segment = (a, b, c, d) => {
@@ -490,9 +494,12 @@ function drawMessages({ g, x, y }) {
     targets.push({ line: [x1, y1, x2, y2], message });
   }
   g.globalAlpha = messages.length < 400 ? 0.85 : isSparse ? 0.55 : 0.22;
-  for (const [kind, path] of paths) {
-    g.strokeStyle = messageColor(kind);
-    g.stroke(path);
+  for (const paths of [dotted, solid]) {
+    g.setLineDash(paths === dotted ? [2, 3] : []);
+    for (const [kind, path] of paths) {
+      g.strokeStyle = messageColor(kind);
+      g.stroke(path);
+    }
   }
   g.globalAlpha = 1;
   const hovered = targets.find(({ message }) => message && message === hoveredMessage);

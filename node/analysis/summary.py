@@ -38,10 +38,13 @@ class RecordingSummary:
     @property
     def text(self) -> str:
         """The whole summary as text."""
-        timed = [(incident.start_ms, _incident_line(incident)) for incident in self.incidents]
+        timed = [
+            (incident.start_ms, _line(incident, incident.kind, incident_text(incident)))
+            for incident in self.incidents
+        ]
         # A stall follows its cause, although a node may have begun to wait just before the fault.
         timed += [
-            (stall.start_ms + SLOW_ROUND_MS, _line(stall, "stall", _stall_text(stall, self)))
+            (stall.start_ms + SLOW_ROUND_MS, _line(stall, "stall", stall_text(stall, self)))
             for stall in self.stalls
         ]
         all_clear = () if self.has_problems or timed else ("no problems found",)
@@ -56,12 +59,13 @@ def _line(event: Incident | SharedStall, label: str, text: str) -> str:
     return f"{format_time(event.start_ms)} {until:11}  {label:{LABEL_WIDTH}}  {text}"
 
 
-def _incident_line(incident: Incident) -> str:
+def incident_text(incident: Incident) -> str:
+    """Describe an incident, with the blocks and views to pass to `log show`."""
     ranges = "blocks {}..{}, views {}..{}".format(*incident.heights, *incident.views)
-    return _line(incident, incident.kind, incident.text + f" ({ranges})" * any(incident.views))
+    return incident.text + f" ({ranges})" * any(incident.views)
 
 
-def _stall_text(stall: SharedStall, summary: RecordingSummary) -> str:
+def stall_text(stall: SharedStall, summary: RecordingSummary) -> str:
     """Describe a stall. One node's explanation is added only if no incident gives the cause."""
     known = [incident for incident in summary.incidents if incident.kind is not Kind.UNKNOWN]
     return stall.text if is_explained(stall, known) else f"{stall.text}; {stall.reason}"
@@ -219,7 +223,7 @@ def summary_to_dict(summary: RecordingSummary) -> Mapping[str, object]:
                 "start": stall.start_ms,
                 "end": stall.end_ms,
                 "is_table_wide": stall.is_table_wide,
-                "text": _stall_text(stall, summary),
+                "text": stall_text(stall, summary),
             }
             for stall in summary.stalls
         ],

@@ -11,7 +11,7 @@ from playwright.sync_api import Browser
 
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
-from node.analysis.event_log import LOST, UNKNOWN, TraceEvent, Traffic
+from node.analysis.event_log import LOST, UNKNOWN, MessageStatistics, TraceEvent
 from node.analysis.html_report import Period, Report, TableReport, render_report
 from node.analysis.recording_report import report_of_recordings
 from node.analysis.sources import find_sources
@@ -73,6 +73,8 @@ def test_report_lists_the_incidents_of_the_summary_and_replaces_no_file(
         for incident in incidents:
             assert f"{incident['kind']}\t{incident['text']}" in findings
             assert format_time(incident["start"]) in findings
+            assert "blocks {}..{}".format(*incident["heights"]) in findings
+        assert "\tstall\t" in findings
         assert re.search(r"longest (9|10)\.\d s", page.inner_text("#intervals-heading"))
     code, text = log("report", faulty_table, "--out", path)
     assert (code, "already exists" in text) == (2, True)
@@ -83,7 +85,7 @@ def test_markup_in_names_and_events_is_shown_as_text(browser: Browser, tmp_path:
     table = TableReport(
         names=[markup],
         events=[TraceEvent(0, 0, markup, text=markup)],
-        traffic=Traffic(),
+        traffic=MessageStatistics(),
         periods=[Period(0, 1, markup, [0], markup)],
     )
     report = Report(
