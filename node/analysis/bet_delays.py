@@ -1,5 +1,6 @@
 """Divide the life of a bet into consecutive phases, to show where a slow bet spent its time."""
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -8,16 +9,19 @@ from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import Committed, Send
 from consensus.protocol.messages import Draft, FrameType, Header, Proposal, block_hash, parse_frame
 from node.analysis.incidents import Kind
+from node.analysis.periods import overlap_ms
 from node.analysis.sources import Recording, Step
 from node.analysis.summary import summarize_recordings
 from node.analysis.time_format import format_duration
-from node.recording.run_summary import SLOW_ROUND_MS
+from node.recording.entries import TIME_MS_MAX
+from node.recording.run_summary import SLOW_ROUND_MS, Stall
 from node.views.next_game import join_names
 
 FAILED_VIEWS_SHOWN = 4
 """More views without a block than this are counted instead of listed."""
 _PROPOSAL_TYPES = frozenset({FrameType.PROPOSAL, FrameType.DRAFT})
 _BETTING = "waiting for the players to finish betting"
+_STALLED = "waiting for the table, which was stalled while betting was open"
 _ROLLING = "waiting for the dice shares and the block with the roll"
 
 
@@ -105,11 +109,20 @@ class DelayTracker:
         self.phases.append(Phase(_ROLLING, self.phases[-1].until_ms, self._ms))
 
 
-def delay_lines(phases: Sequence[Phase], sources: Sequence[Recording]) -> Iterator[str]:
-    """Yield the total time of each kind of phase, and the incidents during the slow ones."""
-    totals_ms: dict[str, int] = {}
+def delay_lines(
+    phases: Sequence[Phase], stalls: Sequence[Stall], sources: Sequence[Recording]
+) -> Iterator[str]:
+    """Yield the total time of each kind of phase, and the incidents during the slow ones.
+
+    `stalls` are those of the node that saw the phases. The incidents come from all `sources`.
+    """
+    periods = [(stall.since_ms, stall.until_ms or TIME_MS_MAX) for stall in stalls]
+    totals_ms: Counter[str] = Counter()
     for phase in phases:
-        totals_ms[phase.text] = totals_ms.get(phase.text, 0) + phase.until_ms - phase.since_ms
+        totals_ms[phase.text] += phase.until_ms - phase.since_ms
+        if phase.text == _BETTING and (ms := overlap_ms((phase.since_ms, phase.until_ms), periods)):
+            totals_ms[_BETTING] -= ms
+            totals_ms[_STALLED] += ms
     yield f"time spent, {format_duration(sum(totals_ms.values()))} in total:"
     for text, ms in totals_ms.items():
         yield f"{ms / 1_000:10.3f} s  {text}"

@@ -14,6 +14,7 @@ from consensus.protocol.effects import Committed, Send
 from consensus.protocol.messages import Certificate, FrameType
 from consensus.vss.reveal import RevealPayload
 from node.analysis.bet_delays import DelayTracker, delay_lines
+from node.analysis.run_summaries import node_report
 from node.analysis.sources import Recording, Step
 from node.analysis.time_format import format_date, format_time
 from node.errors import OperatorError
@@ -56,13 +57,13 @@ def explain_bet(sources: Sequence[Recording], bet_id: BetId) -> list[str]:
     return [
         f"{format_date(timeline.final_ms)}, as seen by {timeline.observer}'s node:",
         *timeline.lines,
-        *delay_lines(timeline.delays.phases, sources),
+        *delay_lines(timeline.delays.phases, node_report(timeline.source).stalls, sources),
     ]
 
 
 def _follow_bet(source: Recording, bet_id: BetId) -> "_BetTimeline | None":
     """Replay a recording until the bet is decided. Return None if it lacks the bet's block."""
-    timeline = _BetTimeline(bet_id)
+    timeline = _BetTimeline(source, bet_id)
     for item in source.replay():
         if isinstance(item, Step):
             timeline.process(item)
@@ -74,7 +75,8 @@ def _follow_bet(source: Recording, bet_id: BetId) -> "_BetTimeline | None":
 class _BetTimeline:
     """Consumes the steps of a replay and collects the lines that concern one bet."""
 
-    def __init__(self, bet_id: BetId) -> None:
+    def __init__(self, source: Recording, bet_id: BetId) -> None:
+        self.source = source
         self.lines: list[str] = []
         self.is_complete = False
         self.final_ms = 0

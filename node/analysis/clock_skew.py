@@ -7,7 +7,7 @@ import msgspec
 from node.analysis.clocks import SKEW_MS_MIN
 from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.time_format import format_duration
-from node.recording.run_summary import ClockLead
+from node.recording.run_summary import ClockLead, NodeReport
 
 
 def find_clock_skew(table: Table) -> Iterator[Incident]:
@@ -38,14 +38,18 @@ def find_clock_skew(table: Table) -> Iterator[Incident]:
 def _skewed_periods(table: Table, slot: int) -> list[ClockLead]:
     """Return the periods in which one member's clock was off, joining those with the same lead.
 
-    The member's own recording dates a change exactly. Without it, the longest recording of a peer
-    is used.
+    The member's own recording dates a change exactly. A peer notices one only when it next
+    measures that clock, so without the own recording this uses the peer that noticed the most.
     """
     own = [report for report in table.reports if report.me == slot]
-    leads = max(
-        ([lead for lead in each.clock_leads if lead.slot == slot] for each in own or table.reports),
-        key=lambda leads: sum(lead.until_ms - lead.since_ms for lead in leads),
+    return max(
+        (_skews_in(report, slot) for report in own or table.reports),
+        key=lambda skews: sum(skew.until_ms - skew.since_ms for skew in skews),
     )
+
+
+def _skews_in(report: NodeReport, slot: int) -> list[ClockLead]:
+    leads = [lead for lead in report.clock_leads if lead.slot == slot]
     periods: list[ClockLead] = []
     for lead in leads:
         if periods and abs(lead.lead_ms - periods[-1].lead_ms) < SKEW_MS_MIN + lead.error_ms:

@@ -99,15 +99,10 @@ class RunClock:
         """Return the leads of this node's clock and of its peers' clocks during one period."""
         lead_ms = correction.lead_ms
         leads = [] if report.me is None else [ClockLead(report.me, since_ms, until_ms, lead_ms)]
-        for slot, (best, newest) in correction.period.peers.items():
-            has_jumped = abs(newest.offset_ms - best.offset_ms) > (
-                best.error_ms + newest.error_ms + CLOCK_JUMP_MS_MIN
-            )
-            jumped_ms = min(max(self.correct(newest.ms), since_ms), until_ms)
-            spans = [(best, since_ms, jumped_ms), (newest, jumped_ms, until_ms)]
-            for sample, begin_ms, end_ms in spans if has_jumped else [(best, since_ms, until_ms)]:
-                peer_lead_ms = lead_ms + sample.offset_ms
-                leads.append(ClockLead(slot, begin_ms, end_ms, peer_lead_ms, sample.error_ms))
+        for slot, samples in correction.period.peers.items():
+            jumps = (min(max(self.correct(each.ms), since_ms), until_ms) for each in samples[1:])
+            for sample, span in zip(samples, pairwise((since_ms, *jumps, until_ms)), strict=True):
+                leads.append(ClockLead(slot, *span, lead_ms + sample.offset_ms, sample.error_ms))
         return leads
 
 
@@ -144,7 +139,9 @@ def run_clocks(runs: Sequence[Sequence[RunReport]]) -> list[RunClock]:
 
 def _measured_lead(period: ClockPeriod, report: NodeReport) -> tuple[int, int] | None:
     """Return bounds on the clock's lead over the median validator, if a majority was measured."""
-    samples = {slot: (best.offset_ms, best.error_ms) for slot, (best, _) in period.peers.items()}
+    samples = {
+        slot: (first.offset_ms, first.error_ms) for slot, (first, *_) in period.peers.items()
+    }
     offsets = [
         (0, 0) if slot == report.me else samples[slot]
         for slot in report.validators

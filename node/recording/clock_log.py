@@ -18,6 +18,8 @@ from node.recording.entries import TIME_MS_MAX, WallMs
 
 CLOCK_JUMP_MS_MIN = 2_000
 """Difference between elapsed wall-clock and monotonic time that counts as a clock jump."""
+PEER_SAMPLES_MAX = 8
+"""Samples kept per peer and period. A peer that reports ever new times cannot add more."""
 
 OffsetMs: TypeAlias = Annotated[int, msgspec.Meta(gt=-TIME_MS_MAX, lt=TIME_MS_MAX)]
 """The difference between two clock readings."""
@@ -59,8 +61,8 @@ class ClockPeriod(msgspec.Struct, array_like=True):
     Attributes:
         since_ms: The steady time of the first input.
         jump_ms: The jump that began this period, or 0 for the first period of a run.
-        peers: Two samples for each peer, by slot: the most precise one before the peer's clock
-            first jumped, and the newest one.
+        peers: For each peer, by slot: the most precise sample before its clock first jumped, and
+            one for each jump after that.
         blocks: The number of blocks finalized.
         block_age_ms: The least by which the wall clock was ahead of a block's timestamp when the
             block became final.
@@ -68,7 +70,7 @@ class ClockPeriod(msgspec.Struct, array_like=True):
 
     since_ms: WallMs
     jump_ms: OffsetMs = 0
-    peers: dict[int, tuple[ClockSample, ClockSample]] = {}
+    peers: dict[int, Annotated[list[ClockSample], msgspec.Meta(min_length=1)]] = {}
     blocks: int = 0
     block_age_ms: OffsetMs = TIME_MS_MAX - 1
 
@@ -102,10 +104,14 @@ class ClockLog(SteadyClock):
                 return
             error_ms = round_trip_ms // 2 + 1
             sample = ClockSample(steady_ms, status.wall_ms + round_trip_ms // 2 - wall_ms, error_ms)
-            best, _ = period.peers.get(peer, (sample, sample))
-            if error_ms < best.error_ms and abs(sample.offset_ms - best.offset_ms) <= best.error_ms:
-                best = sample
-            period.peers[peer] = best, sample
+            samples = period.peers.setdefault(peer, [sample])
+            last = samples[-1]
+            if abs(sample.offset_ms - last.offset_ms) > (
+                last.error_ms + error_ms + CLOCK_JUMP_MS_MIN
+            ):
+                samples[PEER_SAMPLES_MAX - 1 :] = [sample]
+            elif error_ms < last.error_ms:
+                samples[-1] = ClockSample(last.ms, sample.offset_ms, error_ms)
 
     def on_block(self, time_ms: int, steady_ms: int) -> None:
         """Compare the wall clock with the timestamp of a block that has just become final."""

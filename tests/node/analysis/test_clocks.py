@@ -1,18 +1,23 @@
 """All `bitcraps log` subcommands use one timeline, whatever the nodes' clocks showed."""
 
+import io
 import json
 import re
 from pathlib import Path
 
 import pytest
 
+from consensus.encoding import encode
+from consensus.protocol.messages import FrameType, Status, frame
 from netsim.model.host import WALL_MS_START
 from node.analysis.clock_skew import find_clock_skew
 from node.analysis.clocks import run_clocks
 from node.analysis.incidents import Kind, Table
+from node.analysis.merge import merged_events
 from node.analysis.run_summaries import node_reports
 from node.analysis.sources import find_sources
-from node.recording.clock_log import ClockPeriod, ClockSample
+from node.analysis.timeline import EventFilter
+from node.recording.clock_log import PEER_SAMPLES_MAX, ClockLog, ClockPeriod, ClockSample
 from node.recording.run_summary import NodeReport, NodeRun, RunReport
 from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
 
@@ -24,7 +29,7 @@ START_MS, END_MS = 1_000_000, 2_000_000
 @pytest.mark.simulation
 @pytest.mark.parametrize(("at_s", "step_s"), [(0, 90), (1, -7)])
 def test_partition_is_reported_once_and_at_its_true_time_despite_a_wrong_clock(
-    tmp_path: Path, log: LogCommand, at_s: int, step_s: int
+    tmp_path: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch, at_s: int, step_s: int
 ) -> None:
     faults = (
         f'[[fault]]\nkind = "clock"\nat = "{at_s}s"\nfor = "99s"\nstep = "{step_s}s"\nnodes = [0]\n'
@@ -35,6 +40,8 @@ def test_partition_is_reported_once_and_at_its_true_time_despite_a_wrong_clock(
     assert re.match(r".* 22:13:20 to 22:13:4\d,", output), output
     assert len(re.findall(" stall ", output)) == 1, output
     assert "slept" not in output
+    (views,) = re.findall(r"22:13:2[12] to 22:13:3[67] +partition .* views ([\d.]+)\)", output)
+    assert "nullify" in log("show", tmp_path, "--kind", "vote", "--view", views)[1]
     for report in node_reports(find_sources([tmp_path])):
         (stall,) = report.stalls
         assert stall.until_ms is not None
@@ -43,6 +50,10 @@ def test_partition_is_reported_once_and_at_its_true_time_despite_a_wrong_clock(
     assert [each["nodes"] for each in incidents if each["kind"] == "clock-skew"] == [["player 0"]]
 
     node = tmp_path / "node-0"
+    monkeypatch.setattr("sys.stdin", io.StringIO())
+    assert re.match(r"input .*, 22:13:3[89]:", log("step", node, "--at", "22:13:39.5")[1])
+    followed = merged_events(find_sources([node]), EventFilter(kinds=("end",)), tail=True)
+    assert 20_000 < next(followed)[0].ms - WALL_MS_START < 30_000
     finals = log("show", node, "--kind", "final", "--since", "22:13:35")[1].splitlines()
     assert set(finals) < set(log("show", tmp_path, "--kind", "final")[1].splitlines())
     assert re.match(r"22:13:(3[7-9]|40)", finals[0])
@@ -54,7 +65,7 @@ def test_partition_is_reported_once_and_at_its_true_time_despite_a_wrong_clock(
 def period(since_ms: int, jump_ms: int, *offsets_ms: int, error_ms: int = 10) -> ClockPeriod:
     """Return a period in which anna measured the offsets of the other players' clocks."""
     samples = [ClockSample(since_ms, offset_ms, error_ms) for offset_ms in offsets_ms]
-    return ClockPeriod(since_ms, jump_ms, {slot: (s, s) for slot, s in enumerate(samples, 1)})
+    return ClockPeriod(since_ms, jump_ms, {slot: [s] for slot, s in enumerate(samples, 1)})
 
 
 def corrected(*periods: ClockPeriod) -> NodeReport:
@@ -97,3 +108,25 @@ def test_one_peer_that_reports_a_false_time_cannot_move_the_timeline() -> None:
 
 def test_no_clock_is_blamed_if_half_of_the_clocks_differ_from_the_other_half() -> None:
     assert set(skews(corrected(period(START_MS, 0, 0, 60_000, 60_000)))) == {(Kind.UNKNOWN, ())}
+
+
+def measured_by_anna(offsets_ms: list[int]) -> ClockPeriod:
+    """Return a period in which ben responded every 100 s, with these clock offsets."""
+    log = ClockLog()
+    log.begin_period(log.read(0, START_MS))
+    for index, offset_ms in enumerate(offsets_ms):
+        sent_ms = START_MS + 100_000 * index
+        status = Status(0, 0, 1, 0, 0, bytes(32), sent_ms + 10 + offset_ms, sent_ms)
+        log.on_status(1, frame(FrameType.STATUS, encode(status)), sent_ms + 20, range(4))
+    return log.periods[0]
+
+
+def test_temporary_skew_of_a_peer_without_a_recording_is_reported_with_its_start_and_end() -> None:
+    report = corrected(measured_by_anna([0, 0, 90_000, 90_000, 0]))
+    (skew,) = find_clock_skew(Table([report], [False]))
+    assert (skew.nodes, skew.start_ms, skew.end_ms) == ((1,), 1_200_020, 1_400_020)
+
+
+def test_peer_that_reports_ever_new_times_cannot_enlarge_the_report() -> None:
+    samples = measured_by_anna(list(range(0, 500_000, 10_000))).peers[1]
+    assert (len(samples), samples[0].offset_ms) == (PEER_SAMPLES_MAX, 0)

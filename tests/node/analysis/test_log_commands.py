@@ -3,6 +3,7 @@
 import io
 import json
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -10,9 +11,11 @@ import pytest
 from consensus.protocol.messages import FrameType
 from consensus.simplex.engine import Engine
 from consensus.simplex.views import ViewState
+from node.analysis.bet_delays import DelayTracker, Phase, delay_lines
 from node.analysis.merge import merge, merged_events
 from node.analysis.sources import find_sources
 from node.analysis.timeline import EventFilter, TimelineEvent
+from node.recording.run_summary import Stall
 from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
 
 
@@ -29,6 +32,17 @@ def test_merged_timeline_shows_each_send_before_its_receipt(faulty_table: Path) 
             assert (event.peer, event.frame_hash) in sent, event
             received_count += 1
     assert received_count > 1_000
+
+
+def test_stall_while_betting_is_open_is_not_attributed_to_the_players() -> None:
+    tracker = DelayTracker(1)
+    tracker.phases.append(Phase("votes", 0, 0))
+    tracker.on_betting_closed()
+    betting = replace(tracker.phases[-1], until_ms=900)
+    assert list(delay_lines([betting], [Stall(200, 5_000)], []))[1:] == [
+        "     0.200 s  waiting for the players to finish betting",
+        "     0.700 s  waiting for the table, which was stalled while betting was open",
+    ]
 
 
 def vote_event(ms: int, direction: str, peer: int, frame: bytes) -> TimelineEvent:
@@ -158,6 +172,7 @@ def test_log_explain_attributes_the_delay_of_a_bet_to_the_phase_in_which_the_tab
     assert next(iter(phases)) == "queued at the player's node"
     longest = max(list(phases)[:3], key=phases.__getitem__)
     assert 5 < phases[longest] < 10
+    assert "\nduring this time: " in output
     assert re.search(r"view \d+ \(led by player [12]\) ended without a block", longest)
 
 
