@@ -61,7 +61,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "node/recording": ("node.recording", "node.views", "node.system", *REPLICA),
     "node/network": ("node.network", "node.views", *GROUP),
     "node/proofs": PROOFS,
-    "node/analysis": ("node.analysis", "node.recording", "node.views", *PROOFS),
+    "node/analysis": ("node.analysis", "node.recording", "node.views", "transport.link", *PROOFS),
     "node/runtime": ("node.runtime", "node.recording", "node.network", "node.views", *GROUP),
     "node/client": (
         "node.client",

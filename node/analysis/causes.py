@@ -17,7 +17,7 @@ from node.analysis.network_faults import find_network_faults
 from node.analysis.node_faults import find_node_faults, running_periods
 from node.analysis.periods import overlap_ms
 from node.analysis.slow_nodes import find_slow_disks, find_slow_links
-from node.analysis.stalls import SharedStall
+from node.analysis.stalls import SharedStall, is_explained
 from node.recording.entries import TIME_MS_MAX
 
 
@@ -25,21 +25,10 @@ def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident
     """Return the incidents of a table in the order in which they began."""
     slow = [*find_slow_disks(table), *find_slow_links(table), *find_byzantine_leaders(table)]
     incidents = [*find_node_faults(table), *find_network_faults(table, slow), *slow]
-    incidents += [
-        _unknown_cause(table, stall) for stall in stalls if not is_explained(stall, incidents)
-    ]
+    unexplained = [stall for stall in stalls if not is_explained(table, stall, incidents)]
+    incidents += [_unknown_cause(table, stall) for stall in unexplained]
     incidents += find_clock_skew(table)
     return sorted(_with_ranges(table, incidents), key=lambda incident: incident.start_ms)
-
-
-def is_explained(stall: SharedStall, incidents: Iterable[Incident]) -> bool:
-    """Return True if an incident that can delay blocks overlaps a stall."""
-    return any(
-        incident.kind is not Kind.CLOCK_SKEW
-        and incident.start_ms <= (stall.end_ms or TIME_MS_MAX)
-        and stall.start_ms <= (incident.end_ms or TIME_MS_MAX)
-        for incident in incidents
-    )
 
 
 def _unknown_cause(table: Table, stall: SharedStall) -> Incident:

@@ -135,7 +135,8 @@ def _gaps(
             if is_resuming and closed_ms < start_ms + GAP_MS_MIN:
                 is_gap = opened_ms - start_ms >= CONNECT_MS and (is_verified or start_ms > first_ms)
             else:
-                is_gap = end_ms - start_ms >= GAP_MS_MIN and due_ms < end_ms
+                is_overdue = closed_ms < end_ms or end_ms - due_ms > IN_FLIGHT_MS
+                is_gap = end_ms - start_ms >= GAP_MS_MIN and is_overdue
             if is_gap:
                 has_closed = closed_ms < end_ms
                 if has_closed:  # At an idle table, the last frame may be much older.

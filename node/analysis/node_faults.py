@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from node.analysis.incidents import Incident, Kind, Table
-from node.analysis.periods import Period, merge_periods
+from node.analysis.periods import Period, merge_periods, subtract
 from node.analysis.time_format import format_duration
 from node.analysis.traffic import Traffic
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN
@@ -33,12 +33,27 @@ def find_node_faults(table: Table) -> Iterator[Incident]:
 
 
 def absences(table: Table, report: NodeReport) -> list[Period]:
-    """Return the periods in which a node was down or paused, in order."""
-    down = [
-        (run.until_ms, table.end_ms + 1 if later is None else later.since_ms)
-        for run, later in zip(report.runs, (*report.runs[1:], None), strict=True)
-        if run.end != LOST
+    """Return the periods in which a member's node was down or paused, in order.
+
+    The end of a running node's recording is no absence, nor is a move to another data directory.
+    """
+    own = [
+        (other, is_running)
+        for other, is_running in zip(table.reports, table.live, strict=True)
+        if other.me == report.me
     ]
+    running = merge_periods(period for other, _ in own for period in running_periods(other))
+    runs = [
+        (run, is_running and run is other.runs[-1])
+        for other, is_running in own
+        for run in other.runs
+    ]
+    ended_ms = {
+        run.until_ms
+        for run, is_running in runs
+        if run.end != LOST and not (is_running and run.end is None)
+    }
+    down = [period for period in subtract((0, table.end_ms + 1), running) if period[0] in ended_ms]
     return merge_periods([*down, *_pauses(table, report)])
 
 

@@ -91,7 +91,7 @@ def _periods(summary: RecordingSummary, start_ms: int, end_ms: int) -> Iterator[
         yield Period(*span(incident), incident.kind, incident.nodes, incident_text(incident))
     for stall in summary.stalls:
         nodes = () if stall.is_table_wide else stall.nodes
-        yield Period(*span(stall), "stall", nodes, stall_text(stall, summary))
+        yield Period(*span(stall), "stall", nodes, stall_text(stall))
 
 
 @dataclass(slots=True)

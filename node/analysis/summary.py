@@ -4,11 +4,11 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from node.analysis.causes import find_incidents, is_explained
+from node.analysis.causes import find_incidents
 from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.run_summaries import node_reports, slow_validators
 from node.analysis.sources import Recording
-from node.analysis.stalls import SharedStall, find_stalls
+from node.analysis.stalls import SharedStall, find_stalls, is_explained
 from node.analysis.time_format import format_duration, format_time, local_time
 from node.analysis.traffic import Traffic, read_traffic
 from node.errors import OperatorError
@@ -44,7 +44,7 @@ class RecordingSummary:
         ]
         # A stall follows its cause, although a node may have begun to wait just before the fault.
         timed += [
-            (stall.start_ms + SLOW_ROUND_MS, _line(stall, "stall", stall_text(stall, self)))
+            (stall.start_ms + SLOW_ROUND_MS, _line(stall, "stall", stall_text(stall)))
             for stall in self.stalls
         ]
         all_clear = () if self.has_problems or timed else ("no problems found",)
@@ -65,10 +65,9 @@ def incident_text(incident: Incident) -> str:
     return incident.text + f" ({ranges})" * any(incident.views)
 
 
-def stall_text(stall: SharedStall, summary: RecordingSummary) -> str:
+def stall_text(stall: SharedStall) -> str:
     """Describe a stall. One node's explanation is added only if no incident gives the cause."""
-    known = [incident for incident in summary.incidents if incident.kind is not Kind.UNKNOWN]
-    return stall.text if is_explained(stall, known) else f"{stall.text}; {stall.reason}"
+    return f"{stall.text}; {stall.reason}" if stall.reason else stall.text
 
 
 def summarize_recordings(
@@ -115,11 +114,15 @@ def summarize(
     table = Table(reports, live, traffic or {})
     stalls = find_stalls(table)
     incidents = find_incidents(table, stalls)
+    known = [incident for incident in incidents if incident.kind is not Kind.UNKNOWN]
     return RecordingSummary(
         _header_lines(reports, table.names),
         table.names,
         tuple(incidents),
-        tuple(stalls),
+        tuple(
+            replace(stall, reason="") if is_explained(table, stall, known) else stall
+            for stall in stalls
+        ),
         (*_slow_notes(table, incidents), *_fault_notes(reports, table.names)),
         tuple(f"gap       {gap}" for report in reports for gap in report.gaps),
         has_problems=bool(stalls)
@@ -223,7 +226,7 @@ def summary_to_dict(summary: RecordingSummary) -> Mapping[str, object]:
                 "start": stall.start_ms,
                 "end": stall.end_ms,
                 "is_table_wide": stall.is_table_wide,
-                "text": stall_text(stall, summary),
+                "text": stall_text(stall),
             }
             for stall in summary.stalls
         ],

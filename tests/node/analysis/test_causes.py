@@ -1,0 +1,211 @@
+"""The causes that the summary names, for hand-made reports and traffic of four validators.
+
+`bench.diagnosis` measures the same rules on the recordings of simulated nodes.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+
+import pytest
+
+from consensus.protocol.messages import VoteKind
+from node.analysis.incidents import Kind
+from node.analysis.periods import Period, subtract
+from node.analysis.summary import RecordingSummary, summarize, summary_to_dict
+from node.analysis.traffic import ReceivedBlock, Stamp, Traffic
+from node.recording.run_summary import STOPPED, NodeReport, NodeRun, Stall
+
+NAMES = ("anna", "ben", "carla", "dan")
+EVERYONE = ANNA, BEN, CARLA, DAN = 0, 1, 2, 3
+START_MS, END_MS, VIEW_MS, LATENCY_MS = 1_000, 200_000, 500, 10
+FAULT = FAULT_START_MS, FAULT_END_MS = 20_200, 25_200
+
+
+@dataclass
+class Session:
+    """A session in which every node that is not idle votes in each view, for block `view - 1`."""
+
+    lost: list[tuple[int, int, Period]] = field(default_factory=list)
+    """The sender, the receiver and the period of each loss."""
+    idle: dict[int, Period] = field(default_factory=dict)
+    closed: Period | None = None
+    """The period in which the links with a loss are down."""
+    reports: list[NodeReport] = field(
+        default_factory=lambda: [
+            NodeReport(me, NAMES, EVERYONE, 3, [NodeRun(START_MS, END_MS, STOPPED)], height=399)
+            for me in EVERYONE
+        ]
+    )
+
+    def lose(
+        self, senders: Sequence[int], receivers: Sequence[int], period: Period = FAULT
+    ) -> None:
+        self.lost += [(sender, receiver, period) for sender in senders for receiver in receivers]
+
+    def partition(self, side: Sequence[int], period: Period = FAULT) -> None:
+        others = [slot for slot in EVERYONE if slot not in side]
+        self.lose(side, others, period)
+        self.lose(others, side, period)
+
+    def silence(self, slot: int, period: Period = FAULT) -> None:
+        """Let a node neither send nor receive anything."""
+        self.idle[slot] = period
+        self.partition([slot], period)
+
+    def stall(self, slots: Collection[int], period: Period) -> None:
+        for slot in slots:
+            self.reports[slot].stalls.append(Stall(*period, Counter({("waiting", True): 1})))
+
+    def summary(self, recorded: Sequence[int] = EVERYONE, live: int = -1) -> RecordingSummary:
+        return summarize(
+            [self.reports[slot] for slot in recorded],
+            [slot == live for slot in recorded],
+            {slot: self._traffic(slot) for slot in recorded},
+        )
+
+    def causes(self, recorded: Sequence[int] = EVERYONE) -> list[tuple[object, ...]]:
+        return [(each.kind, each.nodes, *each.sides) for each in self.summary(recorded).incidents]
+
+    def _traffic(self, me: int) -> Traffic:
+        traffic, peers = Traffic(), [slot for slot in EVERYONE if slot != me]
+        for peer in peers:
+            has_loss = any({me, peer} == {sender, receiver} for sender, receiver, _ in self.lost)
+            down = [self.closed] if self.closed and has_loss else []
+            traffic.links[peer] += subtract((START_MS, END_MS), down)
+        for ms in range(START_MS, END_MS, VIEW_MS):
+            view = ms // VIEW_MS
+            if self._votes(me, ms):
+                traffic.signed[f"{me} {view}".encode()] = Stamp(ms, 0)
+                traffic.views[0, view].own_votes[VoteKind.NOTARIZE] = ms
+                block = ReceivedBlock(ms, view - 1, 0, frozenset(), False, None)
+                traffic.views[0, view].blocks[peers[0]] = block
+            for peer in peers:
+                if self._votes(peer, ms) and not any(
+                    (sender, receiver) == (peer, me) and start_ms <= ms < end_ms
+                    for sender, receiver, (start_ms, end_ms) in self.lost
+                ):
+                    traffic.frames_ms[peer].append(ms + LATENCY_MS)
+                    traffic.received[peer][f"{peer} {view}".encode()] = Stamp(ms + LATENCY_MS, 0)
+                    traffic.views[0, view].votes[peer] = ms + LATENCY_MS
+        return traffic
+
+    def _votes(self, slot: int, ms: int) -> bool:
+        start_ms, end_ms = self.idle.get(slot, (0, 0))
+        return not start_ms <= ms < end_ms
+
+
+@pytest.fixture
+def session() -> Session:
+    return Session()
+
+
+def test_partition_is_reported_with_its_sides_times_heights_and_views(session: Session) -> None:
+    session.partition([ANNA, CARLA])
+    assert summary_to_dict(session.summary())["incidents"] == [
+        {
+            "kind": "partition",
+            "nodes": list(NAMES),
+            "slots": list(EVERYONE),
+            "sides": [["anna", "carla"], ["ben", "dan"]],
+            "start": 20_010,
+            "end": 25_510,
+            "heights": [39, 51],
+            "views": [40, 52],
+            "text": "the network separated anna and carla from ben and dan",
+        }
+    ]
+    assert "(blocks 39..51, views 40..52)" in session.summary().text
+
+
+def test_idle_table_is_no_incident(session: Session) -> None:
+    session.idle = dict.fromkeys(EVERYONE, (20_000, 80_000))
+    assert session.summary().text.endswith("no problems found")
+
+
+def test_closed_links_show_a_partition_of_an_idle_table(session: Session) -> None:
+    session.idle, session.closed = dict.fromkeys(EVERYONE, (5_000, 40_000)), (28_000, 40_000)
+    session.partition([BEN], (20_000, 40_000))
+    assert session.causes() == [(Kind.PARTITION, (BEN,), (BEN,), (ANNA, CARLA, DAN))]
+    assert session.summary().incidents[0].start_ms == 19_000
+
+
+def test_isolated_node_that_sent_nothing_is_not_reported_as_one_way_loss(session: Session) -> None:
+    session.silence(BEN)
+    assert session.causes() == [(Kind.PARTITION, (BEN,), (BEN,), (ANNA, CARLA, DAN))]
+
+
+@pytest.mark.parametrize(
+    ("senders", "receivers", "nodes"),
+    [
+        ((BEN,), (ANNA, CARLA, DAN), (BEN,)),
+        ((ANNA, CARLA, DAN), (BEN,), (BEN,)),
+        ((DAN,), (BEN,), (BEN, DAN)),
+    ],
+)
+def test_one_way_loss_names_its_direction_and_the_node_common_to_its_links(
+    session: Session, senders: tuple[int, ...], receivers: tuple[int, ...], nodes: tuple[int, ...]
+) -> None:
+    session.lose(senders, receivers)
+    assert session.causes() == [(Kind.ONE_WAY_LOSS, nodes, senders, receivers)]
+
+
+def test_network_is_not_blamed_for_a_long_silence_on_links_that_stay_open(session: Session) -> None:
+    session.lose([BEN], [ANNA, CARLA, DAN], (20_000, 60_000))
+    assert {cause[0] for cause in session.causes()}.isdisjoint({Kind.ONE_WAY_LOSS, Kind.PARTITION})
+
+
+@pytest.mark.parametrize(("end", "kind"), [(None, Kind.CRASH), (STOPPED, Kind.STOP)])
+def test_node_that_was_down_is_not_also_reported_as_a_partition(
+    session: Session, end: str | None, kind: Kind
+) -> None:
+    session.silence(DAN)
+    session.reports[DAN].runs[:] = [
+        NodeRun(START_MS, FAULT_START_MS, end),
+        NodeRun(FAULT_END_MS, END_MS, STOPPED),
+    ]
+    assert session.causes() == [(kind, (DAN,))]
+    assert session.summary().has_problems == (kind is Kind.CRASH)
+
+
+def test_short_freeze_is_a_pause_only_if_a_peer_voted_meanwhile(session: Session) -> None:
+    session.silence(DAN)
+    session.reports[DAN].freezes.append(FAULT)
+    assert session.causes() == [(Kind.PAUSE, (DAN,))]
+    session.idle = dict.fromkeys(EVERYONE, FAULT)
+    assert session.causes() == []
+
+
+@pytest.mark.parametrize(
+    ("recorded", "text"),
+    [
+        ((ANNA, BEN, CARLA), "anna, ben and carla received nothing from dan for 5.5 s; without"),
+        ((DAN,), "dan received nothing from anna, ben and carla for 5.5 s; without"),
+    ],
+)
+def test_nobody_is_blamed_for_a_silence_without_the_recordings_of_both_ends(
+    session: Session, recorded: tuple[int, ...], text: str
+) -> None:
+    session.partition([DAN])
+    assert session.causes(recorded) == [(Kind.UNKNOWN, ())]
+    assert text in session.summary(recorded).text
+
+
+def test_members_without_a_recording_join_the_side_that_heard_them(session: Session) -> None:
+    session.partition([ANNA, CARLA])
+    assert session.causes([ANNA, BEN]) == [(Kind.PARTITION, EVERYONE, (ANNA, CARLA), (BEN, DAN))]
+
+
+def test_stall_is_not_attributed_to_a_node_that_left_long_before(session: Session) -> None:
+    session.silence(DAN, (FAULT_START_MS, END_MS))
+    session.reports[DAN].runs[:] = [NodeRun(START_MS, FAULT_START_MS, STOPPED)]
+    session.stall([ANNA, BEN, CARLA], (100_000, 110_000))
+    assert session.causes() == [(Kind.STOP, (DAN,)), (Kind.UNKNOWN, ())]
+    assert "no block for 10 s; anna's node reported: waiting" in session.summary().text
+
+
+def test_recording_that_was_copied_from_a_running_node_is_no_absence(session: Session) -> None:
+    session.reports[DAN].runs[:] = [NodeRun(START_MS, FAULT_START_MS)]
+    session.stall([ANNA], (100_000, 110_000))
+    assert [stall.is_table_wide for stall in session.summary().stalls] == [True]
+    assert [stall.is_table_wide for stall in session.summary(live=DAN).stalls] == [False]
