@@ -23,11 +23,13 @@ from node.recording.entries import TIME_MS_MAX
 
 def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident]:
     """Return the incidents of a table in the order in which they began."""
-    slow = [*find_slow_disks(table), *find_slow_links(table), *find_byzantine_leaders(table)]
+    skews = [*find_clock_skew(table)]
+    slow = [*find_slow_disks(table), *find_slow_links(table)]
+    slow += [*find_byzantine_leaders(table, [*slow, *skews])]
     incidents = [*find_node_faults(table), *find_network_faults(table, slow), *slow]
     unexplained = [stall for stall in stalls if not is_explained(table, stall, incidents)]
     incidents += [_unknown_cause(table, stall) for stall in unexplained]
-    incidents += find_clock_skew(table)
+    incidents += skews
     return sorted(_with_ranges(table, incidents), key=lambda incident: incident.start_ms)
 
 

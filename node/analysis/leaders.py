@@ -29,6 +29,8 @@ FAILED_TURNS_MIN, RECENT_TURNS = 3, 5
 """A leader must fail in three of five of its views in a row, unless one failure is conclusive."""
 GOOD_TURNS_MAX = 4
 """This many of a leader's views in a row without a failure end an incident."""
+EXCUSE_MS = 30_000
+"""Another fault of the leader may have begun this long before the recordings first show it."""
 WITNESSES_MIN = 2
 """The recordings that must agree before a leader is named. A single one may be the liar's."""
 
@@ -56,12 +58,16 @@ class _Turn(NamedTuple):
     witnesses: tuple[int, ...]
 
 
-def find_byzantine_leaders(table: Table) -> Iterator[Incident]:
-    """Yield the periods in which a leader broke the protocol in its views."""
+def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator[Incident]:
+    """Yield the periods in which a leader broke the protocol in its views.
+
+    `faults` holds the other incidents. During one of them, only conclusive failures count against
+    its nodes. For example, an honest leader whose clock was set back may not propose.
+    """
     episodes = [
         (leader, failed)
         for leader, turns in _turns_by_leader(table).items()
-        for failed in _episodes(turns)
+        for failed in _episodes([turn for turn in turns if not _is_excused(leader, turn, faults)])
     ]
     for leader, failed in episodes:
         start_ms, end_ms = failed[0].ms, failed[-1].ms
@@ -88,6 +94,13 @@ def find_byzantine_leaders(table: Table) -> Iterator[Incident]:
                 f"({details}); another player's recording is needed to confirm it"
             )
             yield Incident(Kind.UNKNOWN, (), start_ms, end_ms, text)
+
+
+def _is_excused(leader: int, turn: _Turn, faults: Sequence[Incident]) -> bool:
+    return turn.failure not in _CONCLUSIVE and any(
+        leader in fault.nodes and fault.start_ms - EXCUSE_MS <= turn.ms <= (fault.end_ms or turn.ms)
+        for fault in faults
+    )
 
 
 def _episodes(turns: Sequence[_Turn]) -> Iterator[list[_Turn]]:
@@ -128,7 +141,10 @@ def _turns_by_leader(table: Table) -> dict[int, list[_Turn]]:
 
 
 def _judge(witnesses: Mapping[int, "_Witness"]) -> _Turn:
-    """Combine the nodes' accounts of one view. Unless the blocks differ, they must all agree."""
+    """Combine the nodes' accounts of one view.
+
+    They must all agree, unless they received different blocks or most of them rejected the block.
+    """
     ms = min(witness.voted_ms for witness in witnesses.values())
     blocks = {slot: witness.block for slot, witness in witnesses.items() if witness.block}
     headers = [header for block in blocks.values() for header in block.headers.items()]
@@ -136,6 +152,9 @@ def _judge(witnesses: Mapping[int, "_Witness"]) -> _Turn:
         return _Turn(ms, _Failure.EQUIVOCATED, tuple(blocks))
     if len({header for header, _ in headers}) > 1:  # An honest leader can crash after a draft.
         return _Turn(ms, _Failure.SPLIT, tuple(blocks))
+    rejected_by = tuple(slot for slot, witness in witnesses.items() if witness.has_rejected_block)
+    if 2 * len(rejected_by) > len(witnesses):
+        return _Turn(ms, _Failure.INVALID, rejected_by)
     failures = {witness.failure() for witness in witnesses.values()}
     return _Turn(ms, failures.pop() if len(failures) == 1 else None, tuple(witnesses))
 
@@ -158,19 +177,26 @@ class _Witness(NamedTuple):
     def voted_ms(self) -> int:
         return min(self._log().own_votes.values())
 
+    @property
+    def has_only_nullified(self) -> bool:
+        return self._log().own_votes.keys() == {VoteKind.NULLIFY}
+
+    @property
+    def has_rejected_block(self) -> bool:
+        """True if the node had the block, voted only to nullify, and reported the leader."""
+        has_block = self.block is not None and self.block.ms <= self.voted_ms
+        return has_block and self.has_only_nullified and self.has_rejected_leader
+
     def failure(self) -> _Failure | None:
-        """Return what this node saw the leader do wrong, or None."""
-        block, own_votes = self.block, self._log().own_votes
-        has_refused = own_votes.keys() == {VoteKind.NULLIFY}
-        if block and has_refused and self.has_rejected_leader and block.ms <= self.voted_ms:
-            return _Failure.INVALID
+        """Return how this node saw the leader hold up the view, or None."""
+        block = self.block
         if block is None and self._is_leader_silent():
             return _Failure.SILENT
         lag_ms = self._vote_lag_ms()
         if lag_ms is None or lag_ms > PROMPT_MS:
             return None
         if block is None:
-            return _Failure.WITHHELD if has_refused else None
+            return _Failure.WITHHELD if self.has_only_nullified else None
         if block.size > DRAFT_BYTES_MAX:  # It may be full, and it takes long to send.
             return None
         return self._failure_of_block(block, LATE_BLOCK_MS + LAG_FACTOR * lag_ms)

@@ -188,11 +188,12 @@ def _transits(
                 continue
             lead_ms = (fastest_ms[sender, sent.clock, receiver, arrived.clock] - back_ms) // 2
         sent_ms = sent.ms + lead_ms
-        closed_ms = min(
-            source.link_end_ms(receiver, sent.ms) + lead_ms, target.link_end_ms(sender, sent_ms)
-        )
-        if closed_ms > sent_ms:
-            arrived_ms = min(next_ms, closed_ms)
+        source_end_ms = source.link_end_ms(receiver, sent.ms) + lead_ms
+        target_end_ms = target.link_end_ms(sender, sent_ms)
+        if min(source_end_ms, target_end_ms) > sent_ms:
+            arrived_ms = min(next_ms, target_end_ms)
+            if source_end_ms < arrived_ms:  # Queued frames still arrive after the sender gave up.
+                arrived_ms = max(source_end_ms, target.last_frame_ms(sender, arrived_ms))
             blocked_ms = source.blocked_ms(sent.ms, arrived_ms - lead_ms)
             blocked_ms += target.blocked_ms(sent_ms, arrived_ms)
             transits.append(_Transit(sent.ms, arrived_ms, arrived_ms - sent_ms - blocked_ms))

@@ -111,6 +111,12 @@ class Traffic:
         index = bisect_right(periods, (ms, TIME_MS_MAX))
         return max(periods[index - 1][1], ms) if index else ms
 
+    def last_frame_ms(self, peer: int, ms: int) -> int:
+        """Return when the last frame from `peer` arrived before `ms`, or 0 if none did."""
+        times = self.frames_ms.get(peer, [])
+        index = bisect_left(times, ms)
+        return times[index - 1] if index else 0
+
     def has_frames_from(self, peer: int, start_ms: int, end_ms: int) -> bool:
         """Return True if any frame arrived from `peer` in the period."""
         times = self.frames_ms.get(peer, [])
@@ -167,7 +173,8 @@ class _TrafficReader:
                 with suppress(DecodeError):
                     self._on_frame(value, frame)
             elif entry.kind == InputKind.PEER_UP:
-                self._linked_ms.setdefault(value, self._now.ms)
+                self._close_link(value)  # A new link can replace one that was still open.
+                self._linked_ms[value] = self._now.ms
             elif entry.kind == InputKind.PEER_DOWN:
                 self._close_link(value)
             elif entry.kind == InputKind.SLOW_SYNC and self._now.ms + value < TIME_MS_MAX:
