@@ -2,7 +2,7 @@
 
 A view also fails if an honest leader is offline, slow or behind. A leader is therefore accused only
 if the other nodes show that its links were up and that it voted promptly in the neighboring views.
-The leader's own recording is not used, because a Byzantine node can write anything into it.
+The leader's own recording is not needed, and can only count in its favor.
 """
 
 import enum
@@ -136,14 +136,25 @@ def _turns_by_leader(table: Table) -> dict[int, list[_Turn]]:
             if slot != leader and view_id in node.views and node.views[view_id].own_votes
         }
         if witnesses:
-            turns[leader].append(_judge(witnesses))
+            turn = _judge(witnesses)
+            if turn.failure is not _Failure.SILENT or not _was_cut_off(table, leader, turn):
+                turns[leader].append(turn)
     return turns
+
+
+def _was_cut_off(table: Table, leader: int, turn: _Turn) -> bool:
+    """Return True if the leader's recording shows that it missed the witnesses' votes in a view."""
+    return leader in table.traffic and not any(
+        table.traffic[leader].has_frames_from(slot, turn.ms - PROMPT_MS, turn.ms + PROMPT_MS)
+        for slot in turn.witnesses
+    )
 
 
 def _judge(witnesses: Mapping[int, "_Witness"]) -> _Turn:
     """Combine the nodes' accounts of one view.
 
-    They must all agree, unless they received different blocks or most of them rejected the block.
+    One account that differs clears the leader, unless the nodes received different blocks
+    or most of them rejected the block.
     """
     ms = min(witness.voted_ms for witness in witnesses.values())
     blocks = {slot: witness.block for slot, witness in witnesses.items() if witness.block}
@@ -155,8 +166,12 @@ def _judge(witnesses: Mapping[int, "_Witness"]) -> _Turn:
     rejected_by = tuple(slot for slot, witness in witnesses.items() if witness.has_rejected_block)
     if 2 * len(rejected_by) > len(witnesses):
         return _Turn(ms, _Failure.INVALID, rejected_by)
-    failures = {witness.failure() for witness in witnesses.values()}
-    return _Turn(ms, failures.pop() if len(failures) == 1 else None, tuple(witnesses))
+    failures = {slot: witness.failure() for slot, witness in witnesses.items()}
+    failure = Counter(failures.values()).most_common(1)[0][0]
+    agreeing = tuple(slot for slot in failures if failures[slot] is failure)
+    # The next leader does not receive its own block, which would show it the omission.
+    is_agreed = len(witnesses) - len(agreeing) <= (failure is _Failure.CENSORED)
+    return _Turn(ms, failure if is_agreed else None, agreeing)
 
 
 class _Witness(NamedTuple):

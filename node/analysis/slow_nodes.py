@@ -34,16 +34,13 @@ LATE_FACTOR = 3
 TIMELY_VOTES_MAX = 8
 """This many timely votes in a row end a period of late votes."""
 LATE_BURSTS_MIN = 4
-"""The late votes of a slow link arrive in at least this many separate bursts.
-
-After an outage, a pause or a lost packet, all delayed votes arrive in one or two bursts.
-"""
+"""The late votes of a slow link arrive in at least this many separate bursts."""
 BURST_MS = 300
 """Votes that arrive within this time of a burst's first vote belong to that burst."""
-CONGESTED_MS = 2_000
-"""A link is congested if it delivers a frame while a vote is late, and that vote this much later.
+RECOVERY_MS = 2_000
+"""After an outage, a pause or a lost packet, all delayed frames arrive within this time.
 
-A link that recovers from an outage delivers all delayed frames within a few round trips.
+A slow link keeps delivering late frames for longer.
 """
 
 _Item = TypeVar("_Item")
@@ -114,8 +111,8 @@ class _SlowRoute:
     Attributes:
         route: The sender and the receiver.
         late: The late votes, in the order of their signing.
-        is_steady: True if they arrived in at least `LATE_BURSTS_MIN` bursts.
-        is_congested: True if one of them was queued for `CONGESTED_MS` behind a late frame.
+        is_steady: True if they arrived in `LATE_BURSTS_MIN` bursts over `RECOVERY_MS` or more.
+        is_congested: True if one of them was queued for `RECOVERY_MS` behind a late frame.
     """
 
     route: _Route
@@ -213,10 +210,11 @@ def _late_periods(
             (vote.arrived_ms for vote in votes), lambda burst, ms: ms - burst[0] > BURST_MS
         )
         is_congested = any(
-            receiver.has_frames_from(route[0], ms - delay_ms + late_ms, ms - CONGESTED_MS)
+            receiver.has_frames_from(route[0], ms - delay_ms + late_ms, ms - RECOVERY_MS)
             for _, ms, delay_ms in votes
         )
-        yield _SlowRoute(route, votes, len(bursts) >= LATE_BURSTS_MIN, is_congested)
+        is_steady = len(bursts) >= LATE_BURSTS_MIN and bursts[-1][0] - bursts[1][0] >= RECOVERY_MS
+        yield _SlowRoute(route, votes, is_steady, is_congested)
 
 
 def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Iterator[Incident]:
@@ -252,8 +250,11 @@ def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Itera
 
 
 def _describe_directions(table: Table, node: int, slow: Sequence[_SlowRoute]) -> dict[str, str]:
-    """Describe the delays on a node's "uplink" and "downlink", for those that were slow."""
-    texts = {}
+    """Describe the delays on a node's "uplink" and "downlink", for those that were slow.
+
+    A far smaller delay in the opposite direction is a side effect, and is left out.
+    """
+    texts, medians_ms = {}, {}
     for part, end in (("uplink", 0), ("downlink", 1)):
         if periods := [period for period in slow if period.route[end] == node]:
             senders, receivers = (
@@ -261,4 +262,6 @@ def _describe_directions(table: Table, node: int, slow: Sequence[_SlowRoute]) ->
             )
             delays = [transit.delay_ms for period in periods for transit in period.late]
             texts[part] = f"votes from {senders} to {receivers} took {_typical(delays)}"
-    return texts
+            medians_ms[part] = median_low(delays)
+    longest_ms = max(medians_ms.values())
+    return {part: texts[part] for part, ms in medians_ms.items() if LATE_FACTOR * ms > longest_ms}

@@ -185,10 +185,13 @@ def _slow_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
             for slot, count in slowest.slow_rounds_by_slot.most_common()
             if slot in suspects
         ]
+        detail = f", {join_names(waits)}" if waits else ""
+        if len(waits) > 1 and 2 * len(waits) >= len(table.validators):
+            detail = "; it waited for most of its peers, so its own link may be slow"
         noun = "round" if slowest.slow_rounds == 1 else "rounds"
         yield (
             f"slow      at {table.name(slowest.me)}'s node, {slowest.slow_rounds} {noun} took more "
-            f"than a second{f', {join_names(waits)}' if waits else ''}"
+            f"than a second{detail}"
         )
     for slot, (blocks, median_ms) in slow_validators(table.reports).items():
         if slot in suspects:

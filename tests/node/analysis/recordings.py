@@ -1,5 +1,6 @@
 """Simulated recordings and helpers for the tests of `bitcraps log`."""
 
+import json
 import re
 import shutil
 from pathlib import Path
@@ -7,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from netsim.runner.record import record_table
+from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.cli.main import run_command
 from node.recording.ring_buffer import RING_DIR, ring_files
@@ -30,6 +32,20 @@ def record_scenario(text: str, directory: Path) -> Path:
     return directory
 
 
+def record_full_nodes(directory: Path, *faults: str, seconds: int, think: str) -> Path:
+    """Run four full nodes, and return `directory`, which then holds their data directories.
+
+    Each of `faults` holds the keys of a `[[fault]]` entry.
+    """
+    text = (
+        f'name = "full"\ntier = "node"\nduration = "{seconds + 1}s"\n[nodes]\ncount = 4\n'
+        f'[workload]\nthink = "{think}"\n'
+    ) + "".join(f"[[fault]]\n{fault}\n" for fault in faults)
+    outcome, _ = simulate(parse_scenario(text), 1, until_ms=1_000 * seconds, directory=directory)
+    assert not outcome.violations
+    return directory
+
+
 def copy_with_flipped_bit(node: Path, destination: Path, fraction: float) -> Path:
     """Copy a data directory, flip one bit at `fraction` of its recording, and return the copy."""
     shutil.copytree(node, destination)
@@ -50,6 +66,11 @@ class LogCommand:
         code = run_command(["log", *map(str, args)])
         out, err = self._capsys.readouterr()
         return code, out + err
+
+    def incidents(self, *paths: Path) -> list[tuple[str, list[str]]]:
+        """Return the kind and the nodes of each incident in the JSON summary of recordings."""
+        incidents = json.loads(self("--json", *paths)[1])["incidents"]
+        return [(incident["kind"], incident["nodes"]) for incident in incidents]
 
 
 def pseudonymized(output: str) -> str:

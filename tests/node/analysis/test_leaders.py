@@ -1,0 +1,100 @@
+"""The detector of Byzantine leaders, on the recordings of simulated tables."""
+
+from pathlib import Path
+
+import pytest
+
+import netsim
+from netsim.model.host import WALL_MS_START
+from netsim.runner.record import record_table
+from node.analysis.incidents import Kind
+from node.analysis.sources import find_sources
+from node.analysis.summary import summarize_recordings
+from tests.node.analysis.recordings import (
+    HEALTHY_SCENARIO,
+    LogCommand,
+    record_full_nodes,
+    record_scenario,
+)
+
+pytestmark = [pytest.mark.slow, pytest.mark.simulation]
+
+CENSOR_PLUGIN = """
+from netsim import Strategy
+
+
+class Censor(Strategy):
+    def on_receive(self, adversary, sender, data):
+        adversary.context.node._mempool.next_actions = lambda *args, **kwargs: []
+        return []
+"""
+"""A leader that proposes on time, but never includes an action."""
+
+
+def faulty_leader(node: int, start_seconds: int, behavior: str) -> str:
+    return (
+        f'kind = "faulty-leader"\nat = "{start_seconds}s"\nfor = "5s"\nnodes = [{node}]\n'
+        f'behavior = "{behavior}"\ndelay = "400ms"'
+    )
+
+
+@pytest.fixture(scope="module")
+def table_with_faulty_leaders(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The data directories of a table whose four nodes misbehave one after the other."""
+    behaviors = ("silent", "slow", "invalid", "equivocating")
+    faults = (faulty_leader(node, 1 + 5 * node, name) for node, name in enumerate(behaviors))
+    return record_full_nodes(tmp_path_factory.mktemp("leaders"), *faults, seconds=18, think="700ms")
+
+
+@pytest.mark.parametrize(
+    ("leader", "failure"),
+    [(0, "sent no block"), (1, "proposed late"), (2, "invalid block"), (3, "two different blocks")],
+)
+def test_leader_is_named_with_its_failure_without_its_own_recording(
+    table_with_faulty_leaders: Path, leader: int, failure: str
+) -> None:
+    sources = find_sources([table_with_faulty_leaders])
+    del sources[leader]
+    incidents = summarize_recordings(sources).incidents
+    (incident,) = (incident for incident in incidents if leader in incident.nodes)
+    assert (incident.kind, incident.nodes) == (Kind.BYZANTINE_LEADER, (leader,))
+    assert failure in incident.text
+    assert 0 <= incident.start_ms - WALL_MS_START - 1_000 * (1 + 5 * leader) < 2_000
+
+
+def test_one_recording_is_not_enough_to_accuse_a_leader(table_with_faulty_leaders: Path) -> None:
+    incidents = summarize_recordings(find_sources([table_with_faulty_leaders / "0-3"])).incidents
+    assert {(incident.kind, incident.nodes) for incident in incidents} == {(Kind.UNKNOWN, ())}
+    assert "only the recording of player 3 shows that player 0's node" in incidents[0].text
+
+
+def test_leader_whose_clock_was_set_back_is_not_accused(tmp_path: Path, log: LogCommand) -> None:
+    step = 'kind = "clock"\nat = "2s"\nfor = "99s"\nstep = "-10m"\nnodes = [1]'
+    record_full_nodes(tmp_path, step, seconds=7, think="700ms")
+    assert log.incidents(tmp_path) == [("clock-skew", ["player 1"])]
+
+
+@pytest.mark.parametrize(
+    ("fault", "kind"),
+    [
+        ('[[byzantine]]\nstrategy = "silent"\nnodes = [3]', "byzantine-leader"),
+        ('[[fault]]\nkind = "crash"\nat = "1s"\nfor = "14s"\nnodes = [3]', "crash"),
+    ],
+)
+def test_silence_on_open_links_is_byzantine_only_if_the_node_was_running(
+    fault: str, kind: str, tmp_path: Path, log: LogCommand
+) -> None:
+    record_scenario(HEALTHY_SCENARIO.replace("9s", "16s").replace("300ms", "2s") + fault, tmp_path)
+    assert log.incidents(tmp_path) == [(kind, ["player 3"])]
+
+
+def test_leader_that_leaves_actions_out_of_its_blocks_is_named(
+    tmp_path: Path, log: LogCommand
+) -> None:
+    (plugin := tmp_path / "censor.py").write_text(CENSOR_PLUGIN, encoding="utf-8")
+    text = (
+        HEALTHY_SCENARIO.replace("300ms", "1s") + '[[byzantine]]\nstrategy = "censor"\nnodes = [3]'
+    )
+    record_table(netsim.parse_scenario(text, plugins=[plugin]), 1, 0, tmp_path)
+    assert log.incidents(tmp_path) == [("byzantine-leader", ["player 3"])]
+    assert "left out a pending action" in log(tmp_path)[1]

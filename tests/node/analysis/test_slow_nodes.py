@@ -1,0 +1,132 @@
+"""The detectors of slow links and slow disks, on constructed traffic and on a simulated table."""
+
+from collections.abc import Callable
+from itertools import permutations
+from pathlib import Path
+from typing import TypeAlias
+
+import pytest
+
+from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.slow_nodes import find_slow_disks, find_slow_links
+from node.analysis.traffic import Stamp, Traffic
+from node.recording.run_summary import NodeReport, NodeRun
+from tests.node.analysis.recordings import LogCommand, record_full_nodes
+
+NAMES = ("anna", "ben", "carla", "dan")
+ANNA, BEN = 0, 1
+START_MS, END_MS, RUN_MS = 10_000, 30_000, 40_000
+"""The start and the end of each fault, and the length of the recordings."""
+USUAL_MS = 10
+
+Arrival: TypeAlias = Callable[[int, int, int], int | None]
+"""Returns when a vote arrives, given its sender, its receiver and the time of its signing."""
+
+
+def table_with(arrival: Arrival, usual_ms: int = USUAL_MS, ben_lead_ms: int = 0) -> Table:
+    """Return a table whose nodes vote every 250 ms. `arrival` applies during the fault."""
+    nodes = {slot: Traffic() for slot in range(len(NAMES))}
+    for sender, receiver in permutations(nodes, 2):
+        sender_lead_ms, lead_ms = (ben_lead_ms * (slot == BEN) for slot in (sender, receiver))
+        nodes[receiver].links[sender] = [(0, RUN_MS)]
+        for ms in range(1_000, RUN_MS - 2_000, 250):
+            signature = f"{sender} {ms}".encode()
+            nodes[sender].signed[signature] = Stamp(ms + sender_lead_ms, 0)
+            arrived_ms = arrival(sender, receiver, ms) if START_MS <= ms < END_MS else ms
+            if arrived_ms is not None:
+                arrived_ms += usual_ms + lead_ms
+                nodes[receiver].received[sender][signature] = Stamp(arrived_ms, 0)
+                nodes[receiver].frames_ms[sender].append(arrived_ms)
+        nodes[receiver].frames_ms[sender].sort()
+    report = NodeReport(ANNA, NAMES, runs=[NodeRun(0, RUN_MS)])
+    return Table([report], [False], nodes)
+
+
+def only_slow_link(table: Table) -> Incident:
+    (incident,) = find_slow_links(table)
+    assert incident.kind is Kind.SLOW_LINK
+    return incident
+
+
+@pytest.mark.parametrize(("part", "end"), [("uplink", 0), ("downlink", 1)])
+def test_slow_link_is_named_with_its_direction_despite_a_clock_offset(part: str, end: int) -> None:
+    table = table_with(lambda *vote: vote[2] + 600 * (vote[end] == ANNA), ben_lead_ms=700)
+    incident = only_slow_link(table)
+    assert incident.nodes == (ANNA,)
+    assert incident.text.startswith(f"anna's {part} was slow")
+    assert incident.text.endswith("the usual delay at this table is 10 ms")
+    assert abs(incident.start_ms - START_MS) <= 1_000
+    assert abs((incident.end_ms or 0) - END_MS) <= 1_000
+
+
+def test_single_slow_link_is_not_attributed_to_one_of_its_ends() -> None:
+    incident = only_slow_link(table_with(lambda *vote: vote[2] + 600 * (vote[:2] == (ANNA, BEN))))
+    assert incident.nodes == (ANNA, BEN)
+    assert "the recordings do not show at which end" in incident.text
+
+
+def test_link_that_delivers_one_late_vote_and_then_nothing_is_slow() -> None:
+    def arrival(_sender: int, receiver: int, ms: int) -> int | None:
+        return ms if receiver != ANNA else ms + 1_000 if ms == START_MS else None
+
+    assert only_slow_link(table_with(arrival)).nodes == (ANNA,)
+
+
+@pytest.mark.parametrize(
+    "arrival_from_anna",
+    [
+        pytest.param(lambda ms: END_MS + (ms - START_MS) // 15, id="outage-that-drains-in-1.3-s"),
+        pytest.param(lambda _ms: None, id="all-votes-lost"),
+        pytest.param(lambda ms: ms + 400 * (ms % 1_000 == 0), id="every-fourth-vote-retransmitted"),
+        pytest.param(lambda ms: ms + 5_000 * (ms == START_MS), id="one-vote-held-back"),
+    ],
+)
+def test_other_causes_of_late_votes_are_not_a_slow_link(
+    arrival_from_anna: Callable[[int], int | None],
+) -> None:
+    table = table_with(lambda sender, _, ms: arrival_from_anna(ms) if sender == ANNA else ms)
+    assert not [*find_slow_links(table)]
+
+
+def test_links_that_are_all_equally_long_are_not_slow() -> None:
+    assert not [*find_slow_links(table_with(lambda *vote: vote[2], usual_ms=400))]
+
+
+@pytest.mark.parametrize("end", [0, 1])
+def test_votes_that_wait_for_a_slow_disk_at_either_end_are_not_a_slow_link(end: int) -> None:
+    table = table_with(lambda *vote: vote[2] + 200 * (vote[end] == ANNA))
+    assert only_slow_link(table).nodes == (ANNA,)
+    table.traffic[ANNA].slow_syncs = [(ms, ms + 200) for ms in range(START_MS, END_MS, 250)]
+    assert not [*find_slow_links(table)]
+    (incident,) = find_slow_disks(table)
+    assert (incident.kind, incident.nodes, incident.start_ms) == (Kind.SLOW_DISK, (ANNA,), START_MS)
+    assert incident.text == "anna's disk was slow: 80 writes blocked the node for 200 ms"
+
+
+@pytest.mark.parametrize(
+    "syncs",
+    [
+        pytest.param([(START_MS, END_MS)], id="one-long-write"),
+        pytest.param([(ms, ms + 60) for ms in range(0, RUN_MS, 1_000)], id="occasional-writes"),
+    ],
+)
+def test_few_slow_writes_are_not_a_slow_disk(syncs: list[tuple[int, int]]) -> None:
+    table = table_with(lambda *vote: vote[2])
+    table.traffic[ANNA].slow_syncs = syncs
+    assert not [*find_slow_disks(table)]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_summary_names_an_uplink_of_32_kbit_per_second_and_none_of_the_other_nodes(
+    tmp_path: Path, log: LogCommand
+) -> None:
+    throttle = 'kind = "throttle"\nat = "0s"\nfor = "99s"\nup = 4000\ndown = 0\nnodes = [0]'
+    record_full_nodes(tmp_path, throttle, seconds=25, think="1s")
+    code, output = log(tmp_path)
+    assert code == 1
+    assert "player 0's uplink was slow: votes from player 0 to player 1, player 2 and" in output
+    assert log.incidents(tmp_path) == [("slow-link", ["player 0"])]
+    own_view = log(tmp_path / "0-0")[1]
+    assert "so its own link may be slow" in own_view
+    assert "waiting for player" not in own_view
