@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from node.analysis import run_cache
 from node.recording import run_summary
 from tests.netsim.test_cli import run_netsim
 from tests.node.analysis.recordings import LogCommand, pseudonymized
@@ -56,6 +57,8 @@ def test_summary_finds_faults_from_data_dirs_from_their_bundle_and_from_a_subset
     assert code == 0, out + err
     nodes = Path(json.loads(out)["run"]) / "nodes"
     monkeypatch.setattr(run_summary, "STALL_MS", 1_500)
+    # Worker processes would replay with the default threshold.
+    monkeypatch.setattr(run_cache, "PARALLEL_BYTES_MIN", 1 << 40)
     # The nodes' saved reports used the default threshold and omit such a short stall, so replay.
     code, output = log(nodes, "--replay")
     assert code == 1
