@@ -69,6 +69,11 @@ class _Gap:
         return self.end_ms - self.due_ms
 
     @property
+    def lasted_ms(self) -> int:
+        """The earliest end of the fault, given that other links may recover before this one."""
+        return self.end_ms - min(RECOVERY_MS, self.overdue_ms // 3)
+
+    @property
     def link(self) -> frozenset[int]:
         return frozenset((self.sender, self.receiver))
 
@@ -76,7 +81,7 @@ class _Gap:
 def find_network_faults(table: Table, slow: Sequence[Incident]) -> Iterator[Incident]:
     """Yield partitions, one-way loss, and members that were unreachable for an unknown reason.
 
-    `slow` holds the incidents of slow or Byzantine nodes. They also explain gaps on open links.
+    `slow` holds the incidents of slow or Byzantine nodes. They can also explain gaps.
     """
     away = {slot: absences(table, report) for slot, report in table.recorded.items()}
     gaps: list[_Gap] = []
@@ -87,28 +92,59 @@ def find_network_faults(table: Table, slow: Sequence[Incident]) -> Iterator[Inci
                 absent = merge_periods([*away[receiver], *away.get(sender, ())])
                 for gap, is_verified in _gaps(table, sender, receiver, absent):
                     (gaps if is_verified else unverified).append(gap)
-    explained = {
-        slot: merge_periods(
-            (incident.start_ms - GAP_MS_MIN, (incident.end_ms or table.end_ms) + GAP_MS_MIN)
-            for incident in slow
-            if slot in incident.nodes
-        )
-        for slot in range(len(table.names))
-    }
-
-    def is_outage(gap: _Gap) -> bool:
-        is_explained = any(
-            overlap_ms(gap.period, explained[slot])
-            or (slot in table.traffic and table.traffic[slot].blocked_ms(*gap.period) > GAP_MS_MIN)
-            for slot in gap.link
-        )
-        return gap.overdue_ms >= OVERDUE_MS_MIN and (gap.has_closed or not is_explained)
-
-    for outages in group_overlapping(filter(is_outage, gaps), lambda gap: gap.period):
-        for incident in _incidents(table, outages, gaps, unverified):
+    slowness = _Slowness(table, slow)
+    certain = [gap for gap in gaps if not slowness.affects(gap)]
+    affected = [*filter(slowness.affects, gaps)]
+    for outages in group_overlapping(filter(slowness.is_outage, gaps), lambda gap: gap.period):
+        # A slow node's gaps are poor evidence, so they count only if there is no other.
+        evidence = [gap for gap in outages if not slowness.affects(gap)]
+        for incident in _incidents(table, evidence or outages, certain, unverified + affected):
             unverified = [gap for gap in unverified if not _explains(incident, gap)]
             yield incident
-    yield from _unreachable(table, [*filter(is_outage, unverified)])
+    yield from _unreachable(table, [*filter(slowness.is_outage, unverified)])
+
+
+class _Slowness:
+    """The periods in which nodes were slow or Byzantine, which can also cause gaps."""
+
+    def __init__(self, table: Table, incidents: Sequence[Incident]) -> None:
+        self._table = table
+        self._incidents = incidents
+
+    def affects(self, gap: _Gap) -> bool:
+        """Return True if either end of a gap was slow during it."""
+        return any(self._concurrent(gap)) or any(
+            self._table.traffic[slot].blocked_ms(*gap.period) > GAP_MS_MIN
+            for slot in gap.link
+            if slot in self._table.traffic
+        )
+
+    def is_outage(self, gap: _Gap) -> bool:
+        """Return True if a gap is long, and no slow node accounts for all of it.
+
+        A link or a disk can be so slow that links time out, and they then take a while to reopen.
+        """
+        if gap.overdue_ms < OVERDUE_MS_MIN:
+            return False
+        if not gap.has_closed:
+            return not self.affects(gap)
+        return not any(
+            incident.start_ms - GAP_MS_MIN <= gap.due_ms
+            and gap.end_ms <= (incident.end_ms or gap.end_ms) + LINK_TIMEOUT_MS + CONNECT_MS
+            for incident in self._concurrent(gap)
+        )
+
+    def _concurrent(self, gap: _Gap) -> Iterator[Incident]:
+        """Yield the incidents at either end of a gap. A Byzantine leader closes no links."""
+        slack_ms = LINK_TIMEOUT_MS if gap.has_closed else GAP_MS_MIN
+        for incident in self._incidents:
+            if (
+                not gap.link.isdisjoint(incident.nodes)
+                and incident.start_ms - GAP_MS_MIN < gap.end_ms
+                and gap.due_ms < (incident.end_ms or gap.end_ms) + slack_ms
+                and not (gap.has_closed and incident.kind is Kind.BYZANTINE_LEADER)
+            ):
+                yield incident
 
 
 def _gaps(
@@ -118,7 +154,7 @@ def _gaps(
     traffic, runs = table.traffic[receiver], table.recorded[receiver].runs
     links = merge_periods(traffic.links.get(sender, ()))
     recorded = running_periods(table.recorded[sender]) if sender in table.traffic else []
-    signed_ms = table.traffic[sender].signed_ms if recorded else []
+    late_ms, lost_ms = _missed_votes(table, sender, receiver)
     awaited_ms = _unanswered_votes(traffic, sender) if sender in table.validators else []
     first_ms = runs[0].since_ms
     for silence in pairwise((first_ms, *traffic.frames_ms.get(sender, ()), runs[-1].until_ms)):
@@ -127,21 +163,45 @@ def _gaps(
         started = [(0, recorded[0][0])] if recorded and silence[0] == first_ms else []
         for start_ms, end_ms in subtract(silence, merge_periods([*absent, *started])):
             is_verified = 2 * overlap_ms((start_ms, end_ms), recorded) >= end_ms - start_ms
-            votes_ms = signed_ms if is_verified else awaited_ms
-            index = bisect_right(votes_ms, start_ms)
             closed_ms, opened_ms = next(subtract((start_ms, end_ms), links), (end_ms, end_ms))
-            due_ms = min(closed_ms, *votes_ms[index : index + 1], end_ms)
+            has_closed = closed_ms < end_ms
+            due_ms = _next_after(late_ms if is_verified else awaited_ms, start_ms, closed_ms)
+            # If an open link skips just one vote, that vote was probably never sent.
+            lost = bisect_right(lost_ms, end_ms - IN_FLIGHT_MS) - bisect_right(lost_ms, start_ms)
+            if is_verified and (has_closed or lost > 1):
+                due_ms = _next_after(lost_ms, start_ms, due_ms)
             is_resuming = start_ms > silence[0] or start_ms == first_ms
             if is_resuming and closed_ms < start_ms + GAP_MS_MIN:
                 is_gap = opened_ms - start_ms >= CONNECT_MS and (is_verified or start_ms > first_ms)
             else:
-                is_overdue = closed_ms < end_ms or end_ms - due_ms > IN_FLIGHT_MS
+                is_overdue = has_closed or end_ms - due_ms > IN_FLIGHT_MS
                 is_gap = end_ms - start_ms >= GAP_MS_MIN and is_overdue
             if is_gap:
-                has_closed = closed_ms < end_ms
-                if has_closed:  # At an idle table, the last frame may be much older.
-                    start_ms = min(max(start_ms, closed_ms - LINK_TIMEOUT_MS), due_ms)  # noqa: PLW2901
-                yield _Gap(sender, receiver, start_ms, due_ms, end_ms, has_closed), is_verified
+                # At an idle table, the last frame may be much older than the fault.
+                began_ms = min(max(start_ms, closed_ms - LINK_TIMEOUT_MS), due_ms)
+                yield _Gap(sender, receiver, began_ms, due_ms, end_ms, has_closed), is_verified
+
+
+def _next_after(times_ms: Sequence[int], after_ms: int, latest_ms: int) -> int:
+    """Return the first of some ordered times after `after_ms`, but at most `latest_ms`."""
+    index = bisect_right(times_ms, after_ms)
+    return min((latest_ms, *times_ms[index : index + 1]))
+
+
+def _missed_votes(table: Table, sender: int, receiver: int) -> tuple[list[int], list[int]]:
+    """Return when `sender` signed the votes that reached `receiver` late, and those that never did.
+
+    Both lists are in order. A vote that arrived in time is no evidence, even if an error of the
+    clocks dates its signing after its arrival.
+    """
+    received = table.traffic[receiver].received.get(sender, {})
+    late_ms, lost_ms = [], []
+    for signature, signed in table.traffic.get(sender, Traffic()).signed.items():
+        if (arrived := received.get(signature)) is None:
+            lost_ms.append(signed.ms)
+        elif arrived.ms - signed.ms > IN_FLIGHT_MS:
+            late_ms.append(signed.ms)
+    return sorted(late_ms), sorted(lost_ms)
 
 
 def _unanswered_votes(traffic: Traffic, peer: int) -> list[int]:
@@ -155,9 +215,12 @@ def _unanswered_votes(traffic: Traffic, peer: int) -> list[int]:
 
 
 def _incidents(
-    table: Table, outages: Sequence[_Gap], gaps: Sequence[_Gap], unverified: Sequence[_Gap]
+    table: Table, outages: Sequence[_Gap], gaps: Sequence[_Gap], doubtful: Sequence[_Gap]
 ) -> Iterator[Incident]:
-    """Yield the incidents for outages that overlap in time."""
+    """Yield the incidents for outages that overlap in time.
+
+    `doubtful` are the gaps of members that were slow or have no recording, and `gaps` all others.
+    """
     by_link: dict[frozenset[int], list[_Gap]] = defaultdict(list)
     for gap in outages:
         by_link[gap.link].append(gap)
@@ -174,8 +237,9 @@ def _incidents(
         receivers = {gap.receiver for gap in one_way}
         one_way += [
             gap
-            for gap in gaps
-            if _is_simultaneous(gap, one_way[0])
+            for gap in (*gaps, *doubtful)
+            if gap.sender in table.traffic
+            and _is_simultaneous(gap, one_way[0])
             and gap.sender not in receivers
             and gap.receiver not in senders
             and (gap.sender in senders or gap.receiver in receivers)
@@ -184,7 +248,7 @@ def _incidents(
         two_way = [gap for gap in two_way if gap.link not in covered]
         yield _one_way_loss(table, one_way)
     if two_way:
-        yield _partition(table, two_way, gaps, unverified)
+        yield _partition(table, two_way, gaps, doubtful)
 
 
 def _is_one_way(table: Table, lost: _Gap, gaps: Sequence[_Gap]) -> bool:
@@ -195,8 +259,7 @@ def _is_one_way(table: Table, lost: _Gap, gaps: Sequence[_Gap]) -> bool:
     since_ms = lost.due_ms + IN_FLIGHT_MS
     if any(gap.sender == lost.receiver and gap.start_ms <= since_ms for gap in gaps):
         return False
-    until_ms = lost.end_ms - min(RECOVERY_MS, lost.overdue_ms // 3)
-    return table.traffic[lost.sender].has_frames_from(lost.receiver, since_ms, until_ms)
+    return table.traffic[lost.sender].has_frames_from(lost.receiver, since_ms, lost.lasted_ms)
 
 
 def _is_simultaneous(gap: _Gap, other: _Gap) -> bool:
@@ -243,39 +306,90 @@ def _one_way_loss(table: Table, gaps: Sequence[_Gap]) -> Incident:
 
 
 def _partition(
-    table: Table, outages: Sequence[_Gap], gaps: Sequence[_Gap], unverified: Sequence[_Gap]
+    table: Table, outages: Sequence[_Gap], gaps: Sequence[_Gap], doubtful: Sequence[_Gap]
 ) -> Incident:
-    """Describe a partition. A member without a recording joins the side that still heard it."""
+    """Describe a partition. A validator without a certain gap joins the one side that heard it."""
     longest = max(outages, key=lambda gap: gap.overdue_ms)
+    sides = _sides([*outages, *(gap for gap in gaps if _is_simultaneous(gap, longest))])
+    witnesses = [tuple(side) for side in sides]
+    bridging, unplaced = [], []
+    for slot in sorted(set(table.validators).difference(*witnesses)):
+        match _reached_sides(table, slot, witnesses, longest, doubtful):
+            case []:
+                unplaced.append(slot)
+            case [index]:
+                sides[index].append(slot)
+            case _:
+                bridging.append(slot)
+    ordered = sorted((tuple(sorted(side)) for side in sides), key=lambda side: (len(side), side))
+    first, *others = map(table.join, ordered)
+    text = f"the network separated {first} from {', and from '.join(others)}"
+    if bridging:
+        text += f"; {table.join(bridging)} still reached more than one side"
+    if unplaced:
+        text += f"; the recordings do not show the side of {table.join(unplaced)}"
+    if not all(
+        any(table.traffic[slot].has_voted(longest.start_ms, longest.lasted_ms) for slot in side)
+        for side in witnesses
+    ):
+        text += "; a side sent no vote meanwhile, so only one direction may have failed"
+    # Name only the sides that cannot be the largest, wherever the unplaced validators were.
+    nodes = sorted(
+        slot
+        for side in ordered
+        if any(len(side) + len(unplaced) <= len(other) for other in ordered if other != side)
+        for slot in side
+    )
+    start_ms, end_ms = _period_of(table, outages)
+    return Incident(Kind.PARTITION, tuple(nodes), start_ms, end_ms, text, sides=tuple(ordered))
+
+
+def _sides(gaps: Sequence[_Gap]) -> list[list[int]]:
+    """Divide the members with gaps into few groups, none of which has a gap within it."""
     cut: dict[int, set[int]] = defaultdict(set)
-    for gap in (*outages, *(gap for gap in gaps if _is_simultaneous(gap, longest))):
+    for gap in gaps:
         cut[gap.sender].add(gap.receiver)
         cut[gap.receiver].add(gap.sender)
-    witnesses = set(cut)
-    middle_ms = sum(longest.period) // 2
-    for sender in {gap.sender for gap in unverified} - witnesses:
-        deaf = {
-            gap.receiver
-            for gap in unverified
-            if gap.sender == sender and gap.start_ms <= middle_ms <= gap.end_ms
-        }
-        if deaf and any(
-            table.traffic[slot].has_frames_from(sender, longest.due_ms + IN_FLIGHT_MS, middle_ms)
-            for slot in witnesses - deaf
-        ):
-            cut[sender] = deaf
     sides: list[list[int]] = []
-    for slot in sorted(cut, key=lambda slot: (slot not in witnesses, -len(cut[slot]), slot)):
+    for slot in sorted(cut, key=lambda slot: (-len(cut[slot]), slot)):
         if side := next((side for side in sides if cut[slot].isdisjoint(side)), None):
             side.append(slot)
         else:
             sides.append([slot])
-    ordered = sorted((tuple(sorted(side)) for side in sides), key=lambda side: (len(side), side))
-    smaller = ordered[:-1] if len(ordered[-1]) > len(ordered[-2]) else ordered
-    nodes = tuple(sorted(slot for side in smaller for slot in side))
-    first, *others = map(table.join, ordered)
-    text = f"the network separated {first} from {', and from '.join(others)}"
-    return Incident(Kind.PARTITION, nodes, *_period_of(table, outages), text, sides=tuple(ordered))
+    return sides
+
+
+def _reached_sides(
+    table: Table, slot: int, sides: Sequence[Sequence[int]], outage: _Gap, doubtful: Sequence[_Gap]
+) -> list[int]:
+    """Return the indexes of the sides that a member still reached during an outage.
+
+    A side was reached if frames from the member arrived there. At an idle table it is enough that
+    its links stayed open while those of the outage closed.
+    """
+    middle_ms = sum(outage.period) // 2
+    cut = {
+        end
+        for gap in doubtful
+        if gap.has_closed and slot in gap.link and gap.start_ms <= middle_ms <= gap.end_ms
+        for end in gap.link
+    }
+    candidates = [
+        (index, table.traffic[peer])
+        for index, side in enumerate(sides)
+        if cut.isdisjoint(side)
+        for peer in side
+    ]
+    reached = {
+        index
+        for index, traffic in candidates
+        if traffic.has_frames_from(slot, outage.due_ms + IN_FLIGHT_MS, outage.lasted_ms)
+    } or {
+        index
+        for index, traffic in candidates
+        if outage.has_closed and traffic.link_end_ms(slot, outage.start_ms) >= outage.end_ms
+    }
+    return sorted(reached)
 
 
 def _explains(incident: Incident, gap: _Gap) -> bool:

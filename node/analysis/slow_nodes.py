@@ -231,14 +231,14 @@ def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Itera
         if len(peers[node]) > 1:
             part = "link" if len(directions) > 1 else next(iter(directions))
             nodes, subject = [node], f"{table.name(node)}'s {part} was slow"
-        elif any(period.is_steady for period in own):
+        elif any(period.is_steady and not _has_slow_disk(table, period) for period in own):
             nodes = sorted((node, *peers[node]))
             subject = (
                 f"the link between {table.join(nodes)} was slow; the recordings do not show at "
                 "which end"
             )
         else:
-            continue  # A few lost packets in a row can congest one link.
+            continue  # A few lost packets, or late acknowledgments, can congest one link.
         yield Incident(
             Kind.SLOW_LINK,
             tuple(nodes),
@@ -247,6 +247,14 @@ def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Itera
             f"{subject}: {'; '.join(directions.values())}; the usual delay at this table is "
             f"{_format_delay(usual_ms)}",
         )
+
+
+def _has_slow_disk(table: Table, period: _SlowRoute) -> bool:
+    """Return True if either end of a route waited noticeably for its disk during the period."""
+    return any(
+        table.traffic[slot].blocked_ms(period.start_ms, period.end_ms) >= SLOW_DISK_MS_MIN
+        for slot in period.route
+    )
 
 
 def _describe_directions(table: Table, node: int, slow: Sequence[_SlowRoute]) -> dict[str, str]:

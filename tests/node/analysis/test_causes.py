@@ -196,6 +196,35 @@ def test_members_without_a_recording_join_the_side_that_heard_them(session: Sess
     assert session.causes([ANNA, BEN]) == [(Kind.PARTITION, EVERYONE, (ANNA, CARLA), (BEN, DAN))]
 
 
+def test_single_vote_that_an_open_link_skipped_is_no_outage(session: Session) -> None:
+    session.idle = dict.fromkeys(EVERYONE, (FAULT_START_MS + VIEW_MS, FAULT_END_MS))
+    session.lose([BEN], [ANNA, CARLA, DAN])
+    assert session.causes() == []
+
+
+def test_node_that_reached_both_ends_of_a_failed_link_is_on_no_side(session: Session) -> None:
+    session.lose([ANNA, BEN], [ANNA, BEN])
+    assert session.causes() == [(Kind.PARTITION, (ANNA, BEN), (ANNA,), (BEN,))]
+    assert "carla and dan still reached more than one side" in session.summary().text
+
+
+def test_side_that_may_be_the_largest_is_not_blamed_for_a_partition(session: Session) -> None:
+    session.partition([ANNA])
+    session.silence(CARLA)
+    session.silence(DAN)
+    session.reports[CARLA].freezes.append(FAULT)
+    session.reports[DAN].freezes.append(FAULT)
+    assert (Kind.PARTITION, (), (ANNA,), (BEN,)) in session.causes()
+    assert "do not show the side of carla and dan" in session.summary().text
+
+
+def test_partition_is_marked_as_possibly_one_way_if_a_side_sent_nothing(session: Session) -> None:
+    session.partition([BEN])
+    assert "only one direction may have failed" not in session.summary().text
+    session.silence(BEN)
+    assert "only one direction may have failed" in session.summary().text
+
+
 def test_stall_is_not_attributed_to_a_node_that_left_long_before(session: Session) -> None:
     session.silence(DAN, (FAULT_START_MS, END_MS))
     session.reports[DAN].runs[:] = [NodeRun(START_MS, FAULT_START_MS, STOPPED)]
