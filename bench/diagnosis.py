@@ -127,6 +127,8 @@ class Score:
                 f"  {'named ' if match else 'MISSED'} {fault.kind} {fault.sides or fault.nodes} "
                 f"{_format_period(fault.start_ms, fault.end_ms)} {fault.variant}"
             )
+            if match is not None:
+                lines[-1] += f" as {_format_period(match.start, match.end, WALL_MS_START)}"
         for incident in (*self.extras, *self.unknowns):
             period = _format_period(incident.start, incident.end, WALL_MS_START)
             lines.append(f"  extra  {incident.kind} {incident.slots} {period} {incident.text}")

@@ -14,8 +14,8 @@ FAULT_KINDS = (
 )  # fmt: skip
 TABLE_SIZES = (4, 4, 4, 4, 4, 5, 5, 7)
 LATENCIES = ("uniform(1ms,5ms)", "uniform(5ms,20ms)", "uniform(20ms,50ms)")
-TURN_INTERVALS_MS = (500, 750, 1_000)
-"""Mean time between two decisions at a table, whichever players make them."""
+ROLL_MS_PER_PLAYER = (1_250, 1_750, 2_500)
+"""A larger table rolls less often. Each player acts twice between two rolls."""
 RECOVERY_MS = 8_000
 """Time for which a table plays on after its last fault, so that all links are opened again."""
 HEALTHY_RUN_MS = 25_000
@@ -92,7 +92,7 @@ transport = "{rng.choice(("tcp", "udp"))}"
 latency = "{rng.choice(LATENCIES)}"
 loss = {rng.choice((0, 0, 0.005))}
 [workload]
-think = "{size * rng.choice(TURN_INTERVALS_MS)}ms"
+roll_every = "{size * rng.choice(ROLL_MS_PER_PLAYER)}ms"
 """
     return Case("\n".join((table, *entries, "")), until_ms, tuple(faults))
 
