@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+from consensus.protocol.messages import VoteKind
 from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.node_faults import absences
 from node.analysis.periods import Period, overlap_ms
@@ -122,9 +123,11 @@ def _combine(
         blocked = {other.report.me for other in by_length[:count]} | {
             report.me
             for report, absent in zip(table.reports, away, strict=True)
-            if overlap_ms(seen.period, absent) > STALL_OVERLAP_MS
+            if _is_mostly_within(seen.period, absent)
         }
-        if len(set(table.validators) - blocked) < table.quorum:
+        if len(set(table.validators) - blocked) < table.quorum and not _has_progress(
+            table, seen.period
+        ):
             shown, is_table_wide = seen, True
             break
     nodes = sorted({seen.report.me for seen in group if seen.report.me is not None})
@@ -149,6 +152,17 @@ def _combine(
     reason = f"{table.name(witness.report.me)}'s node reported: {_main_reason(witness.stall)[0]}"
     return SharedStall(
         shown.stall.since_ms, shown.stall.until_ms, tuple(nodes), is_table_wide, text, reason
+    )
+
+
+def _has_progress(table: Table, period: Period) -> bool:
+    """Return True if a node saw a quorum vote for a block well within `period`."""
+    start_ms, end_ms = period[0] + STALL_MS // 2, period[1] - STALL_MS // 2
+    return any(
+        start_ms < view.own_votes.get(VoteKind.FINALIZE, 0) < end_ms
+        for traffic in table.traffic.values()
+        if traffic.has_voted(start_ms, end_ms)
+        for view in traffic.views.values()
     )
 
 

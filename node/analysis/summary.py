@@ -176,7 +176,7 @@ def _slow_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
     One node cannot tell at which end a delay arose. Its suspects are therefore named only if they
     have no recording to check against, and if no incident accounts for delays.
     """
-    has_cause = any(each.nodes and each.kind is not Kind.CLOCK_SKEW for each in incidents)
+    has_cause = any(incident.kind is not Kind.CLOCK_SKEW for incident in incidents)
     suspects = set() if has_cause else set(range(len(table.names))) - table.recorded.keys()
     slowest = max(table.reports, key=lambda report: report.slow_rounds)
     if slowest.slow_rounds:

@@ -40,6 +40,8 @@ STALL_SAMPLE_MS = 1_000
 """Interval at which the cause of a stall is sampled, because it may change."""
 FREEZE_MS_MIN = 1_000
 """A timer that fires this late shows that the process did not run."""
+BACKLOG_MS_MIN = 10_000
+"""A backlog after a shorter time may follow a network outage. A longer outage closes the links."""
 SKIPPED_MS_MIN = 200
 """If the wall clock gains this much between two inputs, the monotonic clock has skipped a pause."""
 PLAY_SESSION_GAP_MS = 4 * 3_600_000
@@ -273,7 +275,7 @@ class RunObserver:
         if self._clock.jump_ms or not self._first or wall_ms > self._last[1] + PLAY_SESSION_GAP_MS:
             self._on_clock_change(mono_ms, wall_ms, self._clock.jump_ms)
         elif mono_ms - self._last[0] >= FREEZE_MS_MIN:
-            self._check_for_freeze(mono_ms, wall_ms)
+            self._check_for_freeze(mono_ms, wall_ms, arguments if kind == _RECEIVE else ())
         self._last, self._deadline_ms = (mono_ms, wall_ms), self._replica.deadline_ms
         if kind == _RECEIVE:
             self._round_frames.append((mono_ms, arguments))
@@ -316,14 +318,21 @@ class RunObserver:
             self.report.clock_jumps.append((began_ms, jump_ms))
             self._has_slept = True
 
-    def _check_for_freeze(self, mono_ms: int, wall_ms: int) -> None:
-        """Record the time since the last input if a timer is overdue or the clocks moved apart."""
+    def _check_for_freeze(
+        self, mono_ms: int, wall_ms: int, frames: Sequence[tuple[int, bytes]]
+    ) -> None:
+        """Record the time since the last input if the process seems not to have run.
+
+        The signs are clocks that moved apart, an overdue timer, or a backlog from several peers.
+        """
         last_mono_ms, last_wall_ms = self._last
         skipped_ms = (wall_ms - last_wall_ms) - (mono_ms - last_mono_ms)
         if skipped_ms >= SKIPPED_MS_MIN:
             since_ms = max(last_wall_ms, wall_ms - skipped_ms - CLOCK_JUMP_MS_MIN)
             self.report.freezes.append((since_ms, wall_ms))
-        elif self._deadline_ms is not None and mono_ms - self._deadline_ms >= FREEZE_MS_MIN:
+        elif (self._deadline_ms is not None and mono_ms - self._deadline_ms >= FREEZE_MS_MIN) or (
+            mono_ms - last_mono_ms >= BACKLOG_MS_MIN and len(dict(frames)) > 1
+        ):
             self.report.freezes.append((last_wall_ms, wall_ms))
 
     def _on_link_change(self, kind: int, arguments: Sequence[tuple[int, bytes]]) -> None:

@@ -10,8 +10,9 @@ from dataclasses import dataclass, field
 import pytest
 
 from consensus.protocol.messages import VoteKind
-from node.analysis.incidents import Kind
+from node.analysis.incidents import Kind, Table
 from node.analysis.periods import Period, subtract
+from node.analysis.stalls import find_stalls
 from node.analysis.summary import RecordingSummary, summarize, summary_to_dict
 from node.analysis.traffic import ReceivedBlock, Stamp, Traffic
 from node.recording.run_summary import STOPPED, NodeReport, NodeRun, Stall
@@ -238,3 +239,12 @@ def test_recording_that_was_copied_from_a_running_node_is_no_absence(session: Se
     session.stall([ANNA], (100_000, 110_000))
     assert [stall.is_table_wide for stall in session.summary().stalls] == [True]
     assert [stall.is_table_wide for stall in session.summary(live=DAN).stalls] == [False]
+
+
+def test_stall_is_not_the_stall_of_the_table_if_a_quorum_voted_meanwhile(session: Session) -> None:
+    session.stall([ANNA, BEN], (100_000, 110_000))
+    traffic = Traffic(signed={b"": Stamp(105_000, 0)})
+    traffic.views[0, 9].own_votes[VoteKind.FINALIZE] = 105_000
+    for recorded, is_table_wide in (({}, True), ({CARLA: traffic}, False)):
+        (stall,) = find_stalls(Table(session.reports, [False] * len(EVERYONE), recorded))
+        assert stall.is_table_wide == is_table_wide

@@ -10,7 +10,7 @@ from netsim.scenario.from_recording import scenario_from_recordings
 from netsim.scenario.schema import Crash, Pause, format_scenario
 from node.analysis.sources import find_sources
 from tests.netsim.test_cli import run_netsim
-from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand
+from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
 
 
 @pytest.mark.process
@@ -40,3 +40,17 @@ def test_recording_converts_to_a_runnable_scenario_with_its_faults(
     outcome, _ = simulate(scenario, 1)
     assert outcome.verdict == "ok"
     assert outcome.counters["bets_settled"] > 0
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize(
+    ("kind", "target"), [("partition", "groups = [[1], [0, 2, 3]]"), ("pause", "nodes = [1]")]
+)
+def test_long_outage_of_an_idle_node_in_the_core_tier_is_not_blamed_on_a_byzantine_leader(
+    kind: str, target: str, tmp_path: Path, log: LogCommand
+) -> None:
+    fault = f'[[fault]]\nkind = "{kind}"\nat = "3s"\nfor = "15s"\n{target}\n'
+    record_scenario(HEALTHY_SCENARIO.replace("9s", "20s").replace("300ms", "2s") + fault, tmp_path)
+    incidents = json.loads(log("--json", tmp_path)[1])["incidents"]
+    assert [(incident["kind"], incident["slots"]) for incident in incidents] == [(kind, [1])]
