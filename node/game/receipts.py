@@ -216,7 +216,7 @@ _MESSAGES: Mapping[int, str] = {
         "the table is at its limit of {} open games: join one, or wait for one to end"
     ),
     ReceiptCode.TOO_MANY_OWN_SESSIONS: "you are at your limit of {} open games: finish one first",
-    ReceiptCode.NO_SESSION: "game {} does not exist: it has ended or was never opened",
+    ReceiptCode.NO_SESSION: "game {} has ended or was never opened: sit down to join or open one",
     ReceiptCode.ALREADY_SEATED: "you already have a seat in this game: place a bet, or leave first",
     ReceiptCode.NOT_SEATED: "you have no seat in this game: sit down first",
     ReceiptCode.NO_MORE_BETS: "no more bets: the dice are out, so wait for the roll",
@@ -232,7 +232,7 @@ _MESSAGES: Mapping[int, str] = {
     ),
     ReceiptCode.TOO_MANY_BETS: "you can have at most {} bets up at once: take one down first",
     ReceiptCode.NO_BET: "you don't have that bet up: check your bets",
-    ReceiptCode.EXCEEDS_STAKE: "you can't take down {0} chips: the bet is only {1}",
+    ReceiptCode.EXCEEDS_STAKE: "you can't take down {0} chips from that bet: choose 1 to {1}",
     ReceiptCode.INVALID_CALL: "{} is not a valid call: use 1 (on), 2 (off) or 0 (table default)",
     ReceiptCode.NOT_SHOOTER: "player {} is the shooter: wait for your turn",
     ReceiptCode.SHOOTER_NEEDS_BET: "you can't roll yet: the shooter needs {needs} first",

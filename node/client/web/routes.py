@@ -106,6 +106,10 @@ class BaseServer(ABC):
         """Serve an API route, whatever the Host and Origin headers are."""
         viewer_key = self.viewer_key(request)
         if viewer_key is None:
+            if "authorization" not in request.headers:
+                return error_response(
+                    401, "send `Authorization: Bearer TOKEN`; TOKEN follows # in the link"
+                )
             return error_response(
                 401, "this link has expired: start BitCraps again to get a new one"
             )

@@ -29,6 +29,15 @@ def test_openapi_document_matches_served_types(*, rewrite: bool) -> None:
 
 
 @pytest.mark.process
+def test_request_without_a_token_is_told_how_to_send_one(address: str) -> None:
+    with pytest.raises(HTTPError) as raised:
+        urlopen(f"{address.partition('#')[0]}api/v1/table")
+    with raised.value as response:
+        assert response.code == 401
+        assert "Authorization: Bearer" in json.load(response)["error"]
+
+
+@pytest.mark.process
 def test_example_bot_in_api_docs_plays_a_game(address: str) -> None:
     text = (DOCS / "api.md").read_text(encoding="utf-8")
     match = re.search(r"<!-- example bot -->\n```python\n(.*?)```", text, re.DOTALL)
