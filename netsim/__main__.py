@@ -525,7 +525,8 @@ def _print_sweep(results: Sweep, saved_to: str, *, as_json: bool) -> None:
     counters = ", ".join(
         f"{name} {count:,}" for name, count in summary["counters"].items() if count
     )
-    click.echo(f"  {counters}")
+    if counters:
+        click.echo(f"  {counters}")
     for strategy, dice in summary["dice"].items():
         if dice["rolls"]:
             click.echo(f"  {_format_dice(strategy, dice)}")
@@ -538,7 +539,10 @@ def _print_sweep(results: Sweep, saved_to: str, *, as_json: bool) -> None:
             f"    {failure['token']}"
         )
     for seed in summary["mismatches"][:PRINTED_FAILURES_MAX]:
-        click.echo(f"  seed {seed}: two processes produced different digests")
+        click.echo(
+            f"  seed {seed}: two processes produced different digests; look for unseeded "
+            "randomness, iteration over a set, or state that outlives a run"
+        )
     if saved_to:
         click.echo(f"  saved in {saved_to}")
 
@@ -623,7 +627,8 @@ def _print_outcome(outcome: Outcome, *, as_json: bool, extra: dict[str, Any]) ->
     counters = ", ".join(
         f"{name} {count:,}" for name, count in sorted(outcome.counters.items()) if count
     )
-    click.echo(f"  {counters}")
+    if counters:
+        click.echo(f"  {counters}")
     for missing in outcome.missing:
         click.echo(f"  inconclusive, missing: {missing}")
     for violation in outcome.violations[:PRINTED_FAILURES_MAX]:

@@ -68,9 +68,12 @@ def simulate(scenario: Scenario, seed: int) -> Outcome:
     patches the clocks of its process, so run only one at a time in each process.
 
     Raises:
+        TypeError: `scenario` is not the result of `load_scenario` or `parse_scenario`.
         ValueError: The seed is not between 0 and 2**63 - 1.
         OperatorError: This operating system cannot run the scenario's tier.
     """
+    if not isinstance(scenario, Scenario):
+        raise TypeError(f"simulate needs a loaded scenario; pass load_scenario({scenario!r:.80})")
     if not 0 <= seed <= schema.SEED_MAX:
         raise ValueError(f"the seed {seed} is not between 0 and {schema.SEED_MAX}")
     return runner.simulate(scenario, seed)[0]

@@ -129,8 +129,14 @@ class Adversary:
 
     # Helpers for strategies.
 
-    def vote(self, kind: VoteKind, view: int, voted_hash: bytes) -> bytes:
-        """Return a VOTE frame signed by this validator."""
+    def vote(self, kind: VoteKind, view: int, voted_hash: bytes = NO_DIGEST) -> bytes:
+        """Return a VOTE frame signed by this validator. Omit the block hash for a nullify vote.
+
+        Raises:
+            ValueError: The hash has the wrong length, so no peer could decode the vote.
+        """
+        if len(voted_hash) != len(NO_DIGEST):
+            raise ValueError(f"a block hash has {len(NO_DIGEST)} bytes, not {len(voted_hash)}")
         payload = vote_payload(kind, self.context.epoch(), view, voted_hash)
         envelope = sign_envelope(self.context.key, Domain.VOTE, self.context.chain_id, payload)
         return frame(FrameType.VOTE, envelope)

@@ -8,6 +8,7 @@ executed again for each run, so that its global variables cannot carry state bet
 # ruff: noqa: ANN401
 # A plug-in's code can define and return anything.
 
+import ast
 import re
 import sys
 import traceback
@@ -69,6 +70,23 @@ def parse_with_sources(text: str, sources: Mapping[str, str]) -> Scenario:
     return replace(parse_scenario(text), plugins=plugins)
 
 
+def class_summaries(scenario: Scenario) -> dict[str, str]:
+    """Return the first paragraph of each plug-in class's docstring, by the class's registered name.
+
+    The plug-ins are parsed, but not executed.
+    """
+    return {
+        _registered_name(statement.name): " ".join(docstring.partition("\n\n")[0].split())
+        for source in plugin_sources(scenario).values()
+        for statement in ast.parse(source).body
+        if isinstance(statement, ast.ClassDef) and (docstring := ast.get_docstring(statement))
+    }
+
+
+def _registered_name(class_name: str) -> str:
+    return _WORD_START.sub("-", class_name).lower()
+
+
 @contextmanager
 def activate_plugins(scenario: Scenario, text: str = "", source: str = "") -> Iterator[Registry]:
     """Execute a scenario's plug-ins and yield the registry. Their patches are undone on exit.
@@ -111,7 +129,7 @@ def _load(plugin: PluginFile, registry: Registry, patcher: Patcher) -> None:
 
 def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> None:
     """Register a class as `kebab-case` if it is a strategy, an invariant or a behavior."""
-    name = _WORD_START.sub("-", kind.__name__).lower()
+    name = _registered_name(kind.__name__)
     base: type[Any]
     entries: dict[str, type[Any]]
     if issubclass(kind, Invariant):

@@ -91,6 +91,7 @@ def _read_report(directory: Path) -> Report:
             raise ValueError(f"{EVENTS_FILE} has an event at the negative time {event.ms}")
         if table in traces:
             traces[table].append(event)
+    options = "".join(f" --plugin {plugin.name}" for plugin in scenario.plugins)
     return Report(
         title=f"{outcome.name}, seed {outcome.seed}",
         description=scenario.description,
@@ -101,10 +102,10 @@ def _read_report(directory: Path) -> Report:
             table: _table_report(scenario, table, events, traffic.get(table, MessageStatistics()))
             for table, events in traces.items()
         },
-        violations=[_explain(violation) for violation in outcome.violations],
+        violations=[_explain(violation, outcome) for violation in outcome.violations],
         missing=[f"missing: {text}" for text in outcome.missing],
         notes=[outcome.note] if outcome.note else [],
-        command=f"netsim replay {outcome.token}",
+        command=f"netsim replay {outcome.token}{options}",
     )
 
 
@@ -116,10 +117,11 @@ def _facts(scenario: s.Scenario, outcome: Outcome) -> Iterator[tuple[str, str]]:
             yield f"{count:,}", label
 
 
-def _explain(violation: Violation) -> ShownViolation:
+def _explain(violation: Violation, outcome: Outcome) -> ShownViolation:
     rule, text = violation.rule, violation.text
     nodes = sorted({int(node) for node in re.findall(r"(?:host|node) (\d{1,5})\b", text)})
-    return ShownViolation(rule, RULES.get(rule, ""), text, violation.table, violation.at_ms, nodes)
+    explanation = RULES.get(rule) or outcome.explanations.get(rule, "")
+    return ShownViolation(rule, explanation, text, violation.table, violation.at_ms, nodes)
 
 
 def _table_report(

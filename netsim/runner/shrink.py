@@ -4,15 +4,16 @@ A resolved scenario lists its faults explicitly, so any subset is another scenar
 changes the timing of all later events, so each candidate is tried with several seeds.
 """
 
+import dataclasses
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 
 from msgspec.structs import replace
 
 from netsim.model.distributions import Duration, DurationDistribution
-from netsim.runner.simulate import simulate
+from netsim.runner.simulate import make_token, simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import (
+    ExpectSection,
     LinkSection,
     Scenario,
     ScenarioError,
@@ -27,7 +28,7 @@ RUNS_MAX = 400
 """Default limit on trial runs. At the limit, the smallest failing run so far is returned."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclasses.dataclass(frozen=True, slots=True)
 class ShrinkResult:
     """The smallest failing run found, and the number of trial runs that the search used."""
 
@@ -100,7 +101,19 @@ def shrink(
     _reduce(search, "fault")
     _reduce(search, "operation")
     scenario, seed, outcome = search.best
-    return ShrinkResult(replace(scenario, seed=seed), seed, outcome, runs_max - search.runs_left)
+    scenario = replace(scenario, seed=seed, expect=_met_expectations(scenario.expect, outcome))
+    outcome = dataclasses.replace(outcome, token=make_token(scenario, seed, outcome.digest))
+    return ShrinkResult(scenario, seed, outcome, runs_max - search.runs_left)
+
+
+def _met_expectations(expect: ExpectSection, outcome: Outcome) -> ExpectSection:
+    """Lower `expect` to what the shrunk run covered, so that it can pass once the bug is fixed."""
+    counters = outcome.counters
+    return ExpectSection(
+        bets=min(expect.bets, counters.get("bets_settled", 0)),
+        rolls=min(expect.rolls, counters.get("rolls", 0)),
+        counters=tuple(name for name in expect.counters if counters.get(name)),
+    )
 
 
 def _reduce(search: _Shrinker, section: str) -> None:

@@ -20,7 +20,7 @@ from netsim.runner.parallel import (
     can_run_in_parallel,
     run_sequentially,
 )
-from netsim.runner.plugins import activate_plugins, plugin_sources
+from netsim.runner.plugins import activate_plugins, class_summaries, plugin_sources
 from netsim.scenario.replay_token import encode_scenario
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario, format_scenario
@@ -181,6 +181,7 @@ def _build_outcome(run: Run, result: RunResult, wall_seconds: float) -> Outcome:
     missing += result.missing
     if not result.done:
         missing.append("the end of the run")
+    summaries = class_summaries(run.scenario) if result.violations else {}
     return Outcome(
         name=run.resolved.name,
         seed=run.seed,
@@ -188,6 +189,7 @@ def _build_outcome(run: Run, result: RunResult, wall_seconds: float) -> Outcome:
         digest=result.digest,
         token=make_token(run.scenario, run.seed, result.digest),
         violations=result.violations,
+        explanations={v.rule: summaries[v.rule] for v in result.violations if v.rule in summaries},
         events=result.events,
         sim_seconds=result.sim_seconds,
         wall_seconds=wall_seconds,

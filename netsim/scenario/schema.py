@@ -672,7 +672,8 @@ class Scenario(_Section, frozen=True):
             process per node (`process`).
         duration: The time for which the players play and faults occur.
         signatures: What the core tier uses: fast keyed hashes (`fake`), real signatures
-            (`ed25519`), or real signatures with cached results (`cached`).
+            (`ed25519`), or real signatures with cached results (`cached`). Other tiers reject
+            this key, and always use real signatures.
         plugins: The names of the plug-in files without which the scenario must not run. Naming a
             file does not load it; only the option `--plugin` does.
     """
@@ -767,6 +768,10 @@ def parse_scenario(text: str, source: str = "scenario") -> Scenario:
         raise ScenarioError(format_error(text, source, path, reason)) from None
     for path, reason in validate_scenario(scenario):
         raise ScenarioError(format_error(text, source, path, reason))
+    # Not even the default applies to the other tiers, so the presence of the key is checked.
+    if "signatures" in data and scenario.tier != "core":
+        reason = "signatures needs tier core; complete nodes always use Ed25519"
+        raise ScenarioError(format_error(text, source, "$.signatures", reason))
     return scenario
 
 
@@ -961,6 +966,10 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield "$.nodes.newcomers", "newcomers need tier core"
     if scenario.clocks.drift_ppm:
         yield "$.clocks.drift_ppm", "clock drift needs tier core"
+    if scenario.nodes.message_costs:
+        yield "$.nodes.message_costs", "message_costs needs tier core"
+    if scenario.workload.bank != WorkloadSection().bank:
+        yield "$.workload.bank", "bank needs tier core"
     if scenario.workload.kind == "bets-only":
         yield "$.workload.kind", "workload bets-only needs tier core"
     if tier == "process":

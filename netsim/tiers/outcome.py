@@ -114,6 +114,8 @@ class Outcome:
     """A caveat about reproducibility; empty if a replay repeats the run exactly."""
     dice: Sums = field(default_factory=dict)
     """Roll counts and bet results per Byzantine strategy (see `netsim.checkers.house_edge`)."""
+    explanations: Mapping[str, str] = field(default_factory=dict)
+    """The docstring summary of each violated plug-in invariant that has one, by rule."""
 
     @property
     def roll_counts(self) -> Sequence[int]:
@@ -149,4 +151,5 @@ class Outcome:
             "missing": list(self.missing),
             "note": self.note,
             "dice": self.dice,
+            "explanations": dict(self.explanations),
         }

@@ -70,7 +70,7 @@ def test_guide_finds_replays_and_shrinks_a_planted_bug(netsim: Netsim) -> None:
     passing, _, failing, replay, shrink = COMMANDS
     code, out = netsim(failing)
     assert code == 1
-    assert re.search(r"prompt-conviction: node \d .* \(checks.py, line 14\)", out)
+    assert re.search(r"prompt-conviction: node \d .* \(checks.py, line 16\)", out)
     token = out.split()[-1]
     assert netsim(replay.replace("TOKEN", token))[0] == 1
     code, out = netsim(shrink.replace("TOKEN", token))
@@ -123,6 +123,50 @@ def test_token_needs_its_plugins_unchanged_except_for_line_endings(netsim: Netsi
             code, out = netsim(f"{command} {token} {option}")
             assert code == EXIT_USAGE
             assert reason in out
+
+
+@pytest.mark.simulation
+def test_shrunk_scenario_expects_only_what_it_covers(netsim: Netsim) -> None:
+    faults = 'fault = [{kind = "pause", at = "10ms", for = "10ms"}]\n'
+    text = f'{SHORT}{faults}expect = {{counters = ["pauses"], bets = 99, rolls = 99}}'
+    token = run_briefly(text, FAILS_AT_ONCE).token
+    shrunk = json.loads(netsim(f"shrink {token} --runs-max 2 --json --plugin own.py")[1])
+    assert shrunk["faults"] == 0
+    rerun = json.loads(netsim(f"run {shrunk['file']} --json --plugin own.py")[1])
+    assert rerun["token"] == shrunk["token"]
+    write_plugin("")  # The bug is fixed.
+    assert netsim(f"run {shrunk['file']} --plugin own.py")[0] == 0
+
+
+@pytest.mark.simulation
+def test_report_has_the_docstring_and_a_replay_command_that_works(netsim: Netsim) -> None:
+    documented = FAILS_AT_ONCE.replace(":\n", ':\n    """Blocks are\n    bad.\n\n    Why."""\n', 1)
+    plugins = f"--plugin {write_plugin(documented)} --plugin players.py"
+    directory = json.loads(netsim(f"run short.toml --seed 1 --json {plugins}")[1])["run"]
+    html = Path(netsim(f"report {directory}")[1].strip()).read_text("utf-8")
+    assert '"Blocks are bad."' in html
+    (command,) = re.findall(r'"netsim (replay [^"]+)"', html)
+    assert netsim(command)[0] == 1
+
+
+def test_simulate_explains_that_a_name_is_not_a_scenario() -> None:
+    with pytest.raises(TypeError, match=r"load_scenario\('party'\)"):
+        simulate("party", 1)  # type: ignore[arg-type]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_nullify_vote_needs_no_hash() -> None:
+    code = """
+class Mine(Strategy):
+    def on_send(self, adversary, send):
+        vote = read_vote(send.frame)
+        if vote is None or vote.kind != VoteKind.FINALIZE:
+            return [send]
+        return [send, Send(None, adversary.vote(VoteKind.NULLIFY, vote.view))]
+"""
+    outcome = simulate(parse_scenario(ATTACKED, [write_plugin(code)]), 1)
+    assert outcome.counters["convicted_for_votes"] == 1
 
 
 @pytest.mark.simulation
@@ -221,6 +265,7 @@ class Count(Invariant):
         (ATTACKED, "Strategy", "on_send(*_): pass", "returned None, but must return a list"),
         (ATTACKED, "Strategy", "on_send(*_): yield Send(9, b'x')", "is not a Send"),
         (ATTACKED, "Strategy", "on_receive(*_): yield Send(0, b'')", "is not a Send"),
+        (ATTACKED, "Strategy", "on_send(_, a, s): a.vote(2, 1, b'')", "32 bytes, not 0"),
         (PLAYED, "Behavior", "next_operations(*_): return ['roll']", "'roll' is not an operation"),
     ],
 )

@@ -179,6 +179,22 @@ def test_scripted_operation_with_invalid_node_time_command_or_tier_is_rejected()
             parse_scenario(text.replace(old, new))
 
 
+@pytest.mark.parametrize("tier", ["node", "process"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        'signatures = "fake"',
+        'signatures = "cached"',
+        "[workload]\nbank = 500",
+        "[nodes]\nmessage_costs = true",
+    ],
+)
+def test_key_that_only_the_core_tier_uses_is_rejected_by_the_others(tier: str, line: str) -> None:
+    parse_scenario(f'name = "x"\n{line}')
+    with pytest.raises(ScenarioError, match=rf"line [34]: {line.split()[-3]} needs tier core"):
+        parse_scenario(f'name = "x"\ntier = "{tier}"\n{line}')
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("name", list_builtin_scenarios())
 def test_every_built_in_scenario_loads_and_resolves_to_valid_scenario(name: str) -> None:
