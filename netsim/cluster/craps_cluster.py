@@ -339,6 +339,10 @@ class CrapsCluster:
     def _observe(self, host: int, effect: object) -> None:
         if isinstance(effect, Persist) and SealLogged in map(type, effect.records):
             self._register_epoch(self.replicas[host])
+        if self.on_record is not None and isinstance(effect, Persist):
+            replica, write_us = self.replicas[host], self.network.hosts[host].write_us
+            if isinstance(replica, RecordedReplica):
+                replica.tape.record_sync(self.network.clock(host), write_us // 1_000)
         self.invariants.observe(host, effect)
         if isinstance(effect, _ROUTINE_EFFECTS):  # the common case
             return

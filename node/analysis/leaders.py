@@ -84,6 +84,8 @@ def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator
             f"in {count:,} view{'s' * (count != 1)} it {failure.value}"
             for failure, count in counts.most_common()
         )
+        if counts.keys() == {_Failure.WITHHELD} and leader not in table.traffic:
+            details += "; its recording would show whether its clock was set back instead"
         name, seen_by = table.name(leader), table.join(witnesses)
         if len(witnesses) >= WITNESSES_MIN:
             text = f"{name}'s node misbehaved as leader, as recorded by {seen_by}: {details}"
@@ -220,7 +222,8 @@ class _Witness(NamedTuple):
         # A node enters a view when it votes to finalize the previous one.
         entered_ms = self._log(-1).own_votes.get(VoteKind.FINALIZE)
         due_ms = self._log().own_votes.get(VoteKind.NULLIFY, block.ms)
-        if entered_ms is not None and block.action_ms is not None:
+        # If the view did not time out, the block's actions may have been rate limited.
+        if due_ms < block.ms and entered_ms is not None and block.action_ms is not None:
             due_ms = min(due_ms, max(entered_ms, block.action_ms))
         if block.ms - due_ms > allowed_ms:
             return _Failure.DELAYED

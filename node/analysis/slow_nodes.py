@@ -13,6 +13,7 @@ from statistics import median_low
 from typing import NamedTuple, TypeVar
 
 from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.periods import group_overlapping
 from node.analysis.time_format import format_duration
 from node.analysis.traffic import Traffic
 from node.recording.entries import TIME_MS_MAX
@@ -97,11 +98,13 @@ class _Transit(NamedTuple):
         arrived_ms: When it or a later vote arrived, or else the link closed, on the receiver's
             clock. A link delivers in order, so it does not explain a wait beyond that time.
         delay_ms: The time between them, without slow writes at either end.
+        is_in_order: True if the vote itself arrived, and no later one did before it.
     """
 
     sent_ms: int
     arrived_ms: int
     delay_ms: int
+    is_in_order: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +137,9 @@ def find_slow_links(table: Table) -> Iterator[Incident]:
     nodes = table.traffic
     fastest_ms = _fastest_votes(nodes)
     transits = {route: _transits(nodes, route, fastest_ms) for route in permutations(nodes, 2)}
-    delays = sorted(transit.delay_ms for route in transits.values() for transit in route)
+    delays = sorted(
+        median_low(transit.delay_ms for transit in route) for route in transits.values() if route
+    )
     if not delays:
         return
     # One slow node affects up to two thirds of the routes, at a table of three.
@@ -144,12 +149,15 @@ def find_slow_links(table: Table) -> Iterator[Incident]:
         period
         for route, route_transits in transits.items()
         for period in _late_periods(route, route_transits, nodes[route[1]], late_ms)
-        if period.is_steady or period.is_congested
+        if (period.is_steady or period.is_congested)
+        # A node that mostly waits for its disk also falls behind with sending and receiving.
+        and all(
+            2 * nodes[slot].blocked_ms(period.start_ms, period.end_ms)
+            < period.end_ms - period.start_ms
+            for slot in route
+        )
     ]
-    for together in split_where(
-        sorted(slow, key=lambda period: period.start_ms),
-        lambda group, period: period.start_ms > max(other.end_ms for other in group),
-    ):
+    for together in group_overlapping(slow, lambda period: (period.start_ms, period.end_ms)):
         yield from _attribute(table, together, usual_ms)
 
 
@@ -193,7 +201,9 @@ def _transits(
                 arrived_ms = max(source_end_ms, target.last_frame_ms(sender, arrived_ms))
             blocked_ms = source.blocked_ms(sent.ms, arrived_ms - lead_ms)
             blocked_ms += target.blocked_ms(sent_ms, arrived_ms)
-            transits.append(_Transit(sent.ms, arrived_ms, arrived_ms - sent_ms - blocked_ms))
+            delay_ms = arrived_ms - sent_ms - blocked_ms
+            is_in_order = arrived is not None and arrived.ms == arrived_ms
+            transits.append(_Transit(sent.ms, arrived_ms, delay_ms, is_in_order))
     return transits[::-1]
 
 
@@ -203,17 +213,17 @@ def _late_periods(
     """Yield each period in which most votes on a route were late, for whatever reason."""
     late = [index for index, transit in enumerate(transits) if transit.delay_ms >= late_ms]
     for indices in split_where(late, lambda group, index: index - group[-1] > TIMELY_VOTES_MAX):
-        if 2 * len(indices) <= indices[-1] - indices[0]:
-            continue
         votes = [transits[index] for index in indices]
-        bursts = split_where(
-            (vote.arrived_ms for vote in votes), lambda burst, ms: ms - burst[0] > BURST_MS
-        )
+        arrivals_ms = [vote.arrived_ms for vote in votes if vote.is_in_order]
+        # If no late vote arrived in order, the sender may have withheld them.
+        if not arrivals_ms or 2 * len(indices) <= indices[-1] - indices[0]:
+            continue
+        bursts = split_where(arrivals_ms, lambda burst, ms: ms - burst[0] > BURST_MS)
         is_congested = any(
             receiver.has_frames_from(route[0], ms - delay_ms + late_ms, ms - RECOVERY_MS)
-            for _, ms, delay_ms in votes
+            for _, ms, delay_ms, _ in votes
         )
-        is_steady = len(bursts) >= LATE_BURSTS_MIN and bursts[-1][0] - bursts[1][0] >= RECOVERY_MS
+        is_steady = len(bursts) >= LATE_BURSTS_MIN and bursts[-1][0] - bursts[0][0] >= RECOVERY_MS
         yield _SlowRoute(route, votes, is_steady, is_congested)
 
 

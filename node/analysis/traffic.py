@@ -177,7 +177,7 @@ class _TrafficReader:
                 self._linked_ms[value] = self._now.ms
             elif entry.kind == InputKind.PEER_DOWN:
                 self._close_link(value)
-            elif entry.kind == InputKind.SLOW_SYNC and self._now.ms + value < TIME_MS_MAX:
+            elif entry.kind == InputKind.SLOW_SYNC:
                 self._on_slow_sync(value)
         for result in entry.results:
             match result:
@@ -209,7 +209,7 @@ class _TrafficReader:
         syncs = self.traffic.slow_syncs
         # All writes of one step are dated at the start of that step.
         start_ms = max(self._now.ms, syncs[-1][1]) if syncs else self._now.ms
-        syncs.append((start_ms, start_ms + duration_ms))
+        syncs.append((start_ms, min(start_ms + duration_ms, TIME_MS_MAX)))
 
     def _on_signed(self, message: bytes, signature: bytes) -> None:
         if message.startswith(bytes((Domain.VOTE,))):
@@ -241,6 +241,8 @@ class _TrafficReader:
         blocks = self.traffic.views[header.epoch, header.view].blocks
         if peer not in blocks:
             blocks[peer] = self._read_block(header.height, proposal.body)
+        if isinstance(proposal, Proposal):
+            self.traffic.received[peer].setdefault(proposal.vote[-SIGNATURE_BYTES:], self._now)
         headers = blocks[peer].headers
         headers[proposal.header] = isinstance(proposal, Proposal) or headers.get(
             proposal.header, False

@@ -11,7 +11,12 @@ from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.slow_nodes import find_slow_disks, find_slow_links
 from node.analysis.traffic import Stamp, Traffic
 from node.recording.run_summary import NodeReport, NodeRun
-from tests.node.analysis.recordings import LogCommand, record_full_nodes
+from tests.node.analysis.recordings import (
+    HEALTHY_SCENARIO,
+    LogCommand,
+    record_full_nodes,
+    record_scenario,
+)
 
 NAMES = ("anna", "ben", "carla", "dan")
 ANNA, BEN = 0, 1
@@ -130,3 +135,12 @@ def test_summary_names_an_uplink_of_32_kbit_per_second_and_none_of_the_other_nod
     own_view = log(tmp_path / "0-0")[1]
     assert "so its own link may be slow" in own_view
     assert "waiting for player" not in own_view
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_slow_disk_is_named_and_its_writes_are_listed(tmp_path: Path, log: LogCommand) -> None:
+    fault = '[[fault]]\nkind = "slow-host"\nat = "1s"\nfor = "5s"\ncpu = "0ms"\nwrite = "400ms"\n'
+    record_scenario(HEALTHY_SCENARIO.replace("9s", "6s") + fault + "nodes = [3]", tmp_path)
+    assert log.incidents(tmp_path) == [("slow-disk", ["player 3"])]
+    assert "the disk took 400 ms" in log("show", tmp_path / "node-3", "--kind", "slow-sync")[1]
