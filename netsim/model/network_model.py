@@ -268,6 +268,10 @@ class NetworkModel:
             sent_us = self._apply_delays(pair, now_us, sent_us)
         return self._deliveries(pair, sent_us, route_us, hops)
 
+    def queue_free_us(self, a: int, b: int) -> int:
+        """Return when the uplink of `a` and the downlink of `b` have sent all queued payloads."""
+        return max(self._uplink_free_us[a], self._downlink_free_us[b])
+
     def retry_us(self) -> int:
         """Return a random delay after which a stream resubmits a rejected segment.
 

@@ -24,6 +24,12 @@ LOOPBACK = "127.0.0.1"
 SEGMENT_BYTES = 16 << 10
 SEGMENTS_MAX = 16
 """Limit on segments in flight per direction of a connection. At the limit, reading pauses."""
+QUEUE_US_MAX, PACKET_BYTES = 500_000, 1_400
+"""While a bandwidth limit queues data for longer than this, a proxy reads one packet at a time.
+
+A segment's arrival time is fixed when it is read. The rest of a backlog therefore waits in the
+socket, where the end of the limit or a partition still affects it.
+"""
 UNDETECTED_BYTES_MAX = 256 << 10
 """A node that accepts this many bytes after a flipped bit has failed to detect it.
 
@@ -169,13 +175,21 @@ class Proxies:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._deliver, connection, sink, receive_channel, (a, b))
             async with send_channel:
-                while data := await source.receive_some(SEGMENT_BYTES):
+                while data := await source.receive_some(await self._wait_for_queue(a, b)):
                     arrival, mutation = await self._schedule_segment(a, b, data)
                     flipped = mutation is Integrity.CORRUPT
                     if flipped:
                         middle = len(data) // 2
                         data = data[:middle] + bytes((data[middle] ^ 1,)) + data[middle + 1 :]
                     await send_channel.send((arrival, data, flipped))
+
+    async def _wait_for_queue(self, a: int, b: int) -> int:
+        """Wait until a link's queue is short, and return the number of bytes to read next."""
+        excess_us = self.model.queue_free_us(a, b) - self.now_us - QUEUE_US_MAX
+        if excess_us <= 0:
+            return SEGMENT_BYTES
+        await trio.sleep(excess_us / US_PER_S)
+        return PACKET_BYTES
 
     async def _deliver(
         self,

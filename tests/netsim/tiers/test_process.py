@@ -18,7 +18,7 @@ import trio
 
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.store_consistency import StoreChecker, check_summary, verify_data_dir
-from netsim.model.network_model import Links, NetworkModel
+from netsim.model.network_model import Links, NetworkModel, Rates
 from netsim.model.trace import Trace
 from netsim.runner.report import write_report
 from netsim.scenario.schema import ScenarioError, parse_scenario
@@ -198,6 +198,18 @@ async def receive_exactly(stream: trio.SocketStream, count: int) -> bytes:
         assert chunk, f"the stream ended after {len(data)} bytes"
         data += chunk
     return data
+
+
+async def test_proxy_does_not_schedule_a_backlog_behind_a_bandwidth_limit() -> None:
+    async with proxied_pair() as pair, pair.connected() as (a, b):
+        model = pair.proxies.model
+        model.set_rates([0], Rates(up=4_000, down=0, queue=1 << 20))
+        await a.send_all(bytes(2_400))
+        while not model.queue_free_us(0, 1):
+            await trio.lowlevel.checkpoint()
+        await a.send_all(bytes(40_000))
+        await receive_exactly(b, 2_400)
+        assert model.queue_free_us(0, 1) - pair.proxies.now_us < 2_000_000
 
 
 async def test_proxy_holds_data_in_blocked_direction_until_link_is_unblocked() -> None:
