@@ -30,7 +30,10 @@ FAILED_TURNS_MIN, RECENT_TURNS = 3, 5
 GOOD_TURNS_MAX = 4
 """This many of a leader's views in a row without a failure end an incident."""
 EXCUSE_MS = 30_000
-"""Another fault of the leader may have begun this long before the recordings first show it."""
+"""Another fault of the leader can affect it this long before and after the recordings show it.
+
+For example, a clock that is set right again disturbs the node until it has measured its peers anew.
+"""
 WITNESSES_MIN = 2
 """The recordings that must agree before a leader is named. A single one may be the liar's."""
 
@@ -100,7 +103,8 @@ def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator
 
 def _is_excused(leader: int, turn: _Turn, faults: Sequence[Incident]) -> bool:
     return turn.failure not in _CONCLUSIVE and any(
-        leader in fault.nodes and fault.start_ms - EXCUSE_MS <= turn.ms <= (fault.end_ms or turn.ms)
+        leader in fault.nodes
+        and fault.start_ms - EXCUSE_MS <= turn.ms <= (fault.end_ms or turn.ms) + EXCUSE_MS
         for fault in faults
     )
 

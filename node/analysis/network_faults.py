@@ -333,6 +333,8 @@ def _partition(
         for side in witnesses
     ):
         text += "; a side sent no vote meanwhile, so only one direction may have failed"
+    elif bridging and longest.has_closed:
+        text += "; a link can also close because only one direction failed"
     # Name only the sides that cannot be the largest, wherever the unplaced validators were.
     nodes = sorted(
         slot
