@@ -11,7 +11,20 @@ from netsim.model.host import WALL_MS_START
 from netsim.scenario.schema import parse_scenario
 from node.analysis.incidents import Kind
 
-CASES = [(NO_FAULT, 1)]
+CASES = [
+    (NO_FAULT, 1),
+    ("crash", 2),
+    ("pause", 23),
+    ("partition", 14),
+    ("one-way-loss", 17),
+    ("slow-link", 5),
+    ("slow-disk", 17),
+    ("clock-skew", 2),
+    ("byzantine-leader", 15),
+    ("crash+clock-skew", 8),
+    ("slow-disk+partition", 20),
+]
+"""The seeds draw small tables at a slow pace, which are cheap to simulate."""
 
 
 @pytest.mark.slow
@@ -26,6 +39,25 @@ def test_summary_names_the_injected_faults_and_blames_no_healthy_node(
     assert name != NO_FAULT or not (complete.truth.has_delayed_play or complete.unknowns)
     for score in partial:
         assert not score.blames_healthy_node, score.describe()
+
+
+@pytest.mark.long
+@pytest.mark.simulation
+def test_95_percent_of_the_single_faults_that_delayed_play_are_named(tmp_path: Path) -> None:
+    scores = [
+        score
+        for seed in range(1_000, 1_005)
+        for kind in FAULT_KINDS
+        for score in score_case(str(kind), seed, tmp_path)
+    ]
+    wrong = "\n".join(score.describe() for score in scores if not score.is_correct)
+    named = [
+        score.is_named
+        for score in scores
+        if score.scope is Scope.ALL and score.truth.has_delayed_play
+    ]
+    assert sum(named) >= 0.95 * len(named), wrong
+    assert not any(score.blames_healthy_node for score in scores), wrong
 
 
 def test_every_kind_and_pair_of_faults_gives_a_valid_scenario_that_outlasts_them() -> None:
