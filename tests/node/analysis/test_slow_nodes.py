@@ -80,9 +80,9 @@ def test_link_that_delivers_one_late_vote_and_then_nothing_is_slow() -> None:
 @pytest.mark.parametrize(
     "arrival_from_anna",
     [
-        pytest.param(lambda ms: END_MS + (ms - START_MS) // 15, id="outage-that-drains-in-1.3-s"),
+        pytest.param(lambda ms: max(ms, 24_000 + ms // 10), id="outage-that-drains-in-1.7-s"),
         pytest.param(lambda _ms: None, id="all-votes-lost"),
-        pytest.param(lambda ms: ms + 400 * (ms % 1_000 == 0), id="every-fourth-vote-retransmitted"),
+        pytest.param(lambda ms: ms + 200 * (ms % 1_000 == 0), id="every-fourth-vote-retransmitted"),
         pytest.param(lambda ms: ms + 5_000 * (ms == START_MS), id="one-vote-held-back"),
     ],
 )
