@@ -398,9 +398,12 @@ function drawTraffic() {
 
 // The timeline, with one lane per node.
 
+/** Rows of labels above the lanes: enough for two faults and the stall that they cause. */
+const PERIOD_ROWS = 3;
+
 function drawLanes() {
   const lane = Math.max(15, Math.min(44, 620 / table.names.length));
-  const top = table.periods.length ? 66 : 34;
+  const top = 34 + (table.periods.length && PERIOD_ROWS * 16);
   const base = startPlot("lanes", top + table.names.length * lane + 8, from, until);
   const plot = { ...base, top, lane, y: (node) => top + (node + 0.5) * lane };
   const { g, y, width, height } = plot;
@@ -445,7 +448,7 @@ function drawPeriods({ g, x, y, top, lane, height }) {
   const periods = table.periods.filter(
     ({ start_ms, end_ms }) => end_ms >= from && start_ms <= until,
   );
-  const rows = assignRows(periods, 2, (until - from) / 200);
+  const rows = assignRows(periods, PERIOD_ROWS, (until - from) / 200);
   for (const [i, period] of periods.entries()) {
     const [color, text] = [periodColor(period.kind), describePeriod(period)];
     shade(color, period.start_ms, period.end_ms, period.nodes);

@@ -22,7 +22,7 @@ from node.errors import OperatorError
 from node.recording.clock_log import SteadyClock
 from node.recording.entries import Entry, Input, RunStart
 from node.recording.playback import Playback
-from node.recording.ring_buffer import RING_DIR, Gap, RingReader, ring_files
+from node.recording.ring_buffer import RING_DIR, Gap, RingReader, read_entries, ring_files
 from node.recording.run_summary import (
     LOST,
     PLAY_SESSION_GAP_MS,
@@ -78,6 +78,12 @@ class Recording:
     def files(self) -> list[Path]:
         """The recording's current files, oldest first."""
         return ring_files(self.data_dir / RING_DIR)
+
+    @cached_property
+    def chain_id(self) -> bytes | None:
+        """The chain id of the recorded table, or None if no run has a readable start."""
+        starts = (entry for entry in read_entries(self.files) if isinstance(entry, RunStart))
+        return next((start.chain_id for start in starts), None)
 
     @cached_property
     def _runs(self) -> list[TimedRun]:
@@ -150,9 +156,18 @@ def find_sources(paths: Sequence[Path]) -> list[Recording]:
     A data directory stands for its current table. A table directory can be given in its place.
 
     Raises:
-        OperatorError: One of the paths contains no recording.
+        OperatorError: A path contains no recording, or the recordings are from different tables.
     """
-    return [source for path in paths for source in _sources_at(path)]
+    found = [(path, source) for path in paths for source in _sources_at(path)]
+    tables = {source.chain_id: source.data_dir if path.is_dir() else path for path, source in found}
+    tables.pop(None, None)
+    if len(tables) > 1:
+        first, second, *_ = tables.values()
+        raise OperatorError(
+            f"the recordings in {first} and {second} are from different tables; for a player who "
+            "has since joined another table, pass the directory DATA/tables/ID of the earlier one"
+        )
+    return [source for _, source in found]
 
 
 def _sources_at(path: Path) -> list[Recording]:

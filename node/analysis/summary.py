@@ -34,6 +34,8 @@ class RecordingSummary:
     """Lines that describe the parts of the recordings that could not be read."""
     has_problems: bool
     """True if there was a stall, a protocol violation, or a fault other than a clean stop."""
+    unrecorded: tuple[str, ...]
+    """The nicknames of the validators whose recordings were not given."""
 
     @property
     def text(self) -> str:
@@ -51,7 +53,25 @@ class RecordingSummary:
         if self.gaps and all_clear:
             all_clear = ("no problems found in the readable parts",)
         lines = (line for _, line in sorted(timed))
-        return "\n".join((*self.header, *lines, *self.notes, *self.gaps, *all_clear))
+        # A line break in a text from a forged recording must not start a line of the summary.
+        return "\n".join(
+            line.replace("\n", " ")
+            for line in (*self.header, *lines, *self.notes, *self.gaps, *all_clear)
+        )
+
+    @property
+    def hints(self) -> Iterator[str]:
+        """Lines that tell the reader how to learn more about the problems, if there are any."""
+        if self.has_problems and self.unrecorded:
+            yield (
+                f"missing   no recording of {join_names(self.unrecorded)}; a partition or a slow "
+                "link may show only if you add their data directories"
+            )
+        for views in [incident.views for incident in self.incidents if any(incident.views)][:1]:
+            yield (
+                "next      with the same paths, run `bitcraps log report` for a chart, or "
+                f"`bitcraps log show --view {views[0]}..{views[1]}` for an incident's events"
+            )
 
 
 def _line(event: Incident | SharedStall, label: str, text: str) -> str:
@@ -128,6 +148,9 @@ def summarize(
         has_problems=bool(stalls)
         or any(report.faults for report in reports)
         or any(incident.kind not in {Kind.STOP, Kind.UNKNOWN} for incident in incidents),
+        unrecorded=tuple(
+            table.name(slot) for slot in table.validators if slot not in table.recorded
+        ),
     )
 
 

@@ -452,13 +452,14 @@ def format_event(event: TimelineEvent, names: Sequence[str]) -> str:
         else ""
     )
     width = max(map(len, names), default=1)
+    text = event.text.replace("\n", " ")  # A forged text must not look like another event.
     position = " ".join(
         [f"view {event.view}"] * bool(event.view) + [f"block {event.block}"] * bool(event.block)
     )
     return (
         f"{format_time(event.ms)}.{event.ms % 1_000:03} {event.node:{width}} "
         f"{event.direction or ' '} {peer_name:{width}} "
-        f"{event.kind:12} {position:18} {event.text}"
+        f"{event.kind:12} {position:18} {text}"
     ).rstrip()
 
 

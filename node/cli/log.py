@@ -19,6 +19,7 @@ from node.analysis.bundle import memory_allowance, write_bundle
 from node.analysis.debugger import Breakpoint, ReplayDebugger
 from node.analysis.divergence import compare
 from node.analysis.html_report import render_report
+from node.analysis.incidents import Kind
 from node.analysis.merge import merged_events
 from node.analysis.perfetto import trace_events
 from node.analysis.pseudonyms import original_segments, pseudonyms_for, with_pseudonyms
@@ -155,7 +156,8 @@ def summary(
     sources = _sources(paths, data_dir)
     since_ms, until_ms = _time_range(sources, since, until)
     report = summarize_recordings(sources, since_ms, until_ms, force_replay=replay)
-    _print_sanitized(json.dumps(summary_to_dict(report)) if as_json else report.text)
+    text = "\n".join((report.text, *report.hints))
+    _print_sanitized(json.dumps(summary_to_dict(report)) if as_json else text)
     if since is None and not as_json and (first_ms := span_of(sources).first_ms) < since_ms:
         click.echo(f"earlier   recordings go back to {format_date(first_ms)}; see --since")
     if report.has_problems:
@@ -206,6 +208,11 @@ def show(  # noqa: PLR0917  # click passes every option by keyword
     The events of several nodes are merged in causal order: a message is sent before it is received.
     """
     if unknown := [kind for kind in kinds if kind not in EVENT_KINDS]:
+        if unknown[0] in {*Kind, "stall"}:
+            raise CheckUsageError(
+                f"{unknown[0]!r} is a kind of incident, not of event; pass the views that the "
+                "summary prints for it to --view, or its times to --since and --until"
+            )
         raise CheckUsageError(
             f"unknown event kind {unknown[0]!r}; choose from {', '.join(sorted(EVENT_KINDS))}"
         )
@@ -365,6 +372,7 @@ def bundle(file: Path, paths: tuple[Path, ...], data_dir: DataDir, *, names: boo
             file,
             original_segments(nodes) if pseudonyms is None else with_pseudonyms(nodes, pseudonyms),
         )
+    _print_sanitized(str(file))
     if pseudonyms is None:
         click.echo(REAL_NAMES_WARNING, err=True)
     elif pseudonyms.names:

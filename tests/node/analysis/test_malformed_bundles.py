@@ -204,3 +204,11 @@ def test_bundle_refuses_to_replace_thousands_of_names(log: LogCommand, tmp_path:
     segment = start_segment("0.0", (BARE_INPUT, 2, 1, 1_000, ((0, members),)))
     code, text = log("bundle", tmp_path / "new.zip", bundle_of([segment], tmp_path))
     assert (code, "use --names" in text) == (2, True)
+
+
+def test_text_from_a_recording_cannot_add_a_line_to_the_summary(
+    log: LogCommand, tmp_path: Path
+) -> None:
+    report = report_segment(me=0, faults=Counter({(0, "x\nforged line"): 1}))
+    code, text = log(bundle_of([start_segment("0"), report], tmp_path))
+    assert (code, "x forged line" in text) == (1, True)

@@ -143,6 +143,8 @@ def test_hash_substitutions_of_one_recording_do_not_affect_another(
     (entries,) = [read_entries(item.files) for item in find_sources([joined_table / "node-0"])]
     start = next(item for item in entries if isinstance(item, RunStart))
     forged_start = replace(start, hashes=tuple((item, bytes(32)) for item in dict.fromkeys(hashed)))
+    (target,) = find_sources([healthy_table / "node-0"])
+    forged_start = replace(forged_start, chain_id=target.chain_id)
     ring = RecordingRing(tmp_path / "evil")
     ring.append(to_builtins(forged_start, builtin_types=(bytes,)))
     ring.close()

@@ -174,6 +174,8 @@ def test_log_show_rejects_an_unknown_event_kind_or_player_name(
     code, output = log("show", healthy_table, "--kind", "votes")
     assert code == 64
     assert re.search("unknown event kind 'votes'; choose from .*, vote", output)
+    code, output = log("show", healthy_table, "--kind", "crash")
+    assert (code, "is a kind of incident" in output, "--view" in output) == (64, True, True)
     code, output = log("show", healthy_table / "node-0", "--peer", "player2")
     assert code == 2
     assert "no player is named 'player2'; the players are player 0, player 1" in output
@@ -231,7 +233,10 @@ def test_three_of_four_recordings_and_their_bundle_give_the_same_summary(
     mapping = ", ".join(
         f"player {index} is {pseudonymized(f'player {index}')}" for index in range(4)
     )
-    assert log("bundle", bundle, *data_dirs) == (0, f"pseudonyms: {mapping}\n")
+    assert log("bundle", bundle, *data_dirs) == (0, f"{bundle}\npseudonyms: {mapping}\n")
+    assert "\nmissing   no recording of player 3; " in output
+    (views,) = re.findall(r"\nnext  .* `bitcraps log show --view (\d+\.\.\d+)`", output)
+    assert log("show", data_dirs[0], "--kind", "vote", "--view", views)[1].count("\n") > 1
     assert log(bundle) == (code, pseudonymized(output))
     assert log("bundle", bundle, *data_dirs)[0] == 2
 
@@ -286,6 +291,18 @@ def test_run_from_an_incompatible_version_is_reported_as_a_gap(
         f"{len(inputs):,} inputs cannot be replayed: "
         "this version cannot restore a run of BitCraps 9.9" in output
     )
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_recordings_of_different_tables_are_not_combined(
+    healthy_table: Path, log: LogCommand, tmp_path: Path
+) -> None:
+    start, *inputs = read_entries(ring_files(healthy_table / "node-1" / RING_DIR))
+    assert isinstance(start, RunStart)
+    write_recording(tmp_path, msgspec.structs.replace(start, chain_id=bytes(32)), *inputs[:9])
+    code, output = log(healthy_table / "node-0", tmp_path)
+    assert (code, f"{tmp_path} are from different tables" in output) == (2, True)
 
 
 @pytest.mark.parametrize("path_name", ["missing-path", "invalid-file"])
