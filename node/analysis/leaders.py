@@ -2,7 +2,7 @@
 
 A view also fails if an honest leader is offline, slow or behind. A leader is therefore accused only
 if the other nodes show that its links were up and that it voted promptly in the neighboring views.
-The leader's own recording is not needed. It can only show another fault that excuses the leader.
+The leader's own recording is not needed, and can only count in its favor.
 """
 
 import enum
@@ -142,8 +142,18 @@ def _turns_by_leader(table: Table) -> dict[int, list[_Turn]]:
             if slot != leader and view_id in node.views and node.views[view_id].own_votes
         }
         if witnesses:
-            turns[leader].append(_judge(witnesses))
+            turn = _judge(witnesses)
+            if turn.failure is not _Failure.SILENT or not _was_cut_off(table, leader, turn):
+                turns[leader].append(turn)
     return turns
+
+
+def _was_cut_off(table: Table, leader: int, turn: _Turn) -> bool:
+    """Return True if the leader's recording shows that it missed the witnesses' votes in a view."""
+    return leader in table.traffic and not any(
+        table.traffic[leader].has_frames_from(slot, turn.ms - PROMPT_MS, turn.ms + PROMPT_MS)
+        for slot in turn.witnesses
+    )
 
 
 def _judge(witnesses: Mapping[int, "_Witness"]) -> _Turn:

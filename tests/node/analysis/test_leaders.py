@@ -78,13 +78,13 @@ def test_leader_whose_clock_was_set_back_is_not_accused(tmp_path: Path, log: Log
     ("fault", "kind"),
     [
         ('[[byzantine]]\nstrategy = "silent"\nnodes = [3]', "byzantine-leader"),
-        ('[[fault]]\nkind = "crash"\nat = "1s"\nfor = "14s"\nnodes = [3]', "crash"),
+        ('[[fault]]\nkind = "crash"\nat = "1s"\nfor = "22s"\nnodes = [3]', "crash"),
     ],
 )
-def test_silent_node_is_byzantine_only_if_its_links_stay_open(
+def test_silence_on_open_links_is_byzantine_only_if_the_node_was_running(
     fault: str, kind: str, tmp_path: Path, log: LogCommand
 ) -> None:
-    record_scenario(HEALTHY_SCENARIO.replace("9s", "16s").replace("300ms", "2s") + fault, tmp_path)
+    record_scenario(HEALTHY_SCENARIO.replace("9s", "24s").replace("300ms", "2s") + fault, tmp_path)
     assert log.incidents(tmp_path) == [(kind, ["player 3"])]
 
 
