@@ -226,3 +226,20 @@ def test_page_gets_exact_events_and_only_from_the_node_with_the_identity_key(
             "link.fetch('/events', {headers: {Accept: 'text/event-stream'}}).then((r) => r.text())"
         )
         assert [json.loads(event) for event in text.split("data: ")[1:]] == updates
+
+
+def test_page_refuses_hostile_events_before_they_fill_its_memory(phone: Page) -> None:
+    errors = phone.evaluate("""() => {
+      const text = "x".repeat(400_000);
+      const copies = Array.from({ length: 20_000 }, (_, index) => `\\0${-index}`); // 8 GB.
+      const growing = Array.from({ length: 50 }, (_, key) => ({ view: { [key]: text } }));
+      return [[{ list: [text] }, { list: copies }], growing, [{ view: text }]].map((events) => {
+        const decode = createEventDecoder();
+        try {
+          for (const event of events) decode(new TextEncoder().encode(JSON.stringify(event)));
+        } catch (error) {
+          return error.message;
+        }
+      });
+    }""")
+    assert errors == [*["the table's state is too large"] * 2, "the event is invalid"]

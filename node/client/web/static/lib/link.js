@@ -17,6 +17,7 @@ const LINK_ID_BYTES = 8;
 const FRAME_HEADER_BYTES = 10;
 const HANDSHAKE = 0xffff_ffff; // The sequence number of both handshake messages.
 const RESPONSE_BYTES_MAX = 16 << 20; // Bounds what a hostile node can make the page decompress.
+const VALUE_BYTES = 16; // What a decoded value counts toward that limit, besides its text.
 const BACKLOG_MAX = 256; // Datagrams that wait for decryption. Further ones are dropped.
 const REQUESTS_MAX = 16; // The node closes a link that has more at once.
 
@@ -68,16 +69,31 @@ function expand(delta, old) {
   return Object.fromEntries(entries);
 }
 
+/**
+ * Return `budget` minus the size of `value`, or throw a RangeError as soon as nothing is left.
+ * References let a few bytes stand for any number of copies of a value, and each copy counts.
+ */
+function chargeSize(value, budget) {
+  let left = budget - VALUE_BYTES - (typeof value === "string" ? value.length : 0);
+  if (left < 0) throw new RangeError("the table's state is too large");
+  if (value && typeof value === "object")
+    for (const key of Array.isArray(value) ? value.keys() : Object.keys(value))
+      left = chargeSize(value[key], left - (typeof key === "string" ? key.length : 0));
+  return left;
+}
+
+const isRecord = (value) => Object.getPrototypeOf(value) === Object.prototype;
+
 /** Return a function that turns each frame of one stream into a server-sent event. */
-function createEventDecoder() {
+export function createEventDecoder() {
   let state = { view: {} };
   return (body) => {
     if (!body.length) return new TextEncoder().encode(":\n\n");
     const update = expand(JSON.parse(new TextDecoder().decode(body)), state);
+    if (![update, update.view ?? {}].every(isRecord)) throw new TypeError("the event is invalid");
     state = { ...state, ...update, view: { ...state.view, ...update.view } };
-    const event = new TextEncoder().encode(`data: ${JSON.stringify(update)}\n\n`);
-    if (event.length > RESPONSE_BYTES_MAX) throw new RangeError("the event is too large");
-    return event;
+    chargeSize(state, RESPONSE_BYTES_MAX);
+    return new TextEncoder().encode(`data: ${JSON.stringify(update)}\n\n`);
   };
 }
 
@@ -265,8 +281,11 @@ class Session {
         receive(status, body) {
           if (status === EVENT && !request.events) {
             const start = (controller) => void (request.events = controller);
-            resolve(new Response(new ReadableStream({ start, cancel: () => void cancel() })));
+            const source = { start, cancel: () => void cancel() };
+            const unread = new ByteLengthQueuingStrategy({ highWaterMark: RESPONSE_BYTES_MAX });
+            resolve(new Response(new ReadableStream(source, unread)));
           }
+          if (request.events?.desiredSize < 0) throw new RangeError("too many events are unread");
           if (status === EVENT) return request.events.enqueue(decodeEvent(body));
           if (status === END) request.events.close();
           else resolve(new Response(body, { status }));
