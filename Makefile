@@ -4,7 +4,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 
-.PHONY: demo test test-fast test-windows check coverage sweep soak torture crash-points bench twins catch-up mutants screenshots clean
+.PHONY: demo test test-fast test-windows check coverage sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
@@ -91,6 +91,10 @@ catch-up: $(VENV)/.dev
 # Mutation testing: disable each protocol check in turn and expect a test to fail. Runs are resumable.
 mutants: $(VENV)/.dev
 	nice $(BIN)/python -m tests.mutants --seconds $(or $(SECONDS),3600)
+
+# Coverage-guided fuzzing of all parsers, on two cores. Runs are resumable. `TARGETS` selects some.
+fuzz: $(VENV)/.dev
+	nice $(BIN)/python -m tests.fuzz --seconds $(or $(SECONDS),1800) $(TARGETS)
 
 # Screenshots of the main states of the web UI during a demo game, for manual review.
 screenshots: $(VENV)/.dev $(VENV)/.browser

@@ -1,0 +1,175 @@
+"""Targets: a guest's requests to a running node, over HTTP and through a relay (PROTOCOL 14.7)."""
+
+import random
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, suppress
+from typing import Annotated, NamedTuple
+
+import msgspec
+import trio
+
+from netsim.model.broker import SimulatedBrokers
+from node.cli.guest_gateway import GUEST_HEADER, HANDSHAKE, FrameKind, Gateway
+from node.cli.web import new_guest_server
+from node.client.web.guests import GuestServer
+from node.client.web.http import HttpServer
+from node.client.web.routes import API
+from node.game.craps.bets import CrapsBet
+from node.game.operations import (
+    Leave,
+    PassDice,
+    PlaceBet,
+    PlaceBets,
+    Ready,
+    Rebuy,
+    Reduce,
+    Roll,
+    Sit,
+    TakeDown,
+    Working,
+)
+from node.replica.genesis import NO_INVITE, Join
+from node.replica.mempool import AnyOperation, sign_action
+from node.storage.config import DataDir
+from node.storage.keystore import credentials_of
+from node.storage.table_file import member_of, sign_join
+from tests.fuzz.links import STRANGER, running_node, table_of
+from tests.fuzz.structure import Attacker
+from tests.fuzz.target import Sandbox, Target
+from tests.node.client.web.test_gateway import GROUP_SECRET, NODE, TOPIC, LinkClient
+
+CHAIN_ID = table_of([NODE]).chain_id
+GUEST = Attacker(CHAIN_ID, STRANGER.identity)
+BODY_LENGTH = b"<length>"
+"""In a request's head, this stands for the length of its body."""
+INVITE = "secret"
+REQUEST_SECONDS = 0.4
+REQUESTS_MAX = 20
+
+
+class GuestRequest(NamedTuple):
+    """Over HTTP, `head` is the head of a request. Through a relay, it is its path and query."""
+
+    kind: Annotated[int, msgspec.Meta(ge=0, le=255)]
+    head: bytes
+    body: bytes
+
+
+def _requests() -> Iterator[list[GuestRequest]]:
+    def request(kind: int, target: str, body: bytes = b"") -> GuestRequest:
+        return GuestRequest(kind, f"{API}/{target}".encode(), GUEST.unsign(body))
+
+    def action(seq: int, *operations: AnyOperation) -> GuestRequest:
+        envelope = sign_action(STRANGER.identity, CHAIN_ID, 1, seq, operations).envelope
+        return request(FrameKind.POST, "actions", envelope)
+
+    join = sign_join(STRANGER, CHAIN_ID, Join(NO_INVITE, member_of(STRANGER, "Sam"), ()))
+    viewer, place = f"as={STRANGER.identity.public_key.hex()}", (0, CrapsBet.PLACE, 6)
+    yield [
+        request(FrameKind.POST, f"join?invite={INVITE}&restore=0", join),
+        action(1, Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 10)),
+        action(
+            2,
+            PlaceBets(0, ((CrapsBet.PLACE, 6, 12), (CrapsBet.FIELD, 0, 5))),
+            Reduce(*place, 6),
+            Working(*place, 1),
+        ),
+        action(3, TakeDown(*place), Ready(0), Roll(0), Rebuy(), PassDice(0), Leave(0)),
+        request(FrameKind.STREAM, f"table?{viewer}"),
+    ]
+    targets = ("app", f"table?{viewer}", "odds?bet=field", "report", "standings.csv")
+    yield [
+        request(FrameKind.POST, "lobby", b'{"ticket": "0123456789abcdef", "name": "S\\u00e4m"}'),
+        *(request(FrameKind.GET, target) for target in (*targets, "rolls/1?game=0", "blocks/1")),
+        request(FrameKind.GET, "failover-frame"),
+    ]
+
+
+@asynccontextmanager
+async def _guest_server(sandbox: Sandbox) -> AsyncIterator[tuple[GuestServer, trio.Nursery]]:
+    async with running_node(sandbox, [NODE]) as (_, _, nursery):
+        server = new_guest_server(DataDir(sandbox.directory))
+        server.feed.guest_seats, server.feed.guest_invite = 4, INVITE
+        server.feed.guest_address = f"{sandbox.host}:7777"
+        nursery.start_soon(server.feed.run)
+        await server.feed.started.wait()
+        yield server, nursery
+        await server.feed.page_state(STRANGER.identity.public_key)  # The node still responds.
+
+
+def _http_seeds() -> Iterator[list[GuestRequest]]:
+    def as_http(kind: int, target: bytes, body: bytes) -> GuestRequest:
+        method = b"POST" if kind == FrameKind.POST else b"GET"
+        accepts = b"text/event-stream" if kind == FrameKind.STREAM else b"*/*"
+        head = (
+            b"%b %b HTTP/1.1\r\nHost: [::1]:7777\r\nOrigin: http://[::1]:7777\r\n"
+            b"Accept: %b\r\nContent-Length: %b\r\n\r\n"
+        ) % (method, target, accepts, BODY_LENGTH)
+        return GuestRequest(0, head, body)
+
+    playing, reading = _requests()
+    reading.append(GuestRequest(FrameKind.GET, f"/guests.svg?invite={INVITE}".encode(), b""))
+    for requests in (playing, reading):
+        yield [as_http(*request) for request in requests]
+
+
+def _feed_http(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
+    responses = bytearray()
+
+    async def read(stream: trio.SocketStream) -> None:
+        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+            async for data in stream:
+                responses.extend(data)
+
+    async def main() -> None:
+        async with _guest_server(sandbox) as (server, nursery):
+            http = HttpServer(server.handle_request, now_ms=lambda: 0)
+            address = await sandbox.serve(http.handle, nursery)
+            async with await trio.open_tcp_stream(*address) as stream:
+                nursery.start_soon(read, stream)
+                for _, head, body in requests[:REQUESTS_MAX]:
+                    signed = GUEST.sign(body)
+                    with suppress(trio.BrokenResourceError), trio.move_on_after(REQUEST_SECONDS):
+                        await stream.send_all(
+                            head.replace(BODY_LENGTH, b"%d" % len(signed)) + signed
+                        )
+                    await trio.sleep(REQUEST_SECONDS)
+
+    sandbox.run_async(main)
+    return b"HTTP/1.1 200" in responses and b"HTTP/1.1 4" not in responses
+
+
+def _gateway_seeds() -> Iterator[list[GuestRequest]]:
+    playing, reading = _requests()
+    control = (FrameKind.PING, FrameKind.SEAT, FrameKind.CANCEL)
+    yield [
+        playing[0],
+        playing[-1],
+        *reading,
+        *(GuestRequest(kind, bytes(96), b"") for kind in control),
+    ]
+
+
+def _feed_gateway(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
+    async def main() -> bool:
+        brokers = SimulatedBrokers(1, random.Random(1))
+        async with _guest_server(sandbox) as (server, nursery), brokers[0].connect() as session:
+            gateway = Gateway(
+                brokers.urls, GROUP_SECRET, credentials_of(NODE), server.handle_api,
+                is_seated=server.is_seated, connect=brokers.connect,
+            )  # fmt: skip
+            nursery.start_soon(gateway.run)
+            await trio.sleep(1)
+            client = await LinkClient(STRANGER).connect(session)
+            for kind, head, body in requests[:REQUESTS_MAX]:
+                session.publish(TOPIC, client.id + head + body)  # Anyone can publish this.
+                session.publish(TOPIC, GUEST_HEADER.pack(head, HANDSHAKE) + body)
+                client.send(kind, head + b"\n" + GUEST.sign(body))  # type: ignore[arg-type]
+                await trio.sleep(REQUEST_SECONDS)
+            return gateway.link_count == 1
+
+    return sandbox.run_async(main)
+
+
+GUEST_HTTP = Target(list[GuestRequest], _http_seeds, _feed_http, weight=3)
+GUEST_GATEWAY = Target(list[GuestRequest], _gateway_seeds, _feed_gateway, weight=2)

@@ -1,0 +1,87 @@
+"""Targets: pasted invites, and the advertisements of tables on the local network."""
+
+import base64
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from zeroconf import ServiceInfo
+
+from consensus.encoding import digest, encode
+from node.errors import OperatorError
+from node.network import mdns
+from node.network.invite import (
+    INVITE_PREFIX,
+    LOBBY_INVITE,
+    TABLE_INVITE,
+    Invite,
+    format_invite,
+    parse_invite,
+)
+from tests.fuzz.target import Sandbox, Target
+from tests.transport.links import A
+from transport.base import parse_address
+
+INVITE = "<invite>"
+"""In a text, this stands for the encoded invite with its length and checksum."""
+
+
+class PastedInvite(NamedTuple):
+    text: str
+    body: bytes
+
+    def filled(self) -> str:
+        body = self.body[:0xFFFF]
+        data = len(body).to_bytes(2) + digest("invite", body)[:4] + body
+        return self.text.replace(INVITE, base64.urlsafe_b64encode(data).rstrip(b"=").decode())
+
+
+def _invite_seeds() -> Iterator[PastedInvite]:
+    host, addresses = A.identity.public_key, ("192.0.2.1:7", "[fe80::1%eth0]:7", "a.example:7")
+    lobby = Invite(LOBBY_INVITE, bytes(32), host, bytes(16), addresses, 0)
+    table = Invite(
+        TABLE_INVITE, bytes(32), host, bytes(16), addresses[:1], 1_800_000_000, bytes(16),
+        ("wss://al:p%40ss@relay.example:8884/mqtt", "ws://[::1]"), ("s.example:3478",), bytes(16),
+    )  # fmt: skip
+    yield PastedInvite(INVITE_PREFIX + INVITE, encode(lobby))
+    yield PastedInvite(f"> Join: https://site.example/#{INVITE_PREFIX}{INVITE}.", encode(table))
+
+
+def _feed_invite(pasted: PastedInvite, _sandbox: Sandbox) -> bool:
+    try:
+        invite = parse_invite(pasted.filled())
+    except OperatorError:
+        return False
+    assert parse_invite(format_invite(invite)) == invite
+    names = [*map(str, map(parse_address, (*invite.addresses, *invite.stun)))]
+    if invite.internet is not None:
+        names += map(str, invite.internet.brokers)
+    assert all(name.isprintable() for name in names)
+    return True
+
+
+class Advertisement(NamedTuple):
+    """The invite, table name and member name in a DNS TXT record, and raw bytes after them."""
+
+    invite: PastedInvite
+    table: bytes
+    member: bytes
+    rest: bytes
+
+
+def _discovery_seeds() -> Iterator[Advertisement]:
+    body = encode(Invite(LOBBY_INVITE, bytes(32), A.identity.public_key, bytes(16), ("a:7",), 0))
+    yield Advertisement(PastedInvite(INVITE_PREFIX + INVITE, body), b"Friday", b"Ann", b"\3a=b")
+
+
+def _feed_discovery(advertisement: Advertisement, _sandbox: Sandbox) -> bool:
+    invite, table, member, rest = advertisement
+    fields = (b"invite=" + invite.filled().encode(), b"table=" + table, b"member=" + member)
+    record = b"".join(bytes((len(text[:255]),)) + text[:255] for text in fields) + rest
+    info = ServiceInfo(mdns.SERVICE, f"table.{mdns.SERVICE}", properties=record)
+    tables = list(mdns._parse_service(info))
+    assert all((found.name + found.member).isprintable() for found in tables)
+    return bool(tables)
+
+
+INVITES = Target(PastedInvite, _invite_seeds, _feed_invite)
+DISCOVERY = Target(Advertisement, _discovery_seeds, _feed_discovery)

@@ -1,0 +1,31 @@
+"""All fuzz targets, and the inputs with which they have found bugs."""
+
+from pathlib import Path
+from typing import Any
+
+from tests.fuzz import datagrams, files, guests, invites, links, relays, replica_frames
+from tests.fuzz.target import Target
+
+FINDINGS = Path(__file__).parents[1] / "data" / "fuzz"
+"""Has a directory for each target that has found a bug, with one input in each file."""
+
+TARGETS: dict[str, Target[Any]] = {
+    "replica-frames": replica_frames.REPLICA_FRAMES,
+    "node-frames": links.NODE_FRAMES,
+    "lobby-frames": links.LOBBY_FRAMES,
+    "joiner-frames": links.JOINER_FRAMES,
+    "udp-stream": datagrams.UDP_STREAM,
+    "udp-listener": datagrams.UDP_LISTENER,
+    "stun": datagrams.STUN,
+    "upnp": datagrams.UPNP,
+    "mqtt": relays.MQTT,
+    "rendezvous": relays.RENDEZVOUS,
+    "guest-http": guests.GUEST_HTTP,
+    "guest-gateway": guests.GUEST_GATEWAY,
+    "invites": invites.INVITES,
+    "discovery": invites.DISCOVERY,
+    "proofs": files.PROOFS,
+    "results": files.RESULTS,
+    "bundles": files.BUNDLES,
+    "seat-files": files.SEAT_FILES,
+}
