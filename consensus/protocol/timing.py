@@ -19,9 +19,9 @@ BACKOFF_STEPS_MAX = 30
 STATUS_REQUESTS_MAX = 2 * VALIDATORS_MAX
 """Number of Status requests tracked, two per peer. Responses to older requests are ignored."""
 CLOCK_STEP_MS_MAX = 1_000
-"""Maximum drift between the wall clock and the monotonic clock during one round trip.
+"""Maximum drift between the wall clock and the monotonic clock for which offsets stay valid.
 
-A larger drift means that the clock was set or the node was suspended, so the sample is discarded.
+A larger drift means that the clock was set or the node was suspended, so it measures them again.
 """
 
 _SMOOTHING = 4
@@ -59,6 +59,8 @@ class Timing:
         # send times of requests: wall-clock ms -> monotonic ms
         self._requests: dict[int, int] = {}
         self._offset_ms = 0
+        self._base_ms: int | None = None  # wall clock minus monotonic clock, since the last step
+        self._floor_ms: int | None = None  # lower bound of the table clock minus monotonic clock
         self.longest_round_trip_ms = 0
         """Upper bound of the smoothed round-trip times to all validators."""
         self.clock_lead_ms: int | None = None
@@ -67,6 +69,39 @@ class Timing:
         """
         self.delta_ms = self._estimate()
         """The delay estimate Δ̂: half the round-trip time to the peer that completes a quorum."""
+
+    def inherit(self, previous: "Timing") -> None:
+        """Keep the previous epoch's table clock until this epoch's validators have responded."""
+        self._base_ms, self._floor_ms = previous._base_ms, previous._floor_ms  # noqa: SLF001  (same class)
+        self._offset_ms = previous._offset_ms  # noqa: SLF001
+        self._discard_offsets()
+
+    def detect_step(self, now: Now) -> bool:
+        """Return True once after each step of the wall clock, and discard the measured offsets.
+
+        The caller must then send a Status request to all peers.
+        """
+        base_ms = now.wall_ms - now.mono_ms
+        if self._base_ms is None:
+            self._base_ms = base_ms
+        if abs(base_ms - self._base_ms) <= CLOCK_STEP_MS_MAX:
+            return False
+        self._base_ms = base_ms
+        self._discard_offsets()
+        return True
+
+    def _discard_offsets(self) -> None:
+        """Assume the current correction for each peer. It is still right after a suspension."""
+        self._offsets = [
+            0 if peer == self._me else self._offset_ms for peer in range(len(self._offsets))
+        ]
+        self._newest_answered = [-1] * len(self._offsets)
+
+    def raise_floor(self, time_ms: int, now: Now) -> None:
+        """Keep the table clock at or above `time_ms` plus the monotonic time since `now`."""
+        floor_ms = time_ms - now.mono_ms
+        if self._floor_ms is None or floor_ms > self._floor_ms:
+            self._floor_ms = floor_ms
 
     def on_request_sent(self, now: Now) -> None:
         """Record the send time of a Status request."""
@@ -115,9 +150,9 @@ class Timing:
         return tuple(None if trip is None else trip // _SMOOTHING for trip in self._round_trips)
 
     def table_clock(self, now: Now) -> int:
-        """Return the table time: the local wall clock corrected by the median offset, in ms."""
-        wall_ms = now.wall_ms + self._offset_ms
-        return max(0, wall_ms)
+        """Return the table time in ms: the wall clock plus the median offset, or the floor."""
+        floor_ms = 0 if self._floor_ms is None else now.mono_ms + self._floor_ms
+        return max(0, floor_ms, now.wall_ms + self._offset_ms)
 
     def _median(self) -> int:
         """Return the lower median of the offsets between the validators' clocks and ours.

@@ -105,6 +105,11 @@ class Dissemination:
         peer_state.next_catch_up_ms = 0
         self._request_status(peer, now)
 
+    def check_clock(self, now: Now) -> None:
+        """Measure the peers' clocks again if the local wall clock has stepped."""
+        if self.timing.detect_step(now) and len(self.peers) > 1:
+            self._request_status(None, now)
+
     def _echo_votes(self, peer: ValidatorIndex) -> None:
         """Send a peer its own recent votes, so it can detect lost votes or a duplicated key.
 

@@ -173,6 +173,7 @@ class Engine:
         """Start or resume the engine, and send this node's `Status` to all peers."""
         self._now = now
         self._entered_ms = now.mono_ms
+        self._raise_clock_floor()
         self._dissemination.start(now)
         if self.halted:
             self._effects.append(Halt(self.halted))
@@ -226,6 +227,7 @@ class Engine:
         self._has_new_input |= new_input
         views, dissemination = self._views, self._dissemination
         if not self.is_over:
+            dissemination.check_clock(now)
             is_due = self.deadline_ms is None or now.mono_ms >= self.deadline_ms
             must_run = views.dirty
             # If work was already pending, its disappearance need not be detected at once.
@@ -510,7 +512,16 @@ class Engine:
         self._views.on_finalized(self._chain.final, finalization)
         self._dissemination.fetcher.on_finalized()
         self._dissemination.schedule_relay(self._now)
+        self._raise_clock_floor()
         self._update_tip()
+
+    def _raise_clock_floor(self) -> None:
+        """Keep the table clock from falling behind the final block, which would stop all voting.
+
+        An honest validator voted for that block, so its table clock has reached this time.
+        """
+        if self.final.height:
+            self.timing.raise_floor(self.final.time_ms - CLOCK_LEAD_MS_MAX, self._now)
 
     def _update_tip(self) -> None:
         """Set `tip` to the highest executed notarized block, which a leader would extend."""

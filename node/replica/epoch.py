@@ -329,9 +329,10 @@ class Epoch:
     # Evidence.
 
     def inherit(self, previous: "Epoch") -> None:
-        """Carry over evidence, betting timers and voting restrictions from the previous epoch."""
+        """Carry over evidence, clocks and voting restrictions from the previous epoch."""
         previous_engine, engine = previous.engine, self.engine
         self.execution.inherit(previous.execution)
+        engine.timing.inherit(previous_engine.timing)
         engine.sign_guard.is_waiting_for_peers = previous_engine.sign_guard.is_waiting_for_peers
         if self.voting_keys is previous.voting_keys:
             engine.sign_guard.disabled_reason = previous_engine.sign_guard.disabled_reason

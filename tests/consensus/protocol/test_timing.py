@@ -172,3 +172,27 @@ def test_how_far_the_local_clock_is_ahead_is_measured_against_the_median_peer(
     assert node.timing.clock_lead_ms is None
     node.measure(dict.fromkeys(offsets, 20), offsets)
     assert node.timing.clock_lead_ms == lead_ms
+
+
+def test_offsets_from_before_a_clock_step_do_not_outvote_new_ones() -> None:
+    node, hour_ms = TimingHarness(4), 3_600_000
+    assert not node.timing.detect_step(node.now)
+    node.measure({1: 20, 2: 20, 3: 20})
+    assert not node.timing.detect_step(node.now)
+    stepped = Now(node.now_ms + 100, WALL_MS + node.now_ms + 100 - hour_ms)
+    assert node.timing.detect_step(stepped)
+    assert not node.timing.detect_step(stepped)
+    node.timing.on_request_sent(stepped)
+    for peer in (1, 2):  # The third peer has gone offline.
+        node.respond(stepped, peer, 20, hour_ms)
+    assert node.timing.table_clock(stepped) == stepped.wall_ms + hour_ms
+
+
+def test_clock_correction_lasts_until_a_quorum_has_responded_in_the_next_epoch() -> None:
+    old, new, hour_ms = TimingHarness(4), TimingHarness(4), 3_600_000
+    old.measure({1: 20, 2: 20, 3: 20}, dict.fromkeys((1, 2, 3), hour_ms))
+    new.timing.inherit(old.timing)
+    new.measure({1: 20}, {1: hour_ms + 5})
+    assert new.timing.table_clock(new.now) == new.now.wall_ms + hour_ms
+    new.measure({2: 20}, {2: hour_ms + 5})
+    assert new.timing.table_clock(new.now) == new.now.wall_ms + hour_ms + 5

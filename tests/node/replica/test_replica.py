@@ -238,6 +238,28 @@ def test_finalization_is_written_to_disk_within_a_bounded_delay_after_it_is_repo
     assert stored_heights() == [height] * 4
 
 
+@pytest.mark.slow
+def test_accepted_bet_stays_in_its_block_if_all_nodes_crash_before_they_store_finality() -> None:
+    table = seated_cluster(players=4)
+    for _ in range(4):  # Dealing also writes to disk, so let it finish.
+        table.submit(0, BET)
+        table.settle()
+    height = table.replicas[0].final.height + 1
+    table.submit(0, BET)
+    while table.replicas[0].final.height < height:
+        table.network.run(table.network.now_ms + 1)
+    answer, root = table.answers[0][-1], table.replicas[0].final.root
+    assert (answer.height, answer.receipt.code) == (height, 0)
+    for host in range(4):
+        table.network.crash(host)
+    for host in range(3):  # A quorum is enough.
+        table.network.boot(host)
+        assert table.replicas[host].final.height == height - 1
+    table.run_until(lambda: table.replicas[0].final.height >= height)
+    assert table.invariants.hash_at(height) == table.replicas[0].engine.final.hash
+    assert table.replicas[0].final.root == root
+
+
 def test_invalid_message_is_reported_as_a_peer_fault_even_if_it_has_no_other_effect() -> None:
     table = seated_cluster(players=4)
     table.settle()
