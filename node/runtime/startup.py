@@ -54,7 +54,7 @@ from node.storage.journal import NodeJournal, open_for_reading
 from node.storage.keystore import Keys, credentials_of
 from node.storage.store import Store
 from node.storage.table_file import Table, load_table, params_of, rules_of, save_table
-from node.storage.watermark import WATERMARK_FILE, SigningWatermark
+from node.storage.watermark import SigningWatermark
 from transport.base import Address, parse_address
 
 log = logging.getLogger(__name__)
@@ -123,7 +123,7 @@ def store_new_table(
         watermark = SigningWatermark(table_dir.root, table.chain_id)
         if may_have_voted and not watermark.exists and not _is_original(data_dir):
             watermark.mark_as_copy()
-        elif not (table_dir.root / WATERMARK_FILE).exists():
+        elif watermark.is_blank:
             watermark.initialize()
         save_table(table_dir.table, table)
     if internet is not None:

@@ -59,6 +59,8 @@ class SigningWatermark:
         self._chain_id = chain_id
         self.is_intact = True
         """False if a slot is corrupted. That slot may have held a higher watermark."""
+        self.is_blank = True
+        """True if the file was missing, or a crash interrupted its first write."""
         self._slot = self._read()
         self._is_original = self._slot is not None and 0 < self._slot.inode == _inode(self._path)
 
@@ -129,6 +131,7 @@ class SigningWatermark:
             raise OperatorError(f"cannot read {self._path}: {error.strerror}") from None
         sectors = [data[offset : offset + _SLOT_BYTES] for offset in (0, _SLOT_BYTES)]
         slots = [slot for sector in sectors if (slot := self._parse(sector)) is not None]
+        self.is_blank = not any(data)
         self.is_intact = len(slots) == sum(any(sector) for sector in sectors)
         return max(slots, key=lambda slot: slot.writes, default=None)
 

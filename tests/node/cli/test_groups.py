@@ -28,11 +28,11 @@ from node.runtime.seat_export import export_seat, import_seat
 from node.runtime.startup import store_admitted, store_new_table
 from node.runtime.stored_games import delete_table, latest_game, list_games
 from node.storage.config import DataDir, read_config
-from node.storage.files import lock_data_dir, write_atomic
+from node.storage.files import lock_data_dir, write_atomic, write_file
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, load_keys
 from node.storage.table_file import TABLE_TAG, Table, load_table, member_of, sign_accept
-from node.storage.watermark import SigningWatermark
+from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.system import IS_WINDOWS
 from tests.node.processes import (
     TIMEOUT_SECONDS,
@@ -90,6 +90,16 @@ def test_each_table_keeps_its_own_watermark_even_if_it_is_stored_again(anna: Dat
     store_new_table(anna, first)
     assert current_table(anna) == first
     assert [watermark_of(anna, table).position for table in (first, second)] == [(2, 37), (0, 0)]
+
+
+@pytest.mark.parametrize(("content", "floor"), [(b"", 0), (bytes(600), 0), (b"damaged", None)])
+def test_node_may_vote_at_a_table_whose_watermark_a_crash_left_blank(
+    anna: DataDir, content: bytes, floor: int | None
+) -> None:
+    table = build_signed_table([load_keys(anna.identity)], PARAMS)
+    write_file(anna.table_dir(table.chain_id).root / WATERMARK_FILE, content, replace=False)
+    store_new_table(anna, table)
+    assert watermark_of(anna, table).signing_floor((0, 0)).view == floor
 
 
 @pytest.mark.parametrize("is_founder", [False, True])
