@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Any
 
-from tests.fuzz import datagrams, files, guests, invites, links, relays, replica_frames
+from tests.fuzz import datagrams, files, framing, guests, invites, links, relays, replica_frames
 from tests.fuzz.target import Target
 
 FINDINGS = Path(__file__).parents[1] / "data" / "fuzz"
@@ -14,6 +14,8 @@ TARGETS: dict[str, Target[Any]] = {
     "node-frames": links.NODE_FRAMES,
     "lobby-frames": links.LOBBY_FRAMES,
     "joiner-frames": links.JOINER_FRAMES,
+    "link-records": framing.LINK_RECORDS,
+    "ble-chunks": framing.BLE_CHUNKS,
     "udp-stream": datagrams.UDP_STREAM,
     "udp-listener": datagrams.UDP_LISTENER,
     "stun": datagrams.STUN,
