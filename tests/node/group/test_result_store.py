@@ -12,6 +12,7 @@ from node.group import result_store
 from node.group.result_store import RESULT_BYTES_MIN, ResultStore, Source
 from node.group.standings import Decision, HeldResult, counted, merge
 from node.group.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summary_id
+from node.runtime.result_keeper import is_stored
 from tests.node.group.summaries import GROUP, key_of, result_of
 
 ME, BOB, EVE = map(key_of, ("me", "bob", "eve"))
@@ -104,6 +105,29 @@ def test_verified_result_counts_if_two_founders_are_known_computers(
     result = result_of("second", dict.fromkeys(founders, 1), founders=founders)
     assert store.add(result, VERIFIED, EVE)
     assert (result in store.results(GROUP)) == counts
+
+
+def test_removed_player_is_not_a_known_founder(tmp_path: Path) -> None:
+    me, bob, eve, gus = FIRST.summary.players
+    first = with_summary(FIRST, players=(me, bob, replace(eve, removed=1), gus))
+    store = ResultStore(tmp_path, ME)
+    assert store.add(first, OWN)
+    assert store.add(result_of("second", {"bob": 1, "eve": 1}), VERIFIED, EVE)
+    assert store.results(GROUP) == [first]
+
+
+def test_confirmation_of_a_later_block_overrides_the_rejection_of_an_earlier_one() -> None:
+    early, late = (held_result("x", height, 0, VERIFIED, "ab") for height in (1, 2))
+    late = replace(late, decision=Decision.CONFIRMED)
+    assert merge([replace(early, decision=Decision.REJECTED), late]) == [late]
+
+
+def test_only_an_own_settled_result_of_the_same_block_needs_no_rewrite(store: ResultStore) -> None:
+    store.add(result_of("received", {"bob": 1}), VERIFIED, BOB)
+    store.add(result_of("pending", {"me": -20}, on_hold=50), OWN)
+    assert is_stored(store, key_of("first"), 1)
+    for table, height in (("first", 2), ("received", 1), ("pending", 1), ("unknown", 1)):
+        assert not is_stored(store, key_of(table), height)
 
 
 def test_result_counts_once_a_later_arrival_makes_its_founders_known(store: ResultStore) -> None:

@@ -10,8 +10,8 @@ from consensus.crypto.signing import SigningKey
 from node.errors import OperatorError
 from node.game.operations import Operation, Sit, TakeDown
 from node.game.receipts import DONE, BlockResult, ReceiptCode
-from node.replica.mempool import Action, sign_action
-from node.runtime.guest_actions import RELAYED_BYTES_BURST, GuestActions
+from node.replica.mempool import ACTIONS_AHEAD_MAX, Action, sign_action
+from node.runtime.guest_actions import RELAYED_BYTES_BURST, RELAYED_BYTES_MAX, GuestActions
 
 KEY = SigningKey(b"k" * 32)
 GUEST = 3
@@ -67,3 +67,31 @@ async def test_guest_over_the_rate_limit_must_wait_and_other_guests_need_not(
     assert await is_forwarded(GUEST + 1, 1)
     mock_clock.jump(2)
     assert await is_forwarded(GUEST, allowed + 1)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+async def test_action_is_forwarded_once_and_gets_only_its_own_receipts(
+    autojump_clock: trio.testing.MockClock, *, is_replaced: bool
+) -> None:
+    guest_actions, action = GuestActions(lambda: None), make_action(1, Sit(0))
+    rival, too_early = make_action(1, Sit(1)), make_action(ACTIONS_AHEAD_MAX + 1, Sit(0))
+    with pytest.raises(OperatorError, match="send it again"):
+        await guest_actions.relay(action, final_seq=0)
+    for refused in (rival, too_early):
+        assert (await guest_actions.relay(refused, final_seq=0))[0] == 0
+
+    async def finalize() -> None:
+        await trio.testing.wait_all_tasks_blocked()
+        result = BlockResult(12, 0, ((GUEST, 1, (DONE,)),), (), ())
+        guest_actions.on_block_executed(result, [(rival if is_replaced else action).envelope])
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(finalize)
+        height, _ = await guest_actions.relay(action, final_seq=0)
+    assert (height, guest_actions.take()) == (0 if is_replaced else 12, [action.envelope])
+
+
+def test_action_that_is_too_large_for_a_guest_is_not_cached() -> None:
+    guest_actions, result = GuestActions(lambda: None), BlockResult(1, 0, ((GUEST, 1, ()),), (), ())
+    guest_actions.on_block_executed(result, [bytes(RELAYED_BYTES_MAX + 1)])
+    assert not guest_actions._last_results

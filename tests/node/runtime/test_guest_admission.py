@@ -204,6 +204,20 @@ async def test_closed_table_refuses_guests_and_lists_none(tmp_path: Path) -> Non
         assert waiting(anna) == []
 
 
+async def test_locked_table_and_a_request_that_is_not_a_guests_are_refused(tmp_path: Path) -> None:
+    members = (anna,) = make_members(tmp_path, 1)
+    keys = Keys(bytes([100]) * 32)
+    join = Join(b"personal invite!", member_of(keys, "Ted"), ())
+    async with running(members):
+        for envelope in (b"junk", sign_join(keys, anna.table.chain_id, join)):
+            with pytest.raises(OperatorError, match="not a valid guest join request"):
+                await Control(anna.runtime).join_as_guest(envelope, address="", invited=True)
+        assert await ask(anna, 1) == ""
+        await anna.runtime.submit([SetLocked(1)])
+        assert await ask(anna, 1) == "", "a member's repeated request is not a new one"
+        assert "locked" in await ask(anna, 2, invited=False)
+
+
 async def test_guest_can_open_the_first_game_by_sitting_down_but_no_other(tmp_path: Path) -> None:
     members = (anna,) = make_members(tmp_path, 1)
     async with running(members):

@@ -58,6 +58,12 @@ def test_only_the_command_line_replaces_the_relays_of_a_group() -> None:
     assert choose_internet(options, NO_OPTIONS, PRIVATE) == replaced
 
 
+def test_player_who_hides_their_address_cannot_turn_the_relay_off() -> None:
+    hidden = msgspec.structs.replace(PRIVATE, relay_only=1)
+    with pytest.raises(OperatorError, match="would reveal your IP address"):
+        choose_internet(InternetOptions(enabled=False), NO_OPTIONS, hidden)
+
+
 def test_tests_cannot_use_the_built_in_servers() -> None:
     assert os.environ[NO_PUBLIC_SERVERS_VARIABLE]
     with pytest.raises(OperatorError, match="name one with --relay"):
@@ -80,12 +86,18 @@ def test_notice_names_servers_and_their_operators_but_no_password() -> None:
     [
         ({"internet": "yes"}, "must be true or false"),
         ({"relays": "wss://a.invalid"}, "must be a list of strings"),
+        ({"relays": [443]}, "must be a list of strings"),
         ({"relays": ["ws://a.invalid"]}, "invalid relay"),
         ({"relays": [f"wss://{n}.invalid" for n in "abcde"]}, "5 relays; the limit is 4"),
         ({"relays": ["wss://a.invalid/" + "a" * 113]}, "129 characters; the limit is 128"),
         ({"stun": ["s.invalid"]}, "invalid STUN server"),
         ({"site": "http://a.invalid"}, "must be an https address"),
         ({"site": "https://a.invalid/#x"}, "must be an https address"),
+        ({"site": "https://a.invalid/" + "a" * 111}, "at most 128 characters"),
+        ({"site": "https://a.invalid/a b"}, "must be an https address"),
+        ({"site": "https:///page"}, "must be an https address"),
+        ({"site": "https://a.invalid:0"}, "must be an https address"),
+        ({"site": 443}, "must be an https address"),
     ],
 )
 def test_invalid_setting_is_refused(settings: dict[str, object], message: str) -> None:

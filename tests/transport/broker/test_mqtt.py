@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import trio
 from hypothesis import given, strategies as st
-from trio.testing import MockClock
+from trio.testing import MockClock, wait_all_tasks_blocked
 from wsproto import ConnectionType, WSConnection, events
 
 from bench.servers import BROKERS, Authority, Server
@@ -23,7 +23,7 @@ from transport.base import Counters
 from transport.broker import mqtt
 from transport.broker.mqtt import PacketReader, connect_broker, encode_packet
 from transport.broker.rendezvous import Rendezvous
-from transport.broker.session import BrokerError, BrokerUrl, parse_broker_url
+from transport.broker.session import PAYLOAD_BYTES_MAX, BrokerError, BrokerUrl, parse_broker_url
 from transport.endpoint import LinkListener
 from transport.link import Link, open_link
 
@@ -45,7 +45,7 @@ def test_url_round_trips_and_is_shown_without_its_password(text: str, shown: str
 
 
 @pytest.mark.parametrize(
-    "rest", ["", "a:0", "a:65536", "a b", "a/\r\nHost: b", "a/?b", "[a]", "é", "a" * 200]
+    "rest", ["", "a:0", "a:65536", "a b", "a/\r\nHost: b", "a/?b", "a/@b", "[a]", "é", "a" * 200]
 )
 def test_malformed_url_is_refused_without_quoting_its_password(rest: str) -> None:
     with pytest.raises(ValueError, match="relay's URL") as error:
@@ -63,6 +63,12 @@ def test_url_whose_host_header_cannot_be_encoded_is_refused(host: str) -> None:
 def test_unencrypted_url_is_refused_outside_loopback() -> None:
     with pytest.raises(ValueError, match="use wss://"):
         parse_broker_url("ws://relay.example")
+
+
+@pytest.mark.parametrize("text", ["http://127.0.0.1", "wss://a.example/" + "a" * 200])
+def test_url_with_another_scheme_or_a_long_path_is_refused(text: str) -> None:
+    with pytest.raises(ValueError, match="relay's URL"):
+        parse_broker_url(text)
 
 
 @given(
@@ -169,6 +175,7 @@ async def test_huge_packet_is_skipped_without_being_buffered(nursery: trio.Nurse
         ([CONNACK, b"\x30\xff\xff\xff\xff"], "malformed MQTT packet"),
         ([CONNACK, encode_packet(0x32, b"\0\1t\0\1")], "unexpected MQTT packet"),
         ([encode_packet(0x20, b"\0\3")], "MQTT code 03"),
+        ([encode_packet(0x20, b"\0\4")], "user name or password"),
         ([CONNACK, encode_packet(0x30, b"\xff"), b"\xf0\0"], "unexpected MQTT packet"),
     ],
 )
@@ -181,6 +188,30 @@ async def test_protocol_violation_ends_the_session(
 
     with pytest.raises(BrokerError, match=reason):
         await receive()
+
+
+async def test_refused_subscription_is_reported(nursery: trio.Nursery) -> None:
+    async with connect_broker(await serve(nursery, [CONNACK])) as session:
+        assert isinstance(session, mqtt._MqttSession)
+
+        async def refuse() -> None:
+            await wait_all_tasks_blocked()
+            await session._handle_packet(0x90, b"\0\1\x80")
+
+        nursery.start_soon(refuse)
+        with pytest.raises(BrokerError, match="refused the subscription"):
+            await session.subscribe("topic")
+
+
+async def test_publishes_for_a_broker_that_does_not_read_take_bounded_memory(
+    nursery: trio.Nursery,
+) -> None:
+    async with connect_broker(await serve(nursery, [CONNACK])) as session:
+        assert isinstance(session, mqtt._MqttSession)
+        for _ in range(40):
+            session.publish("topic", bytes(PAYLOAD_BYTES_MAX))
+        assert len(session._unsent) < mqtt.SEND_QUEUE_BYTES_MAX + mqtt.PACKET_BYTES_MAX
+        session._unsent.clear()
 
 
 async def test_broker_that_ignores_pings_is_given_up(

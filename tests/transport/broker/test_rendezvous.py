@@ -11,7 +11,7 @@ from itertools import combinations
 
 import pytest
 import trio
-from trio.testing import MockClock
+from trio.testing import MockClock, wait_all_tasks_blocked
 
 from node.storage.keystore import Keys
 from tests.transport.links import TABLE, accept_any, credentials
@@ -169,6 +169,14 @@ async def pair(brokers: list[Broker], nursery: trio.Nursery) -> Pair:
 def request(keys: Keys, target: Node) -> bytes:
     segment = Segment(OPEN, target.key[:8], os.urandom(8), 0, 0)
     return GroupCipher(SECRET, credentials(keys)).encrypt(os.urandom(12), 1, [segment])
+
+
+def test_publish_whose_segment_is_longer_than_its_plaintext_is_malformed() -> None:
+    cipher, nonce = GroupCipher(SECRET, credentials(Keys(b"i" * 32))), bytes(12)
+    publish = cipher.decrypt(cipher.encrypt(nonce, 1, [Segment(0, b"", b"", 0, 0, bytes(500))]))
+    assert publish is not None
+    truncated = nonce + cipher._cipher.encrypt(nonce, publish.plaintext[:400], None)
+    assert cipher.decrypt(truncated) is None
 
 
 async def test_broker_sees_no_key_frame_or_exact_size(
@@ -437,6 +445,44 @@ async def test_requests_from_many_identities_do_not_keep_a_member_out(
     await trio.sleep(3)
     assert len(b.links) == 2
     assert b.rendezvous.stream_count == 2 + limits.REQUESTS_MAX
+
+
+async def test_requests_displace_only_unconfirmed_ones_and_are_remembered_up_to_a_limit(
+    pair: Pair, brokers: list[Broker], monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
+) -> None:
+    monkeypatch.setattr(limits, "SEEN_REQUESTS_MAX", 5)
+    _, b, link = pair
+    b.nursery.start_soon(b.rendezvous.dial, Keys(b"f" * 32).identity.public_key)
+    await trio.sleep(0.1)
+    for keys in [Keys(b"o" * 32), *[Keys(b"f" * 32), Keys(bytes(32))] * 10]:
+        brokers[0].inject(request(keys, b))
+    await link.send([b"bet"])
+    await b.expect(b"bet", 1)
+    assert b.rendezvous.stream_count == 3 + 2 * limits.STREAMS_PER_PEER_MAX
+    assert len(b.rendezvous._seen_requests) == 5
+
+
+async def test_outgoing_and_unconfirmed_streams_do_not_count_against_a_peers_limit(
+    pair: Pair, brokers: list[Broker], autojump_clock: MockClock
+) -> None:
+    a, b, link = pair
+    await b.dial(a)
+    for _ in range(limits.STREAMS_PER_PEER_MAX - 1):
+        brokers[0].inject(request(Keys(bytes(32)), b))
+        await a.dial(b)
+    await link.send([b"bet"])
+    await b.expect(b"bet", 1)
+
+
+async def test_publish_for_other_nodes_costs_no_signature_check(
+    pair: Pair, brokers: list[Broker], autojump_clock: MockClock
+) -> None:
+    a, b, _ = pair
+    (session,) = (session for session in brokers[0].sessions if session.client == b.index)
+    session.inbox += [(0, request(Keys(b"o" * 32), a))] * (limits.RECEIVED_BURST // 2)
+    session.sleep.cancel()
+    await wait_all_tasks_blocked()
+    assert (session.inbox, b.rendezvous.stream_count) == ([], 1)
 
 
 async def test_publish_fits_a_payload_however_many_streams_there_are(

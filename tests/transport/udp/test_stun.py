@@ -63,6 +63,19 @@ def test_arbitrary_attributes_never_raise(parts: list[bytes]) -> None:
     parse_mapped_address(response(RFC_5769_TRANSACTION, b"".join(parts)))
 
 
+@pytest.mark.parametrize(
+    "attributes",
+    ["002000080001a147e112a64300", "0020000c0001a147e112a643", "002000080002a147e112a643"],
+    ids=["not padded", "longer than the datagram", "too short for its family"],
+)
+def test_address_with_an_inconsistent_length_is_ignored(attributes: str) -> None:
+    assert parse_mapped_address(response(RFC_5769_TRANSACTION, bytes.fromhex(attributes))) is None
+
+
+def test_request_is_not_taken_for_a_response() -> None:
+    assert stun.response_transaction(stun.binding_request(RFC_5769_TRANSACTION)) == b""
+
+
 async def test_coturn_reports_the_listening_port(coturn: Server) -> None:
     async with listening() as (listener, address):
         assert await listener.query_stun(coturn.address) == Binding(coturn.address, address)

@@ -3,7 +3,7 @@
 import os
 import random
 import zlib
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
@@ -64,8 +64,9 @@ class LinkClient:
         self._receiving, self._sending = self._noise.split()
         return self
 
-    def send(self, kind: FrameKind, content: bytes = b"/\n") -> bytes:
-        record = self._sending.encrypt(self.sent, GUEST_FRAME.pack(kind, self.sent) + content)
+    def send(self, kind: FrameKind, content: bytes = b"/\n", request_id: int = -1) -> bytes:
+        header = GUEST_FRAME.pack(kind, self.sent if request_id < 0 else request_id)
+        record = self._sending.encrypt(self.sent, header + content)
         datagram = GUEST_HEADER.pack(self.id, self.sent) + record
         self.sent += 1
         self.session.publish(TOPIC, datagram)
@@ -105,6 +106,8 @@ class Host:
                 yield b"{}"
 
         self.requests.append(request)
+        if request.path == "/never":
+            await trio.sleep_forever()
         if request.headers["accept"] == "text/event-stream":
             return EventStream(events())
         return Response(200, request.address.encode())
@@ -175,6 +178,63 @@ async def test_lost_record_closes_the_link_and_the_guest_is_told(autojump_clock:
         guest.send(FrameKind.POST)
         assert await guest.receive() is None
         assert (host.requests, host.gateway.link_count) == ([], 0)
+
+
+async def test_frame_without_a_header_closes_the_link_and_later_frames_are_ignored(
+    autojump_clock: MockClock,
+) -> None:
+    async with running() as host:
+        guest = await host.connect(LinkClient())
+        link = host.gateway._links[guest.id]
+        assert link.decrypt(0, guest._sending.encrypt(0, b"\1")) is None
+        assert link.decrypt(0, guest._sending.encrypt(0, GUEST_FRAME.pack(1, 0))) is None
+        assert await guest.receive() is None
+
+
+async def test_replayed_handshake_is_answered_only_a_few_times(autojump_clock: MockClock) -> None:
+    async with running() as host:
+        stranger, hello = await host.session(), LinkClient().hello
+        stranger.publish(TOPIC, hello[:8] + bytes(4) + hello[12:])  # Not marked as a handshake.
+        await trio.sleep(1)
+        assert host.gateway.link_count == 0
+        for _ in range(2 * limits.HELLO_REPLIES_MAX):
+            stranger.publish(TOPIC, hello)
+            await trio.sleep(1)
+        assert len(host.publish_times()) == limits.HELLO_REPLIES_MAX
+
+
+async def test_handshakes_are_limited_and_so_are_the_remembered_link_ids(
+    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "LINK_IDS_KEPT", 5)
+    async with running() as host:
+        flooder = await host.session()
+        guests = [LinkClient() for _ in range(limits.NEWCOMER_LINKS_MAX + 1)]
+        for guest in guests:
+            flooder.publish(TOPIC, guest.hello)
+        await trio.sleep(1)
+        assert list(host.gateway._used_ids) == [guest.id for guest in guests[-6:-1]]
+
+
+@pytest.mark.parametrize(
+    "request_ids", [[0, 0], range(limits.REQUESTS_MAX + 1)], ids=["reused id", "too many"]
+)
+async def test_invalid_open_requests_close_the_link(
+    autojump_clock: MockClock, request_ids: Sequence[int]
+) -> None:
+    async with running() as host:
+        guest = await host.connect(LinkClient())
+        for request_id in request_ids:
+            guest.send(FrameKind.GET, b"/never\n", request_id)
+        assert await guest.receive() is None
+
+
+async def test_proofs_of_a_seat_count_against_the_request_rate(autojump_clock: MockClock) -> None:
+    async with running() as host:
+        guest = await host.connect(LinkClient())
+        for _ in range(REQUESTS_BURST + 1):
+            guest.send(FrameKind.SEAT, b"")
+        assert await guest.receive() is None
 
 
 async def test_newcomers_share_one_request_rate_that_seated_guests_do_not_pay_for(

@@ -50,6 +50,22 @@ def test_request_cannot_change_its_name_or_take_a_computers_name() -> None:
         ask(guests, "ANNA", is_invited=True)
 
 
+def test_request_with_an_invalid_name_is_refused() -> None:
+    with pytest.raises(OperatorError, match="nickname"):
+        ask(WaitingList(seats=2, declines_per_address=3), "Gus\0")
+
+
+def test_decision_applies_to_one_waiting_request_and_only_once() -> None:
+    guests = WaitingList(seats=1, declines_per_address=3)
+    gus, uma, dev = (ask(guests, name) for name in ("Gus", "Uma", "Dev"))
+    guests.decide(uma.id, approve=False, taken=[], now=0)
+    guests.decide(dev.id, approve=True, taken=[], now=0)
+    assert ask(guests, "Dev", is_invited=True) is dev
+    assert (gus.status, uma.status, dev.status) == ("waiting", "declined", "seated")
+    with pytest.raises(OperatorError, match="no longer waiting"):
+        guests.decide(uma.id, approve=True, taken=[], now=0)
+
+
 def test_sleeping_phone_keeps_its_seat_until_a_full_lobby_needs_it() -> None:
     guests = WaitingList(seats=1, declines_per_address=3)
     ask(guests, "Gus", is_invited=True)
