@@ -88,9 +88,9 @@ twins: $(VENV)/.dev
 catch-up: $(VENV)/.dev
 	$(BIN)/netsim stress catch-up
 
-# Mutation testing: disable each protocol check in turn and expect a test to fail. Runs are resumable.
+# Mutation testing: disable each check in turn and expect a test to fail. ONLY selects areas or modules.
 mutants: $(VENV)/.dev
-	nice $(BIN)/python -m tests.mutants --seconds $(or $(SECONDS),3600)
+	nice $(BIN)/python -m tests.mutation --seconds $(or $(SECONDS),3600) $(ONLY)
 
 # Coverage-guided fuzzing of all parsers, on two cores. Runs are resumable. `TARGETS` selects some.
 fuzz: $(VENV)/.dev

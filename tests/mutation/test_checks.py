@@ -1,11 +1,11 @@
 """The mutation testing tool finds the checks in a module and can disable each of them."""
 
-from collections.abc import Callable
 from typing import Any
 
 import pytest
 
-from tests import mutants
+from tests.mutation.checks import Probe, instrument
+from tests.mutation.targets import AREAS, FILTERS, REASONS, ROOT, instrument_module
 
 SOURCE = '''"""A module."""
 
@@ -23,6 +23,14 @@ def is_fine(size) -> bool:
 
 def guard(size):
     return None if size else Refusal(1)
+
+def drop(sizes):
+    kept = [size for size in sizes if size]
+    if len(kept) > 2:
+        del kept[0]
+    if 7 in kept:
+        return None
+    return kept
 '''
 NAMES = [
     "m.py judge: size > 9",
@@ -32,17 +40,10 @@ NAMES = [
     "m.py is_fine: size > 1",
     "m.py is_fine: size != 5",
     "m.py guard: size",
+    "m.py drop: size",
+    "m.py drop: len(kept) > 2",
+    "m.py drop: 7 in kept",
 ]
-
-
-@pytest.fixture
-def instrumented(monkeypatch: pytest.MonkeyPatch) -> dict[str, Callable[..., Any]]:
-    monkeypatch.setattr(mutants, "_PROBE", mutants._Probe())
-    checks: list[str] = []
-    module: dict[str, Any] = {"Refusal": str}
-    exec(mutants.instrument("m.py", SOURCE, checks), module)
-    assert checks == NAMES
-    return module
 
 
 @pytest.mark.parametrize(
@@ -55,17 +56,32 @@ def instrumented(monkeypatch: pytest.MonkeyPatch) -> dict[str, Callable[..., Any
         (4, "is_fine", (0,), False, True),
         (5, "is_fine", (5,), False, True),
         (6, "guard", (0,), "1", None),
+        (7, "drop", ([0, 1],), [1], [0, 1]),
+        (8, "drop", ([1, 2, 3],), [2, 3], [1, 2, 3]),
+        (9, "drop", ([7],), None, [7]),
     ],
 )
 def test_mutation_probe_records_a_check_that_fires_and_disabling_it_accepts_the_input(
-    instrumented: dict[str, Callable[..., Any]],
     check: int,
     function: str,
-    arguments: tuple[int, ...],
+    arguments: tuple[object, ...],
     original_result: object,
     mutant_result: object,
 ) -> None:
-    assert str(instrumented[function](*arguments)) == str(original_result)
-    assert list(mutants._PROBE.fired) == [check]
-    mutants._PROBE.disabled = check
-    assert instrumented[function](*arguments) == mutant_result
+    tree, checks = instrument("m.py", SOURCE, ["drop"])
+    assert checks == NAMES
+    probe = Probe()
+    module: dict[str, Any] = {"Refusal": str, "_probe": probe}
+    exec(compile(tree, "m.py", "exec"), module)
+    assert module[function](*arguments) == original_result
+    assert probe.fired == {NAMES[check]}
+    probe.disabled = NAMES[check]
+    assert module[function](*arguments) == mutant_result
+
+
+@pytest.mark.slow
+def test_listed_modules_filters_tests_and_exempt_checks_exist() -> None:
+    checks = {check for path in FILTERS for check in instrument_module(path)[1]}
+    assert REASONS.keys() - checks == set()
+    tests = [test for area in AREAS.values() for test in area.tests]
+    assert [test for test in tests if not (ROOT / test).exists()] == []
