@@ -425,7 +425,8 @@ def convert_recording(paths: tuple[Path, ...], out: Path) -> None:
 def selftest(names: tuple[str, ...], as_json: bool) -> None:
     """Check that the simulator detects deliberately planted bugs.
 
-    Each bug must be found within its budget of seeds, and the same seeds must pass without it.
+    Each bug must violate the expected rule within its budget of seeds, and the same seeds must
+    pass without it.
     """
     from netsim.runner import planted_bugs as planted
 
@@ -436,15 +437,17 @@ def selftest(names: tuple[str, ...], as_json: bool) -> None:
     for bug in bugs:
         finding = planted.search_for_bug(bug)
         row = {"bug": bug.name, "description": bug.description, "budget": bug.seeds,
-               "seed": finding.seed, "text": finding.text}  # fmt: skip
+               "seed": finding.seed, "text": finding.text,
+               "found": finding.is_expected}  # fmt: skip
         rows.append(row)
         if not as_json:
-            status = (
-                "NOT FOUND" if finding.seed is None else f"seed {finding.seed}: {finding.text[:70]}"
-            )
+            status = f"seed {finding.seed}: {finding.text[:70]}"
+            if not finding.is_expected:
+                status = "NOT FOUND" if finding.seed is None else f"WRONG RULE at {status}"
             click.echo(f"{bug.name:25} {bug.description:48} {status}")
     alarms = []
-    for scenario, seeds in planted.seed_budgets().items() if not names else ():
+    budgets = {} if names else planted.seed_budgets()
+    for scenario, seeds in budgets.items():
         false_alarm = planted.find_false_alarm(scenario, seeds)
         if false_alarm is not None:
             alarms.append(
@@ -457,11 +460,16 @@ def selftest(names: tuple[str, ...], as_json: bool) -> None:
                 else f"{seeds} seeds pass"
             )
             click.echo(f"{'without a bug':25} {scenario:48} {status}")
-    missed = sum(row["seed"] is None for row in rows)
+    missed = sum(not row["found"] for row in rows)
     verdict = "violated" if missed or alarms else "ok"
     if as_json:
         summary = {"verdict": verdict, "bugs": rows, "missed": missed, "false_alarms": alarms}
         click.echo(json.dumps(summary))
+    else:
+        click.echo(
+            f"{len(rows) - missed} of {len(rows)} planted bugs found, "
+            f"{len(alarms)} false alarms in {sum(budgets.values())} seeds"
+        )
     sys.exit(EXIT_CODES[verdict])
 
 

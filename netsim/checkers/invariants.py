@@ -213,12 +213,16 @@ class Invariants:
                 f"G5 host {host} restarted at height {height}, but had stored height "
                 f"{self._stored[host]}"
             )
-        if height and root != self._chain[height - 1][1].state_root:
-            raise InvariantViolationError(
-                f"G6 host {host} restarted with a different state root at height {height}"
-            )
+        self.check_state_root(host, height, root)
         self._unstored_action.pop(host, None)
         self._reported[host] = height
+
+    def check_state_root(self, host: int, height: int, root: bytes) -> None:
+        """Check that an honest host's state has the root in the final header at `height`."""
+        if height and host not in self.byzantine and root != self._chain[height - 1][1].state_root:
+            raise InvariantViolationError(
+                f"G6 host {host} has a different state root than the header at height {height}"
+            )
 
     def observe(self, host: int, effect: object) -> None:
         """Check one effect of a host. Raises `InvariantViolationError` on a violation."""

@@ -351,6 +351,8 @@ class CrapsCluster:
                 self.answers[host].append(effect)
             case BlockExecuted(height, result):
                 self._check_convictions(host)
+                if (final := self.replicas[host].final).height == height:
+                    self.invariants.check_state_root(host, height, final.root)
                 if height == len(self.results) + 1:
                     self.results.append(result)
                     self.early_dice.on_block(result)

@@ -16,6 +16,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
+from unittest.mock import ANY
+
+from msgspec import structs
 
 import consensus.beacon.participant
 import consensus.protocol.validators
@@ -52,6 +55,7 @@ from netsim.checkers.stopping_gains import validate_gains
 from netsim.runner.patcher import Bug, Patcher, Plant
 from netsim.runner.planted_early_dice_bugs import EARLY_DICE_BUGS
 from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_BUGS, LIFECYCLE_SCENARIOS
+from netsim.runner.planted_rules import EXPECTED_RULES
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
 from netsim.stress.stopping import STRATEGIES, StoppingRun
@@ -82,6 +86,11 @@ class Finding:
     bug: Bug
     seed: int | None
     text: str
+
+    @property
+    def is_expected(self) -> bool:
+        """True if the bug was found through the rule that it is meant to violate."""
+        return self.text.partition(" ")[0].rstrip(":") == EXPECTED_RULES[self.bug.name]
 
 
 # Consensus.
@@ -172,10 +181,7 @@ def _root_unchecked(patcher: Patcher) -> None:
     execute = Execution.execute
 
     def execute_unchecked(self: Execution, block: Any, header: Any, body: Any) -> Any:
-        error = execute(self, block, header, body)
-        if error == "state root differs":
-            raise AssertionError("a block with the wrong state root was executed")
-        return error
+        return execute(self, block, structs.replace(header, state_root=ANY), body)
 
     patcher.patch(Execution, "execute", execute_unchecked)
 

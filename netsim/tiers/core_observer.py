@@ -218,11 +218,14 @@ class EffectObserver:
     def _check_balances(self, host: int, height: int) -> None:
         state = self._cluster.replicas[host].final
         if state.height == height == self._ledger.height:
+            is_new = height > self._cashed_out_height  # All hosts have one state at one height.
+            if is_new:  # First, because a wrong removal also changes the balances.
+                self._check_lifecycle(host, state)
             chips = [account.chips for account in state.game.accounts]
             self._ledger.compare(host, chips, state.game.bank)
-            if height > self._cashed_out_height:  # All hosts have the same state at one height.
+            if is_new:
                 self._cashed_out_height = height
-                self._check_lifecycle(host, state)
+                self._check_cash_out(host, state)
                 self._trace.note_convictions(self._network.now_ms, state.membership)
 
     def _check_lifecycle(self, host: int, state: ChainState) -> None:
@@ -231,6 +234,8 @@ class EffectObserver:
         self._ledger.lifecycle.compare(
             host, removed, is_locked=membership.is_locked, ended=membership.has_ended
         )
+
+    def _check_cash_out(self, host: int, state: ChainState) -> None:
         if self._checks_cash_out:
             bought_in = [account.bought_in for account in state.game.accounts]
             self._ledger.compare_closing(host, cash_out(state.game).stacks, bought_in)

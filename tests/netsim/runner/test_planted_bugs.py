@@ -7,6 +7,7 @@ import pytest
 
 from netsim.runner.planted_bugs import (
     BUGS,
+    Finding,
     find_false_alarm,
     load_selftest_scenario,
     planted,
@@ -14,6 +15,7 @@ from netsim.runner.planted_bugs import (
     seed_budgets,
 )
 from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_SCENARIOS
+from netsim.runner.planted_rules import EXPECTED_RULES
 from netsim.runner.simulate import simulate
 from node.game.craps.bets import CrapsBet
 from node.game.craps.rules import CrapsRules, load_rules
@@ -49,8 +51,7 @@ QUICK_BUGS = (
 def test_planted_bug_is_found_within_its_seed_budget(name: str) -> None:
     [bug] = [bug for bug in BUGS if bug.name == name]
     result = search_for_bug(bug)
-    assert result.seed is not None
-    assert result.text
+    assert result.is_expected, result.text
 
 
 @pytest.mark.slow
@@ -90,6 +91,11 @@ def test_short_lifecycle_scenario_reaches_every_event_that_it_expects(name: str)
 
 def test_there_are_at_least_15_planted_bugs_with_unique_names() -> None:
     assert len({bug.name for bug in BUGS}) == len(BUGS) >= 15
+    assert EXPECTED_RULES.keys() == {bug.name for bug in BUGS}
+
+
+def test_bug_that_only_crashes_a_node_does_not_count_as_found() -> None:
+    assert not Finding(BUGS[0], 0, "raised AssertionError: planted").is_expected
 
 
 def test_planted_payout_bug_bypasses_cached_rules_and_is_fully_undone() -> None:
