@@ -8,11 +8,12 @@ import errno
 import json
 import os
 import re
+import signal
 import sqlite3
 import sys
 import traceback
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
@@ -323,8 +324,8 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
         progress.print_violation(seed, result)
         progress.update()
 
-    # After Ctrl-C, still print and save the partial results. The verdict cannot be `ok` then.
-    with suppress(KeyboardInterrupt):
+    # After an interruption, print and save the partial results. The verdict cannot be `ok` then.
+    with _until_interrupted():
         if engine == "dask":
             from netsim.runner.dask_sweep import run_on_dask
 
@@ -340,6 +341,17 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
     saved_to = _try_save(partial(save_sweep, runs, results, seed_range))
     _print_sweep(results, saved_to, as_json=as_json)
     sys.exit(EXIT_CODES[results.verdict])
+
+
+@contextmanager
+def _until_interrupted() -> Iterator[None]:
+    """Leave the block without an error at Ctrl-C or SIGTERM."""
+    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        with suppress(KeyboardInterrupt):
+            yield
+    finally:
+        signal.signal(signal.SIGTERM, previous)
 
 
 @cli.command()

@@ -7,7 +7,6 @@ result does not depend on how tables are assigned to processes.
 """
 
 import gc
-import os
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -17,7 +16,7 @@ import msgspec
 
 from netsim.model.determinism import determinism_guard
 from netsim.runner.plugins import activate_plugins, parse_with_sources
-from netsim.runner.workers import Responses, Worker
+from netsim.runner.workers import Responses, Worker, write_response
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario
 from netsim.tiers.core import CoreTierRun
@@ -110,12 +109,7 @@ def run_worker() -> None:
     resolved = resolve(parse_with_sources(request.scenario, request.plugins), request.seed)
 
     def respond(now_ms: int, result: TableResult | None = None) -> None:
-        try:
-            sys.stdout.buffer.write(msgspec.json.encode(WorkerResponse(now_ms, result)) + b"\n")
-            sys.stdout.buffer.flush()
-        # The parent has exited. `os._exit` skips the final flush, which would fail too.
-        except OSError:
-            os._exit(1)
+        write_response(msgspec.json.encode(WorkerResponse(now_ms, result)))
 
     for line in sys.stdin.buffer:
         result = run_table(resolved, int(line), request, lambda _table, now_ms: respond(now_ms))

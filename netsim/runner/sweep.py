@@ -28,7 +28,7 @@ from netsim.checkers.house_edge import (
 from netsim.runner.artifacts import DATABASE_FILE, RESULT_FILE, SCENARIO_FILE, clear_results
 from netsim.runner.plugins import parse_with_sources, plugin_sources
 from netsim.runner.simulate import simulate
-from netsim.runner.workers import POLL_SECONDS, Responses, Worker
+from netsim.runner.workers import POLL_SECONDS, Responses, Worker, write_response
 from netsim.scenario.plugin_file import PluginError
 from netsim.scenario.schema import Scenario, format_scenario
 
@@ -65,7 +65,7 @@ def run_worker() -> None:
     """
     text, plugins = json.loads(sys.stdin.readline())
     for line in sys.stdin:
-        print(json.dumps(run_seed(text, int(line), plugins)), flush=True)  # noqa: T201  (read by the parent process)
+        write_response(json.dumps(run_seed(text, int(line), plugins)).encode())
 
 
 @dataclass(slots=True)
@@ -117,11 +117,7 @@ class Sweep:
     @property
     def dice_alarm(self) -> str:
         """Description of a statistically significant bias in rolls or bet results, or ""."""
-        dice = self.dice
-        for strategy, counts in dice.items():
-            if text := validate_dice(counts["rolls"]):
-                return text if strategy == ALL_TABLES else f"{text}, at tables with {strategy}"
-        return validate_edges(dice)
+        return find_dice_bias(self.dice)
 
     @property
     def verdict(self) -> str:
@@ -170,7 +166,16 @@ class Sweep:
             "counters": self.counters,
             "dice": {name: _dice_to_dict(counts) for name, counts in sorted(self.dice.items())},
             "dice_alarm": self.dice_alarm,
+            "dice_sums": self.dice,
         }
+
+
+def find_dice_bias(dice: Sums) -> str:
+    """Describe a statistically significant bias in rolls or bet results, or return ""."""
+    for strategy, counts in dice.items():
+        if text := validate_dice(counts["rolls"]):
+            return text if strategy == ALL_TABLES else f"{text}, at tables with {strategy}"
+    return validate_edges(dice)
 
 
 def _dice_to_dict(counts: Mapping[str, Sequence[int]]) -> dict[str, Any]:

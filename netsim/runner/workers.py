@@ -22,6 +22,15 @@ POLL_SECONDS = 1.0
 _W = TypeVar("_W")
 
 
+def write_response(line: bytes) -> None:
+    """Send one line from a worker to its parent. If the parent has exited, exit silently."""
+    try:
+        sys.stdout.buffer.write(line + b"\n")
+        sys.stdout.buffer.flush()
+    except OSError:
+        os._exit(1)  # This skips the final flush, which would fail too.
+
+
 class Responses(Generic[_W]):
     """The output lines of several workers, in order of arrival."""
 

@@ -178,8 +178,9 @@ def test_sweep_shows_progress_speed_and_violations_on_terminal(tmp_path: Path) -
 
 
 @pytest.mark.process
-@pytest.mark.posix("needs a pseudo-terminal and SIGINT")
-def test_interrupted_sweep_prints_and_saves_partial_results(tmp_path: Path) -> None:
+@pytest.mark.posix("needs a pseudo-terminal and signals")
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM], ids=["SIGINT", "SIGTERM"])
+def test_interrupted_sweep_prints_and_saves_partial_results(tmp_path: Path, number: int) -> None:
     output = b""
     with sweep_on_terminal(tmp_path, QUICK_SCENARIO, "--seeds", "1..9999", "--json") as (
         terminal,
@@ -187,12 +188,25 @@ def test_interrupted_sweep_prints_and_saves_partial_results(tmp_path: Path) -> N
     ):
         while not re.search(rb"\r[1-9]\d* of 9,999 seeds", output):
             output += terminal.read1()
-        run.send_signal(signal.SIGINT)
+        run.send_signal(number)
         out, _ = run.communicate()
     summary = json.loads(out)
     assert (run.returncode, summary["verdict"]) == (2, "unknown")
     assert 0 < summary["seeds"] < 9_999
     assert (Path(summary["run"]) / "results.sqlite").exists()
+
+
+@pytest.mark.process
+def test_sweep_worker_exits_silently_when_its_parent_is_gone() -> None:
+    with subprocess.Popen(
+        [sys.executable, "-c", sweep_module._WORKER_CODE],
+        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+    ) as worker:  # fmt: skip
+        assert worker.stdout is not None
+        worker.stdout.close()
+        worker.stdout = None  # On Windows, `communicate` would read from the closed pipe.
+        _, stderr = worker.communicate(json.dumps([SHORT_SCENARIO, {}]).encode() + b"\n1\n")
+    assert (worker.returncode, stderr) == (1, b"")
 
 
 @pytest.mark.process
