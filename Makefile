@@ -4,7 +4,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 
-.PHONY: demo test test-fast test-windows check coverage sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots clean
+.PHONY: demo test test-fast test-windows check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
@@ -37,17 +37,15 @@ coverage: $(VENV)/.dev
 	$(BIN)/python -m coverage run -m pytest -q tests/consensus tests/node/game tests/netsim tests/simulated tests/wire
 	$(BIN)/python -m coverage report
 
+RELEASE = $(BIN)/python -m tests.release $(if $(SECONDS),--seconds $(SECONDS)) $(if $(DIR),--directory $(DIR))
+
+# All long suites on one commit, for several hours. The next run resumes. See docs/testing.md.
+release-check: $(VENV)/.dev
+	$(RELEASE) $(if $(ONLY),--only $(ONLY))
+
+# The simulations of the release check and the `long` tests, also for uncommitted code.
 sweep: $(VENV)/.dev
-	for scenario in swarm-short swarm wipes disk-and-version-faults partition crashes equivocator coalition flood churn \
-	    lifecycle departures cities party twins coalition-over-limit nodes small-queues lossy-udp chain-topology nat \
-	    relay; do \
-	  $(BIN)/netsim sweep $$scenario --seeds 0..$(or $(SEEDS),1999) || exit 1; \
-	done
-	$(BIN)/netsim stress stopping
-	$(BIN)/netsim selftest
-	$(BIN)/python -m pytest -q -m long
-	GAME_EXAMPLES=$(or $(SEEDS),1999) $(BIN)/python -m pytest -q tests/node/game/craps/test_settles.py
-	NETSIM_EXAMPLES=$(or $(SEEDS),1999) $(BIN)/python -m pytest -q tests/simulated/test_stateful.py
+	$(RELEASE) --no-report --only planted-bugs,stopping,long,seeds
 
 # 15 minutes of node processes under injected faults, then flood tests. `SEED` selects other faults.
 soak: $(VENV)/.dev

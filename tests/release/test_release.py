@@ -1,0 +1,235 @@
+"""The release check: resumption, the identity of the code, scheduling, criteria and the plan."""
+
+import json
+import os
+import re
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import click
+import psutil
+import pytest
+
+from netsim.__main__ import cli as netsim_commands
+from netsim.runner.sweep import parse_seeds
+from netsim.scenario.schema import list_builtin_scenarios
+from netsim.stress.commands import stress
+from node.errors import OperatorError
+from tests.node.processes import ROOT, wait_until
+from tests.release import plan
+from tests.release.__main__ import check_release, parse_arguments
+from tests.release.report import BEGIN_MARKER, END_MARKER, GUIDE
+from tests.release.runner import CriterionError, Job, Result, ResultStore, Step, git, run_jobs
+
+pytestmark = [pytest.mark.process, pytest.mark.posix("the release check needs Git and a shell")]
+
+
+def commit(root: Path) -> str:
+    git(root, "add", ".")
+    identity = ("-c", "user.name=Test", "-c", "user.email=test@example.org")
+    git(root, *identity, "commit", "--no-gpg-sign", "--no-verify", "-m", "test")
+    return git(root, "rev-parse", "--short=10", "HEAD").strip()
+
+
+@pytest.fixture
+def root(tmp_path: Path) -> Path:
+    """A repository with a testing guide and one source file."""
+    root = tmp_path / "repository"
+    (root / GUIDE).parent.mkdir(parents=True)
+    (root / GUIDE).write_text(f"before\n{BEGIN_MARKER}old results\n{END_MARKER}after\n")
+    (root / "code.py").write_text("1")
+    git(root, "init")
+    commit(root)
+    return root
+
+
+def shell(name: str, script: str = "", **options: bool) -> Job:
+    """Return a job that adds its name to the list of `started` jobs, and then runs the script."""
+    return Job(name, ("sh", "-c", f"echo {name} | tee -a ../started; {script}"), {}, **options)
+
+
+def started(root: Path) -> list[str]:
+    return (root.parent / "started").read_text().split()
+
+
+def step_of(*jobs: Job, name: str = "suite") -> Step:
+    return Step(name, "Title", jobs, plan.last_lines)
+
+
+def check(root: Path, steps: Sequence[Step], *arguments: str) -> int:
+    options = parse_arguments(["--directory", str(root.parent / "results"), *arguments])
+    return check_release(root, steps, options)
+
+
+def test_results_survive_a_commit_of_markdown_but_not_a_commit_of_code(root: Path) -> None:
+    steps = [step_of(shell("a", "echo 7 things"))]
+    assert check(root, steps) == 0
+    head = commit(root)  # This commits the table.
+    assert check(root, steps) == 0
+    assert started(root) == ["a"]
+    guide = (root / GUIDE).read_text()
+    assert re.match(rf"before\n.*\n\n.* commit {head} on \d{{4}}-\d\d-\d\d, on ", guide)
+    assert guide.endswith(f"| suite | Title | passed | 7 things |\n\n{END_MARKER}after\n")
+    (root / "code.py").write_text("2")
+    commit(root)
+    assert check(root, steps) == 0
+    assert started(root) == ["a", "a"]
+
+
+@pytest.mark.parametrize("name", ["code.py", "untracked.py"])
+def test_uncommitted_code_is_refused_unless_no_report_is_written(root: Path, name: str) -> None:
+    (root / name).write_text("2")
+    with pytest.raises(OperatorError, match=name):
+        check(root, [step_of(shell("a"))])
+    assert check(root, [step_of(shell("a"))], "--no-report") == 0
+    assert "old results" in (root / GUIDE).read_text()
+
+
+def test_job_does_not_count_if_the_code_changed_while_it_ran(root: Path) -> None:
+    step = step_of(shell("a", "echo 2 > code.py"))
+    with pytest.raises(OperatorError, match=r"code changed during the check \(code.py\)"):
+        check(root, [step])
+    git(root, "checkout", "code.py")
+    assert ResultStore(root, root.parent / "results").read(step) == {}
+
+
+def test_failed_job_is_never_retried_and_skips_only_exclusive_jobs_of_its_step(root: Path) -> None:
+    jobs = shell("a", "exit 3"), shell("b"), shell("c", is_exclusive=False)
+    steps = [step_of(*jobs), step_of(shell("d"), name="other")]
+    assert [check(root, steps), check(root, steps)] == [1, 1]
+    assert started(root) == ["a", "c", "d"]
+    assert "| failed | failed jobs: a |" in (root / GUIDE).read_text()
+
+
+def test_step_fails_if_its_commands_succeed_but_miss_the_criterion(root: Path) -> None:
+    job = shell("a", "echo round 1: bets 5, kill 999")
+    assert check(root, [Step("kills", "Title", [job], plan.summarize_kills)]) == 1
+    assert "| failed | 999 kills, but 1,000 are required |" in (root / GUIDE).read_text()
+
+
+def test_command_that_saves_its_progress_runs_until_it_has_finished(root: Path) -> None:
+    script = "test -e {directory}/progress || { touch {directory}/progress; exit 3; }"
+    assert check(root, [step_of(shell("a", script, saves_progress=True), shell("b"))]) == 0
+    assert started(root) == ["a", "a", "b"]
+
+
+def test_options_limit_the_jobs_and_the_report_shows_the_rest_as_unfinished(root: Path) -> None:
+    steps = [step_of(shell("a"), name="first"), step_of(shell("b"), name="second")]
+    assert check(root, steps, "--only", "second") == 0
+    assert check(root, steps, "--seconds", "0") == 3
+    assert started(root) == ["b"]
+    assert "| first | Title | unfinished | 0 of 1 jobs done |" in (root / GUIDE).read_text()
+    with pytest.raises(OperatorError, match="no step 'third'; choose from first, second"):
+        check(root, steps, "--only", "third")
+
+
+def test_missing_program_is_reported_before_any_job_runs(root: Path) -> None:
+    last = Step("last", "Title", [shell("b")], plan.last_lines, ["no-such-program"])
+    with pytest.raises(OperatorError, match="step last needs no-such-program"):
+        check(root, [step_of(shell("a")), last])
+    assert not (root.parent / "started").exists()
+
+
+def test_jobs_share_the_cores_and_an_exclusive_job_waits_for_them(root: Path) -> None:
+    # The first two jobs meet at a named pipe, so they end only if they run at the same time.
+    step = step_of(
+        shell("a", "echo > ../pipe", is_exclusive=False),
+        shell("b", "cat ../pipe", is_exclusive=False),
+        shell("c", "ls {directory}/a.json {directory}/b.json"),
+    )
+    os.mkfifo(root.parent / "pipe")  # type: ignore[attr-defined, unused-ignore]
+    store = ResultStore(root, root.parent / "results")
+    run_jobs(store, [step], 2, 60)
+    assert [result.code for result in store.read(step).values()] == [0, 0, 0]
+
+
+def test_interruption_ends_all_processes_of_a_job_and_keeps_earlier_results(root: Path) -> None:
+    # Job c interrupts the check once job b has a child process.
+    waiter = shell("b", "sleep 600 & echo $! > ../pid; wait", is_exclusive=False)
+    script = "until test -s ../pid; do :; done; kill -INT $PPID; exec sleep 600"
+    step = step_of(shell("a"), waiter, shell("c", script, is_exclusive=False))
+    store = ResultStore(root, root.parent / "results")
+    run_jobs(store, [step], 2, 60)
+    assert list(store.read(step)) == ["a"]
+    wait_until(lambda: has_ended(int((root.parent / "pid").read_text())))
+
+
+def has_ended(pid: int) -> bool:
+    try:
+        return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
+
+
+# Criteria.
+
+
+def result_of(output: str, seconds: float = 1) -> Result:
+    return Result(0, seconds, "2026-01-01", "a machine", f"$ command\n{output}\n")
+
+
+def sweep_result(name: str, seeds: int, rolls: Sequence[int] = (0,) * 36) -> Result:
+    dice = {"all": {"rolls": rolls}}
+    return result_of(json.dumps({"name": name, "seeds": seeds, "dice_sums": dice}))
+
+
+SLIGHTLY_BIASED = (150, *[100] * 35)
+"""Counts of the 36 outcomes whose bias is significant only in several sweeps together."""
+
+
+@pytest.mark.parametrize(
+    ("summarize", "results", "reason"),
+    [
+        (plan.summarize_seeds, [sweep_result("swarm", 9_999)], "9,999 seeds, but 10,000"),
+        (plan.summarize_seeds, [sweep_result("swarm", 2_999), sweep_result("idle", 9_000)],
+         "2,999 seeds under mixed faults"),
+        (plan.summarize_seeds, [sweep_result("swarm", 2_000, SLIGHTLY_BIASED)] * 5,
+         "swarm: unfair"),
+        (plan.summarize_repeated_tests, [result_of("9 passed", time) for time in (1, 599, 600)],
+         "under 10 minutes: 9:59, 10:00"),
+        (plan.summarize_fuzzing, [result_of("fuzzed 9 targets for 1799 of 1800 s")], "1,799 sec"),
+        (plan.summarize_kills, [result_of("done")], "did not print its counts"),
+    ],
+)  # fmt: skip
+def test_results_just_short_of_a_criterion_do_not_pass(
+    summarize: Callable[[Sequence[Result]], str], results: Sequence[Result], reason: str
+) -> None:
+    with pytest.raises(CriterionError, match=reason):
+        summarize(results)
+
+
+# The plan.
+
+
+def test_plan_runs_every_builtin_scenario_and_enough_distinct_seeds() -> None:
+    seeds: dict[str, list[int]] = {}
+    for job in (job for step in plan.STEPS for job in step.jobs):
+        match job.command:
+            case [_, _, "netsim", "run" | "sweep", scenario, _, text, *_]:
+                seeds.setdefault(scenario, []).extend(parse_seeds(text))
+            case _:
+                pass
+    assert seeds.keys() == set(list_builtin_scenarios())
+    assert all(len(set(numbers)) == len(numbers) for numbers in seeds.values())
+    del seeds["soak"]  # It is a step of its own.
+    results = [sweep_result(name, len(numbers)) for name, numbers in seeds.items()]
+    assert "without a violation" in plan.summarize_seeds(results)
+
+
+def test_plan_has_valid_netsim_arguments_and_runs_every_stress_test() -> None:
+    stress_tests = set()
+    for job in (job for step in plan.STEPS for job in step.jobs):
+        if tuple(job.command[: len(plan.NETSIM)]) != plan.NETSIM:
+            continue
+        command: click.Command = netsim_commands
+        arguments = list(job.command[len(plan.NETSIM) :])
+        while isinstance(command, click.Group):
+            command = command.commands[arguments.pop(0)]
+        command.make_context(command.name, arguments)
+        stress_tests.add(command.name)
+    assert stress_tests >= stress.commands.keys()
+
+
+def test_testing_guide_has_a_place_for_the_results() -> None:
+    guide = (ROOT / GUIDE).read_text("utf-8")
+    assert guide.index(BEGIN_MARKER) < guide.index(END_MARKER)
