@@ -100,7 +100,9 @@ class _InstrumentingLoader(SourceFileLoader):
     def find_spec(cls, name: str, *_arguments: object) -> ModuleSpec | None:
         if (path := name.replace(".", "/") + ".py") not in FILTERS:
             return None
-        return spec_from_file_location(name, ROOT / path, loader=cls(name, str(ROOT / path)))
+        loader = cls(name, str(ROOT / path))
+        # The type stubs require the method `load_module`, which Python 3.15 has removed.
+        return spec_from_file_location(name, ROOT / path, loader=loader)  # type: ignore[arg-type, unused-ignore]
 
     def get_code(self, fullname: str) -> CodeType:
         tree, _ = instrument_module(fullname.replace(".", "/") + ".py")
@@ -223,7 +225,8 @@ def _fails(item: pytest.Item, check: str, seconds: int) -> bool:
 
     The test runs in a forked child, so the mutant cannot affect later tests.
     """
-    assert sys.platform != "win32", "Windows cannot fork"
+    if sys.platform == "win32":
+        raise OSError("Windows cannot fork")
     child = os.fork()
     if child == 0:
         try:
