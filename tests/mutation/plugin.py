@@ -234,8 +234,8 @@ def _fails(item: pytest.Item, check: str, seconds: int) -> bool:
             signal.alarm(seconds)
             _PROBE.disabled = check
             _clear_caches()
-            item._initrequest()  # type: ignore[attr-defined]
-            reports = runtestprotocol(item, log=False, nextitem=item.parent)  # type: ignore[arg-type]
+            item._initrequest()  # type: ignore[attr-defined, unused-ignore]
+            reports = runtestprotocol(item, log=False, nextitem=item.parent)  # type: ignore[arg-type, unused-ignore]
             os._exit(any(report.failed for report in reports))
         finally:
             os._exit(1)
