@@ -20,9 +20,7 @@ class LoadedNode:
     """Benchmark node together with its local clients."""
 
     def __init__(self, config: dict[str, Any]) -> None:
-        # Commit 4db3e5f names the class `Node`.
-        node_class = getattr(commit_node, "Node", None) or commit_node.MeasuredNode
-        self._node = node = node_class(config)
+        self._node = node = commit_node.MeasuredNode(config)
         self.runtime, self.journal, self.listen = node.runtime, node.journal, node.listen
         count = config["clients"]
         # This node's fraction of all clients, and so of an open-loop rate.

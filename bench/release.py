@@ -1,0 +1,67 @@
+"""Check that commit throughput and latency are no worse than those of a reference commit.
+
+Run `python -m bench.release` on an idle machine. It takes about ten minutes.
+
+For each load, `bench.commit` alternates between this code and the reference. The command exits with
+1 if the throughput or the median latency is more than 5% worse than the reference's.
+"""
+
+import argparse
+import json
+import subprocess
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+from bench.commit import format_results
+from bench.processes import ROOT
+
+REFERENCE = "3590b3f"
+RUNS_BY_CLIENTS = {1: 21, 256: 15, 2048: 15}
+"""Many short runs, because the speed of a shared machine changes within seconds."""
+RUN_SECONDS = 2
+PEER_CLIENTS = 256
+"""The load at which PySyncObj is measured as well."""
+TOLERANCE = 0.05
+
+
+def ratios(result: Mapping[str, Any]) -> tuple[float, float]:
+    """Return the throughput and the median latency as multiples of the reference's."""
+    before = result["against"]
+    return result["ops_per_s"] / before["ops_per_s"], result["p50_ms"] / before["p50_ms"]
+
+
+def is_within_tolerance(result: Mapping[str, Any]) -> bool:
+    """Return True if a `bench.commit` result is at most `TOLERANCE` worse than the reference's."""
+    throughput, latency = ratios(result)
+    return throughput >= 1 - TOLERANCE and latency <= 1 + TOLERANCE and not result["refused"]
+
+
+def measure(clients: int, runs: int) -> dict[str, Any]:
+    """Run `bench.commit` against the reference, and return its JSON result."""
+    command = [sys.executable, "-m", "bench.commit", "--json", "--against", REFERENCE]
+    command += ["--clients", str(clients), "--runs", str(runs), "--seconds", str(RUN_SECONDS)]
+    if clients == PEER_CLIENTS:
+        command += ["--peer", "pysyncobj"]
+    output = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
+    result: dict[str, Any] = json.loads(output)
+    return result
+
+
+def main() -> None:
+    """Print a table for each load, and the ratios on the last line."""
+    argparse.ArgumentParser(prog="python -m bench.release", description=__doc__).parse_args()
+    results = {}
+    for clients, runs in RUNS_BY_CLIENTS.items():
+        results[clients] = measure(clients, runs)
+        print(format_results(results[clients]), end="\n\n", flush=True)
+    parts = (
+        "{:,} in flight: {:.2f} and {:.2f}".format(clients, *ratios(result))
+        for clients, result in results.items()
+    )
+    print(f"throughput and median latency relative to {REFERENCE}; {'; '.join(parts)}")
+    sys.exit(0 if all(map(is_within_tolerance, results.values())) else 1)
+
+
+if __name__ == "__main__":
+    main()
