@@ -56,7 +56,7 @@ soak: $(VENV)/.dev
 
 # Kill node processes and inject disk and clock faults. The next run continues with new rounds.
 torture: $(VENV)/.dev
-	nice $(BIN)/netsim stress crash-recovery --seconds $(or $(SECONDS),600)
+	nice $(BIN)/netsim stress crash-recovery $(if $(KILLS),--kills $(KILLS),--seconds $(or $(SECONDS),600))
 
 # Inject a kill and a full disk at every write of a node process, and an I/O error at every sync.
 crash-points: $(VENV)/.dev

@@ -12,7 +12,6 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any
 
 import click
 
@@ -24,7 +23,7 @@ from node.errors import OperatorError
 from node.system import IS_LINUX
 
 PROGRESS_FILE = Path("runs/torture.json")
-"""Stores the next crash-recovery round and the totals so far, so that a later run continues."""
+"""Stores the number of the next crash-recovery round, so that a later run continues there."""
 
 
 @click.group()
@@ -35,63 +34,80 @@ def stress() -> None:
 @stress.command("crash-recovery")
 @click.option("--seconds", type=float, default=600, show_default=True,
               help="Start no new round after this many seconds.")  # fmt: skip
+@click.option("--kills", type=click.IntRange(1),
+              help="Instead, run rounds until this run has made this many kills.")  # fmt: skip
 @click.option("--seed", type=int, help="Repeat only the round with this number.")
-def crash_recovery(seconds: float, seed: int | None) -> None:
+def crash_recovery(seconds: float, kills: int | None, seed: int | None) -> None:
     """Kill nodes and inject disk, clock and network faults.
 
     Each round is a table of four nodes. Rounds are numbered, and the next invocation continues with
     the next round. The first failing round ends the test, and its data directories are kept.
     """
     _require_linux()
+    if seed is not None:
+        _run_round(seed)
+        return
+    number = 1
+    if PROGRESS_FILE.exists():
+        number = json.loads(PROGRESS_FILE.read_text(encoding="utf-8"))["next"]
+    totals: Counter[str] = Counter()
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline if kills is None else totals["kill"] < kills:
+        totals += _run_round(number)
+        number += 1
+        PROGRESS_FILE.parent.mkdir(exist_ok=True)
+        PROGRESS_FILE.write_text(json.dumps({"next": number}), encoding="utf-8")
+    click.echo(f"all rounds of this run: {_format_counts(totals)}")
+
+
+def _run_round(number: int) -> Counter[str]:
+    """Run one crash-recovery round, and print and return its counts. Exit if it fails."""
     from netsim.stress.crash_recovery import FLIPS, plan_faults, run_round
 
-    progress: dict[str, Any] = {"next": 1, "counts": {}}
-    if PROGRESS_FILE.exists():
-        progress = json.loads(PROGRESS_FILE.read_text(encoding="utf-8"))
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        number = progress["next"] if seed is None else seed
-        root = Path(tempfile.mkdtemp(prefix=f"crash-recovery-{number}-"))
-        try:
-            counts = run_round(number, root, plan_faults(number), FLIPS)
-        except InvariantViolationError as error:
-            click.echo(f"round {number}: {error}\ndata directories: {root}")
-            sys.exit(1)
-        shutil.rmtree(root)
-        click.echo(f"round {number}: {_format_counts(counts)}")
-        if seed is not None:
-            return
-        progress = {"next": number + 1, "counts": counts + Counter(progress["counts"])}
-        PROGRESS_FILE.parent.mkdir(exist_ok=True)
-        PROGRESS_FILE.write_text(json.dumps(progress), encoding="utf-8")
-    click.echo(f"all rounds so far: {_format_counts(progress['counts'])}")
+    root = Path(tempfile.mkdtemp(prefix=f"crash-recovery-{number}-"))
+    try:
+        counts = run_round(number, root, plan_faults(number), FLIPS)
+    except InvariantViolationError as error:
+        click.echo(f"round {number}: {error}\ndata directories: {root}")
+        sys.exit(1)
+    shutil.rmtree(root)
+    click.echo(f"round {number}: {_format_counts(counts)}")
+    return counts
 
 
 @stress.command("crash-points")
-def crash_points() -> None:
+@click.option("--only", type=click.Choice(("play", "continue")),
+              help="Run only this part of the test.")  # fmt: skip
+def crash_points(only: str | None) -> None:
     """Inject a fault at every disk write and sync of a node.
 
     The node is killed at each write, gets a full disk at each write, and gets an I/O error at each
-    sync. It must recover every time without losing or contradicting anything that it stored.
+    sync. It must recover every time without losing or contradicting anything that it stored. The
+    part `play` covers a node that starts and plays, and `continue` one that leaves a stalled table.
     """
     _require_linux()
     import trio
 
-    from netsim.stress.crash_points import run_all_sweeps
+    from netsim.stress.continue_crashes import run_continue_sweeps
+    from netsim.stress.crash_points import run_play_sweeps
 
     def print_sweep(title: str, counts: Mapping[str, int]) -> None:
         click.echo(f"{title} at {_format_counts(counts)}")
 
     root, started = Path(tempfile.mkdtemp(prefix="crash-points-")), time.monotonic()
-    runs = trio.run(run_all_sweeps, root, print_sweep)
-    faults = sum(run.fault_counts.total() for run in runs)
-    bets = sum(len(run.bets) for run in runs)
-    click.echo(f"{faults} faults injected, {bets} bets in {time.monotonic() - started:,.0f} s")
-    failures = [str(run.violation or run.missing) for run in runs if run.violation or run.missing]
-    if failures:
-        click.echo("\n".join((*failures, f"data directories: {root}")))
+    faults: dict[str, int] = {}
+    try:
+        for part, run_sweeps in (("play", run_play_sweeps), ("continue", run_continue_sweeps)):
+            if only in {None, part}:
+                faults[part] = trio.run(run_sweeps, root, print_sweep)
+    except* InvariantViolationError as errors:
+        click.echo("\n".join((*map(str, errors.exceptions), f"data directories: {root}")))
         sys.exit(1)
     shutil.rmtree(root)
+    seconds = time.monotonic() - started
+    click.echo(
+        f"{sum(faults.values())} faults injected ({_format_counts(faults)}) in {seconds:,.0f} s"
+    )
 
 
 @stress.command()

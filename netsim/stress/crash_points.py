@@ -6,7 +6,7 @@ disk and a failed sync. This covers every call with which a node creates its sto
 crash, and plays.
 
 The checks are those of `netsim/stress/crash_recovery.py`, which injects the same faults at random
-points.
+points. `netsim/stress/continue_crashes.py` covers the move to the next table.
 """
 
 # mypy: disable-error-code="explicit-override"
@@ -19,6 +19,7 @@ from pathlib import Path
 
 import trio
 
+from netsim.checkers.invariants import InvariantViolationError
 from netsim.stress.crash_recovery import (
     COMMIT_CALLS,
     SOLO_SCENARIO,
@@ -110,8 +111,12 @@ class CrashPointRun(CrashRecoveryRun):
         self.fault_counts += counts
 
 
-async def run_all_sweeps(root: Path, on_sweep: OnSweep) -> list[CrashPointRun]:
-    """Run all entries of `SWEEPS` concurrently, and return the finished runs."""
+async def run_play_sweeps(root: Path, on_sweep: OnSweep) -> int:
+    """Run all entries of `SWEEPS` concurrently, and return the number of injected faults.
+
+    Raises:
+        InvariantViolationError: A node lost data, contradicted itself or failed to recover.
+    """
     runs = [
         CrashPointRun(kind, sweeps, root / f"{kind}-{index}", on_sweep)
         for index, (kind, sweeps) in enumerate(SWEEPS)
@@ -119,4 +124,7 @@ async def run_all_sweeps(root: Path, on_sweep: OnSweep) -> list[CrashPointRun]:
     async with trio.open_nursery() as nursery:
         for run in runs:
             nursery.start_soon(run.run, None, lambda _ms: None)
-    return runs
+    failures = [str(run.violation or run.missing) for run in runs if run.violation or run.missing]
+    if failures:
+        raise InvariantViolationError("\n".join(failures))
+    return sum(run.fault_counts.total() for run in runs)

@@ -5,23 +5,23 @@ bots while a client bets at each node in turn. The round number seeds the faults
 strace, which fails a chosen system call or kills the node at it.
 
 After the faults, the table must roll again, and all nodes must have the same blocks and states. No
-node may have signed conflicting votes, and every accepted bet must still be stored. The round ends
-with bit flips in a node's files.
+node may have signed conflicting votes. The round ends with bit flips in a node's files.
+
+An accepted bet stays in its block (PROTOCOL 9.1). A node that has just crashed may not have stored
+that this block is final, so the test restarts the node before it looks for the bet.
 """
 
 # mypy: disable-error-code="explicit-override"
 # `typing.override` requires Python 3.12.
 
 import itertools
-import json
 import os
 import re
 import signal
-import subprocess
 import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
@@ -35,8 +35,10 @@ from consensus.protocol.effects import VoteLogged
 from consensus.protocol.messages import Body
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.genesis import build_signed_table
+from netsim.model.distributions import US_PER_S
 from netsim.scenario.schema import Scenario, parse_scenario
 from netsim.stress.bit_rot import flip_bits
+from netsim.stress.fork_server import SIGKILL, ForkServer, open_fork_server
 from netsim.stress.power_loss import TracedDisk, build_strace_prefix, check_crash_states
 from netsim.tiers.process import GAME_PARAMS, ManagedNode, ProcessTierRun
 from netsim.tiers.proxies import LOOPBACK
@@ -44,7 +46,7 @@ from node.cli.demo_table import NodeProcess
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
-from node.game.params import encode_params
+from node.game.params import GameParams, encode_params
 from node.recording.ring_buffer import RING_DIR, ring_files
 from node.replica.mempool import ActionBody
 from node.runtime.control_socket import open_control
@@ -54,6 +56,7 @@ from node.storage.files import is_locked, lock_holder
 from node.storage.journal import open_for_reading
 from node.storage.keystore import create_keys
 from node.storage.store import STORE_FILE
+from node.storage.table_file import Table
 from node.storage.wal import WAL_FILE
 from node.storage.watermark import WATERMARK_FILE
 from transport.base import Address
@@ -75,8 +78,6 @@ SCENARIO, SOLO_SCENARIO = (
     )
     for nodes in (4, 1)
 )
-SIGKILL = 9
-"""`signal.SIGKILL`, which is not defined on Windows."""
 KILLS = 200
 """Number of SIGKILLs per round, at random times."""
 PAUSE_SECONDS_MAX = 0.4
@@ -160,14 +161,15 @@ class CrashRecoveryRun(ProcessTierRun):
         """Store the planned faults. `run` creates the table under `root` and injects them."""
         super().__init__(scenario, seed, root, 0)
         self.fault_counts: Counter[str] = Counter()
-        self.bets: list[tuple[int, int, PlaceBet]] = []
-        """Each accepted bet, as (index of the accepting node, block height, bet)."""
+        self.bets: list[tuple[int, PlaceBet]] = []
+        """Each accepted bet, after the height of its block."""
         self.power_cuts: list[tuple[TracedDisk, Path]] = []
         """For each power cut, the node's files before it started, and the path of its strace
         log.
         """
         self._votes: dict[tuple[int, int, int, int], bytes] = {}
-        self._fork_server: trio.Process
+        self._killed_pids: dict[int, int] = {}  # by node index: the process that was killed last
+        self._fork_server: ForkServer
         self._plan = plan
         self._rng = Random(f"moments {seed}")
 
@@ -182,20 +184,12 @@ class CrashRecoveryRun(ProcessTierRun):
 
     @asynccontextmanager
     async def _stop_nodes_on_exit(self) -> AsyncIterator[None]:
-        self._fork_server = await trio.lowlevel.open_process(
-            [sys.executable, "-P", "-m", "netsim.stress.fork_server"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-        )
         try:
-            async with super()._stop_nodes_on_exit():
+            async with open_fork_server() as self._fork_server, super()._stop_nodes_on_exit():
                 yield
                 for node in self._nodes:
                     await self._stop(node)
         finally:
-            self._fork_server.kill()  # Its forked nodes exit with it.
-            with trio.CancelScope(shield=True):
-                await self._fork_server.wait()
             for node in self._nodes:
                 _kill_all(node)
 
@@ -204,8 +198,7 @@ class CrashRecoveryRun(ProcessTierRun):
             nursery.start_soon(self._place_bets)
             await self._inject_planned_faults()
             nursery.cancel_scope.cancel()
-        for node in self._nodes:
-            await self._wait_for_recovery(node)
+        await self._check_recovery()
         await super()._heal_and_check_liveness()
 
     async def _inject_planned_faults(self) -> None:
@@ -218,22 +211,28 @@ class CrashRecoveryRun(ProcessTierRun):
         for node in self._nodes:
             self._check_bets(node, self.bets)
 
-    def _check_bets(self, node: ManagedNode, bets: Sequence[tuple[int, int, PlaceBet]]) -> None:
-        """Check that each accepted bet is in its block in a node's store.
+    async def _check_recovery(self) -> None:
+        """Check that all nodes respond, and then store every bet that has been accepted so far."""
+        bets = self.bets.copy()
+        for node in self._nodes:
+            await self._wait_for_recovery(node)
+        height = max((height for height, _ in bets), default=0)
+        with trio.move_on_after(self.scenario.liveness.within.us / US_PER_S):
+            while min(self._checker.newest) < height:
+                await self._polled.wait()
+        for node in self._nodes:
+            self._check_bets(node, bets)
+            self._check_votes(node)
 
-        The node may lack the block only if another node accepted the bet.
-        """
+    def _check_bets(self, node: ManagedNode, bets: Sequence[tuple[int, PlaceBet]]) -> None:
+        """Check that each bet is in its block, and that a node has stored that block as final."""
         with closing(open_for_reading(node.process.table_root)) as store:
-            for accepted_by, height, bet in bets:
+            for height, bet in bets:
                 final = store.final(height)
-                if (
-                    accepted_by == node.index
-                    if final is None
-                    else bet not in _decode_operations(final.body)
-                ):
+                if final is None or bet not in _decode_operations(final.body):
                     raise InvariantViolationError(
                         f"bets: {bet} was accepted in block {height} but is missing at "
-                        f"node {node.index}"
+                        f"node {node.index}, which is at block {store.final_height()}"
                     )
 
     def _check_votes(self, node: ManagedNode) -> None:
@@ -259,7 +258,7 @@ class CrashRecoveryRun(ProcessTierRun):
                 async with await open_control(node.process.data_dir.root) as client:
                     (answer,) = await client.submit((bet,))
                     if answer.height and not answer.receipt.code:
-                        self.bets.append((node.index, answer.height, bet))
+                        self.bets.append((answer.height, bet))
             await trio.sleep(0.05)
 
     # Fault injection.
@@ -269,9 +268,8 @@ class CrashRecoveryRun(ProcessTierRun):
         match fault.kind:
             case "kill":
                 await trio.sleep(self._rng.uniform(0, PAUSE_SECONDS_MAX))
-                while not (pid := _find_running_pid(node)):
+                while not self._kill_running_process(node):
                     await self._wait_for_recovery(node)
-                os.kill(pid, SIGKILL)
                 return  # Do not wait for recovery, so that the next kill can overlap with it.
             case "kill-all":
                 for other in self._nodes:
@@ -297,7 +295,16 @@ class CrashRecoveryRun(ProcessTierRun):
                     node, fault.kind, COMMIT_CALLS[fault.kind], fault.number
                 )
                 await node.process.start()
-        await self._wait_for_recovery(node)
+        await self._check_recovery()
+
+    def _kill_running_process(self, node: ManagedNode) -> bool:
+        """Kill the process that runs a node. Return False if there is none, or it is dying."""
+        pid = _find_running_pid(node)
+        if pid in {0, self._killed_pids.get(node.index)}:
+            return False
+        os.kill(pid, SIGKILL)
+        self._killed_pids[node.index] = pid
+        return True
 
     async def _inject_disk_fault(
         self, node: ManagedNode, kind: FaultKind, calls: DiskCalls, number: int
@@ -309,11 +316,7 @@ class CrashRecoveryRun(ProcessTierRun):
         Returns:
             The name of the affected file, or "" if the node made fewer than `number` such calls.
         """
-        root, trace, bets_before = (
-            node.process.table_root,
-            self._root / "injection.strace",
-            len(self.bets),
-        )
+        root, trace = node.process.table_root, self._root / "injection.strace"
         newest = max((int(file.stem) for file in ring_files(root / RING_DIR)), default=0)
         when = f"{number}+" if kind == "disk-full" else f"{number}"
         options = (
@@ -330,37 +333,32 @@ class CrashRecoveryRun(ProcessTierRun):
         arguments = [argument for argument in node.process.arguments if argument != "--standby"]
         async with node.lock:
             await _kill_and_wait(node)
+        await self._fork_server.start(node.process.log, arguments, options)
+
+        async def kill_later() -> None:
+            seconds = RECOVERY_TIMEOUT_SECONDS if calls.limit else STARTUP_SECONDS
+            await _wait_after_startup(node, seconds)
+            self._fork_server.send_signal(SIGKILL)
+
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(
-                _kill_later, node, RECOVERY_TIMEOUT_SECONDS if calls.limit else STARTUP_SECONDS
-            )
-            code = await self._run_forked(
-                str(node.process.log), options, (*arguments, "--exit-on-eof")
-            )
+            nursery.start_soon(kill_later)
+            code = await self._fork_server.wait()
             nursery.cancel_scope.cancel()
-        file_name, message = _find_injected_file(trace), _read_last_line(node.process.log)
+        file_name = _find_injected_file(trace)
         if calls.limit and not file_name:
             raise InvariantViolationError(
                 f"liveness: node {node.index} never made {calls.name} call {number}"
             )
-        if code != -SIGKILL and not (code == 1 and DISK_ERROR.match(message)):
-            raise InvariantViolationError(
-                f"{kind}: after {calls.name} call {number} on {file_name}, node {node.index} "
-                f"exited with code {code}: {message}"
-            )
+        check_exit(
+            f"{kind}: after {calls.name} call {number} on {file_name}, node {node.index}",
+            code,
+            node.process.log,
+        )
         async with node.lock:
             await self._poll_node(node)
         if (root / STORE_FILE).exists():
-            self._check_bets(node, self.bets[bets_before:])
             self._check_votes(node)
         return file_name
-
-    async def _run_forked(self, *request: str | Sequence[str]) -> int:
-        """Send a request to the fork server, and return the exit code of the node that it runs."""
-        assert self._fork_server.stdin is not None, "opened as a pipe"
-        assert self._fork_server.stdout is not None, "opened as a pipe"
-        await self._fork_server.stdin.send_all(f"{json.dumps(request)}\n".encode())
-        return int(await self._fork_server.stdout.receive_some())
 
     async def _cut_power(self, node: ManagedNode) -> None:
         """Run a node briefly under strace, kill it, and drop or tear its unsynced writes."""
@@ -453,12 +451,6 @@ async def _wait_after_startup(node: ManagedNode, seconds: float) -> None:
     await trio.sleep(seconds)
 
 
-async def _kill_later(node: ManagedNode, seconds: float) -> None:
-    """Kill the process that runs a node, `seconds` after it first responds."""
-    await _wait_after_startup(node, seconds)
-    os.kill(lock_holder(node.process.data_dir.root), SIGKILL)
-
-
 def _find_running_pid(node: ManagedNode) -> int:
     """Return the PID of the process that holds a node's lock, or 0 if none of ours does."""
     root, parent = node.process.data_dir.root, node.process.process
@@ -493,8 +485,15 @@ def _find_injected_file(trace: Path) -> str:
     return ""
 
 
-def _read_last_line(log: Path) -> str:
-    return log.read_text(encoding="utf-8").rstrip().rpartition("\n")[2]
+def check_exit(subject: str, code: int, log: Path) -> None:
+    """Check that a node was killed, or exited with a disk error as the last line of `log`.
+
+    Raises:
+        InvariantViolationError: It exited in another way. The message starts with `subject`.
+    """
+    message = log.read_text(encoding="utf-8").rstrip().rpartition("\n")[2]
+    if code != -SIGKILL and not (code == 1 and DISK_ERROR.match(message)):
+        raise InvariantViolationError(f"{subject} exited with code {code}: {message}")
 
 
 def _read_tail(file: Path) -> str:
@@ -540,20 +539,29 @@ def run_round(seed: int, root: Path, plan: Sequence[InjectedFault], flips: int) 
     return table.fault_counts + counts
 
 
+def create_data_dirs(roots: Sequence[Path], params: GameParams) -> tuple[Table, list[DataDir]]:
+    """Create a table on loopback with a member in each of `roots`.
+
+    Returns the table, and the data directories in member order.
+    """
+    members = [(create_keys(data_dir.identity), data_dir) for data_dir in map(DataDir, roots)]
+    members.sort(key=lambda pair: pair[0].consensus.public_key)
+    with ExitStack() as stack:
+        addresses = [(str(stack.enter_context(reserve_port(Address(LOOPBACK, 0)))),) for _ in roots]
+    keys = [keys for keys, _ in members]
+    table = build_signed_table(keys, encode_params(params), addresses=addresses)
+    for member, (_, data_dir) in zip(table.descriptor.members, members, strict=True):
+        write_config(data_dir, member.nickname, f"{LOOPBACK}:0")
+        store_new_table(data_dir, table)
+    return table, [data_dir for _, data_dir in members]
+
+
 async def create_played_data_dir(root: Path, blocks: int) -> Path:
     """Play a one-node table in a new data directory until it has at least `blocks` blocks.
 
     Returns `root`, the data directory of the stopped node.
     """
-    data_dir = DataDir(root)
-    write_config(data_dir, "anna", f"{LOOPBACK}:0")
-    with reserve_port(Address(LOOPBACK, 0)) as address:
-        table = build_signed_table(
-            [create_keys(data_dir.identity)],
-            encode_params(GAME_PARAMS),
-            addresses=[(str(address),)],
-        )
-    store_new_table(data_dir, table)
+    _, (data_dir,) = create_data_dirs([root], GAME_PARAMS)
     process = NodeProcess("anna", data_dir, ("run", "--data", str(root), "--bot", "pass"))
     await process.start()
     with trio.fail_after(RECOVERY_TIMEOUT_SECONDS):

@@ -1,4 +1,4 @@
-"""A short round of `netsim stress crash-recovery`, and tests of its checks."""
+"""Short runs of the crash tests of `netsim stress`, and tests of their checks."""
 
 from contextlib import closing, nullcontext as does_not_raise
 from pathlib import Path
@@ -8,6 +8,7 @@ import pytest
 
 from consensus.protocol.effects import VoteLogged
 from netsim.checkers.invariants import InvariantViolationError
+from netsim.stress.continue_crashes import Sweep, open_stalled_table
 from netsim.stress.crash_recovery import (
     KILLS,
     CrashRecoveryRun,
@@ -18,6 +19,7 @@ from netsim.stress.crash_recovery import (
 )
 from netsim.tiers.process import ManagedNode
 from node.cli.demo_table import NodeProcess
+from node.game.operations import PlaceBet
 from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.store import NodeStore
@@ -41,6 +43,25 @@ def test_table_loses_no_data_after_kills_full_disk_power_loss_and_partition(tmp_
     assert counts["bets"] > 0
     assert counts["flips-detected"] > 20
     assert counts["crash-states"] > 10
+
+
+@pytest.mark.process
+@pytest.mark.slow
+async def test_node_that_is_killed_while_it_stores_the_next_table_follows_its_peer_there(
+    tmp_path: Path,
+) -> None:
+    async with open_stalled_table(tmp_path) as table:
+        assert await table.run_trial(Sweep("kill-at-write", "/^mkdir", is_first=False), 1) == "new"
+
+
+def test_crash_recovery_check_detects_accepted_bet_whose_block_is_missing(tmp_path: Path) -> None:
+    data_dir = DataDir(tmp_path)
+    data_dir.make_current(CHAIN_ID)
+    write_file(data_dir.table_dir(CHAIN_ID).table, b"", replace=False)
+    NodeStore(data_dir.table_dir(CHAIN_ID).root, CHAIN_ID, OWNER).close()
+    node = ManagedNode(0, NodeProcess("anna", data_dir, ()))
+    with pytest.raises(InvariantViolationError, match="accepted in block 1 but is missing"):
+        CrashRecoveryRun(1, tmp_path, ())._check_bets(node, [(1, PlaceBet(0, 1, 0, 100))])
 
 
 def test_crash_recovery_check_detects_conflicting_vote_in_same_view(tmp_path: Path) -> None:

@@ -1,0 +1,386 @@
+"""Crash-point test of `continue`: a fault at every disk write while a stalled table is replaced.
+
+A table of three has lost one computer, so the other two continue at a new table (PROTOCOL 17). Each
+trial starts from a copy of their data directories, and strace injects a fault into the next system
+call of one node. That node is restarted if it exits.
+
+Both nodes must then reach the same new table with their closing stacks, and roll there. Their
+players repeat `continue` only while neither node has moved.
+"""
+
+import itertools
+import re
+import shutil
+import signal
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+import trio
+
+from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.store_consistency import StoreChecker, check_final_state
+from netsim.stress.crash_points import OnSweep
+from netsim.stress.crash_recovery import (
+    INJECTED_CALL,
+    STRACE_ACTIONS,
+    FaultKind,
+    check_exit,
+    create_data_dirs,
+)
+from netsim.stress.fork_server import ForkServer, is_traced, open_fork_server
+from node.errors import OperatorError
+from node.game.craps.bets import CrapsBet
+from node.game.operations import PlaceBet, Roll, Sit
+from node.game.params import GameParams
+from node.group.result_store import ResultStore
+from node.runtime.control import NextGame, Request, Submit
+from node.runtime.control_socket import open_control
+from node.storage.config import DataDir
+from node.storage.store import STORE_FILE
+from node.storage.table_file import Table, load_table
+from node.storage.watermark import WATERMARK_FILE, SigningWatermark
+from node.views.table import TableView
+
+PARAMS = GameParams(betting_min_ms=0, betting_max_ms=600_000)
+"""The shooter may roll at once, and the table never rolls by itself during a trial."""
+TRIAL_TIMEOUT_SECONDS = 90
+POLL_SECONDS = 0.05
+TABLES = 4
+"""Number of trials that run at a time. A trial spends most of its time waiting for timers."""
+STDERR_FILE = "stderr.txt"
+REQUIRED_FILES = (
+    "current.txt", "results/result", "new/table.bin", f"new/{WATERMARK_FILE}",
+    f"new/{STORE_FILE}.new", "old/statistics.json",
+)  # fmt: skip
+"""Files that the faults must hit, so that the test cannot pass without covering the move."""
+_BETS = CrapsBet.PASS, CrapsBet.FIELD
+_TRACED_PATH = re.compile(r'[<"](/[^>"]*)')
+
+
+class Sweep(NamedTuple):
+    """A fault, and the system call that it hits at each of its occurrences in turn.
+
+    Attributes:
+        kind: The fault.
+        call: The name of the system call, or strace's pattern for its variants.
+        is_first: The node with the fault consents first. It then gets the other node's acceptance
+            and stores the new table first. Otherwise, the other node does.
+    """
+
+    kind: FaultKind
+    call: str
+    is_first: bool = True
+
+
+SWEEPS = (
+    *(Sweep("kill-at-write", call) for call in ("fsync", "write", "/^unlink", "pwrite64")),
+    *(Sweep("kill-at-write", call, is_first=False) for call in ("fsync", "write")),
+    *(Sweep("disk-full", call) for call in ("/^mkdir", "write", "pwrite64")),
+    *(Sweep("sync-error", call) for call in ("fsync", "fdatasync")),
+)
+"""A directory is synced after each rename, so the kills at `fsync` also cover the renames."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Node:
+    """A node that a fork server runs, and that can be down at any time."""
+
+    data_dir: DataDir
+    server: ForkServer
+
+    @property
+    def stderr(self) -> Path:
+        return self.data_dir.root / STDERR_FILE
+
+    async def start(self) -> None:
+        await self.server.start(self.stderr, ("run", "--data", str(self.data_dir.root)))
+
+    async def view(self) -> TableView | None:
+        with suppress(OperatorError):
+            async with await open_control(self.data_dir.root) as client:
+                return await client.view()
+        return None
+
+    async def request(self, request: Request) -> None:
+        with suppress(OperatorError):
+            async with await open_control(self.data_dir.root) as client:
+                await client.call(request)
+
+
+class StalledTable:
+    """The two remaining nodes of a table of three, and a copy of their data directories."""
+
+    def __init__(self, root: Path, servers: Sequence[ForkServer]) -> None:
+        """Create three data directories under `root`. Use `open_stalled_table` instead."""
+        self._root = root
+        self._table, data_dirs = create_data_dirs([root / name for name in "abc"], PARAMS)
+        *self._nodes, self._lost = map(_Node, data_dirs, servers)
+        self._stacks: dict[bytes, int] = {}
+        self._heights: list[int] = []
+        self._is_stopping = False
+
+    async def stall(self) -> None:
+        """Play one roll, stop all nodes with bets on the layout, and save their directories."""
+        nodes = (*self._nodes, self._lost)
+        for node in nodes:
+            await node.start()
+        async with _deadline("the table of three did not roll"):
+            await _play(nodes)
+        for node in nodes:
+            node.server.send_signal(signal.SIGTERM)
+            await node.server.wait()
+        for node in self._nodes:
+            shutil.copytree(node.data_dir.root, node.data_dir.root.with_suffix(".saved"))
+        self._stacks = self._closing_stacks(0)
+        self._heights = self._check_chain(self._table)
+
+    async def run_trial(self, sweep: Sweep, number: int) -> str:
+        """Continue the stalled table with a fault in the `number`th call of one node.
+
+        Returns:
+            A label for the affected file, or "" if the node made fewer than `number` such calls.
+
+        Raises:
+            InvariantViolationError: The nodes did not recover, or lost or contradicted something.
+        """
+        faulty, other = self._nodes
+        trace, self._is_stopping = self._root / "injection.strace", False
+        trace.write_bytes(b"")
+        for node in self._nodes:
+            self._restore(node.data_dir)
+            await node.start()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._supervise, faulty, sweep.kind, trace)
+            nursery.start_soon(self._supervise, other, None, trace)
+            async with _deadline("the nodes did not connect"):
+                await _poll(self._nodes, self._are_linked)
+            async with (
+                _inject(faulty.server.pid, sweep, number, trace),
+                _deadline("the nodes did not reach the same new table"),
+            ):
+                await self._continue((faulty, other) if sweep.is_first else (other, faulty))
+            async with _deadline("the new table did not roll"):
+                await _play(self._nodes)
+            self._is_stopping = True
+            for node in self._nodes:
+                node.server.send_signal(signal.SIGTERM)
+        self._check_directories()
+        return self._label(_find_injected_path(trace))
+
+    def _restore(self, data_dir: DataDir) -> None:
+        shutil.rmtree(data_dir.root)
+        shutil.copytree(data_dir.root.with_suffix(".saved"), data_dir.root)
+        chain_id = self._table.chain_id
+        SigningWatermark(data_dir.table_dir(chain_id).root, chain_id).mark_as_moved()
+
+    async def _supervise(self, node: _Node, kind: FaultKind | None, trace: Path) -> None:
+        """Restart a node once if the fault `kind` ends it. Any other early exit is a violation."""
+        code = await node.server.wait()
+        if kind is not None and not self._is_stopping:
+            # A node cannot report that it is unable to write its messages.
+            if not _find_injected_path(trace).endswith(STDERR_FILE):
+                check_exit(f"{kind}: the node", code, node.stderr)
+            await node.start()
+            code = await node.server.wait()
+        if code or not self._is_stopping:
+            raise InvariantViolationError(f"exited: code {code}; see {node.stderr}")
+
+    async def _are_linked(self, views: Sequence[TableView]) -> bool:
+        """Return True if both nodes are at the old table, and miss only the third computer."""
+        return all(
+            view.chain == self._table.chain_id.hex()
+            and view.next_game.is_possible
+            and len(view.next_game.absent) == 1
+            for view in views
+        )
+
+    async def _continue(self, nodes: Sequence[_Node]) -> None:
+        """Let the players consent in this order, and wait until both nodes have moved."""
+
+        async def step(views: Sequence[TableView]) -> bool:
+            first, second = views
+            if await self._are_linked(views):
+                if not first.next_game.has_agreed:
+                    await nodes[0].request(NextGame())
+                elif second.next_game.offer and not second.next_game.has_agreed:
+                    await nodes[1].request(NextGame())
+            return first.chain == second.chain != self._table.chain_id.hex()
+
+        await _poll(nodes, step)
+
+    def _check_directories(self) -> None:
+        """Check that the old game is intact, and that its stacks opened exactly one new game."""
+        new = load_table(self._nodes[0].data_dir.require_current().table)
+        descriptor = new.descriptor
+        opening = dict(
+            zip((m.identity for m in descriptor.members), descriptor.stacks, strict=True)
+        )
+        founders = [member.identity for member in self._table.descriptor.members[:2]]
+        if opening != {identity: self._stacks[identity] for identity in founders}:
+            raise InvariantViolationError(
+                f"standings: the new table opens with {descriptor.stacks}"
+            )
+        for index, node in enumerate(self._nodes):
+            if set(node.data_dir.table_ids()) != {self._table.chain_id, new.chain_id}:
+                raise InvariantViolationError(f"agreement: node {index} has a third table")
+            if self._closing_stacks(index) != self._stacks:
+                raise InvariantViolationError(f"standings: node {index} changed the old result")
+        self._check_chain(new)
+        heights = self._check_chain(self._table)
+        if any(now < before for now, before in zip(heights, self._heights, strict=True)):
+            raise InvariantViolationError(f"finality: heights {self._heights} became {heights}")
+
+    def _check_chain(self, table: Table) -> list[int]:
+        """Check that both stopped nodes have the same blocks of a table. Return their heights."""
+        checker = StoreChecker(len(self._nodes))
+        for index, node in enumerate(self._nodes):
+            root = node.data_dir.table_dir(table.chain_id).root
+            check_final_state(index, root)
+            checker.poll(index, root)
+        return checker.newest
+
+    def _closing_stacks(self, index: int) -> dict[bytes, int]:
+        """Return the stacks in a node's stored result of the old table, by identity."""
+        identity = self._table.descriptor.members[index].identity
+        results = ResultStore(self._nodes[index].data_dir.results, identity)
+        result = results.verified(self._table.chain_id)
+        if result is None or results.damaged:
+            raise InvariantViolationError(
+                f"standings: node {index} lost a result {results.damaged}"
+            )
+        return {player.identity: player.stack for player in result.summary.players}
+
+    def _label(self, path: str) -> str:
+        """Return a path within the data directory, without the parts that differ between trials."""
+        for pattern, replacement in (
+            (re.escape(str(self._nodes[0].data_dir.root)) + "$", "the data directory"),
+            (re.escape(f"{self._nodes[0].data_dir.root}/"), ""),
+            (r"(^|/)\.([^/]*)\.[0-9a-f]{8}$", r"\1\2"),  # the temporary file of an atomic write
+            (f"tables/{self._table.chain_id.hex()}", "old"),
+            (r"tables/[0-9a-f]{64}", "new"),
+            (r"[0-9a-f]{64}\.|/\d+\.rec", ""),
+        ):
+            path = re.sub(pattern, replacement, path)
+        return path
+
+
+@asynccontextmanager
+async def open_stalled_table(root: Path) -> AsyncIterator[StalledTable]:
+    """Create a stalled table under `root`, and on exit kill its nodes."""
+    async with AsyncExitStack() as stack:
+        servers = [await stack.enter_async_context(open_fork_server()) for _ in range(3)]
+        table = StalledTable(root, servers)
+        await table.stall()
+        yield table
+
+
+@asynccontextmanager
+async def _deadline(problem: str) -> AsyncIterator[None]:
+    """Raise `InvariantViolationError` about `problem` if the block does not finish in time."""
+    with trio.move_on_after(TRIAL_TIMEOUT_SECONDS) as timeout:
+        yield
+    if timeout.cancelled_caught:
+        raise InvariantViolationError(f"liveness: {problem} in {TRIAL_TIMEOUT_SECONDS} s")
+
+
+async def _poll(
+    nodes: Sequence[_Node], step: Callable[[Sequence[TableView]], Awaitable[bool]]
+) -> None:
+    """Call `step` with the nodes' views whenever all nodes respond, until it returns True."""
+    while True:
+        views = [view for node in nodes if (view := await node.view()) and view.me >= 0]
+        if len(views) == len(nodes) and await step(views):
+            return
+        await trio.sleep(POLL_SECONDS)
+
+
+async def _play(nodes: Sequence[_Node]) -> None:
+    """Play until one roll is settled, and all nodes agree that every player has a bet."""
+
+    async def step(views: Sequence[TableView]) -> bool:
+        have_bet = all(view.own.bets and view.height == views[0].height for view in views)
+        for number, (node, view) in enumerate(zip(nodes, views, strict=True), 1):
+            if not view.own.seated:
+                await node.request(Submit(operations=(Sit(0),)))
+            elif not view.own.bets:
+                bets = tuple(PlaceBet(0, kind, 0, 10 * number) for kind in _BETS)
+                await node.request(Submit(operations=bets))
+            elif have_bet and view.betting and not view.rolls and view.shooter == view.me:
+                await node.request(Submit(operations=(Roll(0),)))
+        return have_bet and all(view.rolls for view in views)
+
+    await _poll(nodes, step)
+
+
+@asynccontextmanager
+async def _inject(pid: int, sweep: Sweep, number: int, trace: Path) -> AsyncIterator[None]:
+    """Attach strace to the main thread of a node, which writes all files that a restart needs."""
+    injection = f"inject={sweep.call}:{STRACE_ACTIONS[sweep.kind]}:when={number}"
+    options = "-qq", "-y", "-s", "0", "-o", str(trace), "-e", f"trace={sweep.call}", "-e", injection
+    tracer = await trio.lowlevel.open_process(["strace", *options, "-p", str(pid)])
+    try:
+        with suppress(FileNotFoundError, ProcessLookupError):  # The fault has already hit.
+            while not is_traced(pid) and tracer.poll() is None:  # noqa: ASYNC110  (polls another process)
+                await trio.sleep(0.002)
+        yield
+    finally:
+        tracer.terminate()
+        with trio.CancelScope(shield=True):
+            await tracer.wait()
+
+
+def _find_injected_path(trace: Path) -> str:
+    """Return the path in the call that strace injected a fault into, or ""."""
+    for line in filter(INJECTED_CALL.search, trace.read_text(encoding="utf-8").splitlines()):
+        return str([line.partition("(")[0], *_TRACED_PATH.findall(line)][-1])
+    return ""
+
+
+@dataclass(slots=True)
+class _Progress:
+    """The state of a sweep that several tables share."""
+
+    numbers: Iterator[int] = field(default_factory=lambda: itertools.count(1))
+    counts: Counter[str] = field(default_factory=Counter)
+    is_done: bool = False
+    tables_left: int = TABLES
+
+
+async def run_continue_sweeps(root: Path, on_sweep: OnSweep) -> int:
+    """Run all of `SWEEPS`, and return the number of injected faults.
+
+    Raises:
+        InvariantViolationError: A trial failed. The error may be in an exception group.
+    """
+    sweeps = {sweep: _Progress() for sweep in SWEEPS}
+
+    async def run_trials(directory: Path) -> None:
+        async with open_stalled_table(directory) as table:
+            for sweep, progress in sweeps.items():
+                role = "first" if sweep.is_first else "second"
+                title = f"continue, {role} to consent: {sweep.kind}: {sweep.call.lstrip('/^')}"
+                while not progress.is_done:
+                    number = next(progress.numbers)
+                    try:
+                        file = await table.run_trial(sweep, number)
+                    except* InvariantViolationError as errors:
+                        raise InvariantViolationError(
+                            f"{errors.exceptions[0]} ({title} {number}, in {directory})"
+                        ) from None
+                    progress.counts.update([file] if file else [])
+                    progress.is_done |= not file
+                progress.tables_left -= 1
+                if not progress.tables_left:
+                    on_sweep(title, progress.counts)
+
+    async with trio.open_nursery() as nursery:
+        for index in range(TABLES):
+            nursery.start_soon(run_trials, root / f"continue-{index}")
+    counts = sum((progress.counts for progress in sweeps.values()), Counter[str]())
+    if missed := [file for file in REQUIRED_FILES if not counts[file]]:
+        raise InvariantViolationError(f"liveness: no fault hit {', '.join(missed)}")
+    return counts.total()
