@@ -83,7 +83,12 @@ def fuzz(name: str, directory: Path, seconds: int) -> None:
             value = target.decode(data)
         except msgspec.DecodeError:  # It is empty, or from a corpus with an earlier schema.
             return
-        target.run(value)
+        try:
+            target.run(value)
+        except BaseException:  # libFuzzer saves the input in an exit handler, which a fork skips.
+            (path := directory / f"crash-{hashlib.sha1(data).hexdigest()}").write_bytes(data)
+            print(f"Test unit written to {path}", flush=True)
+            raise
 
     flags = (f"-max_total_time={seconds}", f"-artifact_prefix={directory}/", *LIBFUZZER_FLAGS)
     atheris.Setup([name, str(corpus), *flags], run_input, custom_mutator=mutate_input)

@@ -95,7 +95,7 @@ def _loopback_host() -> str:
 
 @dataclass
 class Sandbox:
-    """The surroundings of one input.
+    """The environment in which one input runs.
 
     Attributes:
         directory: An empty directory, which also holds temporary files and caches.
