@@ -279,12 +279,6 @@ class SystemItems(Record, frozen=True):
     items: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=16)]
 
 
-class Have(Record, frozen=True):
-    """Announcement of the ids of the pending actions that the sender holds."""
-
-    actions: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=256)]
-
-
 class DealMessage(Record, frozen=True):
     """One holder's part of a dealing: the dealer's signed header and the encrypted shares.
 
@@ -326,7 +320,6 @@ class FrameType(enum.IntEnum):
     BLOCKS = 21
     GET_REVEAL = 22
     DESCRIPTOR = 23
-    HAVE = 24
     SYSTEM_ITEMS = 25
     REVEAL_PATHS = 26
     GET_STATE = 27
@@ -348,7 +341,6 @@ Message: TypeAlias = (
     | Blocks
     | GetReveal
     | SystemItems
-    | Have
     | RevealPaths
     | GetState
     | StateChunk
@@ -367,7 +359,6 @@ RECORD_TYPES: dict[FrameType, type[Record]] = {
     FrameType.BLOCKS: Blocks,
     FrameType.GET_REVEAL: GetReveal,
     FrameType.SYSTEM_ITEMS: SystemItems,
-    FrameType.HAVE: Have,
     FrameType.REVEAL_PATHS: RevealPaths,
     FrameType.GET_STATE: GetState,
     FrameType.STATE_CHUNK: StateChunk,

@@ -25,7 +25,6 @@ from consensus.protocol.messages import (
     GetCert,
     GetReveal,
     GetState,
-    Have,
     Header,
     Proposal,
     RevealPaths,
@@ -267,5 +266,4 @@ JUNK_BUILDERS: Mapping[FrameType, Callable[[a.Adversary, int], Record | bytes]] 
     FrameType.ANCHOR: lambda adversary, _to: Anchor(
         0, (adversary.rng.randbytes(9),), adversary.rng.randbytes(32), b""
     ),
-    FrameType.HAVE: lambda adversary, _to: Have((adversary.rng.randbytes(32),)),
 }

@@ -20,7 +20,7 @@ def test_message_of_a_non_consensus_type_is_reported_without_raising() -> None:
     harness.receive(harness.others[0], FrameType.GET_REVEAL, GetCert(0, 1))
     harness.receive(
         harness.others[0],
-        FrameType.HAVE,
+        FrameType.GET_ANCHOR,
         parse_envelope(harness.sign_vote(0, NULLIFY, 1, NO_DIGEST)),
     )
     harness.advance()
