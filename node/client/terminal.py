@@ -319,7 +319,7 @@ def render_roll(roll: RollView, names: Sequence[str], width: int = WIDTH) -> lis
     dice = " ".join(map(str, roll.dice))
     label = f"  {roll.number:>5}  {dice}  = {sum(roll.dice):<2}  "
     if roll.failure:
-        text = f"no roll: the game hit an error ({roll.failure}), and all bets were returned"
+        text = "no roll: the game hit an error, and all bets were returned"
         return _wrap_labeled(label, text, width)
     texts = []
     for index, name in enumerate(names):

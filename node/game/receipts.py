@@ -7,16 +7,15 @@ format those.
 
 import enum
 from collections.abc import Mapping
-from typing import Annotated, final
-
-import msgspec
+from typing import Final, Literal, final
 
 from consensus.encoding import Bytes32, Record
 from node.game.rules import GameRules, Refusal
 
 GAME_CODES = 100
 """The first game-specific receipt code."""
-FAILURE_CHARS_MAX = 64
+RULES_FAILED: Final = "rules"
+"""The `failure` of a roll in which the game's rules failed (PROTOCOL 12.5)."""
 
 
 class ReceiptCode(enum.IntEnum):
@@ -157,7 +156,7 @@ class RollResult(Record, frozen=True):
         hand_ended: 1 if the roll ended the shooter's hand (R4).
         seed: The hash of the beacon proof that determined the dice (PROTOCOL 11.6). It prevents
             anyone from presenting a different proof for this roll.
-        failure: The type of the exception that the game's rules raised during settlement, or "".
+        failure: `RULES_FAILED` if the game's rules raised an exception during settlement, or "".
             After a failure, nothing is won or lost, and every bet is refunded.
     """
 
@@ -175,7 +174,7 @@ class RollResult(Record, frozen=True):
     returned: tuple[ReturnedBet, ...]
     postings: tuple[Posting, ...]
     seed: Bytes32
-    failure: Annotated[str, msgspec.Meta(max_length=FAILURE_CHARS_MAX)] = ""
+    failure: Literal["", "rules"] = ""
 
 
 class BlockResult(Record, frozen=True):

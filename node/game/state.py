@@ -14,7 +14,7 @@ from node.game.params import CHIPS_MAX, BankMode
 from node.game.position_cache import StakeChange
 from node.game.receipts import (
     DONE,
-    FAILURE_CHARS_MAX,
+    RULES_FAILED,
     Posting,
     Receipt,
     ReceiptCode,
@@ -751,7 +751,7 @@ class GameState(SharedState):
             returned=tuple(returned),
             postings=tuple(Posting(LAYOUT, FIRST_RACK + bet.player, bet.chips) for bet in returned),
             seed=seed,
-            failure=type(error).__name__[:FAILURE_CHARS_MAX],
+            failure=RULES_FAILED,
         )
 
     def _pay(self, session: GameSession, outcome: int, payment: Payment, now: int) -> None:

@@ -133,7 +133,7 @@ class RollView:
     """A roll and the result of every bet that it decided.
 
     `serial` identifies the game session. If the game's rules raised an exception while settling,
-    `failure` names it and all bets were returned.
+    `failure` is "rules" and all bets were returned.
     """
 
     serial: int

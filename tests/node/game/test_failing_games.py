@@ -76,12 +76,7 @@ def test_failure_in_the_rules_refunds_the_sessions_bets_and_spares_other_session
     fault: str, exception_name: str
 ) -> None:
     game, result = roll_with_fault(fault)
-    assert (result.failure, result.dice, result.bets, result.hand_ended) == (
-        exception_name,
-        (6,),
-        (),
-        0,
-    )
+    assert (result.failure, result.dice, result.bets, result.hand_ended) == ("rules", (6,), (), 0)
     assert [(refund.player, refund.kind, refund.chips) for refund in result.returned] == [
         (0, RIDE, 10),
         (1, RIDE, 30),
@@ -112,7 +107,7 @@ def test_failure_in_one_session_keeps_earlier_payouts_of_the_same_block() -> Non
         game.bet(0, kind, 10, slot=1)
     game.expect_ok((1, Ready(0)), (1, Ready(1)), (0, Roll(0)), (0, Roll(1)))
     game.run_block((0, PlaceBet(1, RIDE, 0, 1)), outcomes=[(0, 5), (1, 5)])
-    assert [result.failure for result in game.results] == ["", "KeyError"]
+    assert [result.failure for result in game.results] == ["", "rules"]
     assert game.racks[0] == 10_000 + 10 - 1
     rebuilt = GameState.from_leaves(game.state.params, game.state.leaves(), game.games)
     assert roots(rebuilt) == roots(game.state)
