@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from random import Random
+from random import Random, getstate, setstate
 from types import ModuleType
 
 from node.client.commands import Message, Play, parse_line
@@ -140,10 +140,11 @@ class FileStrategy:
     """A `Strategy` that calls a file's function at most once per roll, and checks its result."""
 
     def __init__(self, file: StrategyFile, rules: GameRules, seed: int) -> None:
-        """Create the strategy. `seed` seeds `StrategyInput.random`."""
+        """Create the strategy. `seed` seeds `StrategyInput.random` and the `random` module."""
         self._file = file
         self._rules = rules
         self._random = Random(seed)  # noqa: S311  (bets, not dice)
+        self._global_random = Random(f"global {seed}").getstate()  # noqa: S311
         self._function: Callable[[StrategyInput], object] | None = None
         self._decided_roll: tuple[int, int] | None = None
         self._bets_before: tuple[BetView, ...] = ()
@@ -167,12 +168,24 @@ class FileStrategy:
         """Tell the user why the table has refused one of this strategy's operations."""
         self._file.warn_once(f"the table refused a command: {describe(receipt, self._rules)}")
 
+    @contextmanager
+    def _own_global_random(self) -> Iterator[None]:
+        """Give the `random` module this strategy's own state while the file's code runs."""
+        outer = getstate()
+        setstate(self._global_random)
+        try:
+            yield
+        finally:
+            self._global_random = getstate()
+            setstate(outer)
+
     def _commands(self, view: TableView) -> Sequence[str]:
-        if self._function is None:
-            self._function = self._file.load()
         table, when = self._input(view), f"before roll {view.rolls + 1}"
-        with self._file.reporting_exceptions(when):
-            commands = self._function(table)
+        with self._own_global_random():
+            if self._function is None:
+                self._function = self._file.load()
+            with self._file.reporting_exceptions(when):
+                commands = self._function(table)
         if commands is None:
             return ()
         if not (

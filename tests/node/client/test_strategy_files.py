@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import re
 import shlex
 from collections.abc import Iterator
@@ -82,6 +83,22 @@ def test_each_session_has_fresh_globals_and_one_call_per_roll() -> None:
         "def strategy(table):\n    assert counter.calls == table.rolls\n    counter.calls += 1\n"
     )
     assert simulate(make_plan(CRAPS, [FILE], hands=6, session_hands=2)).hands == 6
+
+
+def test_seed_determines_the_random_module_for_a_file_and_for_no_other_code() -> None:
+    write(
+        "import random\nbase = random.randint(5, 200)\n"
+        + returning("[f'field {base + random.randint(0, 200)}']")
+    )
+
+    def bets(seed: int) -> list[object]:
+        strategy = find_strategy(RULES, FILE, print)(RULES, seed)
+        return [strategy(replace(TABLE, rolls=rolls)) for rolls in range(5)]
+
+    before = random.getstate()
+    assert bets(1) == bets(1) != bets(2)
+    assert len(set(bets(1))) > 1
+    assert random.getstate() == before
 
 
 def test_random_strategy_is_reproducible_and_its_prints_stay_out_of_the_json(
