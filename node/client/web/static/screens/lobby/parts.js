@@ -10,7 +10,7 @@ import { TEXT } from "./texts.js";
 
 const FACES_SHOWN = 6;
 
-export const playerCount = (n) => fill(TEXT.here[n === 1 ? 0 : 1], { n });
+const playerCount = (n) => fill(TEXT.here[n === 1 ? 0 : 1], { n });
 
 /** Return the headline and hint of a key in `TEXT.status`, as a live region. */
 export function statusText(key, values = {}) {

@@ -7,8 +7,9 @@ import { capitalize, fill, formatList } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { isOnSite, shareLink } from "../../lib/site.js";
 import { game } from "../../lib/store.js";
+import { qrSource } from "../table/model.js";
+import { TEXT as TABLE_TEXT } from "../table/texts.js";
 import { mayModerate, post } from "./actions.js";
-import { qrFigure } from "./manage.js";
 import { TEXT } from "./texts.js";
 
 const WORDS = TEXT.invite;
@@ -30,9 +31,17 @@ export function openRestore(name) {
 
 const goldButton = (label, onclick) => h("button.primary", { onclick }, h("strong", label));
 
+/** Return the QR code of the guest server, captioned with its address. */
+function qrFigure() {
+  const { guestAddress: address } = game;
+  const caption = address && h("figcaption", TABLE_TEXT.typeAddress, h("strong", address));
+  const image = h("img", { src: qrSource(game), alt: address || TABLE_TEXT.qrCode });
+  return h("figure.qr", image, caption);
+}
+
 function qrCode() {
   if (isOnSite) return copyable(shareLink());
-  if (game.guestAddress || game.siteLink) return qrFigure(game);
+  if (game.guestAddress || game.siteLink) return qrFigure();
   return goldButton(WORDS.allowPhones, () => post("guests"));
 }
 

@@ -2,25 +2,16 @@
 
 import { isOwner } from "../../lib/api.js";
 import { muteButton } from "../../lib/cues.js";
-import {
-  closeSheet,
-  copyText,
-  openSheet,
-  refreshSheet,
-  setDialogNotices,
-} from "../../lib/dialog.js";
+import { closeSheet, openSheet, refreshSheet, setDialogNotices } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { fill, formatList } from "../../lib/format.js";
-import * as guest from "../../lib/guest.js";
 import { icon } from "../../lib/icons.js";
 import { isOnSite } from "../../lib/site.js";
-import { localStorage } from "../../lib/storage.js";
 import { game } from "../../lib/store.js";
-import { receipt } from "../table/betting.js";
 import { bigScreenButton } from "../table/big_screen.js";
+import { receipt } from "../table/checks.js";
 import { wideScreen } from "../table/felt.js";
 import { fairnessSection } from "../table/history.js";
-import { qrSource } from "../table/model.js";
 import { describeBet } from "../table/next_step.js";
 import { failoverNotice, pageHost } from "../table/table.js";
 import { TEXT } from "../table/texts.js";
@@ -28,6 +19,7 @@ import { openInvite } from "./invite.js";
 import { promptIfStalled } from "./next_game.js";
 import { announceNotices, noticeList, urgentNotices } from "./notices.js";
 import { openPlayers } from "./players.js";
+import { rejoinSheet } from "./rejoin.js";
 import { BAR } from "./texts.js";
 
 /** Return the content of the top bar. */
@@ -80,26 +72,6 @@ export function renderOverlay(_state) {
   return noticeList();
 }
 
-/** Show the guest's rejoin code, and the address of each member that runs a guest server. */
-export function rejoinSheet() {
-  guest.markRejoinCodeSeen();
-  const [title, text, warning, usage, label] = TEXT.seat.rejoin;
-  const addresses = game.guestServers.map(([name, address]) =>
-    h("p", fill(label, { name }), h("strong", address)),
-  );
-  // With three validators or fewer, losing one stalls the table, so failover would not help.
-  const canFailOver = (isOnSite || addresses.length > 1) && game.validators.length > 3;
-  const intro = fill(canFailOver ? text : TEXT.seat.withoutFailover, { host: game.host });
-  return [
-    title,
-    localStorage.isTemporary ? h("p.warning", TEXT.seat.notSaved) : h("p", intro),
-    h("p.line", h("code", { id: "rejoin-code" }, guest.rejoinCode())),
-    h("button.secondary", { onclick: () => copyText("rejoin-code") }, TEXT.copy[0]),
-    h("p", warning),
-    isOnSite ? h("p", TEXT.site.rejoin) : [h("p", usage), addresses],
-  ];
-}
-
 function trustSheet() {
   const [level, values] = trustLevel(game);
   const [title, text] = TEXT.trust[level].map((template) => fill(template, values));
@@ -128,15 +100,8 @@ function trustSheet() {
   ];
 }
 
-/** Return the QR code of the guest server, captioned with its address. */
-export function qrFigure(game) {
-  const { guestAddress: address } = game;
-  const caption = address && h("figcaption", TEXT.typeAddress, h("strong", address));
-  return h("figure.qr", h("img", { src: qrSource(game), alt: address || TEXT.qrCode }), caption);
-}
-
 /** Return [key, values] for the trust badge: the table's fault tolerance, or a current problem. */
-export function trustLevel(game) {
+function trustLevel(game) {
   const count = game.validators.length;
   const online = count - game.offline.length;
   if (game.verificationFailed) return ["failed", {}];

@@ -11,7 +11,7 @@ import { game } from "../../lib/store.js";
 import { openStandings } from "../results/results.js";
 import { END_GAME, leave, mayModerate, rebuy, vote } from "./actions.js";
 import { openRestore } from "./invite.js";
-import { rejoinSheet } from "./manage.js";
+import { rejoinSheet } from "./rejoin.js";
 import { TEXT } from "./texts.js";
 
 const WORDS = TEXT.players;

@@ -1,10 +1,9 @@
-/** @file The side bets, and the sheets that list and explain bets. */
+/** @file The sheets that list and explain bets. */
 
 import { request } from "../../lib/api.js";
 import { closeSheet, openSheet, refreshSheet } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
-import { capitalize, fill } from "../../lib/format.js";
-import { die } from "../../lib/icons.js";
+import { fill } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { game } from "../../lib/store.js";
 import { combinationStakes, oddsAmounts, profit, roundStake, totalStake } from "./amounts.js";
@@ -17,66 +16,10 @@ import {
   selectChip,
   takeDown,
 } from "./betting.js";
-import { betButton, mainFeltBets } from "./felt.js";
-import { BOX_NUMBERS } from "./model.js";
+import { chipTray } from "./chips.js";
+import { moreBetGroups } from "./felt.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
-import { chipTray } from "./rail.js";
 import { TEXT } from "./texts.js";
-
-const HOP_BETS = [1, 2, 3, 4, 5, 6].flatMap((a) =>
-  [1, 2, 3, 4, 5, 6].filter((b) => b >= a).map((b) => `hop ${a} ${b}`),
-);
-const ONE_ROLL_BETS = ["any7", "anycraps", "yo", "aces", "acedeuce", "boxcars"];
-
-/** Return the common craps side bets, grouped as on a casino layout. `bet` creates a button. */
-const standardGroups = (bet) => ({
-  hard: [4, 6, 8, 10].map((n) => bet(`hard ${n}`, [die(n / 2), die(n / 2)])),
-  "one-roll": ONE_ROLL_BETS.map((name) => bet(name)),
-  hop: HOP_BETS.map((name) => bet(name, [die(+name[4]), die(+name[6])])),
-  buy: BOX_NUMBERS.map((n) => bet(`buy ${n}`, n)),
-  lay: BOX_NUMBERS.map((n) => bet(`lay ${n}`, n)),
-  bonus: ["fire", "small", "tall", "all"].map((name) => bet(name)),
-});
-
-/** How often a sic bo bet's label shows each of its numbers as a die. */
-const DICE_PER_NUMBER = { single: 1, pair: 1, double: 2, triple: 3 };
-
-/** Return the label of a bet below its group's heading: its numbers, as dice or as text. */
-function labelInGroup(name) {
-  const [word, ...numbers] = name.split(" ");
-  const length = DICE_PER_NUMBER[word];
-  return length ? numbers.map((n) => Array.from({ length }, () => die(+n))) : numbers.join(" ");
-}
-
-/** Return a section for each group of bets that are not on the main felt. */
-export function moreBetGroups(game, pending, heading = "h3") {
-  const bet = (name, label) => betButton(game, pending, name, label);
-  const displayed = mainFeltBets(game);
-  const groups = game.hasPuck ? standardGroups(bet) : {};
-  for (const button of Object.values(groups).flat())
-    if (button) displayed.add(button.properties["data-bet"]);
-  const standardKeys = Object.keys(groups);
-  const remaining = new Map();
-  for (const { name, group } of game.areas.values())
-    if (!displayed.has(name)) remaining.set(group, [...(remaining.get(group) ?? []), name]);
-  const miscKey = game.hasPuck ? "misc" : "simple";
-  for (const [group, names] of remaining) {
-    if (names.length === 1) (groups[miscKey] ??= []).push(bet(names[0]));
-    else groups[group] = names.map((name) => bet(name, labelInGroup(name)));
-  }
-  return Object.entries(groups)
-    .filter(([, buttons]) => buttons.some(Boolean))
-    .map(([key, buttons]) =>
-      h(
-        "section",
-        {
-          class: `group ${standardKeys.includes(key) ? key : ""} ${buttons.length % 6 ? "" : "six-columns"}`,
-        },
-        h(heading, TEXT.groups[key] ?? capitalize(key)),
-        h("div", buttons),
-      ),
-    );
-}
 
 const closeThen = (action) => () => {
   closeSheet();

@@ -4,7 +4,6 @@ import { refreshSheet, toast } from "../../lib/dialog.js";
 import { redraw } from "../../lib/dom.js";
 import { game } from "../../lib/store.js";
 import { verifyAccepted, verifyRoll } from "../../verify/verify.js";
-import { receipt } from "./betting.js";
 import { outcomeOf } from "./calls.js";
 import { HISTORY_ROLLS } from "./history.js";
 import { TEXT } from "./texts.js";
@@ -13,6 +12,12 @@ export let rollValidity = new Map(); // By roll number: true, false, or null if 
 let isVerifying = false;
 let verifiedRedrawTimer; // Draws a new check mark if no state update does so first.
 const VERIFIED_REDRAW_MS = 150;
+
+export let receipt = null; // For the viewer's last bet.
+
+export function setReceipt(value) {
+  receipt = value;
+}
 
 /** The dice that a node has shown and whose settlement has not arrived, oldest first. */
 let earlyRolls = [];

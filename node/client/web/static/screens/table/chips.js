@@ -130,3 +130,27 @@ export const describeStakes = (stakes) =>
       odds && fill(areOddsOff ? TEXT.withOddsOff : TEXT.withOdds, { n: odds }),
       isPending && TEXT.pending,
     ]);
+
+export const CHIPS = [1, 5, 25, 100, 500];
+
+/** Return the chip selector. `onSelect` is called with the value of the tapped chip. */
+export function chipTray(selected, onSelect, isDisabled, name = "chip") {
+  const chipOption = (n) =>
+    h(
+      "label",
+      { class: `chip c${n}` },
+      h("input", {
+        type: "radio",
+        name,
+        value: n,
+        checked: n === selected,
+        onchange: () => onSelect(n),
+      }),
+      h("span", n),
+    );
+  return h(
+    "fieldset.tray",
+    { inert: isDisabled, "aria-label": TEXT.chipValue },
+    CHIPS.map(chipOption),
+  );
+}

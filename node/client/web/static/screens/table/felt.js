@@ -2,16 +2,15 @@
 
 import { isBigScreen } from "../../lib/api.js";
 import { $, h, patch } from "../../lib/dom.js";
-import { fill, signed } from "../../lib/format.js";
+import { capitalize, fill, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
-import { moreBetGroups } from "./bet_sheets.js";
 import { placeCombination } from "./betting.js";
 import { betsOf, chipRow, describeStakes, stakesOn } from "./chips.js";
-import { areaOf, lineOddsBet } from "./model.js";
+import { areaOf, BOX_NUMBERS, lineOddsBet } from "./model.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
-export const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
+const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
 const BETS_WITH_PAYS_LABEL = [...MAIN_BETS, "odds", "lay"];
 const FIELD_NUMBERS = [2, 3, 4, 9, 10, 11, 12];
 const HARD_NUMBERS = [4, 6, 8, 10];
@@ -57,7 +56,7 @@ const winBadge = (won) =>
   Boolean(won) && h("span", { class: won < 0 ? "won lost" : "won" }, signed(won));
 
 /** Return the button for a betting area, or null if the table does not offer the bet. */
-export function betButton(game, pending, name, label, extra) {
+function betButton(game, pending, name, label, extra) {
   const area = game.areas.get(name);
   if (!area) return null;
   const [title] = describeBet(game, name);
@@ -164,7 +163,7 @@ function crapsLayout(game, pending, onMoreBets) {
 }
 
 /** Return the names of the bets on the main felt. All others are under "More bets". */
-export const mainFeltBets = (game) =>
+const mainFeltBets = (game) =>
   new Set([...game.pointNumbers.map((n) => `place ${n}`), ...MAIN_BETS, lineOddsBet(game)]);
 
 /** Return the names of the bets that have chips but no area on the main felt, largest first. */
@@ -205,6 +204,62 @@ function moreBetsButton(game, pending, onclick) {
   );
 }
 
+const HOP_BETS = [1, 2, 3, 4, 5, 6].flatMap((a) =>
+  [1, 2, 3, 4, 5, 6].filter((b) => b >= a).map((b) => `hop ${a} ${b}`),
+);
+
+const hardways = (bet) => HARD_NUMBERS.map((n) => bet(`hard ${n}`, [die(n / 2), die(n / 2)]));
+
+/** Return the common craps side bets, grouped as on a casino layout. `bet` creates a button. */
+const standardGroups = (bet) => ({
+  hard: hardways(bet),
+  "one-roll": ONE_ROLL_BETS.map((name) => bet(name)),
+  hop: HOP_BETS.map((name) => bet(name, [die(+name[4]), die(+name[6])])),
+  buy: BOX_NUMBERS.map((n) => bet(`buy ${n}`, n)),
+  lay: BOX_NUMBERS.map((n) => bet(`lay ${n}`, n)),
+  bonus: ["fire", "small", "tall", "all"].map((name) => bet(name)),
+});
+
+/** How often a sic bo bet's label shows each of its numbers as a die. */
+const DICE_PER_NUMBER = { single: 1, pair: 1, double: 2, triple: 3 };
+
+/** Return the label of a bet below its group's heading: its numbers, as dice or as text. */
+function labelInGroup(name) {
+  const [word, ...numbers] = name.split(" ");
+  const length = DICE_PER_NUMBER[word];
+  return length ? numbers.map((n) => Array.from({ length }, () => die(+n))) : numbers.join(" ");
+}
+
+/** Return a section for each group of bets that are not on the main felt. */
+export function moreBetGroups(game, pending, heading = "h3") {
+  const bet = (name, label) => betButton(game, pending, name, label);
+  const displayed = mainFeltBets(game);
+  const groups = game.hasPuck ? standardGroups(bet) : {};
+  for (const button of Object.values(groups).flat())
+    if (button) displayed.add(button.properties["data-bet"]);
+  const standardKeys = Object.keys(groups);
+  const remaining = new Map();
+  for (const { name, group } of game.areas.values())
+    if (!displayed.has(name)) remaining.set(group, [...(remaining.get(group) ?? []), name]);
+  const miscKey = game.hasPuck ? "misc" : "simple";
+  for (const [group, names] of remaining) {
+    if (names.length === 1) (groups[miscKey] ??= []).push(bet(names[0]));
+    else groups[group] = names.map((name) => bet(name, labelInGroup(name)));
+  }
+  return Object.entries(groups)
+    .filter(([, buttons]) => buttons.some(Boolean))
+    .map(([key, buttons]) =>
+      h(
+        "section",
+        {
+          class: `group ${standardKeys.includes(key) ? key : ""} ${buttons.length % 6 ? "" : "six-columns"}`,
+        },
+        h(heading, TEXT.groups[key] ?? capitalize(key)),
+        h("div", buttons),
+      ),
+    );
+}
+
 /** Return the hardways and the one-roll bets, which a computer shows beside the felt. */
 function sideGroups(game, pending) {
   const combinationButton = (combination) =>
@@ -217,10 +272,11 @@ function sideGroups(game, pending) {
       h("span.name", combination.title),
       h("span.pay", TEXT.combinationNumbers[combination.name]),
     );
+  const bet = (name, label) => betButton(game, pending, name, label);
   const groups = {
-    hard: HARD_NUMBERS.map((n) => betButton(game, pending, `hard ${n}`, [die(n / 2), die(n / 2)])),
+    hard: hardways(bet),
     "one-roll": [
-      ...ONE_ROLL_BETS.map((name) => betButton(game, pending, name)),
+      ...ONE_ROLL_BETS.map((name) => bet(name)),
       ...game.combinations
         .filter(({ name }) => SIDE_COMBINATIONS.includes(name))
         .map(combinationButton),

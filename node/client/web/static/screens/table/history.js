@@ -138,7 +138,7 @@ export function fairnessSection(game, number, refresh) {
 }
 
 /** Return [title, ...elements] that list each player's wins and losses on a roll. */
-export function payoutSection(game, number) {
+function payoutSection(game, number) {
   const roll = game.recentRolls.find((recent) => recent.number === number);
   const title = fill(roll ? TEXT.rollSheet.title : TEXT.rollSheet.shortTitle, {
     n: number,

@@ -223,3 +223,13 @@ export function withPendingBets(game, pending) {
 
 /** Return the name of the odds bet that goes with the viewer's line bet. */
 export const lineOddsBet = (game) => (game.myBets.dont && !game.myBets.pass ? "lay" : "odds");
+
+// The owner's server is on the same computer, so being unreachable this long means it has exited.
+const EXPIRED_AFTER_MS = 5_000;
+
+/** Return true if the owner's server has exited. It uses a new URL when it is started again. */
+export const isExpired = ({ connectionError, disconnectedAt }) =>
+  isOwner &&
+  connectionError &&
+  disconnectedAt !== undefined &&
+  performance.now() - disconnectedAt > EXPIRED_AFTER_MS;

@@ -1,13 +1,11 @@
 /** @file Chooses the player's next step from the game model. No DOM access. */
 
-import { isOwner, msUntil } from "../../lib/api.js";
+import { msUntil } from "../../lib/api.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { availableChips, repeatableBets, suggestedStake } from "./amounts.js";
+import { isExpired } from "./model.js";
 import { rollWaitText } from "./stickman.js";
 import { TEXT } from "./texts.js";
-
-// The owner's server is on the same computer, so being unreachable this long means it has exited.
-const EXPIRED_AFTER_MS = 5_000;
 
 /** Return [label, rule] of a bet. Falls back to the node's wording if `TEXT` has none. */
 export function describeBet({ hasPuck, areas, pointNumbers }, name) {
@@ -24,13 +22,6 @@ export function describeBet({ hasPuck, areas, pointNumbers }, name) {
   const label = n && !texts[0].includes("{n}") ? `${texts[0]} ${n}` : texts[0];
   return [fill(label, { n }), fill(texts[1], { n })];
 }
-
-/** Return true if the owner's server has exited. It uses a new URL when it is started again. */
-export const isExpired = ({ connectionError, disconnectedAt }) =>
-  isOwner &&
-  connectionError &&
-  disconnectedAt !== undefined &&
-  performance.now() - disconnectedAt > EXPIRED_AFTER_MS;
 
 /** Return why the viewer cannot place any bet now, or "" if betting is open. */
 export function blockedReason(game) {

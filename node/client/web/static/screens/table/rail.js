@@ -7,12 +7,11 @@ import { chips, fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
 import { op, submit } from "../../lib/operations.js";
 import { game } from "../../lib/store.js";
-import { rejoinSheet } from "../manage/manage.js";
 import { openStalled } from "../manage/next_game.js";
+import { rejoinSheet } from "../manage/rejoin.js";
 import { availableChips, chipsInPlay, suggestedStake } from "./amounts.js";
 import { openMyBets } from "./bet_sheets.js";
 import {
-  CHIPS,
   chip,
   hasBetSinceRoll,
   onToolButton,
@@ -22,6 +21,7 @@ import {
   selectTool,
   tool,
 } from "./betting.js";
+import { chipTray } from "./chips.js";
 import { blockedReason, nextStep, updateTapGuard } from "./next_step.js";
 import { countdownOf } from "./stickman.js";
 import { TEXT } from "./texts.js";
@@ -173,26 +173,4 @@ export function performStep(step) {
     default:
       return undefined;
   }
-}
-
-/** Return the chip selector. `onSelect` is called with the value of the tapped chip. */
-export function chipTray(selected, onSelect, isDisabled, name = "chip") {
-  const chipOption = (n) =>
-    h(
-      "label",
-      { class: `chip c${n}` },
-      h("input", {
-        type: "radio",
-        name,
-        value: n,
-        checked: n === selected,
-        onchange: () => onSelect(n),
-      }),
-      h("span", n),
-    );
-  return h(
-    "fieldset.tray",
-    { inert: isDisabled, "aria-label": TEXT.chipValue },
-    CHIPS.map(chipOption),
-  );
 }

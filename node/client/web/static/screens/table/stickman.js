@@ -3,7 +3,7 @@
 import { isBigScreen, msUntil } from "../../lib/api.js";
 import { fill, formatList } from "../../lib/format.js";
 import { stickmanCall } from "./calls.js";
-import { isExpired } from "./next_step.js";
+import { isExpired } from "./model.js";
 import { TEXT } from "./texts.js";
 
 const AUTO_ROLL_SECONDS = 10; // The automatic roll is counted down only in its last seconds.

@@ -28,6 +28,7 @@ import {
   verifyRecentRolls,
 } from "./checks.js";
 import { drawFelt, smallScreen, wideScreen } from "./felt.js";
+import "./input.js";
 import { buildGame, detectShooterChange, withPendingBets } from "./model.js";
 import { drawRail, performStep } from "./rail.js";
 import { drawStage } from "./stage.js";

@@ -1,0 +1,132 @@
+/** @file Handles taps, long presses and keys on the betting areas. */
+
+import { openSheet, toast } from "../../lib/dialog.js";
+import { $ } from "../../lib/dom.js";
+import { fill } from "../../lib/format.js";
+import { game } from "../../lib/store.js";
+import { betSheet, openMyBets, openOddsSheet } from "./bet_sheets.js";
+import { onToolButton, placeBet, selectChip, selectTool, takeDown, tool } from "./betting.js";
+import { CHIPS } from "./chips.js";
+import { areaOf } from "./model.js";
+import { closedReason } from "./next_step.js";
+import { TEXT } from "./texts.js";
+
+const LONG_PRESS_MS = 480;
+
+function onBetTap(name) {
+  const selected = tool;
+  if (selected) selectTool(null);
+  if (selected) return applyTool(selected, name);
+  // A line bet cannot grow once the point is set, so a tap on it asks for its odds.
+  const lineOdds = game.point && game.myBets[name] && { pass: "odds", dont: "lay" }[name];
+  if (lineOdds && game.areas.has(lineOdds)) return openOddsSheet([lineOdds]);
+  const hasOdds = game.areas.get(name).flat && !closedReason(game, name) && !$("sheet").open;
+  return hasOdds ? openOddsSheet([name]) : placeBet(name);
+}
+
+/** Offer odds on the viewer's bets that have traveled to a number. */
+function onLaneTap(number) {
+  if (tool) selectTool(null);
+  const odds = [...game.areas.values()].filter(
+    (area) => area.number === number && game.myBets[area.flat],
+  );
+  if (odds.length) return openOddsSheet(odds.map((area) => area.name));
+  const hasMovedBet = [`come ${number}`, `dontcome ${number}`].some((bet) => game.myBets[bet]);
+  return hasMovedBet ? openMyBets() : toast(fill(TEXT.odds.emptyLane, { n: number }));
+}
+
+/** Apply a tool to a betting area. If it holds only bets that moved there, list them instead. */
+function applyTool(toolName, name) {
+  const stakes = game.displayedBets;
+  if (toolName === "explain") return openSheet(() => betSheet(name));
+  if (stakes[name]) return toolName === "press" ? placeBet(name, stakes[name]) : takeDown(name);
+  return Object.keys(stakes).some((bet) => areaOf(bet) === name)
+    ? openMyBets()
+    : toast(TEXT.noBetHere);
+}
+
+const targetBet = (event) => event.target.closest?.("[data-bet]")?.dataset.bet;
+const targetLane = (event) => event.target.closest?.("[data-lane]")?.dataset.lane;
+let isLongPress = false;
+let longPressTimer;
+
+addEventListener("pointerdown", (event) => {
+  const name = targetBet(event);
+  isLongPress = false;
+  clearTimeout(longPressTimer);
+  if (name) {
+    longPressTimer = setTimeout(() => {
+      isLongPress = true;
+      openSheet(() => betSheet(name));
+    }, LONG_PRESS_MS);
+  }
+});
+for (const type of ["pointerup", "pointercancel", "scroll"]) {
+  addEventListener(
+    type,
+    () => {
+      clearTimeout(longPressTimer);
+      setTimeout(() => (isLongPress = false), 400);
+    },
+    true,
+  );
+}
+addEventListener("contextmenu", (event) => targetBet(event) && event.preventDefault());
+// Ignore the click that ends a long press. It would hit the sheet that has just opened.
+addEventListener("click", (event) => isLongPress && event.stopPropagation(), true);
+// If the first tap of a double tap opens or closes the sheet, the second hits another button.
+let wasSheetOpen = false;
+addEventListener(
+  "click",
+  (event) => {
+    if (event.detail > 1 && $("sheet").open !== wasSheetOpen) event.stopPropagation();
+    else wasSheetOpen = $("sheet").open;
+  },
+  true,
+);
+document.addEventListener("click", (event) => {
+  const name = targetBet(event);
+  const lane = targetLane(event);
+  if (lane) onLaneTap(Number(lane));
+  else if (name) onBetTap(name);
+});
+
+const TOOL_KEYS = { i: "explain", p: "press", Delete: "down" };
+const ARROW_KEYS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
+
+document.addEventListener("keydown", (event) => {
+  if (event.key === "Escape" && tool) selectTool(null);
+  const name = targetBet(event);
+  if (!(name || targetLane(event)) || event.ctrlKey || event.metaKey || event.altKey) return;
+  if (event.key in ARROW_KEYS) {
+    nearestBet(event.target, ARROW_KEYS[event.key])?.focus();
+    event.preventDefault();
+  } else if (/^[1-5]$/.test(event.key)) selectChip(CHIPS[Number(event.key) - 1]);
+  else if (event.key === "u") onToolButton("undo");
+  else if (name && event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], name);
+});
+
+/** Return the bet button nearest to `current` in the direction [x, y], or null if there is none. */
+function nearestBet(current, [x, y]) {
+  const from = current.getBoundingClientRect();
+  const scope = $("sheet").open ? $("sheet") : $("table");
+  const distance = (button) => {
+    const to = button.getBoundingClientRect();
+    const forward = x
+      ? x > 0
+        ? to.left - from.right
+        : from.left - to.right
+      : y > 0
+        ? to.top - from.bottom
+        : from.top - to.bottom;
+    const sideways = x
+      ? Math.max(0, to.top - from.bottom, from.top - to.bottom)
+      : Math.max(0, to.left - from.right, from.left - to.right);
+    return forward < -3 ? Infinity : forward + 3 * sideways + Math.abs(to.left - from.left) / 1000;
+  };
+  const nearest = [...scope.querySelectorAll(".bet, [data-lane]")]
+    .filter((button) => button !== current && button.offsetParent)
+    .map((button) => ({ button, distance: distance(button) }))
+    .sort((a, b) => a.distance - b.distance)[0];
+  return nearest?.distance < Infinity ? nearest.button : null;
+}
