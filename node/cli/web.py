@@ -17,7 +17,7 @@ from node.network.interfaces import ADDRESS_POLL_SECONDS, is_on_local_network, l
 from node.runtime.guest_admission import GUEST_SEATS_MAX
 from node.runtime.site_link import internet_notice, site_link
 from node.storage.config import DataDir, load_internet
-from node.storage.guest_invite import load_guest_invite
+from node.storage.guest_server import PortFile, load_guest_invite
 from node.storage.internet import InternetSettings
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import load_table, params_of, rules_of
@@ -130,8 +130,9 @@ def new_guest_server(data_dir: DataDir) -> "GuestServer":
     from node.client.web.guests import GuestServer
 
     return GuestServer(
-        table_feed(data_dir), _lan_host, data_dir.guest_port, partial(click.echo, err=True),
-        partial(load_guest_invite, data_dir), allows_address=is_on_local_network,
+        table_feed(data_dir), _lan_host, PortFile(data_dir.guest_port),
+        partial(click.echo, err=True), partial(load_guest_invite, data_dir),
+        allows_address=is_on_local_network,
     )  # fmt: skip
 
 

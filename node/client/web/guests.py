@@ -18,7 +18,7 @@ from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from pathlib import Path
+from typing import Protocol
 from urllib.parse import parse_qs
 from weakref import WeakValueDictionary
 
@@ -68,6 +68,16 @@ ANONYMOUS = bytes(KEY_BYTES)
 """Viewer key for a request without a valid key. No member can have this key."""
 
 
+class PortStore(Protocol):
+    """Storage for the port. A browser keeps a guest's key per port, so the port must not change."""
+
+    def load(self) -> int:
+        """Return the port of an earlier run, or 0."""
+
+    def save(self, port: int) -> None:
+        """Store the port, or raise `OperatorError`."""
+
+
 class GuestServer(BaseServer):
     """HTTP server that admits guests, shows them the table and forwards their actions."""
 
@@ -75,7 +85,7 @@ class GuestServer(BaseServer):
         self,
         feed: TableFeed,
         find_host: Callable[[], str],
-        port_file: Path,
+        port_store: PortStore,
         notify: Callable[[str], None],
         load_invite: Callable[[], str],
         *,
@@ -88,7 +98,7 @@ class GuestServer(BaseServer):
                 the node.
             find_host: Returns the IP address at which guests can reach this computer, with
                 brackets if it is IPv6.
-            port_file: The file in which the port is saved across restarts.
+            port_store: Keeps the port across restarts.
             notify: Displays a message to the owner.
             load_invite: Returns the guest invite, which must stay the same across restarts.
             allows_address: Returns True if an IP address is on the local network.
@@ -98,7 +108,7 @@ class GuestServer(BaseServer):
         """The lobby in which guests wait, or None unless this computer hosts one."""
         self._allows_address = allows_address
         self._find_host = find_host
-        self._port_file = port_file
+        self._port_store = port_store
         self._notify = notify
         self._load_invite = load_invite
         self.is_open = trio.Event()
@@ -129,18 +139,18 @@ class GuestServer(BaseServer):
             The `host:port` address for guests.
 
         Raises:
-            OperatorError: This computer has no network address, or no port is available.
+            OperatorError: This computer has no network address, no port is available, or the port
+                cannot be stored.
         """
         self.feed.guest_invite = self._load_invite()
         host = self._find_host()
         if not self._port:
-            saved_port = self._saved_port()
+            saved_port = self._port_store.load()
             listeners = await _listen((saved_port,) if saved_port else PORTS)
-            if listeners:
-                self._port = listeners[0].socket.getsockname()[1]
-                self._port_file.write_bytes(b"%d\n" % self._port)
-            elif saved_port:
+            if saved_port:
                 self._port = saved_port
+            elif listeners:
+                self._port = self._save_port(listeners)
             else:
                 raise OperatorError(
                     f"cannot listen for guests on any port from {PORTS[0]} to {PORTS[-1]}"
@@ -215,12 +225,16 @@ class GuestServer(BaseServer):
             await self.feed.announce_guest_address(address)
         await self._guest_addresses()
 
-    def _saved_port(self) -> int:
-        """Return the port saved by an earlier run, or 0 if there is none."""
-        with suppress(OSError, ValueError):
-            port = int(self._port_file.read_bytes())
-            return port if 0 < port < 1 << 16 else 0
-        return 0
+    def _save_port(self, listeners: list[trio.SocketListener]) -> int:
+        """Store and return the port of `listeners`. Closes them if it raises `OperatorError`."""
+        port: int = listeners[0].socket.getsockname()[1]
+        try:
+            self._port_store.save(port)
+        except OperatorError:
+            for listener in listeners:
+                listener.socket.close()
+            raise
+        return port
 
     async def _serve(self, listeners: list[trio.SocketListener]) -> None:
         """Serve guests. Without `listeners`, first wait until the saved port is free."""

@@ -12,6 +12,7 @@ from node.client.web.guests import GuestServer
 from node.client.web.http import Request
 from node.errors import OperatorError
 from node.runtime.control_socket import serve_control
+from node.storage.guest_server import PortFile
 from node.storage.keystore import Keys
 from node.storage.table_file import rules_of
 from tests.node.runtime.test_guest_admission import ask, make_members, running
@@ -69,7 +70,7 @@ async def test_guests_share_one_report_until_the_next_block(tmp_path: Path) -> N
         anna.data_dir,
         lambda: ServedTable(rules_of(anna.table), anna.table.chain_id, no_store, no_store),
     )
-    server = GuestServer(feed, str, tmp_path / "port", print, str, allows_address=bool)
+    server = GuestServer(feed, str, PortFile(tmp_path / "port"), print, str, allows_address=bool)
 
     async def report(address: str) -> object:
         request = Request(address=address, method="GET", path="", query="", headers={}, body=b"")

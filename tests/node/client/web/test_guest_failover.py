@@ -26,6 +26,7 @@ from node.network.interfaces import is_on_local_network
 from node.replica.mempool import sign_action
 from node.replica.replica import DEFER_MS_MAX
 from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
+from node.storage.guest_server import PortFile
 from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.conftest import (
     ROOT,
@@ -80,7 +81,7 @@ async def test_guest_server_saves_its_port_and_waits_if_it_is_in_use(tmp_path: P
         return GuestServer(
             feed,
             lambda: "127.0.0.1",
-            port_file,
+            PortFile(port_file),
             notices.append,
             lambda: "invite",
             allows_address=is_on_local_network,
@@ -131,7 +132,7 @@ async def test_backlog_of_slow_requests_delays_another_address_by_at_most_one_tu
     server = GuestServer(
         feed,
         lambda: "127.0.0.1",
-        tmp_path / "guests.txt",
+        PortFile(tmp_path / "guests.txt"),
         print,
         str,
         allows_address=is_on_local_network,

@@ -22,6 +22,7 @@ from node.replica.membership import JOIN_BYTES_MAX, Remove
 from node.replica.mempool import sign_action
 from node.runtime.control_socket import serve_control
 from node.runtime.guest_actions import RELAYED_BYTES_MAX
+from node.storage.guest_server import PortFile
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, rules_of, sign_join
 from tests.node.client.web.test_feed import no_store
@@ -39,7 +40,9 @@ class Host:
         table = ServedTable(rules_of(self.node.table), self.node.table.chain_id, no_store, no_store)
         feed = TableFeed(self.node.data_dir, lambda: table)
         feed.guest_invite = INVITE
-        self.server = GuestServer(feed, str, directory / "port", print, str, allows_address=bool)
+        self.server = GuestServer(
+            feed, str, PortFile(directory / "port"), print, str, allows_address=bool
+        )
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[trio.Nursery]:
