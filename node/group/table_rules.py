@@ -61,6 +61,30 @@ def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
     return tuple(settings)
 
 
+def changed_settings(old: GameParams, new: GameParams) -> list[str]:
+    """Return what differs between two valid sets of parameters, worded as by `rule_settings`.
+
+    The bank is included. For another game, the house rules are compared with that game's defaults.
+    """
+    old_rules, rules = _rules_of(old), _rules_of(new)
+    game, *settings = rule_settings(new, rules)
+    is_same_game = old_rules.name == rules.name
+    before = rule_settings(
+        old, old_rules if is_same_game else house_rules(rules.name, (), new.buy_in)
+    )
+    return [
+        *([] if is_same_game else [game]),
+        *([] if new.bank == old.bank else [f"Bank: {new.bank:,}"]),
+        *(setting for setting in settings if setting not in before),
+    ]
+
+
+def _rules_of(params: GameParams) -> GameRules:
+    rules = rules_of_table(params.rules)
+    assert not isinstance(rules, str), rules
+    return rules
+
+
 def _changed_rules(params: GameParams, rules: GameRules) -> dict[str, str]:
     """Return the text of each rule that is not the default, by name."""
     formats = OPTION_FORMATS[NUMBERS[rules.name]]
@@ -228,8 +252,7 @@ def change_params(params: GameParams, assignments: Sequence[str]) -> GameParams:
     """
     if not assignments:
         return params
-    rules = rules_of_table(params.rules)
-    assert not isinstance(rules, str), rules
+    rules = _rules_of(params)
     given = {name: value for name, _, value in (text.partition("=") for text in assignments)}
     game = given.get("game", rules.name)
     if game not in NUMBERS:

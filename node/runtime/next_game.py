@@ -16,7 +16,7 @@ from node.errors import OperatorError
 from node.game.cash_out import bet_value
 from node.game.operations import Sit
 from node.game.params import decode_params, encode_params
-from node.game.registry import rules_of_table, validate_offered_params
+from node.game.registry import validate_offered_params
 from node.game.session import Phase
 from node.game.state import GameState
 from node.group.next_game import (
@@ -32,7 +32,7 @@ from node.group.next_game import (
 )
 from node.group.standings import progress
 from node.group.summary import Summary, summarize
-from node.group.table_rules import change_params, describe_params
+from node.group.table_rules import change_params, changed_settings
 from node.replica.genesis import ADDRESSES_MAX
 from node.runtime.control import Control
 from node.runtime.events import NextGameChanged
@@ -303,12 +303,8 @@ class NextGameService:
         if terms == same_terms(table):
             return ""
         stacks = "the same stacks" if terms.keeps_stacks else "fresh stacks"
-        if terms.params == table.descriptor.params:
-            return f"{stacks}, the same rules"
-        params = decode_params(terms.params)
-        rules = rules_of_table(params.rules)
-        assert not isinstance(rules, str), "an offer has valid terms"
-        return f"{stacks}, {describe_params(params, rules)}"
+        changes = changed_settings(params_of(table), decode_params(terms.params))
+        return "; ".join((stacks, *changes)) if changes else f"{stacks}, the same rules"
 
 
 def hand_over(old: ProtocolRuntime, new: ProtocolRuntime, nursery: trio.Nursery) -> None:

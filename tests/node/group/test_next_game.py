@@ -29,7 +29,7 @@ from node.group.next_game import (
     same_terms,
     validate_terms,
 )
-from node.group.table_rules import change_params, describe_params
+from node.group.table_rules import change_params, changed_settings, describe_params
 from node.replica.genesis import MEMBERS_MAX
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_accept
@@ -446,6 +446,22 @@ def test_validators_are_the_founders_that_want_a_vote_or_else_all(
     assert descriptor is not None
     members = descriptor.members
     assert {IDS.index(members[slot].identity) for slot in descriptor.validators} == validators
+
+
+@pytest.mark.parametrize(
+    ("changes", "settings"),
+    [
+        ([], []),
+        (["bar=2", "bank=5000000"], ["Bank: 5,000,000", "Don't Pass bars: Aces"]),
+        (["crapless=0"], ["Crapless: No"]),
+        (["game=sicbo"], ["Game: sicbo"]),
+    ],
+)
+def test_proposal_lists_only_the_changes_in_the_words_of_the_new_table_form(
+    changes: list[str], settings: list[str]
+) -> None:
+    old = change_params(PARAMS, ["rake_bp=5", "crapless=1"])
+    assert changed_settings(old, change_params(old, changes)) == settings
 
 
 def test_changed_rules_keep_the_others_and_another_game_drops_the_house_rules() -> None:

@@ -81,7 +81,7 @@ async def test_new_game_needs_an_ended_table_sound_rules_and_consent_to_the_same
             await anna.next_game(NextGame(action="new", rules=("buy_in=0",)))
         await anna.next_game(NextGame(action="new", rules=("buy_in=500",)))
         shown = (await ben.wait_for_view(lambda view: bool(view.next_game.offer))).next_game
-        assert "wants a new game (fresh stacks, craps, bank 1,000,000, buy-in 500)" in shown.text
+        assert "wants a new game (fresh stacks; Buy-in: 500; " in shown.text
         with pytest.raises(OperatorError, match="that offer has changed"):
             await ben.next_game(NextGame(offer=same_terms(table).id))
         await ben.next_game(NextGame(offer=shown.offer))
