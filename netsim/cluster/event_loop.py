@@ -253,21 +253,20 @@ class Network:
         self.model.set_links(links)
 
     def partition(self, *groups: Sequence[int], one_way: bool = False) -> None:
-        """Lift the previous partition, then cut the links between `groups`.
-
-        A link that was cut several times loses only one of its cuts.
+        """Undo all earlier cuts, then cut the links between `groups`.
 
         If `one_way` is True, only the links from earlier groups to later ones are cut.
         """
-        self.model.unblock(list(self.model.blocked))
+        self.model.unblock(self._all_cuts())
         self.model.block(pairs_between(groups, one_way=one_way))
 
     def heal(self) -> None:
-        """Lift the current partition, and notify the nodes that are reconnected.
+        """Undo every cut of every link, and notify the nodes that are reconnected."""
+        self.heal_links(self._all_cuts())
 
-        A link that was cut several times loses only one of its cuts.
-        """
-        self.heal_links(list(self.model.blocked))
+    def _all_cuts(self) -> list[tuple[int, int]]:
+        """Return each blocked link as many times as it was cut."""
+        return [pair for pair, cuts in self.model.blocked.items() for _ in range(cuts)]
 
     def heal_links(self, pairs: Iterable[tuple[int, int]]) -> None:
         """Undo one cut of each given link, and notify both ends of those with no cuts left."""

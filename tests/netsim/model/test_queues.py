@@ -93,6 +93,15 @@ def make_network(links: Links, rates: Rates | None = None) -> tuple[Network, lis
     return network, nodes
 
 
+def test_heal_restores_a_link_that_was_cut_twice() -> None:
+    network, nodes = make_network(Links())
+    network.model.block([(0, 1), (0, 1)])
+    network.heal()
+    network.transmit(0, 1, b"frame")
+    network.run(1_000)
+    assert nodes[1].received == [(0, b"frame")]
+
+
 def send_through_full_queue(
     frames: Sequence[bytes], *, stream: bool, crashes: bool = False, rate: int = 10_000
 ) -> list[tuple[int, bytes]]:
