@@ -65,24 +65,9 @@ class EncryptedJournal:
     """
 
     def __init__(self, store: NodeJournal, keys: Keys) -> None:
-        """Wrap `store`, and encrypt any secrets that an earlier version left in plaintext.
-
-        Raises:
-            OperatorError: The store cannot be rewritten.
-        """
+        """Wrap `store`."""
         self._store = store
         self._cipher = AESSIV(keys.storage_secret)
-        records: list[SecretRecord] = [
-            *store.all_records(EpochKeysLogged),
-            *store.all_records(SharesLogged),
-        ]
-        if any(map(self._is_plaintext, records)):
-            store.rewrite(
-                [
-                    self._encrypt(record) if self._is_plaintext(record) else record
-                    for record in records
-                ]
-            )
 
     def append(self, records: Sequence[LogRecord]) -> None:
         """Encrypt the secrets in `records`, and write all records atomically and durably."""
@@ -108,13 +93,6 @@ class EncryptedJournal:
             )
         except InvalidTag:
             raise OperatorError(_CANNOT_DECRYPT.format(self._store.path)) from None
-
-    def _is_plaintext(self, record: SecretRecord) -> bool:
-        try:
-            self._decrypt(record)
-        except InvalidTag:
-            return True
-        return False
 
     def _encrypt(self, record: Secret) -> Secret:
         return _transform_secrets(record, self._cipher.encrypt)

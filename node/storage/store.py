@@ -638,30 +638,6 @@ class NodeStore(Store):
                 self._writer.execute(f"PRAGMA user_version = {WAL_SCHEMA_VERSION}")
             self.uses_wal = True
 
-    def rewrite(self, records: Sequence[LogRecord]) -> None:
-        """Replace all stored records of the given records' types, leaving no trace of the old ones.
-
-        The replacement is atomic. It supports only the working tables.
-
-        Raises:
-            OperatorError: The disk is full or has failed.
-        """
-        db, manifest = self._writer, self._manifest
-        with self._reading():
-            db.execute("PRAGMA secure_delete = ON")
-            db.execute("VACUUM")  # SQLite may have left copies of moved rows in any page
-            db.execute("BEGIN IMMEDIATE")
-            for name in {_TABLES[type(record)].name: None for record in records}:
-                # (without WHERE, whole pages are cleared)
-                db.execute(f"DELETE FROM {name}")  # noqa: S608
-                manifest.recent[name] = _Checksum()
-            for record in records:
-                self._insert(record)
-            _put_meta(db, "seal", manifest.pack())
-            db.execute("COMMIT")
-            db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
-            db.execute("PRAGMA secure_delete = OFF")
-
     def _write(self, records: Sequence[LogRecord]) -> None:
         db, manifest = self._writer, self._manifest
         db.execute("BEGIN IMMEDIATE")

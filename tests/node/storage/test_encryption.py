@@ -9,12 +9,12 @@ import pytest
 
 from consensus.crypto.signing import key_id
 from consensus.protocol.effects import (
-    EpochKeysErased,
     EpochKeysLogged,
     LogRecord,
     SharesLogged,
     VoteLogged,
 )
+from node.errors import OperatorError
 from node.storage.encryption import EncryptedJournal
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, create_keys, is_encrypted, load_keys
@@ -96,27 +96,11 @@ def test_copy_of_live_data_dir_contains_no_plaintext_secret(tmp_path: Path, keys
 
 
 @pytest.mark.slow
-def test_plaintext_store_is_encrypted_at_next_start_and_leaves_no_plaintext(
+def test_unencrypted_secret_is_found_by_the_search_and_refused_by_the_journal(
     tmp_path: Path, keys: Keys
 ) -> None:
-    """Deleted and moved rows leave copies in SQLite's free pages, which must be wiped too."""
     with closing(open_journal(tmp_path, keys)) as store:
-        for epoch in range(1, 20):
-            store.append(
-                [epoch_keys(epoch), *(dealer_shares(epoch, dealer) for dealer in range(12))]
-            )
-            store.append([vote(view) for view in range(20 * epoch, 20 * epoch + 20)])
-        store.append([EpochKeysErased(epoch=15, keys=15)])
-        before = store.load()
-    all_written: list[LogRecord] = [epoch_keys(epoch) for epoch in range(1, 20)]
-    all_written += [dealer_shares(epoch, dealer) for epoch in range(1, 20) for dealer in range(12)]
-    assert files_with_plaintext(tmp_path, secrets_of(all_written)) == ["store.db"], (
-        "the search must find the secrets before encryption"
-    )
-    for _ in range(2):  # the second start has nothing left to encrypt
-        with closing(open_journal(tmp_path, keys)) as store:
-            journal = EncryptedJournal(store, keys)
-            assert files_with_plaintext(tmp_path, secrets_of(all_written)) == []
-            assert journal.load() == before
-            store.check()
-    assert files_with_plaintext(tmp_path, secrets_of(all_written)) == []
+        store.append(SECRETS)
+        with pytest.raises(OperatorError, match="cannot decrypt the secrets"):
+            EncryptedJournal(store, keys).load()
+    assert "store.db" in files_with_plaintext(tmp_path, secrets_of(SECRETS))
