@@ -22,7 +22,8 @@ class BettingArea:
     is empty if it can. The player may add `min_bet` chips, or more in multiples of `step`. The
     total on the bet cannot exceed `max_bet`, which is 0 if the bet is closed for any amount. All
     these amounts pay in whole chips. `win` is the profit on `step` chips before any vig, or 0 if it
-    depends on the roll. For odds, `flat` is the name of the bet that they go behind.
+    depends on the roll. `prize` is the most that `step` chips can win on any board, which counts
+    against the bank's limits. For odds, `flat` is the name of the bet that they go behind.
     """
 
     name: str
@@ -36,6 +37,7 @@ class BettingArea:
     max_bet: int
     step: int
     win: int
+    prize: int
     flat: str
 
 
@@ -130,6 +132,7 @@ def boxes(
             max_bet=_limit_of(rules.check_bet(board, bets, key, CHIPS_MAX // step * step)),
             step=step,
             win=win,
+            prize=rules.prize(key, step),
             flat=flat,
         )
 

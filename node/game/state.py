@@ -397,17 +397,35 @@ class GameState(SharedState):
         player, key = seat.player, change.key
         before = 0 if change.bets else seat.bets[key].stake
         added_reserve = session.excess_prize(key, change.stake) - session.excess_prize(key, before)
-        members = len(self.accounts) - (self.params.bank_mode == BankMode.BANKER)
+        members = self._count_bettors()
         if not added_reserve or members == 1:
             return None
-        reserved = added_reserve + sum(
-            other.reserved_by(other.seat_of[player])
-            for other in self.sessions
-            if other is not None and player in other.seat_of
-        )
-        capacity = self.treasury.spare_capacity(0)
-        if reserved <= capacity // members:
+        reserved = added_reserve + self.reserved_by(player)
+        if reserved <= self.treasury.spare_capacity(0) // members:
             return None  # It fits the smallest possible share, so the players need not be counted.
+        share = self.bank_share(session)
+        return (
+            Receipt(ReceiptCode.EXCEEDS_BANK_SHARE, (reserved, share)) if reserved > share else None
+        )
+
+    def _count_bettors(self) -> int:
+        return len(self.accounts) - (self.params.bank_mode == BankMode.BANKER)
+
+    def reserved_by(self, player: int) -> int:
+        """Return how much of the player's bank share their bets in all sessions use (R29)."""
+        return sum(
+            session.reserved_by(session.seat_of[player])
+            for session in self.sessions
+            if session is not None and player in session.seat_of
+        )
+
+    def bank_share(self, session: GameSession) -> int:
+        """Return the most that a player who bets in `session` may reserve (R29).
+
+        The only player of a table has no limit, which is returned as `CHIPS_MAX`.
+        """
+        if self._count_bettors() == 1:
+            return CHIPS_MAX
         # Seats in a session without bets never expire, so their players may have gone home.
         players = {
             seated: None
@@ -415,10 +433,17 @@ class GameState(SharedState):
             if other is not None and (other is session or other.layout)
             for seated in other.seat_of
         }
-        share = capacity // max(len(players), BANK_SHARES_MIN)
-        return (
-            Receipt(ReceiptCode.EXCEEDS_BANK_SHARE, (reserved, share)) if reserved > share else None
-        )
+        return self.treasury.spare_capacity(0) // max(len(players), BANK_SHARES_MIN)
+
+    def bank_spare(self) -> int:
+        """Return a lower bound of the exposure that the bank can still accept (R29).
+
+        It is exact once all prizes together reach half of what the bank can cover. Below that, it
+        avoids computing the exposure, which every later bet would then have to update.
+        """
+        treasury = self.treasury
+        exposed = treasury.prizes if treasury.covers(2 * treasury.prizes) else self.total_exposure()
+        return treasury.spare_capacity(exposed)
 
     def _check_bank_reserve(self, session: GameSession, exposure: int) -> Receipt | None:
         """Return a refusal if the bank cannot cover the session at this new exposure (R29)."""

@@ -12,6 +12,7 @@ from operator import is_not
 from consensus.encoding import Digest
 from consensus.protocol.validators import faults_tolerated
 from node.game.operations import bets_of
+from node.game.params import CHIPS_MAX, GameParams
 from node.game.players import Account
 from node.game.receipts import BetResult, ReceiptCode, RollResult
 from node.game.rules import Bet, BetKey, GameRules
@@ -55,6 +56,7 @@ class PlayerView:
         bought_in: The player's opening stack plus all rebuys.
         net: The player's chips minus `bought_in`. Open bets count at face value.
         rebuy: The chips that a rebuy would add now, or 0 if the table would refuse it.
+        reserved: How much of `TableView.bank_share` the player's bets use.
     """
 
     name: str
@@ -75,6 +77,7 @@ class PlayerView:
     bought_in: int = 0
     net: int = 0
     rebuy: int = 0
+    reserved: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,8 +120,8 @@ class PayoutView:
     """The result of one bet in one roll.
 
     `chips` is positive for a win, negative for a loss, and 0 if the bet was returned or has moved.
-    If the bet moved, as a come bet does to its number, `moved` is its new name and it is still on
-    the layout.
+    If the bet moved, as a come bet does to its number, `moved_to` is its new name and it is still
+    on the layout. `vig` is the commission that the same `stake` costs in advance.
     """
 
     player: int
@@ -126,6 +129,7 @@ class PayoutView:
     chips: int
     moved_to: str = ""
     stake: int = 0
+    vig: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -171,6 +175,9 @@ class TableView:
         me: The local player's index, or -1 until the table has admitted this player.
         tolerated: The number of validators that can be offline without pausing the table.
         layout: The total of all bets in all games.
+        bank_spare: The bank can cover at least this many more chips of winnings (R29).
+        bank_share: The most by which one player's top prizes may exceed their stakes (R29).
+        bets_per_seat: The most bets that one seat may have.
         buy_in: The opening stack of a new player.
         seq: The sequence number of the local player's last signed action (PROTOCOL 11.8).
         session: The slot of the displayed game, or -1 if no game is open.
@@ -223,6 +230,9 @@ class TableView:
     bank: int
     layout: int
     minted: int
+    bank_spare: int = CHIPS_MAX
+    bank_share: int = CHIPS_MAX
+    bets_per_seat: int = GameParams().bets_per_seat
     buy_in: int = 0
     chain: str = ""
     seq: int = 0
@@ -338,7 +348,9 @@ class PlayerViews:
         self._accounts, players = state.accounts, self._unseated.copy()
         if session is not None:
             for seat in filter(None, session.seats):
-                players[seat.player] = _with_seat(players[seat.player], seat, session.rules)
+                players[seat.player] = _with_seat(
+                    players[seat.player], seat, session.rules, state.reserved_by(seat.player)
+                )
         return tuple(players)
 
 
@@ -434,11 +446,14 @@ def _motions(membership: Membership, time_ms: int) -> tuple[MotionView, ...]:
 
 
 def _with_game(view: TableView, state: GameState, session: GameSession) -> TableView:
-    """Return `view` with the board, shooter and timers of the displayed game filled in."""
+    """Return `view` with the limits, board, shooter and timers of the displayed game filled in."""
     rules, shooter = session.rules, state.shooter(view.session)
     window_end_ms = session.window_over_ms(state.params)
     return replace(
         view,
+        bank_spare=state.bank_spare(),
+        bank_share=state.bank_share(session),
+        bets_per_seat=state.params.bets_per_seat,
         betting=session.phase in {Phase.OPEN, Phase.BETTING},
         board=session.board,
         board_texts=rules.board_labels(session.board),
@@ -509,7 +524,7 @@ def _seat_of(session: GameSession | None, player: int) -> Seat | None:
     return None if session is None or index is None else session.seats[index]
 
 
-def _with_seat(player: PlayerView, seat: Seat, rules: GameRules) -> PlayerView:
+def _with_seat(player: PlayerView, seat: Seat, rules: GameRules, reserved: int) -> PlayerView:
     bets = tuple(
         BetView(
             kind=key.kind,
@@ -522,7 +537,12 @@ def _with_seat(player: PlayerView, seat: Seat, rules: GameRules) -> PlayerView:
         for key, bet in sorted(seat.bets.items())
     )
     return replace(
-        player, seated=not seat.riding, ready=seat.ready, sits_out=seat.sitting_out, bets=bets
+        player,
+        seated=not seat.riding,
+        ready=seat.ready,
+        sits_out=seat.sitting_out,
+        bets=bets,
+        reserved=reserved,
     )
 
 
@@ -551,12 +571,14 @@ def _roll(roll: RollResult, rules: GameRules) -> RollView:
 def _bet_results(roll: RollResult, rules: GameRules) -> Iterator[PayoutView]:
     """Yield the result of each bet in a roll, then the bets that the bank could not cover."""
     for row in roll.bets:
+        key, stake = BetKey(row.kind, row.number), _stake(row, rules)
         yield PayoutView(
             player=row.player,
-            name=rules.bet_name(BetKey(row.kind, row.number)),
+            name=rules.bet_name(key),
             chips=row.profit - row.rake - row.lost - row.vig,
             moved_to=_moved_name(row, rules),
-            stake=_stake(row, rules),
+            stake=stake,
+            vig=rules.vig(key, stake),
         )
     for refund in roll.returned:
         name = rules.bet_name(BetKey(refund.kind, refund.number))

@@ -67,6 +67,7 @@ class PageState:
         view: The table from the viewer's seat.
         game: The name of the game played at the table.
         point: The point, or 0 if the puck is off or the game has no puck.
+        bar: The total on which Don't Pass and Don't Come push, or 0 if the game is not craps.
         betting_areas: Each bet on the layout, with its limits or the reason why it is closed.
         combinations: The bets of several parts that the table offers, such as the horn.
         bet_controls: For each of the viewer's bets, whether it can be taken down or called off.
@@ -89,6 +90,7 @@ class PageState:
     view: TableView
     game: str
     point: int
+    bar: int = 0
     betting_areas: tuple[BettingArea, ...]
     combinations: tuple[Combination, ...] = ()
     bet_controls: tuple[BetControl, ...] = ()
@@ -136,6 +138,7 @@ def game_page_state(rules: GameRules, view: TableView) -> PageState:
         view=view,
         game=rules.name,
         point=board[POINT] if isinstance(rules, CrapsRules) else 0,
+        bar=rules.params.bar if isinstance(rules, CrapsRules) else 0,
         betting_areas=areas,
         combinations=combination_bets,
         bet_controls=controls,

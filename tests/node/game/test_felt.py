@@ -46,6 +46,8 @@ def check_stakes(rules: GameRules, board: Board, bets: Bets, labels: Iterable[Bo
         if area.closed_reason:
             assert not is_accepted(area.step), area.name
             continue
+        exposure = rules.exposure(board, key, 0)
+        assert max(exposure.per_unit) * area.step <= (area.win or area.prize) * exposure.unit
         assert is_accepted(area.min_bet), area.name
         assert is_accepted(area.min_bet + area.step), area.name
         assert not is_accepted(area.min_bet - area.step), area.name

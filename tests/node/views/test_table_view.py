@@ -60,12 +60,12 @@ def payouts_for(
 
 def test_payout_of_a_win_is_net_of_rake_and_vig() -> None:
     won = bet_result(CrapsBet.BUY, 8, player=1, profit=24, rake=2, vig=1, returned=42)
-    assert payouts_for([won]) == (PayoutView(player=1, name="buy 8", chips=21, stake=20),)
+    assert payouts_for([won]) == (PayoutView(player=1, name="buy 8", chips=21, stake=20, vig=1),)
 
 
 def test_payout_of_a_loss_includes_the_vig() -> None:
     lost = bet_result(CrapsBet.BUY, 8, lost=20, vig=1)
-    assert payouts_for([lost]) == (PayoutView(player=0, name="buy 8", chips=-21, stake=20),)
+    assert payouts_for([lost]) == (PayoutView(player=0, name="buy 8", chips=-21, stake=20, vig=1),)
 
 
 def test_payout_of_a_moved_come_bet_names_its_new_number() -> None:

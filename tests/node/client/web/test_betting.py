@@ -10,11 +10,19 @@ import msgspec
 import pytest
 from playwright.sync_api import Browser, Locator, Page, expect
 
+from consensus.protocol.messages import NO_DIGEST
+from node.client.web.feed import encode_update, game_page_state
 from node.client.web.operations import decode_operations, to_protocol
 from node.game.craps.bet_names import bet_name
 from node.game.craps.bets import CrapsBet, bet_key
-from node.views.table import BetView, PayoutView, RollView, TableView
+from node.game.craps.params import CrapsParams
+from node.game.craps.rules import CrapsRules
+from node.game.operations import PlaceBet
+from node.game.registry import CRAPS
+from node.views.table import BetView, PayoutView, RollView, TableView, build_view
 from tests.node.client.web.test_next_step import open_static_page, page_state
+from tests.node.game.tables import GameHarness
+from tests.node.game.test_craps_table import craps_game, outcome_of
 from tests.node.view_fixtures import ANNA, BEN, CARLA, RULES, TABLE
 
 SHOW_JS = """async (state) => {
@@ -143,6 +151,76 @@ def test_same_bets_leaves_out_what_the_player_cannot_afford(show: Show) -> None:
     craps = RollView(serial=0, number=1, dice=(3, 4), payouts=losses)
     page = show(replace(table(point=0, rack=40), recent_rolls=(craps,)))
     expect(page.locator("#primary span")).to_have_text("30 on Pass line")
+
+
+def seated_game(**changes: object) -> GameHarness:
+    """Return a craps game of Anna and Ben, in which Anna is the shooter."""
+    return craps_game(2, **changes).open_session(0, 1, game=CRAPS)
+
+
+def bens_view(game: GameHarness) -> TableView:
+    return build_view(
+        game.state, game.results, table="t", names=("anna", "ben"), me=1, state_root=NO_DIGEST
+    )
+
+
+def test_gold_button_offers_only_what_the_bank_can_cover(show: Show) -> None:
+    game = seated_game(bank=20)
+    game.bet(0, CrapsBet.PASS, 17)
+    game.expect_refusal(1, PlaceBet(0, CrapsBet.PASS, 0, 4))
+    expect(show(bens_view(game)).locator("#primary strong")).to_have_text("Bet 3 on Pass")
+    game.bet(0, CrapsBet.PASS, 3)
+    expect(show(bens_view(game)).locator("#primary strong")).to_have_text("Done betting")
+
+
+def test_gold_button_offers_only_odds_within_the_players_share_of_the_bank(show: Show) -> None:
+    game = seated_game(bank=200)
+    game.bet(0, CrapsBet.PASS, 5)
+    game.bet(1, CrapsBet.PASS, 5)
+    game.roll(outcome_of(game, 1, 3))
+    game.bet(1, CrapsBet.HARD, 12, 6)  # It reserves 96 of Ben's 100 chips.
+    game.expect_refusal(1, PlaceBet(0, CrapsBet.PASS_ODDS, 0, 5))
+    expect(show(bens_view(game)).locator("#primary strong")).to_have_text("Take odds: 4")
+    game.bet(1, CrapsBet.PASS_ODDS, 4)
+    page = show(bens_view(game))
+    page.locator("#bet-odds").click()
+    expect(page.get_by_role("dialog")).to_contain_text("it may refuse these odds")
+    expect(page.locator(".amounts .primary")).to_have_count(0)
+
+
+def test_gold_button_offers_no_bet_beyond_the_limit_per_seat(show: Show) -> None:
+    game = seated_game(bets_per_seat=1)
+    game.bet(1, CrapsBet.FIELD, 5)
+    expect(show(bens_view(game)).locator("#primary strong")).to_have_text("Done betting")
+
+
+@pytest.mark.parametrize(("buy_in", "label"), [(41, "Bet 5 on Pass"), (42, "Same bets")])
+def test_same_bets_counts_the_vig_that_is_paid_in_advance(
+    show: Show, buy_in: int, label: str
+) -> None:
+    game = seated_game(buy_in=buy_in)
+    game.bet(0, CrapsBet.PASS, 5)
+    game.roll(outcome_of(game, 1, 5))
+    game.bet(1, CrapsBet.BUY, 20, 4)
+    game.roll(outcome_of(game, 3, 4))
+    assert game.racks[1] == buy_in - 21
+    expect(show(bens_view(game)).locator("#primary strong")).to_have_text(label)
+
+
+def test_same_bets_fit_the_bank_together(show: Show) -> None:
+    losses = tuple(PayoutView(player=1, name=name, chips=-30, stake=30) for name in ("pass", "yo"))
+    craps = RollView(serial=0, number=1, dice=(3, 4), payouts=losses)
+    page = show(replace(table(point=0), recent_rolls=(craps,), bank_spare=15 * 30))
+    expect(page.locator("#primary span")).to_have_text("30 on Pass line")
+
+
+def test_dont_areas_show_the_barred_total(show: Show) -> None:
+    page = show(table(point=0))
+    for name in ("dont", "dontcome"):
+        expect(page.locator(f"#bet-{name}")).to_contain_text("Bar 12")
+    rules = CrapsRules(CrapsParams(bar=2))
+    page.evaluate(SHOW_JS, json.loads(encode_update(game_page_state(rules, table(point=0)), None)))
+    expect(page.locator("#bet-dont")).to_have_accessible_name(re.compile("Bar 2"))
 
 
 def test_combination_is_one_operation_with_the_amount_on_its_button(show: Show) -> None:

@@ -13,6 +13,7 @@
  * @property {number} max_bet The largest total.
  * @property {number} step
  * @property {number} win The profit on `step` chips, or 0 if it depends on the roll.
+ * @property {number} prize The most that `step` chips can win.
  * @property {string} flat For odds, the name of the bet that they go behind.
  */
 

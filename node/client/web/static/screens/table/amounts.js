@@ -1,5 +1,5 @@
 /**
- * @file Chooses bet amounts that pay in full and that the viewer can afford. No DOM access.
+ * @file Chooses bet amounts that pay in full and that the table accepts. No DOM access.
  *
  * The node supplies each bet's limits. A valid amount is `min_bet` plus a multiple of `step`.
  */
@@ -35,7 +35,7 @@ export function roundStake(game, name, n) {
  *
  * @param {Game} game
  */
-export function maxStake(game, name, budget = availableChips(game)) {
+export function affordableStake(game, name, budget = availableChips(game)) {
   const area = game.areas.get(name);
   if (!area || area.closed_reason) return 0;
   const room = area.max_bet - (game.displayedBets[name] ?? 0);
@@ -43,19 +43,53 @@ export function maxStake(game, name, budget = availableChips(game)) {
   return n < area.min_bet ? 0 : n;
 }
 
-/** Return the amount closest to `n` that the viewer can add to a bet, or 0 if there is none. */
-export const suggestedStake = (game, name, n) =>
-  maxStake(game, name) && Math.min(roundStake(game, name, n), maxStake(game, name));
+/**
+ * Return how many chips the bank is sure to accept on a bet, once the viewer has `stakes`.
+ *
+ * It assumes that all these bets win together, so the bank may accept more.
+ *
+ * @param {Game} game
+ * @param {BettingArea} area
+ */
+function coveredChips({ view, areas, myBets }, area, stakes) {
+  const win = (area) => area.win || area.prize;
+  const excess = (area) => Math.max(0, area.prize - area.step);
+  let spare = view.bank_spare;
+  let share = view.bank_share - (view.players[view.me]?.reserved ?? 0);
+  for (const [name, n] of Object.entries(stakes)) {
+    const other = areas.get(name);
+    if (!other) continue;
+    const steps = Math.max(0, n - (myBets[name] ?? 0)) / other.step;
+    spare -= steps * win(other);
+    share -= steps * excess(other);
+  }
+  const steps = Math.min(spare / win(area), excess(area) ? share / excess(area) : Infinity);
+  return Math.floor(steps) * area.step;
+}
 
 /**
- * Return up to three amounts to add to an odds bet: single odds, half the maximum and the maximum.
+ * Like `affordableStake`, but also within the limits of the bank and on the number of bets.
  *
  * @param {Game} game
  */
-export function oddsAmounts(game, name) {
-  const max = maxStake(game, name);
+export function maxStake(game, name, budget = availableChips(game), stakes = game.displayedBets) {
+  const area = game.areas.get(name);
+  if (!area || (!stakes[name] && Object.keys(stakes).length >= game.view.bets_per_seat)) return 0;
+  return affordableStake(game, name, Math.min(budget, coveredChips(game, area, stakes)));
+}
+
+/** Return the amount closest to `n`, up to `max`, that the viewer can add to a bet, or 0. */
+export const suggestedStake = (game, name, n, max = maxStake(game, name)) =>
+  max && Math.min(roundStake(game, name, n), max);
+
+/**
+ * Return up to three amounts to add to an odds bet: single odds, half of `max`, and `max`.
+ *
+ * @param {Game} game
+ */
+export function oddsAmounts(game, name, max) {
   const wanted = [game.displayedBets[game.areas.get(name).flat] ?? 0, max / 2, max];
-  const amounts = new Set(wanted.map((n) => suggestedStake(game, name, n)));
+  const amounts = new Set(wanted.map((n) => suggestedStake(game, name, n, max)));
   return [...amounts].filter(Boolean).sort((a, b) => a - b);
 }
 
@@ -84,9 +118,14 @@ export const totalStake = (stakes) => sum(stakes.map(([, n]) => n));
 /** Return [name, stake] for the viewer's last resolved bets that they can make again together. */
 export function repeatableBets(game) {
   let budget = availableChips(game);
-  return Object.entries(game.resolvedBets).filter(([name, n]) => {
-    const fits = !game.displayedBets[name] && maxStake(game, name, Math.min(n, budget)) === n;
-    if (fits) budget -= n;
-    return fits;
-  });
+  const stakes = { ...game.displayedBets };
+  const repeatable = [];
+  for (const [name, { stake, vig }] of Object.entries(game.resolvedBets)) {
+    if (stakes[name] || maxStake(game, name, Math.min(stake, budget - vig), stakes) !== stake)
+      continue;
+    budget -= stake + vig;
+    stakes[name] = stake;
+    repeatable.push([name, stake]);
+  }
+  return repeatable;
 }

@@ -6,7 +6,15 @@ import { h } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { game } from "../../lib/store.js";
-import { combinationStakes, oddsAmounts, profit, roundStake, totalStake } from "./amounts.js";
+import {
+  affordableStake,
+  combinationStakes,
+  maxStake,
+  oddsAmounts,
+  profit,
+  roundStake,
+  totalStake,
+} from "./amounts.js";
 import {
   callBets,
   chip,
@@ -131,11 +139,13 @@ export function openOddsSheet(names) {
 /** Return [title, ...elements] with a button for each suggested amount of an odds bet. */
 function oddsSection(area) {
   const { name, flat } = area;
-  const amounts = oddsAmounts(game, name);
+  // If no amount is sure to be accepted, the player may still try one, but none is suggested.
+  const max = maxStake(game, name);
+  const amounts = oddsAmounts(game, name, max || affordableStake(game, name));
   const reason = closedReason(game, name) || (!amounts.length && TEXT.notEnoughChips);
   const stake = game.displayedBets[name];
   const amountButton = (n) => {
-    const isMax = n === amounts.at(-1);
+    const isMax = n === max;
     return h(
       isMax ? "button.primary" : "button.secondary",
       { onclick: closeThen(() => placeBet(name, n)) },
@@ -149,6 +159,7 @@ function oddsSection(area) {
       bet: describeBet(game, flat)[0],
     }),
     h("p", fill(stake ? TEXT.odds.addTo : TEXT.odds.pays, { payout: area.pays, n: stake })),
+    !reason && !max && h("p.warning", TEXT.odds.mayBeRefused),
     reason ? h("p.warning", reason) : h("div.amounts", amounts.map(amountButton)),
     stake && h("button.compact", { onclick: closeThen(() => takeDown(name)) }, TEXT.odds.takeDown),
   ];

@@ -12,6 +12,7 @@ import { TEXT } from "./texts.js";
 
 const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
 const BETS_WITH_PAYS_LABEL = [...MAIN_BETS, "odds", "lay"];
+const BARRED_BETS = ["dont", "dontcome"];
 const FIELD_NUMBERS = [2, 3, 4, 9, 10, 11, 12];
 const HARD_NUMBERS = [4, 6, 8, 10];
 const ONE_ROLL_BETS = ["any7", "anycraps", "yo", "aces", "acedeuce", "boxcars"];
@@ -79,6 +80,7 @@ function betButton(game, pending, name, label, extra) {
     [
       title,
       payout && fill(TEXT.pays, { payout }),
+      BARRED_BETS.includes(name) && fill(TEXT.bar, game),
       ...describeStakes(stakes),
       reason,
       won && signed(won),
@@ -86,17 +88,15 @@ function betButton(game, pending, name, label, extra) {
     h("span.name", label ?? title),
     extra,
     payout &&
-      h(
-        won && kind === "place" ? "span.pay covered" : "span.pay",
-        payoutLabel(name, payout, area.pays),
-      ),
+      h(won && kind === "place" ? "span.pay covered" : "span.pay", payoutLabel(game, area, payout)),
     chipRow(stakes, roomOn(kind)),
     winBadge(won),
   );
 }
 
-/** Return the payout printed on a betting area. The field adds that of its circled numbers. */
-function payoutLabel(name, payout, allPayouts) {
+/** Return the payout printed on a betting area, with the barred total or the field's bonuses. */
+function payoutLabel({ bar }, { name, pays: allPayouts }, payout) {
+  if (BARRED_BETS.includes(name)) return fill(TEXT.paysBarred, { bar, payout });
   if (!BETS_WITH_PAYS_LABEL.includes(name)) return payout;
   if (name !== "field") return fill(TEXT.pays, { payout });
   const [two, twelve] = [2, 12].map(

@@ -20,6 +20,7 @@ export function buildGame({
   view,
   game,
   point,
+  bar,
   betting_areas: areas,
   combinations,
   bet_controls: betControls,
@@ -102,6 +103,7 @@ export function buildGame({
     view,
     rolling: view.session >= 0 && !view.betting && !view.ended,
     point,
+    bar,
     pointNumbers,
     recentRolls: view.recent_rolls.map((roll, i) => ({ ...roll, game, outcome: outcomes[i] })),
     decision: lastRoll && !point && hasPuck ? outcomes.at(-1) : null,
@@ -197,7 +199,7 @@ export function areaOf(name) {
 }
 
 /**
- * Return {bet name: stake} for the viewer's bets from the most recent roll that resolved any.
+ * Return {bet name: payout} for the viewer's bets from the most recent roll that resolved any.
  * Bets that are on the layout now are left out.
  */
 function lastResolvedBets(view, bets) {
@@ -211,7 +213,7 @@ function lastResolvedBets(view, bets) {
   const resolved = lastRoll
     ? lastRoll.payouts.filter((payout) => isResolved(payout) && !onLayout.has(payout.name))
     : [];
-  return Object.fromEntries(resolved.map((payout) => [payout.name, payout.stake]));
+  return Object.fromEntries(resolved.map((payout) => [payout.name, payout]));
 }
 
 /** Return the viewer's stakes by bet name, with the pending changes already applied. */

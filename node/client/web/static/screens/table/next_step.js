@@ -2,13 +2,13 @@
 
 import { msUntil } from "../../lib/api.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
-import { availableChips, repeatableBets, suggestedStake } from "./amounts.js";
+import { affordableStake, availableChips, repeatableBets, suggestedStake } from "./amounts.js";
 import { isExpired } from "./model.js";
 import { rollWaitText } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
 /** Return [label, rule] of a bet. Falls back to the node's wording if `TEXT` has none. */
-export function describeBet({ hasPuck, areas, pointNumbers }, name) {
+export function describeBet({ hasPuck, areas, pointNumbers, bar }, name) {
   const [word, ...numbers] = name.split(" ");
   const aliases = numbers.length
     ? { odds: "comeodds", layodds: "dontcomeodds" }
@@ -20,7 +20,7 @@ export function describeBet({ hasPuck, areas, pointNumbers }, name) {
   if (!texts)
     return [n || !area ? name : capitalize(area.group), area ? `${capitalize(area.rule)}.` : ""];
   const label = n && !texts[0].includes("{n}") ? `${texts[0]} ${n}` : texts[0];
-  return [fill(label, { n }), fill(texts[1], { n })];
+  return [fill(label, { n }), fill(texts[1], { n, bar })];
 }
 
 /** Return why the viewer cannot place any bet now, or "" if betting is open. */
@@ -81,7 +81,7 @@ function bettingStep(game, { chip, hasBetSinceRoll, rejoinStep }) {
   const myBets = game.displayedBets;
   const hasBets = Object.keys(myBets).length > 0;
   const stake = (name) => suggestedStake(game, name, chip);
-  const canBet = [...game.areas.keys()].some(stake);
+  const canBet = [...game.areas.keys()].some((name) => affordableStake(game, name));
   const isShort =
     !canBet || (game.hasPuck && availableChips(game) < game.areas.get("pass").min_bet);
   if (!hasBets && isShort && game.rebuy) return ["rebuy", { n: game.rebuy }];
