@@ -49,6 +49,7 @@ from node.cli.broken_pipe import BrokenPipeGroup
 from node.errors import OperatorError, install_hint
 from node.storage.files import write_file
 from node.system import count_cores, create_private, remove, use_utf8_streams
+from node.views.wording import plural
 
 EXIT_CODES = {"ok": 0, "violated": 1, "unknown": 2}
 EXIT_USAGE = 64
@@ -401,7 +402,8 @@ def shrink_run(
     extra = {"file": str(path), "runs": shrunk.runs, "faults": len(shrunk.scenario.fault)}
     if not as_json:
         click.echo(
-            f"{len(shrunk.scenario.fault)} faults remain after {shrunk.runs} runs; wrote {path}"
+            f"{plural(len(shrunk.scenario.fault), 'fault')} left "
+            f"after {plural(shrunk.runs, 'run')}; wrote {path}"
         )
     _print_outcome(shrunk.outcome, as_json=as_json, extra=extra)
     sys.exit(EXIT_CODES["violated"])
@@ -427,7 +429,8 @@ def convert_recording(paths: tuple[Path, ...], out: Path) -> None:
         raise _UsageError(str(error)) from None
     operations, faults = len(scenario.operation), len(scenario.fault)
     click.echo(
-        f"{out}: {operations} operations and {faults} faults; run it with `netsim run {out}`"
+        f"{out}: {plural(operations, 'operation')} and {plural(faults, 'fault')}; "
+        f"run it with `netsim run {out}`"
     )
 
 

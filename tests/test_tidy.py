@@ -91,6 +91,7 @@ PURE = (
     "node/game",
     "node/replica",
     "node/views/diagnosis",
+    "node/views/wording",
     "node/group/summary",
     "node/group/standings",
 )

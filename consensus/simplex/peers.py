@@ -51,7 +51,7 @@ class Peer:
 class Peers(list[Peer]):
     """The state of all peers by index: validators first, then followers.
 
-    A follower is present from its first message until it falls silent. Only validators and present
+    A follower is present from its first message until it stops sending. Only validators and present
     followers are sent certificates or requests, so members who have gone home cost nothing.
     """
 

@@ -22,6 +22,7 @@ from netsim.scenario.schema import (
     to_dict,
 )
 from netsim.tiers.outcome import Outcome
+from node.views.wording import plural
 
 SEEDS_PER_CANDIDATE = 5
 RUNS_MAX = 400
@@ -62,8 +63,9 @@ class _Shrinker:
             if any(violation.rule == self.rule for violation in outcome.violations):
                 self.best = (scenario, seed + attempt, outcome)
                 self.on_progress(
-                    f"{len(scenario.fault)} faults, {len(scenario.byzantine)} Byzantine "
-                    f"nodes, {scenario.nodes.count} nodes, {scenario.duration}"
+                    f"{plural(len(scenario.fault), 'fault')}, "
+                    f"{plural(len(scenario.byzantine), 'Byzantine node')}, "
+                    f"{plural(scenario.nodes.count, 'node')}, {scenario.duration}"
                 )
                 return True
         return False

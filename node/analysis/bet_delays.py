@@ -15,7 +15,7 @@ from node.analysis.summary import summarize_recordings
 from node.analysis.time_format import format_duration
 from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import SLOW_ROUND_MS, Stall
-from node.views.next_game import join_names
+from node.views.wording import join_names
 
 FAILED_VIEWS_SHOWN = 4
 """More views without a block than this are counted instead of listed."""

@@ -19,7 +19,7 @@ from node.analysis.timeline import TimelineBuilder, TimelineEvent, format_event
 from node.errors import OperatorError
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
-from node.views.next_game import join_names
+from node.views.wording import join_names
 
 CONTEXT_EVENTS = 8
 """Number of events shown before a divergence."""

@@ -7,7 +7,7 @@ from functools import cached_property
 
 from node.analysis.traffic import Traffic
 from node.recording.run_summary import NodeReport
-from node.views.next_game import join_names
+from node.views.wording import join_names
 
 
 class Kind(enum.StrEnum):

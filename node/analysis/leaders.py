@@ -32,7 +32,7 @@ GOOD_TURNS_MAX = 4
 EXCUSE_MS = 30_000
 """Another fault of the leader can affect it this long before and after the recordings show it.
 
-For example, a clock that is set right again disturbs the node until it has measured its peers anew.
+For example, a clock that is corrected disturbs the node until it has measured its peers again.
 """
 WITNESSES_MIN = 2
 """The recordings that must agree before a leader is named. A single one may be the liar's."""

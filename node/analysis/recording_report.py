@@ -14,7 +14,7 @@ from node.analysis.stalls import SharedStall
 from node.analysis.summary import RecordingSummary, incident_text, stall_text, summarize_recordings
 from node.analysis.time_format import local_time
 from node.analysis.timeline import EventFilter, TimelineEvent
-from node.views.next_game import join_names
+from node.views.wording import join_names
 
 DELIVERY_MS_MAX = 60_000
 """A message that has not arrived after this long is lost; a link times out much earlier."""

@@ -14,7 +14,7 @@ from node.analysis.traffic import Traffic, read_traffic
 from node.errors import OperatorError
 from node.recording.run_summary import SLOW_ROUND_MS, NodeReport
 from node.storage.files import is_locked
-from node.views.next_game import join_names
+from node.views.wording import join_names, plural
 
 LABEL_WIDTH = max(map(len, Kind))
 
@@ -211,9 +211,9 @@ def _slow_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
         detail = f", {join_names(waits)}" if waits else ""
         if len(waits) > 1 and 2 * len(waits) >= len(table.validators):
             detail = "; it waited for most of its peers, so its own link may be slow"
-        noun = "round" if slowest.slow_rounds == 1 else "rounds"
+        rounds = plural(slowest.slow_rounds, "round")
         yield (
-            f"slow      at {table.name(slowest.me)}'s node, {slowest.slow_rounds} {noun} took more "
+            f"slow      at {table.name(slowest.me)}'s node, {rounds} took more "
             f"than a second{detail}"
         )
     for slot, (blocks, median_ms) in slow_validators(table.reports).items():

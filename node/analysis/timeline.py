@@ -62,6 +62,7 @@ from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncComplete
 from node.replica.membership import offence_text
 from node.replica.mempool import ActionBody
 from node.replica.replica import Replica
+from node.views.wording import plural
 
 HASH_CHARS = 8
 """Hex digits shown of a block hash: enough to distinguish the blocks of one play session."""
@@ -181,7 +182,7 @@ class TimelineBuilder:
             case InputKind.DEADLINE:
                 pass  # Any input can fire a timer, so this event is added below.
             case InputKind.START:
-                yield self._event("start", f"with {_plural(self._recovered_count, 'record')}")
+                yield self._event("start", f"with {plural(self._recovered_count, 'record')}")
             case kind:
                 yield self._event(kind.name.lower(), "")
         view, timers = step.playback.expired
@@ -222,7 +223,7 @@ class TimelineBuilder:
             case Send(to, frame):
                 yield self._message_event(">", -1 if to is None else to, frame, replica)
             case Committed(height, block_digest, header, body):
-                text = f"{_short_hash(block_digest)} with {_plural(len(body.actions), 'action')}"
+                text = f"{_short_hash(block_digest)} with {plural(len(body.actions), 'action')}"
                 yield self._event("final", text, view=header.view, block=height)
             case BlockExecuted(height, result):
                 for roll in result.rolls:
@@ -255,10 +256,6 @@ def _short_hash(block_digest: bytes) -> str:
     return block_digest.hex()[:HASH_CHARS]
 
 
-def _plural(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"
-
-
 def _describe_message(frame_type: FrameType, message: Message, replica: Replica) -> _MessageInfo:
     """Describe a message; raise `DecodeError` if a nested part of it is malformed."""
     match message:
@@ -266,9 +263,7 @@ def _describe_message(frame_type: FrameType, message: Message, replica: Replica)
             return _describe_envelope(frame_type, message, replica)
         case Proposal(header, body, _) | Draft(header, body):
             block, items = decode_as(header, Header), decode_as(body, Body)
-            counts = (
-                f"{_plural(len(items.actions), 'action')}, {_plural(len(items.system), 'item')}"
-            )
+            counts = f"{plural(len(items.actions), 'action')}, {plural(len(items.system), 'item')}"
             block_digest = block_hash(header)
             if isinstance(message, Draft):
                 counts += ", as a draft"
@@ -286,9 +281,9 @@ def _describe_message(frame_type: FrameType, message: Message, replica: Replica)
                 f"batch {deal_header.batch} of {_validator_name(deal_header.dealer, replica)}"
             )
         case GetBlocks(wanted, count):
-            return _MessageInfo(f"{_plural(count, 'block')} up to {_short_hash(wanted)}")
+            return _MessageInfo(f"{plural(count, 'block')} up to {_short_hash(wanted)}")
         case Blocks(blocks=blocks):
-            return _MessageInfo(_plural(len(blocks), "block"))
+            return _MessageInfo(plural(len(blocks), "block"))
         case _:
             return _MessageInfo("")
 

@@ -325,7 +325,7 @@ class Launcher:
             return await self._play(player, table, guests)
 
     async def _start_guest_server(self) -> None:
-        with suppress(OperatorError):  # Without a network, the game goes on without phones.
+        with suppress(OperatorError):  # Without a network, the game continues without phones.
             await self.server.start_guest_server(DEFAULT_GUEST_SEATS)
 
     async def _play(

@@ -22,6 +22,7 @@ from node.game.registry import NUMBERS
 from node.game.rules import GameRules
 from node.storage.config import DataDir
 from node.storage.files import atomic_file, require_absent
+from node.views.wording import plural
 
 HANDS_MAX = 1_000_000
 SEED_MAX = 2**63 - 1
@@ -152,8 +153,9 @@ def _result_text(plan: SimulationPlan, result: Result) -> str:
     sessions = len(result.outcomes[0].bankrolls)
     width = max(12, *map(len, plan.names))
     lines = [
-        f"{sessions:,} sessions of {plan.session_hands} hands at {plan.rules.name}, "
-        f"{result.rolls:,} rolls, {plan.buy_in:,} starting chips, seed {plan.seed}",
+        f"{plural(sessions, 'session')} of {plural(plan.session_hands, 'hand')} "
+        f"at {plan.rules.name}, {plural(result.rolls, 'roll')}, "
+        f"{plan.buy_in:,} starting chips, seed {plan.seed}",
         f"{'strategy':<{width}}{'p5':>8}{'p25':>8}{'median':>8}{'p75':>8}{'p95':>8}"
         f"{'mean':>10}{'ruin':>9}",
     ]
@@ -194,7 +196,8 @@ def _save_plot(plt: ModuleType, path: Path, plan: SimulationPlan, result: Result
     axes.set_xlabel("hands")
     axes.set_ylabel("chips (median, middle 50 % and 90 %)")
     axes.set_title(
-        f"{plan.rules.name}, {len(result.outcomes[0].bankrolls):,} sessions, seed {plan.seed}"
+        f"{plan.rules.name}, {plural(len(result.outcomes[0].bankrolls), 'session')}, "
+        f"seed {plan.seed}"
     )
     axes.legend()
     try:

@@ -33,8 +33,8 @@ from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
 from node.runtime.control import GetInvite, NextGame, SetGuestSeats
-from node.views.next_game import join_names
 from node.views.table import JoinRequestView, PayoutView, TableView
+from node.views.wording import join_names
 
 LINE_CHARS_MAX = 200
 SUGGESTION_CUTOFF = 0.7

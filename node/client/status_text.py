@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from node.runtime.control import GuestSeatsReply, LeaveReply
-from node.views.next_game import join_names
 from node.views.table import GameView, MotionView, TableView
+from node.views.wording import join_names, plural
 
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
 
@@ -106,7 +106,7 @@ def motion_text(motion: MotionView, view: TableView) -> str:
 
 def waiting_text(waits_for: int, away: Sequence[str]) -> str:
     """Return a message with the number of validators needed and those offline (PROTOCOL 5)."""
-    needed = "1 more voting player" if waits_for == 1 else f"{waits_for} more voting players"
+    needed = plural(waits_for, "more voting player")
     verb = "is" if len(away) == 1 else "are"
     return f"Waiting for {needed}: {join_names(away)} {verb} offline."
 

@@ -21,6 +21,7 @@ from node.game.rules import GameRules
 from node.replica.membership import conviction_text
 from node.views.diagnosis import pause_text
 from node.views.table import BetView, JoinRequestView, PayoutView, PlayerView, RollView, TableView
+from node.views.wording import join_names, plural
 
 WIDTH = 78
 """Maximum width of the rendered table, in columns."""
@@ -116,7 +117,7 @@ def fault_tolerance_text(members: int, tolerated: int, validators: int | None = 
         return "You are alone at this table, so the game never waits for anyone else."
     if tolerated == 0:
         return f"With {members} players, the game pauses if anyone goes offline."
-    count = "1 player" if tolerated == 1 else f"{tolerated} players"
+    count = plural(tolerated, "player")
     return f"The game continues with up to {count} offline."
 
 
@@ -136,7 +137,7 @@ def member_notices(view: TableView) -> list[str]:
         ([p.name for p in view.players if p.left], ("was removed", "were removed")),
     ):  # fmt: skip
         if names:
-            texts.append(f"{_listed(names)} {predicates[len(names) > 1]}.")
+            texts.append(f"{join_names(names)} {predicates[len(names) > 1]}.")
     texts += [
         f"{conviction_text(player.name, player.offence, votes=player.votes)}."
         for player in view.players
@@ -169,10 +170,6 @@ def join_request_text(request: JoinRequestView, buy_in: int) -> str:
     return f"{request.name} wants to join{progress}: type `admit {request.name}`."
 
 
-def _listed(names: Sequence[str]) -> str:
-    return ", ".join(names[:-1]) + (" and " if len(names) > 1 else "") + names[-1]
-
-
 def _no_seat_text(view: TableView) -> str:
     if view.next_game.is_seating:
         return "Taking your seat..."
@@ -195,7 +192,7 @@ def turn_text(view: TableView) -> str:
         return as_sentence(pause_text(view.paused_by))
     if view.early_roll is not None:
         dice = view.early_roll.dice
-        return f"No more bets: the dice show {_listed([*map(str, dice)])}, total {sum(dice)}."
+        return f"No more bets: the dice show {join_names([*map(str, dice)])}, total {sum(dice)}."
     if view.session < 0 or not view.own.seated:
         return _no_seat_text(view)
     if not view.betting:
@@ -215,10 +212,10 @@ def turn_text(view: TableView) -> str:
         if view.shooter == view.me and view.may_shoot:
             return (
                 "You're the shooter, unless a player ahead of you bets too. Type `roll` "
-                f"when betting is done. Not ready: {_listed(not_ready)}."
+                f"when betting is done. Not ready: {join_names(not_ready)}."
             )
         if view.own.ready:
-            return f"You're ready. Not ready: {_listed(not_ready)}."
+            return f"You're ready. Not ready: {join_names(not_ready)}."
         return (
             f"The next player with {view.shooter_requirement} shoots. "
             "Place your bets, then type `ready`."
@@ -227,7 +224,7 @@ def turn_text(view: TableView) -> str:
         if not_ready:
             return (
                 "You're the shooter. Type `roll` when betting is done. Not ready: "
-                f"{_listed(not_ready)}."
+                f"{join_names(not_ready)}."
             )
         if not view.own.bets:
             return "Place a bet, then type `roll`."
@@ -386,7 +383,7 @@ def describe_changes(
 
 def _riding_text(bets: Sequence[BetView]) -> str:
     """Return the notice that a departing player's contract bets stay on the layout (R11)."""
-    names = _listed([f"{bet.name} {bet.stake:,}" for bet in bets])
+    names = join_names([f"{bet.name} {bet.stake:,}" for bet in bets])
     if len(bets) == 1:
         return f"{names} stays up until it is decided; any winnings are yours"
     return f"{names} stay up until they are decided; any winnings are yours"
@@ -402,7 +399,7 @@ def _membership_changes(before: TableView, after: TableView) -> list[str]:
             texts.append(f"{new.name} was removed from the table.")
     if after.epoch != before.epoch and not after.ended:
         vote = "votes" if len(after.voters) == 1 else "vote"
-        texts.append(f"From now on {_listed(after.voters)} {vote}.")
+        texts.append(f"From now on {join_names(after.voters)} {vote}.")
     if before.locked and not after.locked:
         texts.append("The table is unlocked.")
     texts += [text for text in table_notices(after) if text not in table_notices(before)]

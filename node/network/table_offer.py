@@ -9,7 +9,7 @@ from node.game.options import Bit
 from node.replica.genesis import ADDRESSES_MAX, MEMBERS_MAX, AddressText, Text
 from node.replica.names import validate_name
 from node.storage.table_file import validate_addresses
-from node.views.next_game import join_names
+from node.views.wording import join_names
 
 OFFER_FRAME = 142
 """Frame type of a table offer. A frame without a body withdraws the offer."""

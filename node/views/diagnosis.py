@@ -18,6 +18,7 @@ from node.game.session import Phase
 from node.game.state import GameState
 from node.replica.membership import OFFENCES, conviction_text, offence_text
 from node.replica.status import ReplicaStatus
+from node.views.wording import join_names, plural
 
 CLOCK_SKEW_MS_MIN = 60_000
 """Smallest clock skew that is reported to the user. Consensus tolerates any skew (PROTOCOL 8)."""
@@ -102,7 +103,7 @@ def clock_text(lead_ms: int) -> str:
     count = (minutes + size // 2) // size
     side = "ahead of" if lead_ms > 0 else "behind"
     return (
-        f"this computer's clock is {count} {unit}{'' if count == 1 else 's'} {side} most "
+        f"this computer's clock is {plural(count, unit)} {side} most "
         "other players' clocks; the game is not affected, but check your date and time "
         "settings"
     )
@@ -531,10 +532,7 @@ def _turn(game: GameState, names: Sequence[str]) -> tuple[int | None, str]:
 
 
 def _names(status: ReplicaStatus, slots: Sequence[int]) -> str:
-    names = [status.names[slot] for slot in slots]
-    if len(names) < 2:
-        return "".join(names) or "nobody"
-    return f"{', '.join(names[:-1])} and {names[-1]}"
+    return join_names([status.names[slot] for slot in slots]) or "nobody"
 
 
 def _disconnected_note(status: ReplicaStatus, slots: Sequence[int]) -> str:

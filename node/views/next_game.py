@@ -1,7 +1,8 @@
 """What a player sees of `continue` and `new game` (PROTOCOL 17)."""
 
-from collections.abc import Sequence
 from dataclasses import dataclass
+
+from node.views.wording import join_names
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,9 +74,3 @@ def next_game_text(view: NextGameView) -> str:
         verb = "is" if len(view.absent) == 1 else "are"
         return f"{absent} {verb} disconnected. Wait, or type `continue` to go on without {absent}."
     return "The game is stuck. Wait, or type `continue` to go on at a new table."
-
-
-def join_names(names: Sequence[str]) -> str:
-    """Join names as an English list, such as `anna, ben and carla`."""
-    *leading, last = names or [""]
-    return f"{', '.join(leading)} and {last}" if leading else last

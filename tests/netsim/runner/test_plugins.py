@@ -75,7 +75,7 @@ def test_guide_finds_replays_and_shrinks_a_planted_bug(netsim: Netsim) -> None:
     assert netsim(replay.replace("TOKEN", token))[0] == 1
     code, out = netsim(shrink.replace("TOKEN", token))
     assert code == 1
-    assert out.startswith("0 faults remain")
+    assert out.startswith("0 faults left")
     (shrunk,) = Path().glob("shrunk-prompt-conviction.*.toml")
     assert 'strategy = "two-votes"' in shrunk.read_text("utf-8")
     assert netsim(f"run {shrunk} {shrink[shrink.index('--plugin') :]}")[0] == 1

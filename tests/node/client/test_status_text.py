@@ -19,9 +19,9 @@ from node.network.invite import parse_invite
 from node.runtime.control import NodeAccess
 from node.runtime.control_socket import ControlClient, open_control
 from node.storage.config import DataDir
-from node.views.next_game import join_names
 from node.views.players import PlayerSession, players_text
 from node.views.table import GameView
+from node.views.wording import join_names
 from tests.node.runtime.test_saved_statistics import data_dir, play, running_node  # noqa: F401  (a fixture)
 from tests.node.view_fixtures import RULES, TABLE
 
