@@ -21,7 +21,6 @@ from node.storage.table_file import rules_of
 from node.views.table import TableView
 from tests.node.tables import LOOPBACK_CONFIG, make_table
 
-ROOT = Path(__file__).parent.parent.parent
 LAG_BLOCKS, SNAPSHOT_INTERVAL = 24, 12
 PASS = PlaceBet(0, CrapsBet.PASS, 0, 10)
 DOWN = TakeDown(0, CrapsBet.PASS, 0)

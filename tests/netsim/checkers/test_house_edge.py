@@ -22,7 +22,6 @@ from netsim.runner.sweep import Sweep
 from netsim.scenario.schema import parse_scenario
 from tests.netsim.test_cli import QUICK_SCENARIO
 
-DicePair = tuple[int, int]
 POINTS = (0, 4, 5, 6, 8, 9, 10)
 
 

@@ -1,7 +1,5 @@
 """If a game's rules fail during a payout, its bets are refunded and play continues."""
 
-from collections.abc import Callable
-
 import pytest
 
 from node.game.operations import PlaceBet, Ready, Roll
@@ -11,8 +9,6 @@ from node.game.session import Phase
 from node.game.state import GameState
 from tests.node.game.tables import SHORT_TIMERS, GameHarness, roots
 from tests.node.game.tiny import GAME, LAY, RIDE, SIDE, TinyGame
-
-Breakpoint = Callable[["FaultyGame"], None]
 
 
 class FaultyGame(TinyGame):

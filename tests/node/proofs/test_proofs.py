@@ -30,7 +30,6 @@ from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from node.game.params import GameParams, encode_params
-from node.game.receipts import RollResult
 from node.proofs.audit import audit_data_dir, audit_file
 from node.proofs.replay import (
     MissingError,
@@ -49,7 +48,6 @@ from node.storage.store import STORE_FILE, FinalBlock
 from tests.node.processes import ROOT, command, run_checked, table_root
 from tests.node.signed_table import SignedTable
 
-RollForge: TypeAlias = Callable[[RollResult], RollResult]
 Change: TypeAlias = Callable[[LogRecord], LogRecord | None]
 DataDirWriter: TypeAlias = Callable[..., Path]
 """Writes a node's journal to a data directory, applying an optional `Change` to each record."""
