@@ -1,19 +1,9 @@
-"""Check that the documentation matches the code: commands run, links resolve and names exist.
-
-A shell block that follows the comment `<!-- test: NAME -->` is executed by a test. Blocks with the
-same name run in order of appearance, in an empty directory.
-"""
+"""Check that the documentation matches the code: links resolve, and commands and names exist."""
 
 import ast
-import os
 import re
 import shlex
-import subprocess
-import sys
-import time
 import typing
-from collections.abc import Iterator, Sequence
-from functools import partial
 from pathlib import Path
 
 import click
@@ -29,17 +19,14 @@ from node.game.receipts import ReceiptCode
 from node.game.registry import NUMBERS, encode_choice, rules_of_table
 from node.replica.membership import MemberOperation
 from node.storage.config import DataDir, TableDir
-from tests.node.processes import Process, is_node_running, run, start, wait_until
 
 ROOT = Path(__file__).parent.parent
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 PACKAGES = ("bench", "consensus", "netsim", "node", "tests", "transport")
-TIMEOUT_SECONDS = 60
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 CODE_SPAN = re.compile(r"`([^`\n]+)`")
 FENCED_BLOCK = re.compile(r"^ *```.*?^ *```", re.DOTALL | re.MULTILINE)
 SHELL_BLOCK = re.compile(r"^ *```sh\n(.*?)^ *```", re.DOTALL | re.MULTILINE)
-TESTED_BLOCK = re.compile(r"<!-- test: (\w+) -->\n```sh\n(.*?)```", re.DOTALL)
 IDENTIFIER = re.compile(
     r"(?:\w+\.)*_?[A-Z][A-Z0-9]*_[A-Z0-9_]+"  # a constant
     r"|[A-Z][a-z]+(?:[A-Z][a-z]+)+(?:\.\w+)?"  # a class
@@ -89,126 +76,6 @@ def example_commands(path: Path) -> list[str]:
 # Commands and messages.
 
 
-class CommandRunner:
-    """Runs documented `bitcraps` command lines in one working directory.
-
-    Commands that start a node keep running in the background until `close`. The argument INVITE is
-    replaced with the invite that `host` printed.
-    """
-
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
-        self._environment = {"PYTHONPATH": str(ROOT), "BITCRAPS_PASSPHRASE": ""}
-        self._nodes: list[Process] = []
-        self._invite = ""
-
-    def run(self, line: str, stdin_text: str = "") -> str:
-        """Run one command line and return its standard output, or "" if it starts a node."""
-        program, *argv = shlex.split(line)
-        assert program == "bitcraps", line
-        argv = [self._invite if argument == "INVITE" else argument for argument in argv]
-        if argv[0] in {"host", "join"}:
-            self._start_node([*argv, "--listen", "127.0.0.1:0"])  # Tests stay on loopback.
-            return ""
-        result = run(*argv, stdin_text=stdin_text, cwd=self._directory, **self._environment)
-        assert result.returncode == 0, f"{line}: {result.stderr}"
-        if argv[0] == "start":
-            for data_dir in self._directory.iterdir():
-                wait_until(partial(is_node_running, data_dir))
-        return result.stdout
-
-    def succeeds(self, line: str) -> bool:
-        """Run one command line and return True if its exit code is 0."""
-        argv = shlex.split(line)[1:]
-        return run(*argv, cwd=self._directory, **self._environment).returncode == 0
-
-    def _start_node(self, argv: Sequence[str]) -> None:
-        environment = {**os.environ, **self._environment}
-        # On Windows, `Process.terminate` must find the data directory from this process.
-        arguments = [
-            self._directory / argument if previous == "--data" else argument
-            for previous, argument in zip(("", *argv), argv, strict=False)
-        ]
-        process = start(*arguments, stdin=subprocess.DEVNULL, cwd=self._directory, env=environment)
-        self._nodes.append(process)
-        assert process.stdout is not None
-        assert process.stderr is not None
-        if argv[0] == "host":
-            self._invite = process.stdout.readline().strip()
-            assert self._invite, process.stderr.read()
-        else:
-            output = ""
-            while "In the lobby" not in output:
-                line = process.stderr.readline()
-                assert line, output
-                output += line
-
-    def close(self) -> None:
-        """Stop all background nodes, and assert that each exits with code 0."""
-        for process in self._nodes:
-            process.terminate()
-        for process in self._nodes:
-            process.communicate(timeout=TIMEOUT_SECONDS)
-            assert process.returncode == 0
-
-
-@pytest.fixture
-def runner(tmp_path: Path) -> Iterator[CommandRunner]:
-    command_runner = CommandRunner(tmp_path)
-    try:
-        yield command_runner
-    finally:
-        command_runner.close()
-
-
-def readme_block_lines(name: str) -> list[str]:
-    """Return the lines of the README's shell blocks that are marked `<!-- test: name -->`."""
-    blocks = TESTED_BLOCK.findall(read_text("README.md"))
-    return [line for label, body in blocks if label == name for line in body.splitlines() if line]
-
-
-@pytest.mark.process
-def test_readme_commands_let_two_players_roll_and_recompute_the_dice(runner: CommandRunner) -> None:
-    lines = readme_block_lines("friends")
-    assert {line.split()[1] for line in lines} == {"host", "join", "start", "play", "status"}
-    show_roll = next(line for line in lines if "--roll" in line)
-    for line in lines:
-        if line.split()[1] != "play":
-            assert runner.run(line) or line.split()[1] in {"host", "join"}, line
-            continue
-        # Type the README's game commands. Retry `roll`, because the dice may not be ready yet.
-        output = runner.run(line, "sit\npass 10\nready\n")
-        assert "pass 10" in output
-        deadline = time.monotonic() + TIMEOUT_SECONDS
-        while not runner.succeeds(show_roll):
-            assert time.monotonic() < deadline, output
-            output = runner.run(line, "roll\n")
-    check_command = runner.run(show_roll).splitlines()[-1]
-    recomputed = subprocess.run(
-        [sys.executable, *shlex.split(check_command)[1:]],
-        capture_output=True,
-        text=True,
-        check=True,
-    ).stdout
-    dice = re.findall(r"\d+", runner.run(show_roll).splitlines()[0].split(":")[1])
-    assert re.findall(r"\d+", recomputed) == dice
-
-
-def test_every_shell_block_marked_for_testing_is_run_by_a_test() -> None:
-    labels = {
-        (relative_name(path), label)
-        for path in DOCUMENTS
-        for label, _ in TESTED_BLOCK.findall(read_text(path))
-    }
-    assert labels == {
-        ("README.md", "friends"),
-        ("docs/tutorials/first-simulation.md", "simulation"),  # tests/netsim/test_tutorial.py
-    }
-    for path in DOCUMENTS:
-        text = read_text(path)
-        assert text.count("<!-- test:") == len(TESTED_BLOCK.findall(text)), relative_name(path)
-
-
 def test_command_reference_lists_every_bitcraps_command() -> None:
     first_cells = re.findall(
         r"^\| (`.*?) \|", read_text("docs/reference/commands.md"), re.MULTILINE
@@ -240,7 +107,7 @@ def test_documented_messages_appear_in_the_source_code(document: str, pattern: s
 
 def all_options(group: click.Group) -> set[str]:
     """Return the option names of all commands in a click group, including nested groups."""
-    options = {"--help"}
+    options = {"--help", "--version"}
     for command in group.commands.values():
         options |= {
             option
@@ -254,7 +121,6 @@ def all_options(group: click.Group) -> set[str]:
 @pytest.mark.parametrize("path", DOCUMENTS, ids=relative_name)
 def test_command_line_options_in_a_document_exist(path: Path) -> None:
     snippets = [*CODE_SPAN.findall(read_prose(path)), *example_commands(path)]
-    snippets += [body for _, body in TESTED_BLOCK.findall(read_text(path))]
     for code in snippets:
         if re.match(r"\S*(?:python|pip|pytest|ruff)\b", code):
             continue  # These programs have their own options.
@@ -409,11 +275,10 @@ def test_documented_quorum_sizes_and_fault_limits_match_the_code() -> None:
     table = {name: [int(cell) for cell in cells.split("|")] for name, cells in rows}
     assert table["f"] == [faults_tolerated(n) for n in table["n"]]
     assert table["q"] == [quorum(n) for n in table["n"]]
-    for document in ("README.md", "docs/how-to/manage-players.md"):
-        ranges = re.findall(r"^\| (\d+) to (\d+) \| (\w+) \|", read_text(document), re.MULTILINE)
-        for low, high, offline in ranges:
-            tolerated = {faults_tolerated(n) for n in range(int(low), int(high) + 1)}
-            assert tolerated == {0 if offline == "nobody" else int(offline)}, document
+    guide = read_text("docs/how-to/manage-players.md")
+    for low, high, offline in re.findall(r"^\| (\d+) to (\d+) \| (\w+) \|", guide, re.MULTILINE):
+        tolerated = {faults_tolerated(n) for n in range(int(low), int(high) + 1)}
+        assert tolerated == {0 if offline == "nobody" else int(offline)}
 
 
 def test_protocol_lists_every_operation_with_its_wire_tag() -> None:

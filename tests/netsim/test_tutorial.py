@@ -10,10 +10,10 @@ from click.testing import CliRunner
 from netsim.__main__ import EXIT_CODES, cli
 from netsim.checkers.rules import RULES
 from netsim.scenario.schema import Crash, load_scenario
+from tests.docs.markdown import find_commands
 
 TUTORIAL = Path(__file__).parents[2] / "docs/tutorials/first-simulation.md"
 SAVED_FILE = re.compile(r"Save [^`]* as `(\S+)`[^`]*```\w+\n(.*?)```", re.DOTALL)
-COMMAND_BLOCK = re.compile(r"<!-- test: simulation -->\n```sh\n(.*?)```", re.DOTALL)
 PLACEHOLDERS = {"TOKEN": r"(netsim1:\S+)", "FILE": r"wrote (\S+)", "RUN_DIR": r"saved in (\S+)"}
 """Where the reader finds each placeholder's value in the output of the previous command."""
 
@@ -42,7 +42,7 @@ def test_tutorial_finds_shrinks_and_reports_the_planted_bug(
     for name, content in SAVED_FILE.findall(text):
         Path(name).write_text(content, encoding="utf-8")
     codes, outputs = [], [""]
-    for line in "".join(COMMAND_BLOCK.findall(text)).splitlines():
+    for line in find_commands(text):
         code, output = run_line(line, outputs[-1])
         codes.append(code)
         outputs.append(output)
