@@ -4,7 +4,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 
-.PHONY: demo test test-fast test-windows check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots clean
+.PHONY: demo test test-fast test-windows check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots docs clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
@@ -97,6 +97,10 @@ fuzz: $(VENV)/.dev
 # Screenshots of the main states of the web UI during a demo game, for manual review.
 screenshots: $(VENV)/.dev $(VENV)/.browser
 	$(BIN)/python -m tests.node.client.web.screenshots $(or $(DIR),runs/screenshots)
+
+# The documentation as a static site, with references generated from the code. Warnings are errors.
+docs: $(VENV)/.dev
+	$(BIN)/python -m tests.docs.build $(or $(DIR),runs/docs)
 
 # Some tests need Chromium, nftables or Wine. pip cannot install these, so try apt.
 $(VENV)/.browser: PROGRAM = chromium

@@ -84,9 +84,9 @@ class Odds(NamedTuple):
 
     @property
     def text(self) -> str:
-        """The exact ratio formatted for players, such as `7:6`.
+        """The exact ratio formatted for players.
 
-        A ratio in tenths or hundredths is given to 1: `16.66:1`, not `833:50`.
+        An example is `7:6`. A ratio in tenths or hundredths is given to 1: `16.66:1`, not `833:50`.
         """
         if self.per < 10 or 100 % self.per:
             return f"{self.win}:{self.per}"
