@@ -1,0 +1,79 @@
+# Linters, type checkers, the documentation site, and every test that is not marked `long`.
+name: Test
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+concurrency:
+  group: test-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  check:
+    name: Linters, types and documentation
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+          cache: pip
+          cache-dependency-path: requirements*.lock
+      - run: make check
+      - run: make docs
+      # Not GitHub Pages: that origin holds the keys of guests (pages.yml).
+      - uses: actions/upload-artifact@v6
+        with:
+          name: documentation
+          path: runs/docs
+          if-no-files-found: error
+
+  test:
+    name: Python ${{ matrix.python }} on ${{ matrix.os }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { os: ubuntu-24.04, python: "3.11", browser: /usr/bin/google-chrome }
+          - { os: ubuntu-24.04, python: "3.x", browser: /usr/bin/google-chrome } # the newest
+          - os: macos-latest
+            python: "3.13"
+            browser: /Applications/Google Chrome.app/Contents/MacOS/Google Chrome
+          - os: windows-latest
+            python: "3.12"
+            browser: C:\Program Files\Google\Chrome\Application\chrome.exe
+    env:
+      CHROMIUM: ${{ matrix.browser }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+          check-latest: true
+          cache: pip
+          cache-dependency-path: requirements*.lock
+      # Without these, the tests of internet play and of NAT traversal would be skipped.
+      - name: Install relays and routers, and allow network namespaces
+        if: runner.os == 'Linux'
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes coturn mosquitto nats-server nftables
+          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Install BitCraps
+        shell: bash
+        run: |
+          python -m pip install --require-hashes -r requirements.lock
+          python -m pip install --require-hashes -r requirements-dev.lock
+          python -m pip install --no-deps --no-build-isolation -e .
+      - run: python -m pytest -q -n auto -rfEs
