@@ -1,5 +1,6 @@
 """Pytest configuration for the whole suite: test kinds, Hypothesis, Chromium and `--rewrite`."""
 
+import gc
 import os
 import signal
 import sys
@@ -14,6 +15,7 @@ from playwright.sync_api import Browser, sync_playwright
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from node.network import upnp
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
+from tests.fork_server import fork_server
 from tests.servers import authority, coturn, each_broker, mosquitto  # noqa: F401  (fixtures)
 
 KINDS = frozenset({"unit", "simulation", "process", "browser", "namespace"})
@@ -37,6 +39,10 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 # per-example deadline, which a busy machine would exceed.
 settings.register_profile("repeatable", derandomize=True, deadline=None)
 settings.load_profile("repeatable")
+
+# The test modules and their parameters are millions of objects that live until the end. With the
+# default threshold of 700, the garbage collector examines them again and again.
+gc.set_threshold(50_000)
 
 _child_processes: list[str] = []
 """The Python processes that the current test and its fixtures have started."""
@@ -85,6 +91,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         # pytest-trio reads only the test's own marks, so copy a module-level mark to the test.
         if mark := item.get_closest_marker("trio"):
             item.add_marker(pytest.mark.trio(**mark.kwargs))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _prepare_session() -> Iterator[None]:
+    """Exclude the collected tests from garbage collection, and enable the fork server."""
+    gc.freeze()
+    fork_server.is_enabled = sys.platform == "linux"
+    yield
+    fork_server.close()
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -1,7 +1,6 @@
 """The `netsim` command line: exit codes, JSON output and replay tokens."""
 
 import json
-import os
 import shutil
 import subprocess
 import sys
@@ -10,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from netsim.__main__ import main
+from tests.fork_server import ROOT, fork_server
 
 pytestmark = pytest.mark.process
 
@@ -24,16 +24,10 @@ INCONCLUSIVE_SCENARIO = (
 )
 
 
-def run_netsim(*args: str, hash_seed: str = "0", cwd: Path | None = None) -> tuple[int, str, str]:
+def run_netsim(*args: str, hash_seed: str = "", cwd: Path = ROOT) -> tuple[int, str, str]:
     """Run `netsim` in a subprocess and return its exit code, stdout and stderr."""
-    process = subprocess.run(
-        [sys.executable, "-m", "netsim", *args],
-        env={**os.environ, "PYTHONHASHSEED": hash_seed},
-        capture_output=True,
-        encoding="utf-8",
-        check=False,
-        cwd=cwd,
-    )
+    variables = {"PYTHONHASHSEED": hash_seed} if hash_seed else {}
+    process = fork_server.run(["netsim", *args], cwd=cwd, variables=variables)
     return process.returncode, process.stdout, process.stderr
 
 

@@ -1,6 +1,5 @@
 """Helpers that run `bitcraps` commands as subprocesses without a terminal."""
 
-import os
 import subprocess
 import sys
 import time
@@ -16,6 +15,7 @@ from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.system import IS_WINDOWS
 from node.views.table import TableView
+from tests.fork_server import fork_server
 
 
 class Process(subprocess.Popen[str]):
@@ -61,14 +61,7 @@ def run(
     *args: object, stdin_text: str = "", cwd: Path = ROOT, **env: object
 ) -> subprocess.CompletedProcess[str]:
     """Run a command to completion, with `stdin_text` as input and `env` added to os.environ."""
-    stdin_options: dict[str, Any] = (
-        {"input": stdin_text} if stdin_text else {"stdin": subprocess.DEVNULL}
-    )
-    return subprocess.run(
-        command(*args), cwd=cwd, env={**os.environ, **{n: str(v) for n, v in env.items()}},
-        capture_output=True, encoding="utf-8", timeout=TIMEOUT_SECONDS, check=False,
-        **stdin_options,
-    )  # fmt: skip
+    return fork_server.run(["node", *args], stdin_text=stdin_text, cwd=cwd, variables=env)
 
 
 def run_checked(*args: object, code: int = 0, **options: Any) -> tuple[str, str]:
