@@ -6,6 +6,8 @@ import subprocess
 
 import pytest
 
+from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS
+
 
 def can_create_namespaces() -> bool:
     """Return True if this user can create network namespaces with veth pairs and a TUN device."""
@@ -20,6 +22,11 @@ needs_network_namespaces = pytest.mark.skipif(
     reason="needs Linux with user namespaces, iproute2 and /dev/net/tun",
 )
 
+EARLIEST_TIMEOUT_SECONDS = IDLE_TIMEOUT_SECONDS - PING_SECONDS
+"""A link cannot time out sooner after its path fails, so a faster recovery did not wait for that.
+
+Namespaces run in real time on a busy machine. Tighter bounds are asserted in virtual time.
+"""
 UNSHARE_PREFIX = ("unshare", "-rnpf", "--kill-child", "--mount-proc")
 """Command prefix that creates network and PID namespaces, so no child outlives the command."""
 

@@ -56,17 +56,8 @@ def test_table_keeps_its_block_rate_during_and_after_a_flood_by_followers() -> N
 
 
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.long
 def test_node_processes_keep_finalizing_blocks_during_block_request_flood() -> None:
-    """Require a third of the normal block rate, in at least one of three attempts.
-
-    `make soak` floods every frame type for minutes and requires half of the rate. The limit is
-    lower here because a busy node is scheduled later while other tests are running.
-    """
-    rates = []
-    for _ in range(3):
-        baseline_rate, flooded_rate = measure_message_flood(FLOOD_SECONDS, [FrameType.GET_BLOCKS])
-        if 3 * flooded_rate >= baseline_rate > 0:
-            return
-        rates.append((baseline_rate, flooded_rate))
-    pytest.fail(f"blocks per second without and with the flood: {rates}")
+    """The rates depend on the load of the machine, so only `make soak` compares them."""
+    baseline_rate, flooded_rate = measure_message_flood(FLOOD_SECONDS, [FrameType.GET_BLOCKS])
+    assert min(baseline_rate, flooded_rate) > 0

@@ -17,7 +17,8 @@ from node.network.mesh import LocalLinkProvider, Mesh
 from node.network.nat_traversal import NatTraversal
 from node.network.relay import QUEUE_BYTES_MAX, RELAY_FRAME, RelayDirection, Relays, relay_frame
 from node.runtime.reporting import table_view
-from tests.namespaces import UNSHARE_PREFIX, needs_nat_routers
+from tests.namespaces import EARLIEST_TIMEOUT_SECONDS, UNSHARE_PREFIX, needs_nat_routers
+from tests.node.network.lobbies import run_in_virtual_time
 from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
 from tests.node.processes import ROOT
 from tests.node.runtime.test_runtime_table import (
@@ -106,10 +107,9 @@ async def test_relaying_is_delayed_to_give_bluetooth_time_to_connect(
 
 
 @pytest.mark.slow
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_failed_relay_is_replaced_within_a_second() -> None:
-    # Take the best of three runs, because parallel tests can delay this process.
-    durations = [await measure_relay_replacement() for _ in range(3)]
-    assert min(durations) < 1, durations
+    assert await measure_relay_replacement() < 1
 
 
 async def measure_relay_replacement() -> float:
@@ -132,13 +132,9 @@ async def measure_relay_replacement() -> float:
 
 
 @pytest.mark.slow
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_failed_direct_udp_link_is_replaced_by_a_relay_within_a_second() -> None:
-    durations = []
-    for _ in range(3):  # Parallel tests can delay this process, so try three times.
-        durations.append(await measure_udp_failover())
-        if durations[-1] < 1:
-            return
-    pytest.fail(f"failover took {durations} s")
+    assert await measure_udp_failover() < 1
 
 
 async def measure_udp_failover() -> float:
@@ -166,15 +162,10 @@ async def measure_udp_failover() -> float:
 
 @pytest.mark.namespace
 @needs_nat_routers
-def test_failed_direct_tcp_link_is_replaced_by_a_relay_within_about_a_second() -> None:
-    durations = []
-    for _ in range(3):  # Parallel tests can delay this process, so try three times.
-        command = [*UNSHARE_PREFIX, sys.executable, "-m", "tests.node.network.netns_tcp_drop"]
-        result = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
-        durations.append(float(result.stdout))
-        if durations[-1] < 1.2:
-            return
-    pytest.fail(f"failover took {durations} s")
+def test_failed_direct_tcp_link_is_replaced_by_a_relay_before_its_idle_timeout() -> None:
+    command = [*UNSHARE_PREFIX, sys.executable, "-m", "tests.node.network.netns_tcp_drop"]
+    result = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
+    assert float(result.stdout) < EARLIEST_TIMEOUT_SECONDS
 
 
 @pytest.mark.slow

@@ -12,12 +12,10 @@ from node.game.params import encode_params
 from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
-from tests.namespaces import needs_network_namespaces
+from tests.namespaces import EARLIEST_TIMEOUT_SECONDS, needs_network_namespaces
 from tests.node.processes import ROOT
 from tests.node.runtime.test_runtime_table import PARAMS
 from tests.transport.udp.roaming import FIRST_IP, FRIEND, PORT
-
-RECOVERY_SECONDS_MAX = 5
 
 
 def create_two_player_table(root: Path, first: str) -> None:
@@ -49,7 +47,7 @@ def create_two_player_table(root: Path, first: str) -> None:
 @needs_network_namespaces
 @pytest.mark.slow
 @pytest.mark.parametrize("first", ["laptop", "friend"])
-def test_play_over_tcp_resumes_within_5_s_after_a_network_change(
+def test_play_over_tcp_resumes_before_the_idle_timeout_after_a_network_change(
     first: str, tmp_path: Path
 ) -> None:
     create_two_player_table(tmp_path, first)
@@ -61,10 +59,5 @@ def test_play_over_tcp_resumes_within_5_s_after_a_network_change(
         "tests.node.network.netns_roaming",
         str(tmp_path),
     ]
-    durations = []
-    for _ in range(3):  # Parallel tests can delay the processes, so try three times.
-        result = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
-        durations.append(float(result.stdout))
-        if durations[-1] < RECOVERY_SECONDS_MAX:
-            return
-    pytest.fail(f"finalizing blocks after the network change took {durations} s")
+    result = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
+    assert float(result.stdout) < EARLIEST_TIMEOUT_SECONDS

@@ -13,7 +13,8 @@ import pytest
 import trio
 import trio.lowlevel
 
-from tests.namespaces import needs_network_namespaces
+from tests.namespaces import EARLIEST_TIMEOUT_SECONDS, needs_network_namespaces
+from tests.node.network.lobbies import run_in_virtual_time
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from tests.transport.udp.lossy_proxy import LossyProxy
 from transport import features
@@ -98,6 +99,7 @@ async def test_udp_link_delivers_frames_in_order_with_and_without_packet_loss(lo
 
 
 @pytest.mark.usefixtures("either_socket")
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_udp_link_survives_a_change_of_the_dialers_address() -> None:
     async with udp_link() as (link, proxy, counters):
         await link.send([b"before"])
@@ -113,15 +115,10 @@ async def test_udp_link_survives_a_change_of_the_dialers_address() -> None:
 @pytest.mark.namespace
 @needs_network_namespaces
 @pytest.mark.parametrize("role", ["dial", "accept"])
-def test_udp_link_resumes_within_a_second_after_a_host_changes_networks(role: str) -> None:
+def test_udp_link_survives_when_a_host_changes_networks(role: str) -> None:
     argv = ["unshare", "-rn", sys.executable, "-m", "tests.transport.udp.roaming", role]
-    durations = []
-    for _ in range(3):  # retry, because parallel tests can delay the process
-        result = subprocess.run(argv, cwd=ROOT, check=True, capture_output=True, text=True)
-        durations.append(float(result.stdout))
-        if durations[-1] < 1:
-            return
-    pytest.fail(f"the first reply after the address change took {durations} s")
+    result = subprocess.run(argv, cwd=ROOT, check=True, capture_output=True, text=True)
+    assert float(result.stdout) < EARLIEST_TIMEOUT_SECONDS
 
 
 @pytest.mark.slow
@@ -174,6 +171,7 @@ async def test_attacker_with_only_the_connection_id_cannot_redirect_the_link() -
                 raise AssertionError(f"traffic was redirected: {await attacker.recv(2000)!r}")
 
 
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_dialer_detects_within_a_second_that_a_restarted_peer_has_lost_the_link() -> None:
     async with udp_link() as (link, proxy, _):
         await link.send([b"x"])
