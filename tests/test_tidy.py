@@ -194,7 +194,11 @@ def check_platform(module: Module) -> Iterator[str]:
     """Report product code outside `SYSTEM_MODULES` that depends on the operating system."""
     if module.path.parts[0] in {"tests", "bench"} or str(module.path) in SYSTEM_MODULES:
         return
-    attributes = (ast.unparse(node) for node in module.nodes if isinstance(node, ast.Attribute))
+    attributes = (
+        f"{node.value.id}.{node.attr}"
+        for node in module.nodes
+        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name)
+    )
     for name in (*imported_names(module), *attributes):
         if name in SYSTEM_NAMES:
             yield f"uses {name}, which belongs in {SYSTEM_MODULES[0]}"
@@ -391,10 +395,16 @@ def committed_files() -> list[Path]:
     return [path for path in paths if path.is_file()]
 
 
-@pytest.mark.parametrize("path", python_files(), ids=str)
-def test_module_passes_all_source_checks(path: PurePosixPath) -> None:
-    module = read_module(path)
-    assert [violation for check in CHECKS for violation in check(module)] == []
+@pytest.fixture(scope="module")
+def modules() -> list[Module]:
+    """All project modules. The tests share their syntax trees."""
+    return [read_module(path) for path in python_files()]
+
+
+@pytest.mark.parametrize("check", CHECKS)
+def test_every_module_passes_the_source_check(check: Check, modules: list[Module]) -> None:
+    violations = [f"{module.path}: {text}" for module in modules for text in check(module)]
+    assert not violations, "\n".join(violations)
 
 
 def test_source_checks_cover_every_top_level_package() -> None:
@@ -412,8 +422,8 @@ def duplicate_class_names(modules: Iterable[Module]) -> dict[str, list[str]]:
 
 
 @pytest.mark.slow
-def test_class_names_are_unique_within_each_package() -> None:
-    assert duplicate_class_names(map(read_module, python_files())) == {}
+def test_class_names_are_unique_within_each_package(modules: list[Module]) -> None:
+    assert duplicate_class_names(modules) == {}
 
 
 def test_public_class_name_is_a_duplicate_only_within_one_directory() -> None:
@@ -455,8 +465,8 @@ def find_import_cycle(modules: Iterable[Module]) -> list[str]:
 
 
 @pytest.mark.slow
-def test_there_is_no_import_cycle_between_modules_or_packages() -> None:
-    assert find_import_cycle(map(read_module, python_files())) == []
+def test_there_is_no_import_cycle_between_modules_or_packages(modules: list[Module]) -> None:
+    assert find_import_cycle(modules) == []
 
 
 @pytest.mark.parametrize(

@@ -44,6 +44,8 @@ def shared_modules() -> list[PurePosixPath]:
 
 def game_terms(source: str) -> Iterator[str]:
     """Yield each game-specific term in a module's names, strings and comments, with its line."""
+    if not GAME_TERMS.search(source.replace("_", " ")):  # Much faster than the tokenizer.
+        return
     for token in tokenize.generate_tokens(io.StringIO(source).readline):
         # Split names at underscores, so that `puck_width` matches. "BitCraps" does not match.
         text = token.string.replace("_", " ") if token.type == tokenize.NAME else token.string
