@@ -10,21 +10,27 @@ from bench.diagnosis_cases import FAULT_KINDS, Fault, draw_case
 from netsim.model.host import WALL_MS_START
 from netsim.scenario.schema import parse_scenario
 from node.analysis.incidents import Kind
+from tests.cases import long_cases
 
 CASES = [
     (NO_FAULT, 1),
     ("crash", 2),
-    ("pause", 23),
-    ("partition", 14),
-    ("one-way-loss", 17),
-    ("slow-link", 5),
-    ("slow-disk", 17),
-    ("clock-skew", 2),
-    ("byzantine-leader", 15),
-    ("crash+clock-skew", 8),
     ("slow-disk+partition", 20),
+    *long_cases(
+        ("pause", 23),
+        ("partition", 14),
+        ("one-way-loss", 17),
+        ("slow-link", 5),
+        ("slow-disk", 17),
+        ("clock-skew", 2),
+        ("byzantine-leader", 15),
+        ("crash+clock-skew", 8),
+    ),
 ]
-"""The seeds draw small tables at a slow pace, which are cheap to simulate."""
+"""The seeds draw small tables at a slow pace, which are cheap to simulate.
+
+`tests/node/analysis` tests each kind of fault too, on shorter recordings.
+"""
 
 
 @pytest.mark.slow

@@ -29,6 +29,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
 from node.replica.effects import PeerId
 from node.views.diagnosis import Cause, explain
+from tests.cases import long_cases
 
 UNKNOWN_FLOOR = SigningFloor(view=None)
 
@@ -205,7 +206,9 @@ def test_wiped_node_commits_no_offence_after_second_restart(watermark_lost: bool
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("seed", "index"), [(13, 3), (14, 2), (19, 2), (22, 3), (16, 1)])
+@pytest.mark.parametrize(
+    ("seed", "index"), [(13, 3), (14, 2), *long_cases((19, 2), (22, 3), (16, 1))]
+)
 def test_node_restored_from_old_backup_casts_no_conflicting_vote(seed: int, index: int) -> None:
     """The backup and its watermark are consistent, so only peers can reveal the later votes."""
     table = CrapsCluster(4, seed=seed)
@@ -394,7 +397,7 @@ def test_node_restored_without_epoch_keys_becomes_follower_and_does_not_vote() -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, 1, *long_cases(2, 3)])
 def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(seed: int) -> None:
     """Both devices receive every message. The cluster must make progress and never fork.
 
@@ -431,7 +434,7 @@ def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("lost_records", "downtime_ms"), [(15, 500), (2, 0), (15, 0)])
+@pytest.mark.parametrize(("lost_records", "downtime_ms"), [(15, 0), *long_cases((15, 500), (2, 0))])
 def test_disk_rollback_at_any_step_causes_no_conviction(
     lost_records: int, downtime_ms: int
 ) -> None:

@@ -1,6 +1,5 @@
 """Consensus under attack by Byzantine validators (PROTOCOL 7)."""
 
-import os
 import random
 from collections.abc import Callable
 
@@ -26,10 +25,10 @@ from netsim.byzantine.consensus_attacks import (
     VoteWithholder,
 )
 from netsim.cluster.counter_cluster import CHAIN_ID, AdversaryContext, CounterCluster
+from tests.cases import long_cases
 from tests.simulated.scenarios import schedule_increments, schedule_random_faults
 
-SEEDS = int(os.environ.get("NETSIM_SEEDS", "2"))
-"""Number of seeds for each randomized test. Set NETSIM_SEEDS for a longer sweep."""
+SEEDS = [0, *long_cases(1, 2, 3)]
 
 SEED_LABELS: dict[Callable[[], Strategy], str] = {
     DraftEquivocator: "Drafter",
@@ -66,7 +65,7 @@ def adversary_factory(strategy: Callable[[], Strategy]) -> Callable[[AdversaryCo
 @pytest.mark.slow
 @pytest.mark.parametrize("strategy", STRATEGIES)
 @pytest.mark.parametrize("n", [4, 7])
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_f_byzantine_validators_cannot_fork_or_stall_cluster(
     strategy: Callable[[], Strategy], n: int, seed: int
 ) -> None:
@@ -85,7 +84,7 @@ def test_f_byzantine_validators_cannot_fork_or_stall_cluster(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("n", [4, 5, 6, 7])
-@pytest.mark.parametrize("seed", range(2 * SEEDS))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_cluster_survives_byzantine_validators_combined_with_random_faults(
     n: int, seed: int
 ) -> None:
@@ -101,7 +100,7 @@ def test_cluster_survives_byzantine_validators_combined_with_random_faults(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 6, 7])
-@pytest.mark.parametrize("seed", range(2 * SEEDS))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_quorum_makes_progress_after_random_faults_while_f_nodes_stay_down(
     n: int, seed: int
 ) -> None:

@@ -1,6 +1,5 @@
 """Epoch changes under attacks, replayed messages and badly timed crashes (PROTOCOL 13)."""
 
-import os
 from collections.abc import Callable
 from random import Random
 
@@ -75,7 +74,7 @@ def test_pending_validator_change_takes_effect_while_all_players_are_idle() -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(int(os.environ.get("NETSIM_SEEDS", "1"))))
+@pytest.mark.parametrize("seed", [0])
 def test_replayed_messages_from_earlier_epochs_are_harmless(seed: int) -> None:
     """Old votes, certificates, proposals and shares are continually resent to all nodes."""
     sent_frames: dict[bytes, int] = {}

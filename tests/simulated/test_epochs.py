@@ -6,6 +6,7 @@ from consensus.protocol.effects import EpochKeysErased, EpochKeysLogged
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.network_model import Links
 from node.replica.membership import EPOCH_MS_MIN, MISSED_TURN_INTERVAL_MS, SetVote
+from tests.cases import long_cases
 
 
 def epochs(table: CrapsCluster) -> list[int]:
@@ -42,7 +43,7 @@ def test_rolls_continue_with_consecutive_heights_across_six_epoch_changes() -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [1, *long_cases(0)])
 def test_rolls_and_epoch_changes_survive_message_loss_crashes_and_partition(
     seed: int,
 ) -> None:

@@ -12,6 +12,7 @@ from netsim.model.nat import NatKind
 from netsim.model.network_model import Links, NetworkModel
 from netsim.model.virtual_sockets import HOST, PORT, VirtualNetwork, address_of
 from netsim.tiers.node import deterministic_environment
+from tests.cases import long_cases
 from tests.node.network.test_mesh import MeshPeer
 from tests.node.tables import make_table
 from transport.base import Address
@@ -115,7 +116,7 @@ def failover_seconds(seed: int, loss: float, size: int, *blocked_pairs: tuple[in
 
 @pytest.mark.slow
 @pytest.mark.parametrize("loss", [0.0, 0.1])
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, *long_cases(2)])
 def test_blocked_link_fails_over_to_relay_within_one_second(seed: int, loss: float) -> None:
     assert failover_seconds(seed, loss, 3, (1, 2)) < 1
 
@@ -145,13 +146,14 @@ def test_failover_is_fast_even_if_relay_peer_was_idle() -> None:
 
 
 @pytest.mark.slow
-def test_peer_isolated_for_four_seconds_keeps_its_existing_links() -> None:
+@pytest.mark.parametrize("seed", [0, 3, *long_cases(1, 2, 4, 5)])
+def test_peer_isolated_for_four_seconds_keeps_its_existing_links(seed: int) -> None:
     link_counts = list[list[int]]()
 
     async def isolate_peer(mesh: UdpMesh) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(mesh.broadcast_timestamps)
-            await trio.sleep(5 + len(link_counts) / 37)
+            await trio.sleep(5 + seed / 37)
             paths = [(1, 0), (0, 1), (1, 2), (2, 1)]
             mesh.model.block(paths)
             await trio.sleep(4)
@@ -160,9 +162,8 @@ def test_peer_isolated_for_four_seconds_keeps_its_existing_links() -> None:
             nursery.cancel_scope.cancel()
         link_counts.append(mesh.link_counts)
 
-    for seed in range(6):
-        run_in_virtual_time(seed, 0.0, isolate_peer)
-    assert link_counts == [[1] * 6] * 6
+    run_in_virtual_time(seed, 0.0, isolate_peer)
+    assert link_counts == [[1] * 6]
 
 
 @pytest.mark.slow

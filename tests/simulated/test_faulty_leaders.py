@@ -1,6 +1,5 @@
 """Nodes need not agree on which leaders are marked faulty (PROTOCOL 7.1 and 7.2)."""
 
-import os
 import random
 
 import pytest
@@ -8,16 +7,16 @@ import pytest
 from consensus.protocol.validators import ValidatorIndex
 from netsim.byzantine.consensus_attacks import Equivocator
 from netsim.cluster.counter_cluster import CounterCluster
+from tests.cases import long_cases
 from tests.simulated import scenarios
 from tests.simulated.scenarios import schedule_increments, schedule_random_faults
 
-SEEDS = int(os.environ.get("NETSIM_SEEDS", "2"))
-"""Number of seeds for each randomized test. Set NETSIM_SEEDS for a longer sweep."""
+SEEDS = [0, *long_cases(1, 2, 3)]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("n", [4, 5, 7])
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("targets", ["anybody", "the faulty"], ids=["any", "byzantine"])
 def test_safety_holds_when_nodes_mark_different_validators_as_faulty(
     n: int, seed: int, targets: str

@@ -12,6 +12,7 @@ from node.game.operations import Fund, PlaceBet, Roll, Sit
 from node.game.params import BankMode, GameParams
 from node.game.receipts import DONE, ReceiptCode
 from node.replica.membership import EndGame, Remove, SetVote
+from tests.cases import long_cases
 from tests.simulated.scenarios import is_vote_or_certificate
 
 
@@ -191,7 +192,7 @@ def test_node_that_was_offline_learns_of_the_end_from_one_restarted_peer() -> No
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", [2, 3, 4, 7, *long_cases(0, 1, 5, 6)])
 def test_no_sequence_of_departures_stalls_a_table(seed: int) -> None:
     """Validators leave at random times, some at once, and stop when the others have the seal."""
     table = CrapsCluster(5, seed, links=Links(loss=50))

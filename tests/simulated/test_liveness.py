@@ -7,6 +7,7 @@ from consensus.protocol.messages import FrameType, VoteKind
 from netsim.cluster.counter_cluster import CounterCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
+from tests.cases import long_cases
 from tests.simulated import scenarios
 from tests.simulated.scenarios import schedule_increments
 
@@ -56,7 +57,7 @@ def test_low_load_produces_about_one_block_per_action(n: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("crashed", range(4))
+@pytest.mark.parametrize("crashed", [0, 1, *long_cases(2, 3)])
 def test_cluster_recovers_from_node_crash_at_any_step(crashed: int) -> None:
     for effects in range(0, 60, 2):
         table = CounterCluster(4, seed=effects)

@@ -10,6 +10,7 @@ import pytest
 
 from netsim.byzantine.strategies import adversary_factory
 from netsim.cluster.craps_cluster import CrapsCluster
+from tests.cases import long_cases
 
 UNPROVABLE = (
     "false-accuser",
@@ -35,9 +36,10 @@ def convicted_slots(table: CrapsCluster, host: int = 0) -> list[int]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("strategy", UNPROVABLE)
-def test_unprovable_misbehavior_causes_no_conviction(strategy: str) -> None:
+@pytest.mark.parametrize("rolls", [2, *long_cases(6)])
+def test_unprovable_misbehavior_causes_no_conviction(strategy: str, rolls: int) -> None:
     table = table_with_adversary(strategy, seed=3)
-    table.play(6, limit_ms=900_000)
+    table.play(rolls, limit_ms=900_000)
     assert convicted_slots(table) == []
 
 

@@ -17,6 +17,7 @@ from netsim.scenario.schema import load_scenario, parse_scenario
 from netsim.tiers.node import NodeTierRun, deterministic_environment
 from node.game.operations import CreateSession
 from node.runtime.runtime import ProtocolRuntime
+from tests.cases import long_cases
 
 pytestmark = pytest.mark.slow
 
@@ -91,22 +92,24 @@ async def highest_rate(run: NodeTierRun, seconds: float) -> float:
     return max(counts.values()) / seconds
 
 
-def test_node_at_table_of_8_publishes_at_most_5_messages_a_second(tmp_path: Path) -> None:
+@pytest.mark.parametrize("nodes", [4, *long_cases(8)])
+def test_node_publishes_at_most_5_messages_a_second(tmp_path: Path, nodes: int) -> None:
     async def script(run: NodeTierRun) -> tuple[float, int, int]:
         height = run._height
         rate = await highest_rate(run, 20)
         return rate, run._count_rolls(), run._height - height
 
-    rate, rolls, blocks = run_table(tmp_path, 8, 'roll_every = "20s"', script)
+    rate, rolls, blocks = run_table(tmp_path, nodes, 'roll_every = "20s"', script)
     print(f"{rate} messages a second, {blocks} blocks")
     assert rolls == 1
-    assert blocks >= 14  # Few of the 16 actions shared a block.
+    assert blocks >= 2 * nodes - 2  # Each node took two actions, and few shared a block.
     assert rate <= 5
 
 
-def test_node_at_idle_table_of_8_publishes_under_1_message_a_second(tmp_path: Path) -> None:
+@pytest.mark.parametrize("nodes", [4, *long_cases(8)])
+def test_node_at_idle_table_publishes_under_1_message_a_second(tmp_path: Path, nodes: int) -> None:
     """The measurement includes the first and most frequent retries of hole punching."""
-    rate = run_table(tmp_path, 8, IDLE, lambda run: highest_rate(run, 60))
+    rate = run_table(tmp_path, nodes, IDLE, lambda run: highest_rate(run, 60))
     print(f"{rate} messages a second")
     assert rate < 1
 
@@ -229,6 +232,7 @@ def test_restarted_node_moves_from_the_relay_to_a_direct_link() -> None:
     assert (outcome.violations, outcome.verdict) == ((), "ok")
 
 
+@pytest.mark.long
 def test_relay_scenario_survives_its_faults() -> None:
     outcome, _ = simulate(load_scenario("relay"), 1)
     assert (outcome.violations, outcome.verdict) == ((), "ok")

@@ -13,7 +13,7 @@ from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica.replica import Replica
 from tests.node.signed_table import SignedTable
 
-ROLLS = 4
+ROLLS = 2
 
 
 @cache

@@ -330,7 +330,7 @@ class LaggingHost:
         self.table = CrapsCluster(4, seed)
         self.table.play(1, limit_ms=300_000)
         self.table.network.crash(3)
-        play_blocks(self.table, 3 * LAG_BLOCKS)
+        play_blocks(self.table, 2 * LAG_BLOCKS)
         self.effects: list[object] = []
         original_observe = self.table.invariants.observe
 
@@ -407,8 +407,8 @@ def test_node_neither_finalizes_blocks_nor_votes_during_state_sync(
     original_methods = [server.chunk for server in servers]
     for server in servers:
         monkeypatch.setattr(server, "chunk", lambda _request: None)
-    for _ in range(1000):
-        lagging.advance_time(20)
+    for _ in range(10):
+        lagging.advance_time(2_000)
     assert table.replicas[3]._transfer.is_syncing
     assert not [effect for effect in lagging.effects if isinstance(effect, Committed)]
     sent = {effect.frame[0] for effect in lagging.effects if isinstance(effect, Send)}

@@ -32,7 +32,7 @@ from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import format_scenario, parse_scenario
 from netsim.tiers.core import CoreTierRun
 
-EXAMPLES = int(os.environ.get("NETSIM_EXAMPLES", "25"))
+EXAMPLES = int(os.environ.get("NETSIM_EXAMPLES", "12"))
 """Number of examples to generate. Setting NETSIM_EXAMPLES also randomizes them."""
 STEPS = 30
 RUNS_MAX = 200

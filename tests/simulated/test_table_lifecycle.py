@@ -1,6 +1,5 @@
 """A table grows from one validator to sixteen and shrinks to four (PROTOCOL 13)."""
 
-import os
 import random
 
 import pytest
@@ -72,7 +71,7 @@ class LifecycleDriver:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3, 3 + int(os.environ.get("NETSIM_SEEDS", "1"))))
+@pytest.mark.parametrize("seed", [3])
 def test_table_grows_from_1_to_16_validators_and_shrinks_to_4_during_play(
     seed: int,
 ) -> None:

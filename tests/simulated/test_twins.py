@@ -10,6 +10,7 @@ import netsim.checkers.invariants
 from consensus.simplex.engine import Engine
 from netsim.byzantine.twins import run_scenario, sample, scenarios
 from netsim.checkers.invariants import InvariantViolationError
+from tests.cases import long_cases
 
 
 def run_sample(count: int) -> None:
@@ -18,7 +19,7 @@ def run_sample(count: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("n", [4, 5, 7])
+@pytest.mark.parametrize("n", [4, *long_cases(5, 7)])
 def test_sampled_scenarios_with_two_nodes_sharing_one_key_violate_no_invariant(n: int) -> None:
     runs_with_evidence = 0
     for scenario in sample(n, {4: 60, 5: 30, 7: 15}[n], seed=1):

@@ -5,7 +5,7 @@ import random
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, lru_cache
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
@@ -34,6 +34,9 @@ STEPS_MAX = 10
 """Maximum number of steps of one node at one instant. More steps indicate an endless loop."""
 CHAIN = digest("chain", b"beacon tests")
 
+cached_verify = lru_cache(10_000)(verify)
+"""Every node verifies the same signatures, and most tests start with the same dealings."""
+
 
 @cache
 def make_signers(n: int) -> list[SigningKey]:
@@ -52,7 +55,7 @@ def box_public_key(secret: bytes) -> bytes:
 
 def make_context(n: int, chain_id: bytes = CHAIN, epoch: int = 0) -> BeaconContext:
     keys = tuple(signer.public_key for signer in make_signers(n))
-    return BeaconContext(chain_id, epoch, Validators(keys, digest("lead", b"")), verify)
+    return BeaconContext(chain_id, epoch, Validators(keys, digest("lead", b"")), cached_verify)
 
 
 def corrupt_share(dealing: Dealing, index: int, holder: int, share: bytes) -> None:

@@ -37,6 +37,7 @@ from consensus.protocol.messages import (
 from consensus.protocol.validators import quorum
 from consensus.vss.dealing import BATCH, Dealing, decrypt_box, header_hash, verify_plaintext
 from consensus.vss.reveal import RevealPayload
+from tests.cases import long_cases
 from tests.consensus.beacon.harness import (
     CHAIN,
     BeaconTable,
@@ -173,7 +174,7 @@ def is_frame(data: bytes) -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("n", "trials"), [(4, 60), (7, 25)])
+@pytest.mark.parametrize(("n", "trials"), [(4, 20), (7, 5), *long_cases((4, 60), (7, 25))])
 def test_coalition_of_f_byzantine_validators_cannot_change_the_roll_seed(
     n: int, trials: int
 ) -> None:

@@ -20,6 +20,7 @@ from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.analysis.event_log import TraceEvent
 from node.replica.effects import PeerId
+from tests.cases import long_cases
 
 BETS_SCENARIO = (
     'name = "same"\nduration = "6s"\n[nodes]\ncount = 4\n[workload]\nkind = "bets-only"\n'
@@ -155,7 +156,8 @@ class SignatureForger(HonestStrategy):
 @pytest.mark.slow
 @pytest.mark.simulation
 @pytest.mark.parametrize(
-    "strategy", ["", "equivocator", "random-voter", "thief", "false-sharer", "sync-liar"]
+    "strategy",
+    ["random-voter", "thief", *long_cases("", "equivocator", "false-sharer", "sync-liar")],
 )
 def test_fake_verification_always_agrees_with_ed25519(
     monkeypatch: pytest.MonkeyPatch, strategy: str

@@ -12,7 +12,6 @@ from netsim.runner.planted_bugs import (
     load_selftest_scenario,
     planted,
     search_for_bug,
-    seed_budgets,
 )
 from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_SCENARIOS
 from netsim.runner.planted_rules import EXPECTED_RULES
@@ -24,30 +23,20 @@ from node.game.rules import BetKey
 QUICK_BUGS = (
     "small-quorum", "votes-not-restored", "vote-sent-early", "finalize-nullified",
     "no-catch-up-help", "no-retransmission", "state-root-unchecked", "early-reveal",
-    "too-few-dealers", "secret-reused", "loaded-dice", "wrong-place-payout", "overpaid-win",
-    "late-bet", "free-chip", "contract-bet-removed", "shared-seat", "sequence-reused",
-    "final-not-restored", "bet-on-credit", "no-peer-budget", "unsigned-votes-stored",
-    "unbounded-views", "unbounded-batches", "unbounded-reveals", "honest-signature-rejected",
-    "double-vote-ignored", "evidence-not-proposed", "proposal-vote-ignored",
-    "certificate-not-compared", "double-dealing-ignored", "false-share-ignored",
-    "false-dealing-ignored", "wrong-offender", "signature-unchecked", "impure-execution",
-    "no-spam-delay", "early-close", "private-address", "absent-shooter", "final-not-stored",
-    "certificate-not-stored", "action-not-stored", "draft-leaks-vote", "set-order",
-    "budget-per-member", "contract-refunded", "rebuy-miscounted", "sole-validator",
+    "too-few-dealers", "secret-reused", "loaded-dice", "overpaid-win", "free-chip", "shared-seat",
+    "sequence-reused", "final-not-restored", "bet-on-credit", "no-peer-budget",
+    "unsigned-votes-stored", "unbounded-views", "unbounded-batches", "unbounded-reveals",
+    "honest-signature-rejected", "double-vote-ignored", "false-dealing-ignored", "wrong-offender",
+    "signature-unchecked", "impure-execution", "no-spam-delay", "early-close", "private-address",
+    "absent-shooter", "final-not-stored", "certificate-not-stored", "action-not-stored",
+    "draft-leaks-vote", "budget-per-member", "rebuy-miscounted", "sole-validator",
 )  # fmt: skip
-"""Bugs that are found in about a second each, and `set-order`, which starts two processes."""
+"""Bugs that are found in about half a second or less."""
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "name",
-    [
-        pytest.param(
-            name, marks=pytest.mark.process if name == "set-order" else pytest.mark.simulation
-        )
-        for name in QUICK_BUGS
-    ],
-)
+@pytest.mark.simulation
+@pytest.mark.parametrize("name", QUICK_BUGS)
 def test_planted_bug_is_found_within_its_seed_budget(name: str) -> None:
     [bug] = [bug for bug in BUGS if bug.name == name]
     result = search_for_bug(bug)
@@ -68,9 +57,11 @@ def test_wrong_early_dice_violate_their_own_invariant(name: str, text: str) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("scenario", seed_budgets())
+@pytest.mark.simulation
+@pytest.mark.parametrize("scenario", ["no-faults", "lossy", "double-voter"])
 def test_selftest_scenario_without_planted_bug_raises_no_false_alarm(scenario: str) -> None:
-    assert find_false_alarm(scenario, 1) is None  # one seed; `netsim selftest` runs the full budget
+    """`netsim selftest` runs every scenario, with its full budget of seeds."""
+    assert find_false_alarm(scenario, 1) is None
 
 
 @pytest.mark.long

@@ -212,7 +212,7 @@ def test_sweep_worker_exits_silently_when_its_parent_is_gone() -> None:
 @pytest.mark.process
 def test_sweep_command_prints_summary_and_results_directory(tmp_path: Path) -> None:
     file = tmp_path / "short.toml"
-    file.write_text(QUICK_SCENARIO)
+    file.write_text(SHORT_SCENARIO)
     args = ("sweep", str(file), "--seeds", "0..2", "--jobs", "2", "--json")
     code, out, err = run_netsim(*args, "--runs", str(tmp_path))
     assert (code, err) == (0, "")
@@ -231,7 +231,7 @@ def test_parse_seeds_accepts_number_or_range_and_rejects_other_text() -> None:
             parse_seeds(text)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.simulation
 def test_shrinking_removes_faults_that_are_irrelevant_to_the_violation() -> None:
     text = (

@@ -7,13 +7,14 @@ import pytest
 
 from netsim.stress.catch_up import CatchUpRun
 from node.replica import replica as replica_module, state_sync
+from tests.cases import long_cases
 
 BLOCKS = 100
 
 
 @pytest.mark.simulation
 @pytest.mark.slow
-@pytest.mark.parametrize("use_state_sync", [True, False])
+@pytest.mark.parametrize("use_state_sync", [True, *long_cases(False)])
 def test_lagging_node_and_new_member_catch_up_from_single_honest_peer(
     use_state_sync: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -30,7 +30,7 @@ pytestmark = needs_strace
 
 
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.long
 def test_table_loses_no_data_after_kills_full_disk_power_loss_and_partition(tmp_path: Path) -> None:
     plan = [
         InjectedFault("kill", 0),

@@ -43,7 +43,7 @@ async def two_host_network(network: VirtualNetwork) -> AsyncIterator[Connect]:
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.simulation
 def test_full_node_simulation_survives_crashes_partitions_and_bit_flips() -> None:
     outcome, _ = simulate(load_scenario("nodes"), 1)
@@ -52,7 +52,7 @@ def test_full_node_simulation_survives_crashes_partitions_and_bit_flips() -> Non
     assert outcome.counters["restarts"] >= 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.simulation
 def test_nodes_in_chain_topology_finalize_blocks_through_relays_over_lossy_udp() -> None:
     outcome, run = simulate(load_scenario("chain-topology"), 1, trace_limit=200_000)

@@ -46,7 +46,7 @@ rolls = 1
 
 @pytest.mark.posix("the process tier needs POSIX signals")
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.long
 def test_summary_finds_faults_from_data_dirs_from_their_bundle_and_from_a_subset(
     tmp_path: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -104,7 +104,7 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
         "--rule",
         "odds=2.5x",
         "--rule",
-        "closed=fire",
+        "closed=replay",
     )
     host, joiner, invite = start_two_player_table(data_dirs, processes, *options)
     assert load_table(DataDir(anna).require_current().table) == load_table(
@@ -113,7 +113,9 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
     params = decode_params(load_table(DataDir(anna).require_current().table).descriptor.params)
     assert params.bank == 5000
     status, _ = run_checked("status", "--data", ben)
-    assert "rules   craps, bank 5,000, buy-in 10,000, odds=2.5x, closed=fire, field=5-50" in status
+    assert (
+        "rules   craps, bank 5,000, buy-in 10,000, odds=2.5x, closed=replay, field=5-50" in status
+    )
 
     output, _ = run_checked("play", "--data", anna, stdin_text="sit\npass 10\nfield 51\nready\n\n")
     assert "you bet pass 10" in output

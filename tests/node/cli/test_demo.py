@@ -16,6 +16,7 @@ import pytest
 from node.game.craps.dice import NAMES, WEIGHTS, outcome_of
 from node.system import PYTHON_COMMAND
 from node.views.fairness import FairnessMeter
+from tests.cases import long_cases
 from tests.node.processes import (
     ROOT,
     TIMEOUT_SECONDS,
@@ -30,6 +31,7 @@ from tests.node.processes import (
 
 pytestmark = pytest.mark.process
 
+ROLLS = 8
 ROLL = re.compile(r"^ +(\d+)  \d \d  = ", re.MULTILINE)
 # A signal that a process cannot handle, and the exit code that results.
 if sys.platform == "win32":
@@ -70,15 +72,15 @@ def first_word(process: Process) -> str:
 
 @pytest.fixture(scope="module")
 def report() -> dict[str, Any]:
-    output, _ = run_checked("demo", "--rolls", 20, "--json")
+    output, _ = run_checked("demo", "--rolls", ROLLS, "--json")
     (line,) = output.splitlines()
     parsed: dict[str, Any] = json.loads(line)
     return parsed
 
 
-def test_four_nodes_have_the_same_state_root_after_twenty_rolls(report: dict[str, Any]) -> None:
+def test_four_nodes_have_the_same_state_root_after_the_last_roll(report: dict[str, Any]) -> None:
     assert report["agree"] is True
-    assert len(report["rolls"]) >= 20
+    assert len(report["rolls"]) >= ROLLS
     assert len(report["state_roots"]) == len(report["heights"]) == 4
     assert len(set(report["state_roots"].values())) == 1
     assert min(report["heights"].values()) == report["height"]
@@ -105,7 +107,7 @@ def test_demo_rolls_raise_no_fairness_alarm(report: dict[str, Any]) -> None:
         first, second = roll["dice"]
         meter.add(outcome_of(first, second))
     fairness = meter.report()
-    assert fairness.rolls >= 20
+    assert fairness.rolls >= ROLLS
     assert not fairness.alarm
     assert fairness.peak_log10 < 3
 
@@ -114,7 +116,7 @@ def test_latencies_are_reported(report: dict[str, Any]) -> None:
     assert 0 < report["p50_ms"] <= report["p99_ms"] < 1000 * report["seconds"]
 
 
-@pytest.mark.parametrize(("nodes", "rolls"), [(1, 20), (3, 5)])
+@pytest.mark.parametrize(("nodes", "rolls"), [(1, 20), *long_cases((3, 5))])
 def test_demo_with_one_or_three_nodes_agrees_and_prints_every_roll(nodes: int, rolls: int) -> None:
     output, _ = run_checked("demo", "--nodes", nodes, "--rolls", rolls)
     assert f"{nodes} nodes agree at block" in output
@@ -182,9 +184,10 @@ def test_no_node_outlives_the_demo_when_it_is_killed_by_a_signal(
 
 def test_demo_fails_and_names_a_node_that_was_killed(tmp_path: Path) -> None:
     keep_dir = tmp_path / "kept"
-    demo = start("demo", "--rolls", 8, "--keep", keep_dir, stdin=subprocess.DEVNULL)
-    assert first_word(demo) == "1"  # the remaining rolls leave enough time to kill a node
+    demo = start("demo", "--rolls", 5, "--keep", keep_dir, stdin=subprocess.DEVNULL)
+    wait_until(lambda: is_node_running(keep_dir / "ben"))
     pid, _ = require_node_process(keep_dir / "ben")
+    assert first_word(demo) == "1"  # the remaining rolls leave enough time to kill a node
     psutil.Process(pid).kill()
     code, _, errors = finish(demo)
     assert code == 1

@@ -324,7 +324,8 @@ def test_new_players_start_a_game_and_later_its_next_game(
         wait_until(lambda: is_node_running(anna.root) and is_node_running(ben.root))
         return host, joiner, invite
 
-    host, joiner, first_invite = play("--nickname", "anna", "--rule", "odds=2.5x")
+    # Each node checks the house edges of changed rules, and these bets take most of that time.
+    host, joiner, first_invite = play("--nickname", "anna", "--rule", "closed=replay,all,fire")
     first = current_table(anna)
     assert (first.descriptor.name, read_config(ben).nickname) == ("anna's table", "ben")
     output, _ = run_checked("play", "--data", ben.root, stdin_text="sit\npass 700\nquit\n")

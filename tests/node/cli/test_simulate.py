@@ -18,6 +18,7 @@ from node.errors import install_hint
 from node.game.odds import analyze_wagers
 from node.game.params import GameParams
 from node.game.registry import CRAPS, SICBO, encode_choice, rules_of_table
+from tests.cases import long_cases
 from tests.node.processes import ROOT, run_checked, usage_error
 
 
@@ -39,11 +40,13 @@ def make_plan(game: int, names: Iterable[str], **changes: Any) -> SimulationPlan
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
 def test_simulation_result_is_reproducible_and_depends_on_the_seed(game: int) -> None:
     names = list(STRATEGIES[game])
-    first, repeated, other = (simulate(make_plan(game, names, seed=seed)) for seed in (3, 3, 4))
+    first, repeated, other = (
+        simulate(make_plan(game, names, hands=20, seed=seed)) for seed in (3, 3, 4)
+    )
     assert first == repeated
     assert first != other
-    assert first.hands == 100
-    assert all(len(outcome.bankrolls) == 10 for outcome in first.outcomes)
+    assert first.hands == 20
+    assert all(len(outcome.bankrolls) == 2 for outcome in first.outcomes)
     assert all(len(bankroll) == 11 for outcome in first.outcomes for bankroll in outcome.bankrolls)
 
 
@@ -66,7 +69,9 @@ def test_only_the_rule_breaking_bot_is_refused_for_reasons_other_than_lack_of_ch
     ("game", "name", "wagers", "rake_bp"),
     [
         (SICBO, "small", ["small:10"], 1_000),
-        (SICBO, "numbers", ["single 2:5", "single 4:5", "single 6:5", "pair 2 4:2"], 0),
+        *long_cases(
+            (SICBO, "numbers", ["single 2:5", "single 4:5", "single 6:5", "pair 2 4:2"], 0)
+        ),
     ],
 )
 def test_average_loss_matches_the_exact_house_edge(

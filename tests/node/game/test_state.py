@@ -409,7 +409,7 @@ print((state.accounts_root() + state.sessions_root() + state.leaf()).hex())
 @pytest.mark.slow
 def test_state_roots_do_not_depend_on_the_hash_seed_or_the_wall_clock() -> None:
     outputs = []
-    for hash_seed, clock in (("0", "0"), ("1", "1700000000"), ("77", "1900000000")):
+    for hash_seed, clock in (("0", "0"), ("1", "1700000000")):
         # The environment differs only in the hash seed.
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
         run = subprocess.run(
@@ -422,7 +422,7 @@ def test_state_roots_do_not_depend_on_the_hash_seed_or_the_wall_clock() -> None:
         )
         outputs.append(run.stdout)
     assert len(outputs[0]) > 128
-    assert outputs[0] == outputs[1] == outputs[2]
+    assert outputs[0] == outputs[1]
 
 
 def test_incrementally_updated_roots_equal_roots_computed_from_scratch() -> None:

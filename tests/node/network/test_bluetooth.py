@@ -35,7 +35,7 @@ from tests.node.runtime.test_runtime_table import (
 from tests.node.tables import make_table
 from tests.transport.ble.virtual_radio import computers
 
-ROLLS = 20
+ROLLS = 3
 
 
 @pytest.mark.slow

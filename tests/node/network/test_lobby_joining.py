@@ -273,7 +273,12 @@ async def test_joiner_gives_up_after_ten_seconds_if_host_sends_only_keepalives()
 
 
 @pytest.mark.slow
-async def test_joiner_detects_a_silent_host_and_redials_for_ten_minutes() -> None:
+async def test_joiner_detects_a_silent_host_and_redials_for_ten_minutes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # Each jump of the virtual clock takes real time, so dial less often.
+    monkeypatch.setattr("node.network.join.LOBBY_REDIAL_SECONDS", 10)
+
     async def script(_host: ScriptedHost, link: Link, request: Join) -> None:
         await link.send([frame(LobbyFrameType.ROOM, RoomMessage(2, (request.member.nickname,)))])
         await trio.sleep_forever()

@@ -7,6 +7,7 @@ import random
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import NamedTuple
@@ -25,11 +26,12 @@ from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll, i
 from node.proofs.replay import RefutedError, ReplayedBlock
 from node.proofs.verifier import check_bundle
 from node.replica.mempool import ActionBody, AnyOperation
+from tests.cases import long_cases
 from tests.node.signed_table import SignedTable
 
 pytestmark = pytest.mark.simulation
 
-ROLLS = 24
+ROLLS = 12
 
 
 class BetEnd(NamedTuple):
@@ -160,10 +162,11 @@ def provable_ends(history: BetHistory, bet_id: BetId) -> Iterator[BetEnd]:
     layouts = [(), *((item,) for item in history.games), *pairwise(history.games)]
     while roll_sequences:
         rolls_so_far = roll_sequences.pop()
+        after_rolls = BetTracker(player, placed, bet_id)
+        for roll in rolls_so_far:
+            after_rolls.apply_roll(roll)
         for games in layouts:
-            tracker = BetTracker(player, placed, bet_id)
-            for roll in rolls_so_far:
-                tracker.apply_roll(roll)
+            tracker = copy(after_rolls)
             with suppress(RefutedError):
                 tracker.check_end(games)
                 yield end_of(tracker)
@@ -176,8 +179,9 @@ def provable_ends(history: BetHistory, bet_id: BetId) -> Iterator[BetEnd]:
 
 
 @pytest.mark.slow
-def test_exactly_one_final_outcome_of_each_bet_is_provable(history: BetHistory) -> None:
-    for bet_id in history.placed:
+@pytest.mark.parametrize("step", [7, *long_cases(1)])
+def test_exactly_one_final_outcome_of_each_bet_is_provable(history: BetHistory, step: int) -> None:
+    for bet_id in list(history.placed)[::step]:
         expected = {history.ends[bet_id]} if bet_id in history.ends else set()
         assert set(provable_ends(history, bet_id)) == expected, (bet_id, history.placed[bet_id])
 

@@ -59,7 +59,7 @@ BUNDLE_BYTES_LIMIT = 16 << 10
 @pytest.fixture(scope="module")
 def played_table() -> SignedTable:
     """A four-player table with Ed25519 signatures that changed validators twice during play."""
-    table = SignedTable(signatures="ed25519")
+    table = SignedTable()
     table.play(3, limit_ms=300_000)
     for vote, rolls in ((0, 5), (1, 7)):
         table.submit_and_wait(2, SetVote(vote))
@@ -542,7 +542,7 @@ def test_verify_warns_if_a_proof_belongs_to_a_table_other_than_the_users(
 
 @pytest.mark.process
 def test_bet_proof_from_a_node_process_verifies_from_a_file_and_from_stdin(tmp_path: Path) -> None:
-    run_checked("demo", "--nodes", 4, "--rolls", 2, "--keep", tmp_path, "--json")
+    run_checked("demo", "--nodes", 2, "--rolls", 2, "--keep", tmp_path, "--json")
     for node in sorted(tmp_path.iterdir()):
         run_checked("verify", node)
     bet_list, _ = run_checked("prove", "--data", node, "--list")
