@@ -285,6 +285,15 @@ REASONS: Mapping[str, str] = {
     "node/game/state.py GameState._tick: due_ms is not None and due_ms > self.time_ms": (
         "an optimization: each timer repeats this check"
     ),
+    "node/group/next_game.py NextGameAgreement.receive: len(frame) > FRAME_BYTES_MAX": (
+        "it avoids decoding a large frame; every field of a message also has a size limit"
+    ),
+    "node/network/result_exchange.py ResultSession.receive: len(frame) > CHUNK_BYTES + 16": (
+        "it avoids decoding a large frame; every field of a message also has a size limit"
+    ),
+    "transport/broker/mqtt.py _MqttSession._send: not self._error": (
+        "an optimization: the queue of a failed session is bounded like any other"
+    ),
 }
 """Checks whose mutants no test kills, each with the reason. These mutants are not run."""
 

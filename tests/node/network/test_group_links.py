@@ -88,3 +88,10 @@ async def test_flood_of_frames_is_read_at_the_limited_rate() -> None:
         await trio.sleep(1)
         assert 0 < listener.received <= FRAMES_PER_SECOND + 1
         nursery.cancel_scope.cancel()
+
+
+async def test_nobody_is_known_without_a_handler_and_nobody_waits_for_a_missing_link() -> None:
+    assert not GroupLinks().knows(b"member")
+    assert not await GroupLinks().wait_closed(b"member")
+    async with trio.open_nursery() as nursery:
+        assert not Listener(nursery).links.knows(b"")

@@ -24,6 +24,7 @@ def make_action(seq: int, operation: Operation) -> Action:
 async def test_action_finalized_through_another_node_returns_its_receipts_here_too() -> None:
     """A different action with a sequence number that is already used is refused."""
     guest_actions, action = GuestActions(lambda: None), make_action(7, Sit(0))
+    assert (await guest_actions.relay(action, final_seq=7))[0] == 0  # No result is cached yet.
     guest_actions.on_block_executed(
         BlockResult(12, 0, ((GUEST, 7, (DONE,)),), (), ()), [action.envelope]
     )

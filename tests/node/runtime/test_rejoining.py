@@ -9,6 +9,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from consensus.encoding import DecodeError
 from consensus.protocol.messages import FrameType
 from node.client.terminal import member_notices
 from node.errors import OperatorError
@@ -18,11 +19,26 @@ from node.group.summary import PlayerResult, Result, Status, Summary
 from node.network.invite import parse_invite
 from node.network.join import join_running_table
 from node.network.relay import RELAY_FRAME
-from node.network.table_offer import OFFER_FRAME, TableOffer, offer_frame, parse_offer
+from node.network.table_offer import (
+    OFFER_BYTES_MAX,
+    OFFER_FRAME,
+    TableOffer,
+    offer_frame,
+    parse_offer,
+)
 from node.replica.genesis import RULES_VERSION, Join, build_descriptor
-from node.replica.membership import Admit, Membership, SetLocked, genesis_members, new_member
+from node.replica.membership import (
+    Admit,
+    EndGame,
+    Membership,
+    SetLocked,
+    genesis_members,
+    new_member,
+)
 from node.runtime.control import Control, NextGame
+from node.runtime.next_game import NextGameService
 from node.runtime.readmission import known_entry, returning_stack
+from node.runtime.rejoining import Rejoining
 from node.runtime.reporting import diagnose, table_view
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.startup import serve_node, store_new_table
@@ -48,6 +64,7 @@ KEYS = dict(
 OTHER_CHAIN = bytes([7]) * 32
 BUY_IN = GameParams().buy_in
 OFFER = "Anna and Ben continued without you. Type `continue` to rejoin with your stack of 8,400."
+TABLE_OFFER = TableOffer(("Anna",), "", 8_400, 1, (f"{HOST}:1",))
 
 
 def identity(name: str) -> bytes:
@@ -161,7 +178,7 @@ async def next_offer(link: Link) -> TableOffer | None:
                 return parse_offer(frame)
 
 
-async def submit_ok(runtime: ProtocolRuntime, operation: Admit | SetLocked) -> None:
+async def submit_ok(runtime: ProtocolRuntime, operation: Admit | EndGame | SetLocked) -> None:
     (result,) = await runtime.submit([operation])
     assert not result.receipt.code
 
@@ -264,7 +281,7 @@ async def test_strangers_guests_and_players_removed_earlier_get_nothing(tmp_path
     "frame",
     [
         bytes((FrameType.PEER_ADDRS, 0)),
-        bytes((RELAY_FRAME, 0)),
+        bytes((RELAY_FRAME,)),
         offer_frame(TableOffer(("\x1b[2J",), "", 1, 1, (f"{HOST}:1",))),
     ],
     ids=["table frame", "relay frame", "offer with an invalid name"],
@@ -377,3 +394,115 @@ async def test_member_found_at_a_new_address_makes_an_offer_there(tmp_path: Path
         await wait_for(carla, lambda view: view.offer_text)
         await carla.accept_offer()
         assert carla.next_table == table
+
+
+def rejoining_of(runtime: ProtocolRuntime) -> Rejoining:
+    assert isinstance(runtime.rejoining, Rejoining)
+    return runtime.rejoining
+
+
+@pytest.mark.slow
+async def test_newcomer_that_has_not_caught_up_can_neither_offer_nor_continue_the_table(
+    tmp_path: Path,
+) -> None:
+    async with running_group(tmp_path) as group:
+        table = group.table("Anna")
+        anna = await group.start("Anna", table)
+        carla = await group.start("Carla", group.table("Carla", "Anna"))
+        await wait_for(carla, lambda view: view.offer_text)
+        await carla.accept_offer()
+        anna.stop()
+        for stopped in group.stopped.values():
+            await stopped.wait()
+        newcomer = await group.start("Carla", table)
+        assert not rejoining_of(newcomer).is_live
+        with pytest.raises(OperatorError, match="still catching up"):
+            await Control(newcomer).next_game(NextGame())
+
+
+@pytest.mark.slow
+async def test_table_is_not_live_for_a_removed_player_or_after_a_halt_or_the_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running_group(tmp_path) as group:
+        anna = await group.start("Anna", group.table("Anna"))
+        rejoining, membership = rejoining_of(anna), anna.replica.final.membership
+        assert rejoining.is_live
+        removed = (replace(membership.members[0], removed=1),)
+        for owner, name, value in ((anna, "halted", "a fork"), (membership, "members", removed)):
+            with monkeypatch.context() as patch:
+                patch.setattr(owner, name, value)
+                assert not rejoining_of(anna).is_live
+        await submit_ok(anna, EndGame())
+        await wait_for(anna, lambda view: view.ended)
+        assert not rejoining_of(anna).is_live
+
+
+@pytest.mark.slow
+async def test_players_who_lack_a_quorum_together_still_see_an_offer(tmp_path: Path) -> None:
+    async with running_group(tmp_path) as group:
+        table = group.table("Carla", "Ben", "Anna")
+        await group.start("Ben", table)
+        carla = await group.start("Carla", table)
+        await wait_for(carla, lambda _: any(peer.channel for peer in carla.mesh.other_peers))
+        rejoining_of(carla).receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
+        assert carla.offers == (TABLE_OFFER,)
+
+
+async def test_player_alone_sees_an_offer_and_joins_only_after_asking_to_continue(
+    tmp_path: Path,
+) -> None:
+    async with running_group(tmp_path) as group:
+        carla = await group.start("Carla", group.table("Carla"))
+        rejoining, service = rejoining_of(carla), carla.mesh.next_game
+        assert isinstance(service, NextGameService)
+        with pytest.raises(OperatorError, match="no longer available"):
+            await rejoining.accept()
+        rejoining.receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
+        assert carla.offers == (TABLE_OFFER,)
+        with pytest.raises(OperatorError, match="that offer has changed"):
+            await service.continue_game("an offer that nobody made")
+        await service.new_game((), keeps_stacks=False)
+        assert not service._is_joining
+        assert service._view.terms == "fresh stacks, the same rules"
+        await service.continue_game("")
+        assert service._is_joining
+        service._agreement.withdraw()
+        assert not service._is_joining
+
+
+async def test_only_one_request_to_rejoin_runs_and_it_fails_if_nobody_answers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.runtime.rejoining.JOIN_SECONDS", 0)
+    async with running_group(tmp_path) as group:
+        rejoining = rejoining_of(await group.start("Carla", group.table("Carla")))
+        rejoining.receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
+        errors: list[str] = []
+
+        async def accept() -> None:
+            with pytest.raises(OperatorError) as error:
+                await rejoining.accept()
+            errors.append(str(error.value))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(accept)
+            nursery.start_soon(accept)
+        assert "already asking" in errors[0]
+        assert "has not let you in" in errors[1]
+
+
+@pytest.mark.slow
+async def test_admission_is_not_stored_if_the_node_has_moved_meanwhile(tmp_path: Path) -> None:
+    async with running_group(tmp_path) as group:
+        await group.start("Anna", group.table("Anna"))
+        carla = await group.start("Carla", group.table("Carla", "Anna"))
+        await wait_for(carla, lambda view: view.offer_text)
+        carla.next_table = group.table("Carla")
+        with pytest.raises(OperatorError, match="moved to another game"):
+            await rejoining_of(carla).accept()
+
+
+def test_oversized_offer_is_refused_before_it_is_decoded() -> None:
+    with pytest.raises(DecodeError, match=f"the limit is {OFFER_BYTES_MAX}"):
+        parse_offer(offer_frame(TABLE_OFFER) + bytes(OFFER_BYTES_MAX))
