@@ -294,6 +294,18 @@ REASONS: Mapping[str, str] = {
     "transport/broker/mqtt.py _MqttSession._send: not self._error": (
         "an optimization: the queue of a failed session is bounded like any other"
     ),
+    "transport/broker/rendezvous.py Rendezvous._handle_payload: broker.accept_echo(payload)": (
+        "an optimization: a node's own publish has no segment for that node"
+    ),
+    "node/cli/guest_gateway.py Gateway._proven_key: signature": (
+        "an optimization: an empty signature also fails verification"
+    ),
+    "node/runtime/guest_admission.py GuestAdmission.receive: is_new": (
+        "an optimization: it avoids redrawing the owner's unchanged list of requests"
+    ),
+    "node/runtime/guest_admission.py GuestAdmission._refusal: me is None": (
+        "it narrows the type; the next operand also refuses a node without a slot"
+    ),
 }
 """Checks whose mutants no test kills, each with the reason. These mutants are not run."""
 

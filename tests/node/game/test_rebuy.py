@@ -90,3 +90,10 @@ def test_state_whose_buy_ins_do_not_match_the_minted_chips_is_rejected() -> None
     state.accounts[0].bought_in += 1
     with pytest.raises(DecodeError, match="buy-ins do not add up"):
         GameState.from_leaves(state.params, state.leaves(), GAMES)
+
+
+def test_state_with_a_chip_that_nobody_bought_is_rejected() -> None:
+    state = table(5, 6).state
+    state.accounts[0].chips += 1
+    with pytest.raises(DecodeError, match="chips do not add up"):
+        GameState.from_leaves(state.params, state.leaves(), GAMES)

@@ -15,6 +15,7 @@ from node.game.operations import (
     Working,
 )
 from node.game.receipts import ReceiptCode
+from node.game.session import GuardContext, guard_window_over
 from tests.node.game.tables import SHORT_TIMERS, GameHarness
 from tests.node.game.tiny import FIELD, OFF, RIDE, STAY
 
@@ -134,3 +135,21 @@ def test_dice_cannot_be_passed_to_a_player_who_sits_out() -> None:
     assert game.expect_refusal(0, PassDice(0)).code == ReceiptCode.NO_OTHER_SHOOTER
     game.expect_ok((1, Ready(0)))
     assert game.state.shooter(0) == 1, "player 1 is back and is next in turn"
+
+
+def test_automatic_roll_is_refused_until_the_betting_window_is_over(mid_hand: GameHarness) -> None:
+    session = mid_hand.session()
+    over_ms = session.window_over_ms(SHORT_TIMERS)
+    assert over_ms is not None
+    early, due = (GuardContext(session, 0, ms, True, SHORT_TIMERS) for ms in (over_ms - 1, over_ms))
+    assert guard_window_over(early) is not None
+    assert guard_window_over(due) is None
+
+
+def test_player_who_left_cannot_shoot_and_an_empty_seat_does_nothing(mid_hand: GameHarness) -> None:
+    assert mid_hand.session().can_shoot(1)
+    mid_hand.expect_ok((1, Leave(0)))
+    assert not mid_hand.session().can_shoot(1)
+    game = GameHarness().open_session(0, 1)
+    game.expect_ok((0, Leave(0)))
+    assert (game.session().can_shoot(0), game.session().sits_out(0)) == (False, False)

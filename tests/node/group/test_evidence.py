@@ -26,6 +26,7 @@ from node.group.evidence import (
     WORK_MAX,
     ProvedState,
     ResultEvidence,
+    _settles,
     merge_result,
     read_evidence,
     result_of,
@@ -229,6 +230,13 @@ def test_false_shares_and_settlements_are_dropped(withheld: Withheld) -> None:
         replace(true, settle=encode(replace(settle, openings=settle.openings[::-1]))),
     ):
         assert merged(present, with_evidence(withheld.stalled[0], shares=(false,))) == present
+
+
+def test_settlement_counts_only_for_the_roll_that_it_settles(withheld: Withheld) -> None:
+    proved = read_evidence(merged(*withheld.stalled).evidence, verify)
+    (roll,), (shares,) = proved.pending_rolls(), proved.evidence.shares
+    assert _settles(proved.state.beacon, roll, shares.settle)
+    assert not _settles(proved.state.beacon, replace(roll, roll=roll.roll + 1), shares.settle)
 
 
 def signed_reveal(withheld: Withheld, change: Callable[[RevealPayload], RevealPayload]) -> bytes:

@@ -122,6 +122,12 @@ def test_confirmation_of_a_later_block_overrides_the_rejection_of_an_earlier_one
     assert merge([replace(early, decision=Decision.REJECTED), late]) == [late]
 
 
+def test_unverified_summary_is_dropped_once_a_later_one_is_confirmed() -> None:
+    early, late = (held_result("x", height, 0, UNVERIFIED, "ab") for height in (1, 2))
+    late = replace(late, decision=Decision.CONFIRMED)
+    assert merge([early, late]) == [late]
+
+
 def test_only_an_own_settled_result_of_the_same_block_needs_no_rewrite(store: ResultStore) -> None:
     store.add(result_of("received", {"bob": 1}), VERIFIED, BOB)
     store.add(result_of("pending", {"me": -20}, on_hold=50), OWN)

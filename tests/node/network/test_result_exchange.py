@@ -10,8 +10,10 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock, wait_all_tasks_blocked, wait_all_threads_completed
 
+from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, digest, encode
 from consensus.protocol.effects import NOTHING_RECOVERED
+from node.group.evidence import verify_result
 from node.group.result_store import (
     FILE_BYTES_MAX,
     RESULT_BYTES_MIN,
@@ -156,6 +158,8 @@ async def test_forged_and_foreign_results_are_not_stored(tmp_path: Path, game: G
         await node.exchange.accept(PEER, chain_id, forged)
         assert node.store.best(chain_id) is None
     assert not node.store.held(summary.group)
+    unproven = replace(result, evidence=b"")
+    assert node.exchange._check(chain_id, encode(unproven), None) == verify_result(unproven, verify)
     await node.exchange.accept(PEER, chain_id, encode(result))
     assert node.store.verified(chain_id) == result
 
@@ -178,6 +182,25 @@ async def test_summary_of_another_rules_version_replaces_nothing_and_needs_confi
     assert held is not None
     assert (held.source, held.summary) == (Source.UNVERIFIED, other.summary)
     assert not observer.exchange.supplied()
+
+
+@pytest.mark.parametrize(
+    ("source", "newer", "is_wanted"), [(Source.OWN, 1, False), (Source.UNVERIFIED, 0, True)]
+)
+def test_offer_may_replace_an_unverified_result_but_not_an_own_one_of_other_rules(
+    tmp_path: Path, game: Game, source: Source, newer: int, *, is_wanted: bool
+) -> None:
+    node = Node(tmp_path, game, None)
+    summary = replace(game.earlier.summary, rules_version=RULES_VERSION + newer)
+    assert node.store.add(Result(summary, b""), source, PEER)
+    assert node.exchange.wants(ResultOffer(summary.chain_id, 0, bytes(32))) == is_wanted
+
+
+def test_result_is_not_checked_while_its_sender_has_to_wait(tmp_path: Path, game: Game) -> None:
+    exchange = Node(tmp_path, game, None).exchange
+    work, chain_id = exchange.work[PEER], game.table.chain_id
+    work.in_worker = WORK_BURST_SECONDS + 1
+    assert exchange._check_timed(work, chain_id, encode(game.earlier), None) is None
 
 
 @pytest.mark.parametrize("extra_bytes", [0, 1])

@@ -571,3 +571,11 @@ def test_member_cannot_keep_an_applicant_out_by_registering_its_keys() -> None:
     for keys in ((newcomer.consensus_key, key_of("own")), (key_of("own"), newcomer.dealing_key)):
         assert membership.apply(2, NextKeys(1, *keys), NOW_MS).code == ReceiptCode.KEYS_IN_USE
     assert membership.approve(1, newcomer, 2) == 3
+
+
+def test_removed_member_is_no_candidate_and_has_left_once_its_vote_is_not_needed() -> None:
+    membership = make_membership(4, followers=2)
+    for slot in (3, 4):
+        membership._replace(slot, replace(membership.members[slot], removed=1, wants_vote=1))
+    assert [membership.has_left(slot) for slot in (3, 4, 5)] == [False, True, False]
+    assert not membership._is_candidate(4)

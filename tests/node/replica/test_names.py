@@ -110,3 +110,8 @@ def test_every_combining_mark_that_python_knows_can_be_stacked_at_most_four_time
     for mark in map(chr, range(0x20000)):
         if unicodedata.category(mark) in {"Mn", "Me"}:
             assert validate_name("nickname", normalize_name("1" + mark * 5)), hex(ord(mark))
+
+
+@pytest.mark.parametrize(("name", "problem"), [("a" * 99, "99 characters"), ("u\u0308", "NFC")])
+def test_name_that_is_too_long_or_not_normalized_is_refused(name: str, problem: str) -> None:
+    assert problem in (validate_name("nickname", name) or "")

@@ -1,6 +1,6 @@
 """Admission of guests at real nodes: seats, strangers, and more requests than the chain holds."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -8,13 +8,15 @@ from pathlib import Path
 import pytest
 import trio
 import trio.testing
+from msgspec.structs import replace
 
 from node.client.commands import Message, Play, parse_line
 from node.client.play import AutoApprover
 from node.errors import OperatorError
 from node.game.operations import CreateSession, Sit
 from node.game.params import GameParams, JoinRule, encode_params
-from node.game.receipts import ReceiptCode
+from node.game.receipts import Receipt, ReceiptCode, describe
+from node.replica.effects import SubmissionResult
 from node.replica.genesis import NO_INVITE, Join
 from node.replica.membership import REQUESTS_PER_VALIDATOR, Admit, Remove, SetLocked
 from node.replica.mempool import sign_action
@@ -216,6 +218,48 @@ async def test_locked_table_and_a_request_that_is_not_a_guests_are_refused(tmp_p
         await anna.runtime.submit([SetLocked(1)])
         assert await ask(anna, 1) == "", "a member's repeated request is not a new one"
         assert "locked" in await ask(anna, 2, invited=False)
+
+
+async def test_request_under_another_name_does_not_make_the_waiting_one_invited(
+    tmp_path: Path,
+) -> None:
+    members = (anna,) = make_members(tmp_path, 1)
+    async with running(members):
+        await ask(anna, 0, "Gus", invited=False)
+        await ask(anna, 0, "Eve")
+        assert (waiting(anna), guests(anna)) == (["Gus"], [])
+
+
+@pytest.mark.slow
+async def test_repeated_request_is_approved_only_once(tmp_path: Path) -> None:
+    members = anna, _ = make_members(tmp_path, 2)
+    submitted = 0
+    async with running(members):
+        admission = anna.runtime.guest_admission
+        submit = admission._submit
+
+        async def count(operations: Sequence[Admit]) -> list[SubmissionResult]:
+            nonlocal submitted
+            submitted += 1
+            return await submit(operations)
+
+        admission._submit = count
+        async with trio.open_nursery() as phones:
+            for _ in range(2):
+                phones.start_soon(ask, anna, 0)
+        await ask(anna, 0)
+        assert submitted == 1
+
+
+async def test_node_that_may_not_approve_refuses_guests(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    members = (anna,) = make_members(tmp_path, 1)
+    async with running(members):
+        membership = anna.runtime.replica.final.membership
+        monkeypatch.setattr(membership, "members", (replace(membership.members[0], offence=1),))
+        refusal = await ask(anna, 0, invited=False)
+        assert refusal == describe(Receipt(ReceiptCode.NOT_A_VALIDATOR))
 
 
 async def test_guest_can_open_the_first_game_by_sitting_down_but_no_other(tmp_path: Path) -> None:

@@ -273,6 +273,7 @@ async def test_strangers_guests_and_players_removed_earlier_get_nothing(tmp_path
         anna.invite()  # With an open invite, anyone can complete a handshake.
         for name in ("Stranger", "Guest", "Troll"):
             assert await frames_until_closed(await group.dial(name, "Anna")) == []
+            assert not rejoining_of(anna).knows(identity(name))
         assert anna.mesh.group_links.opened == 0
 
 

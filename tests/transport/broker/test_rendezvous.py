@@ -522,7 +522,9 @@ async def test_streams_of_non_members_are_limited(
     links = [await other.dial(host) for other in others[:2]]
     with pytest.raises(LinkRefused):
         await others[2].dial(host)
+    monkeypatch.setattr(limits, "NON_MEMBER_STREAMS_MAX", 1)  # As if a member had been removed.
     await member.dial(host)
+    monkeypatch.setattr(limits, "NON_MEMBER_STREAMS_MAX", 2)
     await links[0].aclose()
     await others[2].dial(host)
 

@@ -72,6 +72,10 @@ def test_address_with_an_inconsistent_length_is_ignored(attributes: str) -> None
     assert parse_mapped_address(response(RFC_5769_TRANSACTION, bytes.fromhex(attributes))) is None
 
 
+def test_datagram_that_is_shorter_than_a_header_is_ignored() -> None:
+    assert parse_mapped_address(response(RFC_5769_TRANSACTION, b"")[:16]) is None
+
+
 def test_request_is_not_taken_for_a_response() -> None:
     assert stun.response_transaction(stun.binding_request(RFC_5769_TRANSACTION)) == b""
 
