@@ -306,6 +306,9 @@ REASONS: Mapping[str, str] = {
     "node/runtime/guest_admission.py GuestAdmission._refusal: me is None": (
         "it narrows the type; the next operand also refuses a node without a slot"
     ),
+    "node/replica/execution.py Execution.has_work: bool(items)": (
+        "an optimization: the next operand is also false for no items"
+    ),
 }
 """Checks whose mutants no test kills, each with the reason. These mutants are not run."""
 

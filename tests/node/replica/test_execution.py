@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import Domain, SigningKey, sign_envelope, verify
 from consensus.encoding import digest, encode
-from consensus.evidence import build_evidence
+from consensus.evidence import ITEM_EVIDENCE, build_evidence
 from consensus.protocol.messages import (
     BODY_BYTES_MAX,
     BlockFlag,
@@ -19,7 +19,7 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from consensus.simplex.engine import genesis
-from node.game.operations import CreateSession, Fund, PlaceBet, Ready, Rebuy, SetPaused, Sit
+from node.game.operations import CreateSession, Fund, PlaceBet, Ready, Rebuy, Roll, SetPaused, Sit
 from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, BankMode, GameParams, JoinRule
 from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.game.receipts import ReceiptCode
@@ -27,7 +27,15 @@ from node.game.session import Phase
 from node.replica import mempool
 from node.replica.execution import MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX, Execution, _Transition
 from node.replica.genesis import NO_INVITE, Join, MemberKeys
-from node.replica.membership import Admit, EndGame, Membership, Remove, SetVote, new_member
+from node.replica.membership import (
+    EPOCH_MS_MIN,
+    Admit,
+    EndGame,
+    Membership,
+    Remove,
+    SetVote,
+    new_member,
+)
 from node.replica.mempool import (
     OPERATIONS_PER_ACTION_MAX,
     OPERATIONS_PER_BLOCK_MAX,
@@ -429,3 +437,37 @@ def test_restored_seat_waits_for_a_closed_roll_and_keeps_the_number_of_rebuys() 
     session.phase = Phase.BETTING
     assert validator.apply(0, Admit(new, 0, (1,))) == ReceiptCode.DONE
     assert validator.apply(2, Rebuy(), new_key) == ReceiptCode.NO_REBUYS_LEFT
+
+
+def test_guest_cannot_create_a_game_or_be_restored_at_a_full_table(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    validator = ExecutionHarness(1)
+    (old_key, old), (_, new) = signed_join(b"old"), signed_join(b"new")
+    assert validator.apply(0, Admit(old, 777)) == ReceiptCode.DONE
+    assert validator.apply(1, CreateSession(1), old_key) == ReceiptCode.GUEST
+    monkeypatch.setattr("node.game.shared_state.PLAYERS_MAX", 2)
+    assert validator.apply(0, Admit(new, 0, (1,))) == ReceiptCode.TABLE_FULL
+
+
+def test_roll_during_a_change_of_validators_is_refused_with_that_reason() -> None:
+    validator = ExecutionHarness(4, params=GameParams(betting_min_ms=0))
+    validator.execute(*validator.build(bet(0, 1)))
+    assert validator.apply(0, Roll(0)) == ReceiptCode.NO_DICE
+    action = sign_action(KEYS[0], CHAIN, 0, 3, (SetVote(0), Roll(0)))
+    assert validator.execute(*validator.build(action, time_ms=EPOCH_MS_MIN)) is None
+    ((_, _, (_, receipt)),) = validator.execution.final.result.actions
+    assert receipt.code == ReceiptCode.VALIDATORS_CHANGING
+
+
+def test_evidence_alone_is_no_work_and_an_ended_table_has_none() -> None:
+    validator = ExecutionHarness(1, (encode((ITEM_EVIDENCE,)),))
+    assert not validator.execution.has_work(validator.tip)
+    validator = ExecutionHarness(1, (b"another item",))
+    assert validator.execution.has_work(validator.tip)
+    execution = validator.execution
+    validator.pool.add(bet(0, 1))
+    assert execution.has_actions(execution.final)
+    execution.final.membership.has_ended = True
+    assert not execution.has_actions(execution.final)
+    assert not execution.has_work(validator.tip)
