@@ -75,8 +75,14 @@ MEMBER_TIMEOUT_SECONDS = 60.0
 CLOSE_TIMEOUT_SECONDS = 1
 REPORT_TIMEOUT_SECONDS = 3
 """How long a joiner with other rules tries to tell the inviter, before it shows its own error."""
+READ_AHEAD_BATCHES = 4
+"""Batches of frames that can wait while the joiner checks the rules. An honest host sends one for
+each change of the lobby.
+"""
 
 T = TypeVar("T")
+Receiver: TypeAlias = Callable[[], Awaitable[list[bytes]]]
+"""Returns the next frames of a link, or raises `LinkClosed`."""
 MessageHandler: TypeAlias = Callable[[Link, int, bytes], Awaitable[T | None]]
 """Handles one message, given its frame type and body. Returns the result once it is complete."""
 
@@ -310,10 +316,11 @@ async def _run_exchange(
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.keep_alive)
+            receive = _read_ahead(link, nursery)
             try:
                 await link.send([lobby_frame(LobbyFrameType.JOIN, envelope)])
-                outcome = await _receive_result(link, role, handle)
-                await _confirm_saved(link, save_and_confirm(outcome))
+                outcome = await _receive_result(link, receive, role, handle)
+                await _confirm_saved(link, receive, save_and_confirm(outcome))
             except DecodeError as error:
                 outcome = OperatorError(f"the {role} sent a malformed message: {error}")
             except (OperatorError, LinkClosed) as error:
@@ -324,7 +331,32 @@ async def _run_exchange(
     return outcome
 
 
-async def _receive_result(link: Link, role: str, handle: MessageHandler[T]) -> T:
+def _read_ahead(link: Link, nursery: trio.Nursery) -> Receiver:
+    """Read `link` in a task of `nursery`, and return the replacement for `link.receive`.
+
+    A link notices keepalives only while it is read. A slow computer that stopped reading to check
+    the rules would reach the idle timeout, and cancel the start of the table each time.
+    """
+    sender, batches = trio.open_memory_channel[list[bytes] | LinkClosed](READ_AHEAD_BATCHES)
+
+    async def read() -> None:
+        try:
+            while True:
+                await sender.send(await link.receive())
+        except LinkClosed as error:
+            while True:  # Every further call of `receive` fails too.
+                await sender.send(error)
+
+    async def receive() -> list[bytes]:
+        if isinstance(batch := await batches.receive(), LinkClosed):
+            raise batch
+        return batch
+
+    nursery.start_soon(read)
+    return receive
+
+
+async def _receive_result(link: Link, receive: Receiver, role: str, handle: MessageHandler[T]) -> T:
     """Pass messages to `handle` until it returns a result.
 
     Raises:
@@ -332,7 +364,7 @@ async def _receive_result(link: Link, role: str, handle: MessageHandler[T]) -> T
         DecodeError: A message is malformed.
     """
     with trio.move_on_after(JOIN_TIMEOUT_SECONDS) as timeout:
-        frames = await link.receive()
+        frames = await receive()
     if timeout.cancelled_caught:
         raise OperatorError(f"the {role} did not respond to the join request")
     while True:
@@ -346,10 +378,10 @@ async def _receive_result(link: Link, role: str, handle: MessageHandler[T]) -> T
                 raise OperatorError(f"the {role} refused: {printable}")
             if (result := await handle(link, frame_type, body)) is not None:
                 return result
-        frames = await link.receive()
+        frames = await receive()
 
 
-async def _confirm_saved(link: Link, saved: Saved) -> None:
+async def _confirm_saved(link: Link, receive: Receiver, saved: Saved) -> None:
     """Confirm that the table is saved, then wait briefly for the remote side to disconnect.
 
     Closing a socket that has unread data could discard the confirmation.
@@ -357,7 +389,7 @@ async def _confirm_saved(link: Link, saved: Saved) -> None:
     with trio.move_on_after(CLOSE_TIMEOUT_SECONDS), contextlib.suppress(LinkClosed):
         await link.send([lobby_frame(LobbyFrameType.SAVED, saved)])
         while True:
-            await link.receive()
+            await receive()
 
 
 @dataclass
@@ -395,7 +427,8 @@ class _LobbyClient:
                 self.on_descriptor(descriptor)
                 self.descriptor = descriptor
                 accept = sign_accept(self.keys, descriptor)
-                await link.send([lobby_frame(LobbyFrameType.ACCEPT, accept)])
+                with suppress(LinkClosed):  # The table may have arrived before the link closed.
+                    await link.send([lobby_frame(LobbyFrameType.ACCEPT, accept)])
             case LobbyFrameType.TABLE:
                 return _check_table(decode_as(body, TableMessage), self.descriptor)
             case _:

@@ -79,6 +79,15 @@ async def join_with_keys(harness: Lobby, keys: Keys, nickname: str) -> None:
     )
 
 
+async def test_joiner_may_take_longer_than_the_idle_timeout_to_check_the_rules() -> None:
+    def validate_slowly(_params: bytes) -> None:
+        trio.from_thread.run(trio.sleep, 1.5 * IDLE_TIMEOUT_SECONDS)
+
+    async with lobby(2) as harness:
+        await harness.join_as(1, validate_params=validate_slowly)
+    assert len(harness.tables) == 2
+
+
 async def test_joiner_that_leaves_before_the_start_frees_its_seat() -> None:
     async with lobby(3) as harness, trio.open_nursery() as nursery:
         with trio.move_on_after(5):
