@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import cache
 from itertools import pairwise
 
 import pytest
@@ -108,14 +109,17 @@ def test_each_strategy_playing_alone_is_never_refused(game: int, strategy_name: 
     assert play_bots(game, [strategy_name], ROLLS).refusals == []
 
 
+@cache
+def play_all_strategies(game: int) -> InstantTable:
+    """Return a game of one bot per strategy, in the order of `STRATEGIES`. Tests only read it."""
+    return play_bots(game, list(STRATEGIES[game]), ROLLS)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
-def test_all_strategies_playing_together_are_never_refused(game: int) -> None:
-    strategy_names = [
-        strategy_name for strategy_name in STRATEGIES[game] if strategy_name != "illegal"
-    ]
-    played = play_bots(game, strategy_names, ROLLS)
-    assert played.refusals == []
+def test_all_legal_strategies_playing_together_are_never_refused(game: int) -> None:
+    played, names = play_all_strategies(game), list(STRATEGIES[game])
+    assert [refusal for refusal in played.refusals if names[refusal[0]] != "illegal"] == []
     # More than one bot has been the shooter.
     assert len({roll.shooter for roll in played.rolls}) > 1
 
@@ -123,9 +127,7 @@ def test_all_strategies_playing_together_are_never_refused(game: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
 def test_invalid_operations_of_the_rule_breaking_bot_are_all_refused(game: int) -> None:
-    strategy_names = list(STRATEGIES[game])
-    illegal_bot = strategy_names.index("illegal")
-    played = play_bots(game, strategy_names, ROLLS)
+    played, illegal_bot = play_all_strategies(game), list(STRATEGIES[game]).index("illegal")
     attempted = [
         move
         for me, move in [*played.accepted, *(r[:2] for r in played.refusals)]
@@ -136,7 +138,6 @@ def test_invalid_operations_of_the_rule_breaking_bot_are_all_refused(game: int) 
     assert all(move in allowed for move in accepted_moves)
     refused = {message for me, _, message in played.refusals if me == illegal_bot}
     assert len(refused) > 20
-    assert {me for me, *_ in played.refusals} == {illegal_bot}
 
 
 @pytest.mark.slow
@@ -150,22 +151,13 @@ def test_random_strategy_makes_most_kinds_of_bet(game: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
 def test_no_two_strategies_make_the_same_set_of_bets(game: int) -> None:
-    strategy_names = [
-        strategy_name
-        for strategy_name in STRATEGIES[game]
-        if strategy_name not in {"illegal", "martingale"}
+    rows = [row for roll in play_all_strategies(game).rolls for row in roll.bets]
+    bet_sets = [
+        frozenset((row.kind, row.number) for row in rows if row.player == player)
+        for player, name in enumerate(STRATEGIES[game])
+        if name not in {"illegal", "martingale"}
     ]
-    played = play_bots(game, strategy_names, ROLLS)
-    bets_by_player = {
-        player: {
-            (row.kind, row.number)
-            for roll in played.rolls
-            for row in roll.bets
-            if row.player == player
-        }
-        for player in range(len(strategy_names))
-    }
-    assert len({frozenset(kinds) for kinds in bets_by_player.values()}) == len(strategy_names)
+    assert len(set(bet_sets)) == len(bet_sets)
 
 
 @pytest.mark.slow
