@@ -9,8 +9,9 @@ PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
 
-test: check $(VENV)/.browser $(VENV)/.router $(VENV)/.servers
-	$(BIN)/python -m pytest -q -n auto --dist worksteal
+# A worker runs a whole module, so its fixtures are set up once. tests/conftest.py orders the modules.
+test: check $(VENV)/.browser $(VENV)/.headless $(VENV)/.router $(VENV)/.servers
+	$(BIN)/python -m pytest -q -n auto --dist loadfile --no-loadscope-reorder
 
 # Unit and simulation tests that are not marked slow. They are CPU-bound, so use one worker per core.
 test-fast: $(VENV)/.dev
@@ -20,12 +21,19 @@ test-fast: $(VENV)/.dev
 test-windows: $(VENV)/.dev $(VENV)/.browser $(VENV)/.wine
 	$(BIN)/python -m tests.windows $(ARGS)
 
+# The checks are independent, and mypy uses one core, so they run in parallel.
 check: $(VENV)/.dev
+	@$(MAKE) --no-print-directory -j5 check-ruff check-js mypy-linux mypy-win32 mypy-darwin
+
+.PHONY: check-ruff check-js mypy-linux mypy-win32 mypy-darwin
+check-ruff: $(VENV)/.dev
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(BIN)/mypy --platform linux
-	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32
-	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+
+mypy-linux mypy-win32 mypy-darwin: mypy-%: $(VENV)/.dev
+	$(BIN)/mypy --platform $* --cache-dir .mypy_cache/$*
+
+check-js:
 ifneq ($(shell command -v npm),)
 	$(MAKE) node_modules/.package-lock.json
 	npm run --silent check
@@ -103,16 +111,20 @@ docs: $(VENV)/.dev
 	$(BIN)/python -m tests.docs.build $(or $(DIR),runs/docs)
 
 # Some tests need Chromium, nftables or Wine. pip cannot install these, so try apt.
+CONSEQUENCE = the tests that need it cannot run
 $(VENV)/.browser: PROGRAM = chromium
 $(VENV)/.browser: PACKAGE = chromium
+$(VENV)/.headless: PROGRAM = chromium-headless-shell
+$(VENV)/.headless: PACKAGE = chromium-headless-shell
+$(VENV)/.headless: CONSEQUENCE = the browser tests take longer
 $(VENV)/.router: PROGRAM = nft
 $(VENV)/.router: PACKAGE = nftables
 $(VENV)/.wine: PROGRAM = wine
 $(VENV)/.wine: PACKAGE = --no-install-recommends wine wine64 binutils
-$(VENV)/.browser $(VENV)/.router $(VENV)/.wine: | $(VENV)/bin/python
+$(VENV)/.browser $(VENV)/.headless $(VENV)/.router $(VENV)/.wine: | $(VENV)/bin/python
 	@command -v $(PROGRAM) >/dev/null || { [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null && \
 	  apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y $(PACKAGE) >/dev/null; } || \
-	  echo "$(PROGRAM) is not installed, so the tests that need it cannot run. On Debian or Ubuntu: apt install $(PACKAGE)"
+	  echo "$(PROGRAM) is not installed, so $(CONSEQUENCE). On Debian or Ubuntu: apt install $(PACKAGE)"
 	@touch $@
 
 # Tests of internet play start their own servers. Installing these packages would also start system

@@ -3,7 +3,11 @@
 import os
 import shutil
 
-CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
+_CHOSEN = os.environ.get("CHROMIUM")
+FULL_CHROMIUM = _CHOSEN or shutil.which("chromium") or shutil.which("google-chrome")
+"""A complete browser, with user profiles and their settings."""
+CHROMIUM = _CHOSEN or shutil.which("chromium-headless-shell") or FULL_CHROMIUM
+"""The headless shell has the same web engine, and needs much less CPU time to open a page."""
 CHROMIUM_ARGS = (
     "--disable-background-networking",
     "--disable-component-update",

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from hypothesis import settings
-from playwright.sync_api import Browser, sync_playwright
+from playwright.sync_api import Browser, expect, sync_playwright
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from node.network import upnp
@@ -18,10 +18,12 @@ from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.fork_server import fork_server
 from tests.servers import authority, coturn, each_broker, mosquitto  # noqa: F401  (fixtures)
 
-KINDS = frozenset({"unit", "simulation", "process", "browser", "namespace"})
-"""The marks of which every test has exactly one. They are described in `pyproject.toml`."""
+KINDS = ("namespace", "browser", "process", "simulation", "unit")
+"""The marks of which every test has exactly one, slowest first. `pyproject.toml` describes them."""
 IN_PROCESS_KINDS = ("unit", "simulation")
 SIMULATED_TESTS = Path(__file__).parent / "simulated"
+EXPECT_TIMEOUT_MS = 45_000
+"""How long `expect` waits for a page. Playwright's 5 s are too short for a busy machine."""
 
 # Tests start hundreds of Python processes, and each takes twice as long without cached bytecode.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -69,19 +71,19 @@ def _default_kind(item: pytest.Item) -> str:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """Return the number of workers: one per core for `-n logical`, and one more for `-n auto`.
+    """Return the number of workers: one per core for `-n logical`, and two more for `-n auto`.
 
-    The extra worker helps the full suite, in which some tests mostly wait for timeouts.
+    The extra workers help the full suite, in which some tests mostly wait for timeouts.
     """
     cores = os.cpu_count() or 1
-    return cores if config.option.numprocesses == "logical" else cores + 1
+    return cores if config.option.numprocesses == "logical" else cores + 2
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Give each test exactly one kind before `-m` selects tests, and apply the other marks."""
     for item in items:
-        kinds = KINDS.intersection(mark.name for mark in item.iter_markers())
+        kinds = {mark.name for mark in item.iter_markers() if mark.name in KINDS}
         assert len(kinds) <= 1, f"{item.nodeid} is marked with several kinds: {sorted(kinds)}"
         if not kinds:
             item.add_marker(_default_kind(item))
@@ -91,6 +93,19 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         # pytest-trio reads only the test's own marks, so copy a module-level mark to the test.
         if mark := item.get_closest_marker("trio"):
             item.add_marker(pytest.mark.trio(**mark.kwargs))
+    _sort_modules(items)
+
+
+def _sort_modules(items: list[pytest.Item]) -> None:
+    """Order the modules by the first of `KINDS` that they contain, and keep their tests in order.
+
+    The longest modules thus start first, and all workers finish at about the same time.
+    """
+    ranks: dict[Path, int] = {}
+    for item in items:
+        rank = min(KINDS.index(mark.name) for mark in item.iter_markers() if mark.name in KINDS)
+        ranks[item.path] = min(rank, ranks.get(item.path, rank))
+    items.sort(key=lambda item: ranks[item.path])
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -136,6 +151,7 @@ def browser() -> Iterator[Browser]:
     """The one Chromium of this test process. Playwright cannot be started twice in a thread."""
     if CHROMIUM is None:
         pytest.skip("Chromium not found: install it or set CHROMIUM to its path")
+    expect.set_options(timeout=EXPECT_TIMEOUT_MS)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
         yield browser

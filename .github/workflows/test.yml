@@ -76,4 +76,4 @@ jobs:
           python -m pip install --require-hashes -r requirements.lock
           python -m pip install --require-hashes -r requirements-dev.lock
           python -m pip install --no-deps --no-build-isolation -e .
-      - run: python -m pytest -q -n auto -rfEs
+      - run: python -m pytest -q -n auto --dist loadfile --no-loadscope-reorder -rfEs

@@ -61,7 +61,7 @@ class Room:
         self.errors: list[str] = []
 
     def computer(self, name: str) -> Player:
-        self.apps[name] = self._stack.enter_context(running_app(self._root / name))
+        self.apps[name] = self._stack.enter_context(running_app(self._root / name, has_key=False))
         return self._open(name, self.apps[name].link, LAPTOP)
 
     def phone(self, name: str, link: str) -> Player:
@@ -137,7 +137,7 @@ def rebuy_one_of(first: Player, second: Player) -> None:
         loser = second
         loser.press("Players")
     loser.press("Rebuy", "Rebuy")
-    expect(loser.button("Rebuy")).to_have_count(0, timeout=TIMEOUT_MS)
+    expect(loser.button("Rebuy")).to_have_count(0)
     loser.press("Close")
 
 
@@ -198,5 +198,5 @@ def test_three_computers_and_three_phones_play_a_game_night(room: Room) -> None:
     ben.press("Play again")
     for player in remaining:
         bet(player, "pass")
-        expect(player.page.locator("#rail .stack strong")).to_have_text("995", timeout=TIMEOUT_MS)
+        expect(player.page.locator("#rail .stack strong")).to_have_text("995")
     assert room.errors == []

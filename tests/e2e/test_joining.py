@@ -109,7 +109,7 @@ BOT = ("--bot", "pass", "--pace", "3")  # slow enough that six nodes leave CPU t
 FOUR = ["anna", "ben", "carla", "dmitri"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_validator_set_grows_from_four_to_six_and_shrinks_again_during_play(
     nodes: NodeProcesses,
 ) -> None:

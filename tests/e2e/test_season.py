@@ -317,9 +317,7 @@ class Season:
 def season(tmp_path: Path) -> Iterator[Season]:
     """The players. After a failure, pytest shows the tally, and each terminal and log."""
     season = Season(tmp_path)
-    expect.set_options(timeout=WAIT_SECONDS * 1000)
     yield season
-    expect.set_options(timeout=None)
     for computer in season.computers:
         computer.kill()
     print(vars(season.tally))
@@ -430,6 +428,7 @@ def continue_after_kill(season: Season) -> dict[str, int]:
     return closing
 
 
+@pytest.mark.long
 def test_every_node_ends_a_season_with_the_standings_of_an_independent_tally(
     visit: Visit,  # noqa: F811
     season: Season,

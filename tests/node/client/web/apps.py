@@ -11,9 +11,14 @@ from typing import Any, Self
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
+from node.game.craps.params import CrapsParams
 from node.storage.config import DataDir, write_config
+from node.storage.keystore import Keys, create_keys
+from tests.node.tables import free_ports
 
 TIMEOUT_SECONDS = 40
+LISTEN = "127.0.0.1:0"
+LINE_LIMITS = CrapsParams().line
 State = dict[str, Any]
 
 
@@ -55,6 +60,7 @@ class App:
         if self.process.returncode is None:
             self.process.terminate()
             _, errors = self.process.communicate(timeout=TIMEOUT_SECONDS)
+            print(f"--- {self.data_dir}\n{errors}")  # pytest shows this after a failure.
             assert "Traceback" not in errors, errors
 
     def request(self, path: str, body: object = None, **headers: str) -> Request:
@@ -105,15 +111,42 @@ class App:
         raise AssertionError(f"the table stays in the state {view}")
 
     def open_lobby(self, nickname: str = "Anna", **settings: object) -> State:
-        """Create a table, and return the app's state once its lobby is open."""
-        reply = self.call("app/tables", {"nickname": nickname, "name": "Friday", **settings})
+        """Create a table, and return the app's state once its lobby is open.
+
+        The table has the default bet limits. With any others, each computer would spend a second on
+        computing the house edges.
+        """
+        limits = {"min_bet": LINE_LIMITS.minimum, "max_bet": LINE_LIMITS.maximum}
+        reply = self.call(
+            "app/tables", {"nickname": nickname, "name": "Friday", **limits, **settings}
+        )
         assert not reply["error"], reply
         return self.wait_for_stage("lobby")
 
+    def start_game(self) -> None:
+        """Start the game of the hosted lobby, and wait until the app is at the table."""
+        reply = self.call("app/start", {})
+        assert not reply["error"], reply
+        self.wait_for_stage("table")
+
+
+def create_player(data_dir: Path, nickname: str) -> Keys:
+    """Create a data directory whose node listens on loopback, and has its own port for guests.
+
+    If the node used the default port and was killed, a node of another test could take that port.
+    The first test's pages would then reconnect to the wrong table.
+    """
+    write_config(DataDir(data_dir), nickname, LISTEN)
+    DataDir(data_dir).guest_port.write_text(f"{free_ports(1)[0]}\n")
+    return create_keys(DataDir(data_dir).identity)
+
 
 @contextmanager
-def running_app(data_dir: Path, *options: str) -> Iterator[App]:
-    """Run the app of a new player, whose node listens only on loopback."""
-    write_config(DataDir(data_dir), data_dir.name, "127.0.0.1:0")
+def running_app(data_dir: Path, *options: str, has_key: bool = True) -> Iterator[App]:
+    """Run the app of a new player. Without `has_key`, this is the app's first run."""
+    if has_key:
+        create_player(data_dir, data_dir.name)
+    else:
+        write_config(DataDir(data_dir), data_dir.name, LISTEN)
     with App(data_dir, *options) as app:
         yield app

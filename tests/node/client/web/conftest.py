@@ -6,72 +6,83 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from importlib import resources
+from mimetypes import guess_type
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import urlsplit
 from urllib.request import Request, urlopen
 
 import psutil
 import pytest
-from playwright.sync_api import Browser, Page
+from playwright.sync_api import Browser, Page, Route, ViewportSize
 
 from netsim.cluster.genesis import build_signed_table
-from node.game.params import GameParams, encode_params
+from node.game.params import TIMER_MS_MAX, GameParams, encode_params
 from node.runtime.startup import store_new_table
-from node.storage.config import DataDir, write_config
-from node.storage.keystore import create_keys
-from tests.node.client.web.apps import App, running_app
+from node.storage.config import DataDir
+from node.storage.keystore import Keys
+from tests.node.client.web.apps import App, create_player, running_app
 from tests.node.tables import free_ports
 
 ROOT = Path(__file__).parents[4]
 TIMEOUT_SECONDS = 40
+PHONE = ViewportSize(width=390, height=760)
 BITCRAPS = (sys.executable, "-m", "node")
 GUEST_INVITES: dict[str, str] = {}
 """The guest invite of each guest server that a fixture has started, by the server's URL."""
+UNTIMED = GameParams(betting_min_ms=200, betting_max_ms=TIMER_MS_MAX, absent_ms=TIMER_MS_MAX)
+"""No timer rolls the dice or takes a seat away, however slowly a test runs."""
 
 
-def run_cli(*args: object) -> None:
-    subprocess.run(
+def store_table(
+    data_dirs: Mapping[str, Path], params: GameParams = UNTIMED, *, group: bytes = bytes(16)
+) -> dict[str, Keys]:
+    """Create each player's data directory with the table "Friday", and return their keys."""
+    keys = {name: create_player(path, name) for name, path in data_dirs.items()}
+    names = sorted(keys, key=lambda name: keys[name].consensus.public_key)
+    table = build_signed_table(
+        [keys[name] for name in names],
+        encode_params(params),
+        name="Friday",
+        nonce=group,
+        nicknames=names,
+        addresses=[(f"127.0.0.1:{port}",) for port in free_ports(len(names))],
+    )
+    for path in data_dirs.values():
+        store_new_table(DataDir(path), table)
+    return keys
+
+
+def start_node(*args: object) -> subprocess.Popen[str]:
+    """Start a command whose standard input stays open, and whose standard error can be read."""
+    return subprocess.Popen(
         [*BITCRAPS, *map(str, args)],
-        cwd=ROOT,
-        check=True,
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        timeout=TIMEOUT_SECONDS,
-    )
-
-
-@contextmanager
-def single_node_table(
-    data_dir: Path, *host_options: str, restart_command: str = "play"
-) -> Iterator[tuple[str, int]]:
-    """Run a table whose only player is Anna. Yield her page's URL and the process id."""
-    run_cli("init", "--data", data_dir, "--nickname", "Anna")
-    table_options = ("--name", "Friday", "--seats", "1", "--rule", "betting_min_ms=200")
-    host = subprocess.Popen(
-        [*BITCRAPS, "host", "--data", data_dir, *table_options, "--exit-on-eof", *host_options],
-        cwd=ROOT,
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        encoding="utf-8",
-    )
-    assert host.stdout is not None
-    assert any("at the table" in line for line in host.stdout)
-    host.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin makes the node exit.
-    node = subprocess.Popen(
-        [*BITCRAPS, restart_command, "--page", "--data", data_dir],
         cwd=ROOT,
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
         encoding="utf-8",
     )
-    assert node.stderr is not None
-    matches = (re.search(r"http://\S+", line) for line in node.stderr)
+
+
+def read_page_url(node: subprocess.Popen[str]) -> str:
+    """Return the URL of the owner's page of a node that was started with `--page`."""
+    matches = (re.search(r"http://\S+", line) for line in node.stderr or ())
     address = next(match[0] for match in matches if match)
     wait_for_table(address)
+    return address
+
+
+@contextmanager
+def single_node_table(
+    data_dir: Path, params: GameParams = UNTIMED, command: str = "play"
+) -> Iterator[tuple[str, int]]:
+    """Run a table whose only player is Anna. Yield her page's URL and the process id."""
+    store_table({"Anna": data_dir}, params)
+    node = start_node(command, "--page", "--data", data_dir)
     try:
-        yield address, node.pid
+        yield read_page_url(node), node.pid
     finally:
         node.terminate()
         node.communicate(timeout=TIMEOUT_SECONDS)
@@ -113,12 +124,28 @@ class Party(NamedTuple):
     guest_url: str
 
 
-@pytest.fixture(scope="session")
-def party(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Party]:
-    """A table with a guest server."""
-    data_dir = tmp_path_factory.mktemp("party") / "anna"
-    with single_node_table(data_dir, restart_command="join") as (address, _):
+@contextmanager
+def table_with_guests(data_dir: Path) -> Iterator[Party]:
+    """Run a table whose only computer is Anna's, with a guest server."""
+    with single_node_table(data_dir, command="join") as (address, _):
         yield Party(address, start_guest_server(address))
+
+
+@pytest.fixture(scope="module")
+def party(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Party]:
+    """A table with a guest server, which the tests of one module share.
+
+    The guests of earlier tests keep their seats, so a test that rolls needs `own_party`.
+    """
+    with table_with_guests(tmp_path_factory.mktemp("party") / "anna") as party:
+        yield party
+
+
+@pytest.fixture
+def own_party(tmp_path: Path) -> Iterator[Party]:
+    """A new table with a guest server, for one test."""
+    with table_with_guests(tmp_path / "anna") as party:
+        yield party
 
 
 def start_guest_server(address: str) -> str:
@@ -162,35 +189,13 @@ class FourNodeTable(NamedTuple):
 @pytest.fixture
 def four_nodes(tmp_path: Path) -> Iterator[FourNodeTable]:
     """Run four nodes that admit everyone and do not bet."""
-    names = ("Anna", "Carl", "Dora", "Emil")
-    keys, ports = {}, free_ports(len(names))
-    for name in names:
-        write_config(DataDir(tmp_path / name), name, "127.0.0.1:0")
-        keys[name] = create_keys(DataDir(tmp_path / name).identity)
-    ordered = sorted(names, key=lambda name: keys[name].consensus.public_key)
-    table = build_signed_table(
-        [keys[name] for name in ordered],
-        encode_params(GameParams(betting_min_ms=200)),
-        name="Friday",
-        nicknames=ordered,
-        addresses=[(f"127.0.0.1:{port}",) for port in ports],
-    )
-    nodes, guest_urls = {}, {}
-    for name in names:
-        store_new_table(DataDir(tmp_path / name), table)
-        guest_options = ("--guests", "1") if name in names[:2] else ()
-        options = ("--exit-on-eof", "--admit-all", *guest_options)
-        nodes[name] = subprocess.Popen(
-            [*BITCRAPS, "run", "--data", tmp_path / name, *options],
-            cwd=ROOT,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            encoding="utf-8",
-        )
-    for name in names[:2]:
-        guest_urls[name] = read_guest_url(nodes[name])
-    yield FourNodeTable({name: tmp_path / name for name in names}, nodes, guest_urls)
+    data_dirs = {name: tmp_path / name for name in ("Anna", "Carl", "Dora", "Emil")}
+    store_table(data_dirs)
+    hosts, nodes = ("Anna", "Carl"), {}
+    for name, path in data_dirs.items():
+        options = ("--guests", "1") if name in hosts else ()
+        nodes[name] = start_node("run", "--data", path, "--exit-on-eof", "--admit-all", *options)
+    yield FourNodeTable(data_dirs, nodes, {name: read_guest_url(nodes[name]) for name in hosts})
     for node in nodes.values():
         node.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin makes the node exit.
 
@@ -202,13 +207,14 @@ Visit = Callable[[str], Page]
 def visit(browser: Browser) -> Iterator[Visit]:
     """Return a function that opens a URL in a new phone-sized browser context.
 
-    Any JavaScript error or console error fails the test.
+    Any JavaScript error or console error fails the test. Animations are off, because a browser
+    without a GPU draws each of their frames with the CPU.
     """
     errors: list[str] = []
     phones = []
 
     def open_page(address: str) -> Page:
-        phones.append(browser.new_context(viewport={"width": 390, "height": 760}))
+        phones.append(browser.new_context(viewport=PHONE, reduced_motion="reduce"))
         phones[-1].set_default_timeout(TIMEOUT_SECONDS * 1000)
         page = phones[-1].new_page()
         page.on("pageerror", lambda error: errors.append(str(error)))
@@ -255,6 +261,23 @@ def play_one_roll(address: str, *players: Page) -> None:
 def page(visit: Visit, address: str) -> Page:
     """A browser page at Anna's seat."""
     return visit(address)
+
+
+@pytest.fixture(scope="module")
+def static_page(browser: Browser) -> Iterator[Page]:
+    """A phone-sized page that loads the static files without a node."""
+    files = resources.files("node.client.web") / "static"
+
+    def serve(route: Route) -> None:
+        name = urlsplit(route.request.url).path.strip("/") or "index.html"
+        # Blank out the entry point, so that only the code that a test calls runs.
+        body = "" if name == "main.js" else (files / name).read_text("utf-8")
+        route.fulfill(body=body, content_type=guess_type(name)[0])
+
+    with browser.new_page(viewport=PHONE, reduced_motion="reduce") as page:
+        page.route("**", serve)
+        page.goto("http://table.example/#secret")  # The token makes this the owner's page.
+        yield page
 
 
 @pytest.fixture

@@ -37,7 +37,7 @@ def test_two_apps_meet_in_a_lobby_and_one_leaves_the_game(start_app: StartApp) -
     ben.call("app/join", {"nickname": "Benny", "link": link})
     ben.wait_for_stage("lobby")
     assert "not hosting" in ben.call("app/start", {})["error"]
-    anna.call("app/start", {})
+    anna.start_game()
     for app in (anna, ben):
         app.wait_for_stage("table")
         players = app.call("table")["view"]["players"]
@@ -59,7 +59,7 @@ def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartAp
     urlopen(f"{api}lobby?{query}", json.dumps({"ticket": "t" * 16, "name": "Gus"}).encode()).close()
     ben.call("app/join", {"nickname": "Ben", "link": link})
     ben.wait_for_stage("lobby")
-    anna.call("app/start", {})
+    anna.start_game()
     for app in apps:
         app.wait_for_stage("table")
         app.call("operations", {"op": "end_game"})
@@ -83,7 +83,7 @@ def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartAp
 @pytest.fixture(scope="module")
 def idle_app(tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
     """An app that stays at Home, and whose player has no key yet."""
-    with running_app(tmp_path_factory.mktemp("idle") / "Ida") as app:
+    with running_app(tmp_path_factory.mktemp("idle") / "Ida", has_key=False) as app:
         yield app
 
 
@@ -95,8 +95,7 @@ def occupy(port: int | None) -> socket.socket:
 def start_alone(app: App) -> str:
     """Start a table without other players, and return its id."""
     app.open_lobby()
-    app.call("app/start", {})
-    app.wait_for_stage("table")
+    app.start_game()
     return str(app.call("table")["chain"])
 
 
@@ -243,6 +242,7 @@ def test_settings_that_were_deleted_during_a_game_yield_a_new_token(tmp_path: Pa
 @pytest.mark.process
 def test_encrypted_key_without_a_terminal_still_allows_practice(start_app: StartApp) -> None:
     app = start_app("Anna")
+    DataDir(app.data_dir).identity.unlink()
     create_keys(DataDir(app.data_dir).identity, "open sesame")
     assert "set BITCRAPS_PASSPHRASE" in app.call("app/tables", {"nickname": "Anna"})["error"]
 

@@ -2,13 +2,13 @@
 
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 import msgspec
 import pytest
-from playwright.sync_api import Browser, Locator, Page, expect
+from playwright.sync_api import Locator, Page, expect
 
 from consensus.protocol.messages import NO_DIGEST
 from node.client.web.feed import encode_update, game_page_state
@@ -20,7 +20,7 @@ from node.game.craps.rules import CrapsRules
 from node.game.operations import PlaceBet
 from node.game.registry import CRAPS
 from node.views.table import BetView, PayoutView, RollView, TableView, build_view
-from tests.node.client.web.test_next_step import open_static_page, page_state
+from tests.node.client.web.test_next_step import page_state
 from tests.node.game.tables import GameHarness
 from tests.node.game.test_craps_table import craps_game, outcome_of
 from tests.node.view_fixtures import ANNA, BEN, CARLA, RULES, TABLE
@@ -46,19 +46,17 @@ Show = Callable[[TableView], Page]
 
 
 @pytest.fixture(scope="module")
-def show(browser: Browser) -> Iterator[Show]:
+def show(static_page: Page) -> Show:
     """Return a function that draws a view on a small phone. Operations are never accepted."""
-    page = open_static_page(browser)
+    page = static_page
     page.set_viewport_size({"width": 320, "height": 640})
-    page.set_default_timeout(5_000)
     page.route("**/api/v1/operations", lambda route: route.fulfill(json={"error": "refused"}))
 
     def draw(view: TableView) -> Page:
         page.evaluate(SHOW_JS, page_state(view))
         return page
 
-    yield draw
-    page.close()
+    return draw
 
 
 def bet(kind: CrapsBet, stake: int, number: int = 0) -> BetView:

@@ -5,9 +5,10 @@ from contextlib import closing
 from pathlib import Path
 from urllib.request import urlopen
 
+import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from bench.browser import CHROMIUM, CHROMIUM_ARGS
+from bench.browser import CHROMIUM_ARGS, FULL_CHROMIUM
 from node.client.web.http import CONNECTIONS_PER_BROWSER, REQUESTS_BURST
 from tests.node.client.web.conftest import GUEST_INVITES, TIMEOUT_SECONDS, Party, Visit
 from tests.node.client.web.test_guest_failover import enter_code
@@ -29,6 +30,7 @@ def join(page: Page, name: str) -> None:
     expect(page.locator("#players .me")).to_contain_text("You")
 
 
+@pytest.mark.skipif(FULL_CHROMIUM is None, reason="needs a browser with content settings")
 def test_page_works_and_warns_when_site_data_is_blocked(
     browser: Browser, party: Party, tmp_path: Path
 ) -> None:
@@ -36,7 +38,7 @@ def test_page_works_and_warns_when_site_data_is_blocked(
     block_site_data = {"profile": {"default_content_setting_values": {"cookies": 2}}}
     (tmp_path / "Default" / "Preferences").write_text(json.dumps(block_site_data))
     launch = browser.browser_type.launch_persistent_context
-    with closing(launch(tmp_path, executable_path=CHROMIUM, args=CHROMIUM_ARGS)) as context:
+    with closing(launch(tmp_path, executable_path=FULL_CHROMIUM, args=CHROMIUM_ARGS)) as context:
         context.set_default_timeout(TIMEOUT_SECONDS * 1000)
         (page,) = context.pages
         page.goto(qr_link(party))

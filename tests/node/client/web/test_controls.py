@@ -8,58 +8,27 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from netsim.cluster.genesis import build_signed_table
-from node.game.params import GameParams, encode_params
-from node.runtime.startup import store_new_table
-from node.storage.config import DataDir, write_config
-from node.storage.keystore import create_keys
 from tests.node.client.web.conftest import (
-    BITCRAPS,
     GUEST_INVITES,
-    ROOT,
     TIMEOUT_SECONDS,
     Visit,
+    read_page_url,
     start_guest_server,
-    wait_for_table,
+    start_node,
+    store_table,
 )
 from tests.node.client.web.test_browser_limits import SET_HIDDEN_JS
-from tests.node.tables import free_ports
 
-TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 Computers = dict[str, tuple[subprocess.Popen[str], str]]
 
 
 @pytest.fixture
 def computers(tmp_path: Path) -> Iterator[Computers]:
     """Run three validators. Yield the process and the page's URL of each, by name."""
-    keys = {}
-    for name in ("Anna", "Ben", "Carla"):
-        write_config(DataDir(tmp_path / name), name, "127.0.0.1:0")
-        keys[name] = create_keys(DataDir(tmp_path / name).identity)
-    names = sorted(keys, key=lambda name: keys[name].consensus.public_key)
-    table = build_signed_table(
-        [keys[name] for name in names],
-        encode_params(GameParams()),
-        name="Friday Night",
-        nicknames=names,
-        addresses=[(f"127.0.0.1:{port}",) for port in free_ports(len(names))],
-    )
-    nodes, urls = {}, {}
-    for name in names:
-        store_new_table(DataDir(tmp_path / name), table)
-        nodes[name] = subprocess.Popen(
-            [*BITCRAPS, "play", "--page", "--data", tmp_path / name],
-            cwd=ROOT,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            encoding="utf-8",
-        )
-    for name, node in nodes.items():
-        matches = (re.search(r"http://\S+", line) for line in node.stderr or ())
-        urls[name] = next(match[0] for match in matches if match)
-        wait_for_table(urls[name])
-    yield {name: (nodes[name], urls[name]) for name in names}
+    data_dirs = {name: tmp_path / name for name in ("Anna", "Ben", "Carla")}
+    store_table(data_dirs)
+    nodes = {name: start_node("play", "--page", "--data", path) for name, path in data_dirs.items()}
+    yield {name: (node, read_page_url(node)) for name, node in nodes.items()}
     for node in nodes.values():
         node.terminate()
         node.communicate(timeout=TIMEOUT_SECONDS)
@@ -78,7 +47,7 @@ def confirm(page: Page, action: str) -> None:
 
 
 def shows(page: Page, text: str) -> None:
-    expect(page.get_by_text(text).locator("visible=true").first).to_be_visible(timeout=TIMEOUT_MS)
+    expect(page.get_by_text(text).locator("visible=true").first).to_be_visible()
 
 
 def ask_to_join(visit: Visit, link: str, name: str) -> Page:
@@ -96,7 +65,7 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
 
     anna.evaluate(SET_HIDDEN_JS, arg=True)
     stranger = ask_to_join(visit, guest_url, "Sam")
-    expect(anna).to_have_title(re.compile(r"\(1\) Sam wants to join"), timeout=TIMEOUT_MS)
+    expect(anna).to_have_title(re.compile(r"\(1\) Sam wants to join"))
     anna.evaluate(SET_HIDDEN_JS, arg=False)
     press(anna, "Decline")
     shows(stranger, "Anna declined your request")
@@ -104,18 +73,18 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     stranger.close()
 
     open_players(ben)
-    expect(ben.locator(".roster li", has_text="Direct")).to_have_count(2, timeout=TIMEOUT_MS)
+    expect(ben.locator(".roster li", has_text="Direct")).to_have_count(2)
     press(ben, "End game")  # The request has to be reachable above two dialogs.
     phone = ask_to_join(visit, f"{guest_url}#invite={GUEST_INVITES[guest_url]}", "Dev")
     shows(anna, "1 of 2")
     confirm(ben, "Approve")
     confirm(ben, "Cancel")
     open_players(phone)
-    expect(phone.get_by_role("button", name="Leave")).to_be_enabled(timeout=TIMEOUT_MS)
+    expect(phone.get_by_role("button", name="Leave")).to_be_enabled()
     expect(phone.get_by_role("button", name=re.compile("^(Lock|Pause|End game)"))).to_have_count(0)
     press(phone, "Leave")
     confirm(phone, "Leave")
-    expect(phone.locator("#primary")).to_contain_text("Sit down", timeout=TIMEOUT_MS)
+    expect(phone.locator("#primary")).to_contain_text("Sit down")
 
     press(ben, "Pause")
     shows(phone, "Ben paused the game")

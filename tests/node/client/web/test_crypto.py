@@ -52,13 +52,13 @@ def signature_cases(rng: random.Random) -> Iterator[tuple[bytes, bytes, bytes]]:
         yield flip_random_bit(key, rng), message, signature
 
 
-def test_javascript_ed25519_signs_and_verifies_like_the_node(page: Page) -> None:
+def test_javascript_ed25519_signs_and_verifies_like_the_node(static_page: Page) -> None:
     rng = random.Random(18)
     seeds = [(bytes.fromhex(secret), bytes.fromhex(message))
              for _, secret, _, message, _ in load_vectors("rfc8032")]  # fmt: skip
     seeds += [(rng.randbytes(32), rng.randbytes(size)) for size in SIZES]
     triples = list(signature_cases(rng))
-    signed, accepted = page.evaluate(
+    signed, accepted = static_page.evaluate(
         """async ([seeds, triples]) => {
           const { publicKey, sign, verify } = await import("/verify/ed25519.js");
           const { fromHex, toHex } = await import("/verify/proof.js");
@@ -79,9 +79,9 @@ def test_javascript_ed25519_signs_and_verifies_like_the_node(page: Page) -> None
     assert expected.count(True) > len(SIZES), "no signature was accepted: nothing was compared"
 
 
-def test_javascript_sha256_and_sha512_match_hashlib(page: Page) -> None:
+def test_javascript_sha256_and_sha512_match_hashlib(static_page: Page) -> None:
     data = [random.Random(size).randbytes(size) for size in SIZES]
-    hashes = page.evaluate(
+    hashes = static_page.evaluate(
         """async (data) => {
           const { sha256, sha512 } = await import("/verify/sha2.js");
           const { fromHex, toHex } = await import("/verify/proof.js");
@@ -125,7 +125,7 @@ def decode_or_none(data: bytes) -> object:
         return None
 
 
-def test_javascript_cbor_decoder_accepts_only_canonical_encodings(page: Page) -> None:
+def test_javascript_cbor_decoder_accepts_only_canonical_encodings(static_page: Page) -> None:
     rng = random.Random(18)
     rfc_vectors = json.loads((DATA / "rfc8949/appendix_a.json").read_text(encoding="utf-8"))
     cases = [
@@ -142,7 +142,7 @@ def test_javascript_cbor_decoder_accepts_only_canonical_encodings(page: Page) ->
     malformed = ("", "1801", "1900ff", "1b8000000000000000", "9b00000000ffffffff",
                  "5b7fffffffffffffff", "63eda080", "62c328", "7b7fffffffffffffff61")  # fmt: skip
     cases += [bytes.fromhex(case) for case in malformed]
-    decoded = page.evaluate(
+    decoded = static_page.evaluate(
         """async (cases) => {
           const { decode, encode } = await import("/verify/cbor.js");
           const { fromHex, toHex } = await import("/verify/proof.js");
@@ -168,9 +168,9 @@ def test_javascript_cbor_decoder_accepts_only_canonical_encodings(page: Page) ->
         assert actual == decode_or_none(data), data.hex()[:200]
 
 
-def test_javascript_cbor_encoder_rejects_unsupported_values(page: Page) -> None:
+def test_javascript_cbor_encoder_rejects_unsupported_values(static_page: Page) -> None:
     unsupported = "[-1, 0.5, 2 ** 53, 2n ** 63n, null, undefined, {}, [undefined]]"
-    encoded = page.evaluate(
+    encoded = static_page.evaluate(
         f"""async () => {{
           const {{ encode }} = await import("/verify/cbor.js");
           return {unsupported}.filter((value) => {{

@@ -5,17 +5,18 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Literal
 
+import msgspec
 import pytest
 from playwright.sync_api import FloatRect, Locator, Page, ViewportSize, expect
 
+from node.game.registry import SICBO, encode_choice
 from tests.node.client.web.accessibility import accessibility_problems
-from tests.node.client.web.conftest import Visit, single_node_table
+from tests.node.client.web.conftest import PHONE, UNTIMED, Visit, single_node_table
 from tests.node.client.web.test_table import TAP_ALL_JS, sit, stack
 
 pytestmark = pytest.mark.slow
 
 SMALL = ViewportSize(width=320, height=640)
-PHONE = ViewportSize(width=390, height=760)
 WIDE = ViewportSize(width=1280, height=800)
 COMMON_BETS = (
     *(f"place-{number}" for number in (4, 5, 6, 8, 9, 10)),
@@ -248,7 +249,8 @@ def test_earlier_roll_can_be_opened_and_verified(page: Page) -> None:
 
 
 def test_sic_bo_can_be_played_and_verified_in_the_browser(visit: Visit, tmp_path: Path) -> None:
-    with single_node_table(tmp_path / "anna", "--game", "sicbo") as (address, _):
+    params = msgspec.structs.replace(UNTIMED, rules=encode_choice(SICBO))
+    with single_node_table(tmp_path / "anna", params) as (address, _):
         page = visit(address)
         sit(page)
         bet_button(page, "small").click()

@@ -130,7 +130,7 @@ def notarized_header(blocks: list[ReplayedBlock]) -> FinalHeader:
 
 
 def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
-    page: Page, cluster: CrapsCluster
+    static_page: Page, cluster: CrapsCluster
 ) -> None:
     assert cluster.table is not None
     descriptor = cluster.table.descriptor
@@ -168,7 +168,7 @@ def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
     forged.append((0, encode([child, []]).hex()))
 
     cases = [(block.header.epoch, encode([*block_proof(chain, block)]).hex()) for block in honest]
-    results, steps = page.evaluate(
+    results, steps = static_page.evaluate(
         VERIFY_JS, [encode(descriptor).hex(), [step.hex()], [*cases, *forged], mutations(step)]
     )
     assert results[: len(honest)] == [expected_result(block) for block in honest]

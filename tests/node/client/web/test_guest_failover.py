@@ -37,6 +37,7 @@ from tests.node.client.web.conftest import (
     play_one_roll,
 )
 from tests.node.client.web.test_guests import fetch, sit_down
+from tests.node.processes import run_checked
 
 
 @pytest.mark.slow
@@ -157,7 +158,7 @@ async def test_backlog_of_slow_requests_delays_another_address_by_at_most_one_tu
     assert answered.index("10.0.0.2") == turns
 
 
-def run_cli(*args: object) -> bytes:
+def binary_output(*args: object) -> bytes:
     command = [sys.executable, "-m", "node", *map(str, args)]
     return subprocess.run(
         command, cwd=ROOT, check=True, capture_output=True, timeout=TIMEOUT_SECONDS
@@ -188,12 +189,14 @@ def test_guest_fails_over_when_serving_node_is_killed(
     late.close()
     bet_on_field(phone, 5)
     play_one_roll(four_nodes.guest_urls["Carl"], phone)
-    listed = run_cli("prove", "--data", four_nodes.data_dirs["Dora"], "--list").decode()
+    listed = run_checked("prove", "--data", four_nodes.data_dirs["Dora"], "--list")[0]
     match = re.search(r"^(\S+)\t\S+\tfield 5$", listed, re.MULTILINE)
     assert match is not None
     proof = four_nodes.data_dirs["Dora"] / "proof"
-    proof.write_bytes(run_cli("prove", "--data", four_nodes.data_dirs["Dora"], "--bet", match[1]))
-    assert b"Ben" in run_cli("verify", "--data", four_nodes.data_dirs["Emil"], proof)
+    proof.write_bytes(
+        binary_output("prove", "--data", four_nodes.data_dirs["Dora"], "--bet", match[1])
+    )
+    assert "Ben" in run_checked("verify", "--data", four_nodes.data_dirs["Emil"], proof)[0]
 
     phone.on("dialog", lambda dialog: dialog.accept())
     phone.locator("#bet-field").click()
@@ -230,7 +233,8 @@ def leave(guest_url: str, phone: Page) -> None:
     assert fetch(f"{guest_url}api/v1/actions", signed.envelope)[1][0]["refused"] == ""
 
 
-def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, party: Party) -> None:
+def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_party: Party) -> None:
+    party = own_party
     phone, host = sit_down(visit, party.guest_url, "Finn"), visit(party.host)
     for _ in range(2):
         play_one_roll(party.host, host)

@@ -1,7 +1,6 @@
 """Joining as a guest in a browser: the guest invite, approval, restarts and keys."""
 
 import json
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,19 +9,14 @@ from urllib.request import urlopen
 import pytest
 from playwright.sync_api import expect
 
-from netsim.cluster.genesis import build_signed_table
-from node.game.params import GameParams, encode_params
-from node.runtime.startup import store_new_table
-from node.storage.config import DataDir, write_config
-from node.storage.keystore import create_keys
+from node.storage.config import DataDir
 from tests.node.client.web.conftest import (
-    BITCRAPS,
     GUEST_INVITES,
-    ROOT,
-    TIMEOUT_SECONDS,
     Party,
     Visit,
     read_guest_url,
+    start_node,
+    store_table,
 )
 from tests.node.client.web.test_guests import fetch
 from tests.node.tables import free_ports
@@ -57,14 +51,7 @@ def test_guest_without_the_invite_waits_until_the_host_approves(visit: Visit, pa
 @contextmanager
 def node_with_guests(data_dir: DataDir) -> Iterator[str]:
     """Run a node, yield the URL of its guest server, and then kill the node."""
-    with subprocess.Popen(
-        [*BITCRAPS, "run", "--data", data_dir.root, "--guests", "2", "--exit-on-eof"],
-        cwd=ROOT,
-        stdin=subprocess.PIPE,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.PIPE,
-        encoding="utf-8",
-    ) as node:
+    with start_node("run", "--data", data_dir.root, "--guests", 2, "--exit-on-eof") as node:
         try:
             yield read_guest_url(node)
         finally:
@@ -73,13 +60,8 @@ def node_with_guests(data_dir: DataDir) -> Iterator[str]:
 
 def new_table(root: Path, guest_port: int) -> DataDir:
     """Create a data directory with a table in a group of its own and this port for guests."""
+    store_table({"Anna": root}, group=root.name.encode().ljust(16))
     data_dir = DataDir(root)
-    write_config(data_dir, "Anna", "127.0.0.1:0")
-    keys, params = [create_keys(data_dir.identity)], encode_params(GameParams())
-    addresses = [(f"127.0.0.1:{free_ports(1)[0]}",)]
-    group = root.name.encode().ljust(16)
-    table = build_signed_table(keys, params, nonce=group, nicknames=["Anna"], addresses=addresses)
-    store_new_table(data_dir, table)
     data_dir.guest_port.write_text(str(guest_port))
     return data_dir
 
@@ -100,7 +82,7 @@ def test_join_survives_a_restart_and_another_group_gets_another_key(
             phone.get_by_role("button", name="Take a seat").click()
     phone.unroute("**/join?*")
     with node_with_guests(friday):
-        expect(phone.locator("#players .me")).to_contain_text("You", timeout=TIMEOUT_SECONDS * 1000)
+        expect(phone.locator("#players .me")).to_contain_text("You")
     assert friday.guest_invite.stat().st_mode & 0o077 == 0
     first_key = phone.evaluate(identity)
     with node_with_guests(new_table(tmp_path / "saturday", port)):

@@ -17,22 +17,18 @@ import trio
 from playwright.sync_api import Browser, Page
 
 from bench.servers import Authority, running_mosquitto, running_nats
-from netsim.cluster.genesis import build_signed_table
 from node.cli.guest_gateway import Gateway
 from node.client.web.http import EventStream, Request, Response
 from node.client.web.routes import json_response
-from node.game.params import GameParams, encode_params
 from node.replica.genesis import NO_INVITE, Join
 from node.replica.membership import Admit
 from node.runtime.control_socket import open_control
 from node.runtime.site_link import guest_secret
-from node.runtime.startup import store_new_table
-from node.storage.config import DataDir, write_config
+from node.storage.config import DataDir
 from node.storage.internet import InternetSettings, write_internet
-from node.storage.keystore import Keys, create_keys, credentials_of
+from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
-from tests.node.client.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS
-from tests.node.tables import free_ports
+from tests.node.client.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, store_table
 from tests.transport.test_noise_psk import VECTOR
 from transport.broker.session import parse_broker_url
 from transport.link import Credentials
@@ -104,20 +100,11 @@ def phone(browser: Browser) -> Iterator[Page]:
 @contextmanager
 def running_table(root: Path, relays: Sequence[str]) -> Iterator[dict[str, str]]:
     """Run two nodes without a web UI, and yield their identity keys. Only Anna has a site."""
-    keys = {}
-    for name in ("Anna", "Ben"):
-        write_config(DataDir(root / name), name, "127.0.0.1:0")
-        keys[name] = create_keys(DataDir(root / name).identity)
-    names = sorted(keys, key=lambda name: keys[name].consensus.public_key)
-    table = build_signed_table(
-        [keys[name] for name in names], encode_params(GameParams()), name="Friday",
-        nicknames=names, addresses=[(f"127.0.0.1:{port}",) for port in free_ports(2)],
-    )  # fmt: skip
+    keys = store_table({name: root / name for name in ("Anna", "Ben")})
     with ExitStack() as stack:
         for name, site in (("Anna", "https://site.test/"), ("Ben", "")):
-            store_new_table(data_dir := DataDir(root / name), table)
             settings = InternetSettings(tuple(relays), (), site, SECRET)
-            write_internet(data_dir.require_current().internet, settings)
+            write_internet(DataDir(root / name).require_current().internet, settings)
             command = [*BITCRAPS, "run", "--exit-on-eof", "--data", str(root / name)]
             stack.enter_context(subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE))
         yield {name: keys[name].identity.public_key.hex() for name in keys}

@@ -12,19 +12,16 @@ from tests.node.client.web.conftest import (
     FourNodeTable,
     Visit,
     play_one_roll,
-    run_cli,
-    single_node_table,
-    start_guest_server,
+    table_with_guests,
 )
 from tests.node.client.web.test_guest_failover import bet_on_field, enter_code
 from tests.node.client.web.test_guests import fetch, sit_down
-
-TIMEOUT_MS = TIMEOUT_SECONDS * 1000
+from tests.node.processes import run_checked
 
 
 def shows(page: Page, selector: str, text: str) -> None:
     """Wait for a text. The table keeps its last texts while another screen hides it."""
-    expect(page.locator(f"{selector}:visible")).to_contain_text(text, timeout=TIMEOUT_MS)
+    expect(page.locator(f"{selector}:visible")).to_contain_text(text)
 
 
 def guest_stacks(guest_url: str) -> list[int]:
@@ -36,8 +33,7 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
     visit: Visit, tmp_path: Path
 ) -> None:
     data = ("--data", tmp_path / "anna")
-    with single_node_table(tmp_path / "anna", restart_command="join") as (address, _):
-        guest_url = start_guest_server(address)
+    with table_with_guests(tmp_path / "anna") as (_, guest_url):
         phone = sit_down(visit, guest_url, "Bob")
         shows(phone, ".trust", "Anna is the house")
         play_one_roll(guest_url, phone)
@@ -45,19 +41,19 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         phone.reload()
         bet_on_field(phone, 5)
         code = phone.evaluate("import('/lib/guest.js').then((guest) => guest.rejoinCode())")
-        run_cli("end", *data)
+        run_checked("end", *data)
         shows(phone, "#results", "Final stack")
-        run_cli("continue", *data)
+        run_checked("continue", *data)
         shows(phone, "#hint", "Your field bet of 5 was cashed out for 5.")
-        expect(phone.locator("#players .me:not(.watching)")).to_be_visible(timeout=TIMEOUT_MS)
+        expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
         assert guest_stacks(guest_url) != [10_000]
 
         play_one_roll(guest_url, phone)
         phone.locator("#history button").click()
         phone.get_by_role("button", name="Verify this roll").click()
         shows(phone, "#sheet", "The roll checks out.")
-        run_cli("end", *data)
-        run_cli("new-game", *data, "--rule", "buy_in=500")
+        run_checked("end", *data)
+        run_checked("new-game", *data, "--rule", "buy_in=500")
         shows(phone, "#lobby", "Changed: Buy-in: 500, Line bet limits: 1-100, ")
         other = visit(guest_url)
         enter_code(other, code)
@@ -83,13 +79,13 @@ def test_guest_of_an_absent_host_follows_through_a_fallback(
         phone.wait_for_timeout(100)
     with ThreadPoolExecutor() as pool:
         data_dirs = [four_nodes.data_dirs[name] for name in ("Carl", "Emil")]
-        list(pool.map(lambda data_dir: run_cli("continue", "--data", data_dir), data_dirs))
+        list(pool.map(lambda data_dir: run_checked("continue", "--data", data_dir), data_dirs))
     shows(phone, "#hint", "Your field bet of 5 was cashed out for 5.")
     shows(phone, "#primary", "Your stack is 10,000 chips")
     expect(phone.locator("#players .me.watching")).to_be_visible()
     phone.once("dialog", lambda dialog: dialog.accept())
     phone.locator("#primary").click()
-    expect(phone.locator("#players .me:not(.watching)")).to_be_visible(timeout=TIMEOUT_MS)
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     bet_on_field(phone, 5)
 
 
@@ -97,10 +93,9 @@ def test_host_adds_seats_restores_a_guest_locks_the_table_and_leaves(
     visit: Visit, tmp_path: Path
 ) -> None:
     data = ("--data", tmp_path / "anna")
-    with single_node_table(tmp_path / "anna", restart_command="join") as (address, _):
-        guest_url = start_guest_server(address)
+    with table_with_guests(tmp_path / "anna") as (address, guest_url):
         lost = sit_down(visit, guest_url, "Bob")
-        run_cli("guests", *data, 1)
+        run_checked("guests", *data, 1)
         phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
         shows(phone, "#lobby", "The table is full.")
         base, _, secret = address.partition("#")
@@ -111,11 +106,11 @@ def test_host_adds_seats_restores_a_guest_locks_the_table_and_leaves(
         shows(phone, "#lobby", "Is this you, Bob? Ask the table to restore your seat.")
         phone.get_by_role("button", name="ask the table").click()
         shows(phone, "#lobby", "Waiting for the table to restore your seat.")
-        run_cli("restore", *data, "Bob")
+        run_checked("restore", *data, "Bob")
         shows(phone, "#players .me", "You")
         shows(lost, "#headline", "moved to another device")
 
-        run_cli("lock", *data)
+        run_checked("lock", *data)
         shows(phone, "#bar", "Locked")
         third = visit(guest_url)
         shows(third, "#lobby", "This table is locked.")
@@ -126,7 +121,7 @@ def test_host_adds_seats_restores_a_guest_locks_the_table_and_leaves(
         question.get_by_role("button", name="Move chips").click()
         shows(third, "#players .me", "You")
 
-        run_cli("leave", *data)
+        run_checked("leave", *data)
         store = third.evaluate_handle("import('/lib/store.js')")
         third.wait_for_function("(store) => store.game.connectionError", arg=store)
         shows(third, "#results", "Final stack")

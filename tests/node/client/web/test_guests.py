@@ -116,17 +116,9 @@ def test_only_actions_signed_by_the_guest_change_the_table(party: Party) -> None
     assert guest.post_action(guest.sign(1, bet))[1][0]["height"] == 0
     after = guest.table()["view"]
     assert after["seq"] == 1
-    # Bets left by other tests can trigger an automatic roll at any time.
     me, before = after["players"][after["me"]], view["players"][view["me"]]
-    payouts = [
-        entry
-        for roll in after["recent_rolls"]
-        for entry in roll["payouts"]
-        if entry["player"] == after["me"]
-    ]
-    assert [entry["stake"] for entry in me["bets"] or payouts] == [7]
-    gained = sum(entry["chips"] for entry in payouts) - (7 if me["bets"] else 0)
-    assert me["rack"] == before["rack"] + gained
+    assert [entry["stake"] for entry in me["bets"]] == [7]
+    assert me["rack"] == before["rack"] - 7
     guest.post_action(guest.sign(2, TakeDown(game, field, 0), Leave(game)))
 
 
@@ -177,7 +169,7 @@ HOSTILE_REQUESTS = (
 def test_hostile_request_flood_changes_no_state_and_guests_can_still_join(
     tmp_path: Path,
 ) -> None:
-    # A new table, so that no timers from other tests change the state.
+    # A new table, so that the guests of other tests cannot change the state.
     with single_node_table(tmp_path / "anna") as (address, _):
         guest_url = start_guest_server(address)
         port = int(guest_url.strip("/").rpartition(":")[2])
@@ -225,7 +217,10 @@ def test_page_refuses_a_name_of_combining_marks_in_words(visit: Visit, party: Pa
     expect(phone.get_by_role("alert")).to_contain_text("without a visible character before it")
 
 
-def test_four_browsers_on_one_node_play_and_verify_a_full_hand(visit: Visit, party: Party) -> None:
+def test_four_browsers_on_one_node_play_and_verify_a_full_hand(
+    visit: Visit, own_party: Party
+) -> None:
+    party = own_party
     host = visit(party.host)
     guests = {name: sit_down(visit, party.guest_url, name) for name in ("Ben", "Cleo", "Eve")}
     everybody = {"Anna": host, **guests}

@@ -13,7 +13,7 @@ TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 
 @pytest.fixture(scope="module")
 def app(tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
-    with running_app(tmp_path_factory.mktemp("home") / "Anna") as running:
+    with running_app(tmp_path_factory.mktemp("home") / "Anna", has_key=False) as running:
         yield running
 
 
@@ -21,7 +21,9 @@ def app(tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
 def home(browser: Browser, app: App) -> Iterator[Page]:
     """Anna's home screen. A JavaScript error fails the test."""
     errors: list[str] = []
-    with browser.new_context(viewport={"width": 1280, "height": 800}) as context:
+    with browser.new_context(
+        viewport={"width": 1280, "height": 800}, reduced_motion="reduce"
+    ) as context:
         context.set_default_timeout(TIMEOUT_MS)
         page = context.new_page()
         page.on("pageerror", lambda error: errors.append(str(error)))
@@ -37,7 +39,7 @@ def press(page: Page, name: str) -> None:
 
 
 def expect_alert(page: Page, text: str) -> None:
-    expect(page.get_by_role("alert").filter(has_text=text)).to_be_visible(timeout=TIMEOUT_MS)
+    expect(page.get_by_role("alert").filter(has_text=text)).to_be_visible()
 
 
 def test_home_explains_a_missing_name_and_an_invalid_link(home: Page) -> None:
@@ -93,7 +95,7 @@ def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None
     home.get_by_role("radio", name="Sic bo").check()
     press(home, "Create table")
     assert app.wait_for_stage("lobby")["lobby"]["terms"].startswith("Sic bo")
-    app.call("app/start", {})
+    app.start_game()
     home.get_by_role("button", name="Players").wait_for()
     app.call("app/home", {})
     press(home, "Resume <b>Friday</b>")

@@ -123,8 +123,8 @@ def lose_host(phone: Page, hostile: HostileServer) -> None:
 
 def regain_host(phone: Page) -> None:
     phone.unroute_all()
-    expect(phone.locator("#bar")).to_contain_text("Friday", timeout=TIMEOUT_SECONDS * 1000)
-    expect(phone.locator(".trust")).to_be_visible(timeout=TIMEOUT_SECONDS * 1000)
+    expect(phone.locator("#bar")).to_contain_text("Friday")
+    expect(phone.locator(".trust")).to_be_visible()
 
 
 def test_fallback_cannot_add_elements_or_addresses_to_the_page(

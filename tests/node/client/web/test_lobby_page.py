@@ -7,11 +7,11 @@ from playwright.sync_api import Page, expect
 
 from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.apps import App
-from tests.node.client.web.conftest import TIMEOUT_SECONDS, Visit
+from tests.node.client.web.conftest import Visit
 
 
 def shows(page: Page, heading: str) -> None:
-    expect(page.get_by_role("heading", name=heading)).to_be_visible(timeout=TIMEOUT_SECONDS * 1000)
+    expect(page.get_by_role("heading", name=heading)).to_be_visible()
 
 
 def ask_for_seat(phone: Page, name: str) -> Page:
@@ -48,6 +48,7 @@ def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(
     expect(host.get_by_text("2 computers: play pauses if one drops.")).to_be_visible()
 
     host.get_by_role("button", name="Start now").click()
+    anna.wait_for_stage("table")
     for page in (host, joiner, scanned, typed):
         page.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).wait_for()
     players = ben.call("table")["view"]["players"]

@@ -2,15 +2,12 @@
 
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
-from importlib import resources
-from mimetypes import guess_type
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
 
 import pytest
-from playwright.sync_api import Browser, Page, Route
+from playwright.sync_api import Page
 
 from consensus.encoding import encode
 from node.client.web.feed import encode_update, game_page_state
@@ -49,29 +46,6 @@ class PageTexts(NamedTuple):
 
 
 GetTexts = Callable[..., PageTexts]
-
-
-def open_static_page(browser: Browser) -> Page:
-    """Open a phone-sized page that loads the static files without a node."""
-    page = browser.new_page(viewport={"width": 390, "height": 760})
-    files = resources.files("node.client.web") / "static"
-
-    def serve(route: Route) -> None:
-        name = urlsplit(route.request.url).path.strip("/") or "index.html"
-        # Blank out the entry point, so that only the code that a test calls runs.
-        body = "" if name == "main.js" else (files / name).read_text("utf-8")
-        route.fulfill(body=body, content_type=guess_type(name)[0])
-
-    page.route("**", serve)
-    page.goto("http://table.example/#secret")  # The token makes this the owner's page.
-    return page
-
-
-@pytest.fixture(scope="module")
-def static_page(browser: Browser) -> Iterator[Page]:
-    page = open_static_page(browser)
-    yield page
-    page.close()
 
 
 def page_state(view: TableView) -> Any:

@@ -24,18 +24,15 @@ from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.conftest import (
     BITCRAPS,
     ROOT,
-    TIMEOUT_SECONDS,
     Party,
     Visit,
     play_one_roll,
-    run_cli,
-    single_node_table,
-    start_guest_server,
+    table_with_guests,
 )
 from tests.node.client.web.test_guests import fetch, sit_down
 from tests.node.group.summaries import key_of, result_of
+from tests.node.processes import run_checked
 
-TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 NAMES = ("Anna", "Ben", "<b>Carla</b>", "Dev", "Elena", "Gus", "Maximilian Featherstone", "Priya")
 RESULTS = "import('/screens/results/results.js')"
 
@@ -50,8 +47,7 @@ def test_phone_keeps_the_result_and_its_csv_after_the_host_has_stopped(
     visit: Visit, tmp_path: Path
 ) -> None:
     data_dir = tmp_path / "anna"
-    with single_node_table(data_dir, restart_command="join") as (address, _):
-        guest_url = start_guest_server(address)
+    with table_with_guests(data_dir) as (address, guest_url):
         phone = sit_down(visit, guest_url, "=1+Zoë")
         play_one_roll(guest_url, phone)
         phone.locator("#open-players").click()
@@ -59,11 +55,11 @@ def test_phone_keeps_the_result_and_its_csv_after_the_host_has_stopped(
         expect(phone.get_by_role("dialog")).to_contain_text("This game has not ended.")
         phone.keyboard.press("Escape")
         host = visit(address)
-        run_cli("end", "--data", data_dir)
+        run_checked("end", "--data", data_dir)
         host.reload()
         for page in (phone, host):
             chart = page.get_by_role("main").get_by_role("img", name="Net result of each player")
-            expect(chart).to_be_visible(timeout=TIMEOUT_MS)
+            expect(chart).to_be_visible()
             expect(page.get_by_role("main")).not_to_contain_text("missed part of the game")
         expect(host.get_by_role("rowheader", name="Anna (you)")).to_be_visible()
         assert_accessible(host)

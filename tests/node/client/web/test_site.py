@@ -28,7 +28,7 @@ from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.apps import TIMEOUT_SECONDS, running_app
-from tests.node.client.web.conftest import play_one_roll
+from tests.node.client.web.conftest import PHONE, play_one_roll
 from tests.node.client.web.test_guest_failover import bet_on_field
 from tests.node.client.web.test_lobby_page import ask_for_seat, shows
 from tests.node.client.web.test_waiting_list import INVITE
@@ -94,7 +94,7 @@ def phone(browser: Browser, site: str) -> Iterator[Page]:  # It closes before th
     """An empty tab that accepts the test certificates. A JavaScript error fails the test."""
     errors: list[str] = []
     with browser.new_context(
-        viewport={"width": 390, "height": 760}, ignore_https_errors=True
+        viewport=PHONE, reduced_motion="reduce", ignore_https_errors=True
     ) as context:
         context.set_default_timeout(TIMEOUT_MS)
         context.on("weberror", lambda error: errors.append(str(error.error)))
@@ -115,7 +115,7 @@ def test_page_runs_no_foreign_script_and_does_not_connect_in_a_frame(
     phone.goto(site)  # A directory listing, which has no Content Security Policy.
     phone.set_content(f'<iframe src="{link}"></iframe>')
     heading = phone.frame_locator("iframe").get_by_role("heading", name="Open your host’s link.")
-    expect(heading).to_be_visible(timeout=TIMEOUT_MS)
+    expect(heading).to_be_visible()
 
 
 def test_other_links_cannot_hide_a_stored_key_by_filling_the_storage(
@@ -156,7 +156,7 @@ def test_one_approval_admits_one_remote_guest(
             assert post(f"lobby?invite={invite}", visit)["status"] == "waiting"
         assert "invalid request" in post("lobby", b'{"ticket": "\xff"}')["error"]
 
-        anna.call("app/start", {})
+        anna.start_game()
         phone.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).wait_for()
         chain = bytes.fromhex(anna.call("table")["chain"])
         for name, invite in (("Eve", own), ("Mia", local)):
@@ -189,7 +189,10 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
             )
         other = others[-1]
         anna.wait_for(lambda state: len(state["lobby"]["players"]) == 5)
-        anna.call("app/start", {})
+        anna.start_game()
+        for app in others:  # All three are needed once Anna is gone.
+            app.wait_for_stage("table")
+            app.wait_for_view(lambda view: view["me"] >= 0 and not view["offline"])
         phone.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).wait_for()
         bet_on_field(phone, 5)
         assert anna.call("invite", {})["invite"].startswith(link.partition("&table=")[0])
@@ -207,7 +210,7 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
         phone.locator("#bet-field").click()  # This bet must be applied exactly once.
         phone.locator(".toast", has_text="You’re now playing through").wait_for()
         final = re.compile(r"^my-chip p[0-7]( striped)?$")
-        expect(phone.locator("#bet-field .my-chip")).to_have_class(final, timeout=TIMEOUT_MS)
+        expect(phone.locator("#bet-field .my-chip")).to_have_class(final)
         phone.goto(f"{site}v1/")  # As from an icon that has lost the fragment.
         phone.locator("#bet-field .my-chip", has_text="10").wait_for()
         play_one_roll(other.link, phone)

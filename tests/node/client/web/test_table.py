@@ -25,6 +25,7 @@ def stack(page: Page) -> int:
 
 
 def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
+    page.emulate_media(reduced_motion="no-preference")  # The other tests turn animations off.
     sit(page)
     primary, dice = page.locator("#primary"), page.locator("#history li")
     before, rolls = stack(page), dice.count()
