@@ -1,0 +1,303 @@
+"""Run every command in the README and the tutorials, exactly as it is written there.
+
+Each document has a walkthrough, which fails if it leaves out a command of the document. Commands of
+installers and of `make` need no walkthrough: each becomes a test of its own. The tutorial of the
+simulator is followed by `tests/netsim/test_tutorial.py`, which runs whatever commands it finds.
+"""
+
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tomllib
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack
+from importlib import metadata
+from pathlib import Path
+from urllib.request import urlopen
+from zipfile import ZipFile
+
+import pytest
+from packaging.requirements import Requirement
+
+from node.storage.config import DataDir, write_config
+from tests.docs.markdown import find_commands
+from tests.node.processes import ROOT, TIMEOUT_SECONDS, run_checked, start, wait_until
+
+DOCUMENTS = {path.name: path for path in (ROOT / "README.md", *ROOT.glob("docs/tutorials/*.md"))}
+COMMANDS = {name: find_commands(path.read_text("utf-8")) for name, path in DOCUMENTS.items()}
+INSTALLERS = ("uv tool install ", "pipx install ")
+MAKE = "make "
+LOOPBACK = "127.0.0.1:0"
+SCRIPTS = Path(sysconfig.get_path("scripts"))
+
+
+def commands_starting_with(*prefixes: str) -> list[str]:
+    lines = {line for lines in COMMANDS.values() for line in lines}
+    return sorted(line for line in lines if line.startswith(prefixes))
+
+
+class Terminal:
+    """A running command. The test types into `keyboard`, and reads the output from `screen`."""
+
+    def __init__(self, process: subprocess.Popen[str], keyboard: int, screen: Path) -> None:
+        self.process, self._keyboard, self._screen = process, keyboard, screen
+        self._read_chars = 0
+
+    def type(self, line: str) -> None:
+        os.write(self._keyboard, f"{line}\n".encode())
+
+    def read(self, pattern: str) -> str:
+        """Wait until the command prints a match after the previous one, and return the match."""
+
+        def search() -> re.Match[str] | None:
+            has_exited = self.process.poll() is not None
+            text = self._screen.read_text("utf-8", "replace")
+            match = re.compile(pattern).search(text, self._read_chars)
+            assert match or not has_exited, f"exited without printing {pattern!r}"
+            return match
+
+        wait_until(search)
+        match = search()
+        assert match
+        self._read_chars = match.end()
+        return match[0]
+
+
+class Reader:
+    """Runs `bitcraps` command lines as named players, each with their own default data directory.
+
+    Attributes:
+        executed: The command lines so far.
+    """
+
+    def __init__(self, directory: Path, stack: ExitStack) -> None:
+        self.directory, self._stack = directory, stack
+        self.executed: list[str] = []
+
+    def _prepare(self, player: str, line: str) -> tuple[list[str], dict[str, str]]:
+        self.executed.append(line)
+        program, *arguments = shlex.split(line)
+        assert program == "bitcraps"
+        if arguments[:1] in (["host"], ["join"]):
+            arguments += ["--listen", LOOPBACK]
+        environment = {
+            "BITCRAPS_HOME": str(self.directory / player),
+            "PYTHONPATH": str(ROOT),
+            "SSH_CONNECTION": "test",  # Opens no browser.
+        }
+        return arguments, environment
+
+    def run(self, player: str, line: str) -> str:
+        """Run a command that must succeed, and return its standard output."""
+        arguments, environment = self._prepare(player, line)
+        return run_checked(*arguments, code=0, cwd=self.directory, **environment)[0]
+
+    def start(self, player: str, line: str) -> Terminal:
+        """Start a command that keeps running, in a pseudo-terminal if this system has them."""
+        arguments, environment = self._prepare(player, line)
+        if sys.platform == "win32":
+            stdin, keyboard = os.pipe()
+        else:
+            import tty
+
+            keyboard, stdin = os.openpty()
+            tty.setcbreak(stdin)  # Nobody would read the echo.
+        self._stack.callback(os.close, keyboard)
+        screen = self.directory / f"screen-{len(self.executed)}.txt"
+        with screen.open("w") as output:
+            process = start(
+                *arguments, stdin=stdin, stdout=output, stderr=output, cwd=self.directory,
+                env=os.environ | environment,
+            )  # fmt: skip
+        os.close(stdin)
+        # pytest shows the output only if the test fails.
+        self._stack.callback(lambda: print(f"{player}$ {line}", ascii(screen.read_bytes())))
+        self._stack.enter_context(process)
+        self._stack.callback(process.kill)
+        return Terminal(process, keyboard, screen)
+
+
+def open_app(reader: Reader, player: str = "anna", line: str = "bitcraps") -> None:
+    """Start the app and load its page. The browser tests cover what the reader does there."""
+    write_config(DataDir(reader.directory / player), player, LOOPBACK)
+    link = reader.start(player, line).read(r"http://\S+(?=\s)")
+    with urlopen(link, timeout=TIMEOUT_SECONDS) as page:
+        assert b"<title>BitCraps" in page.read()
+
+
+def open_two_apps(reader: Reader) -> None:
+    open_app(reader)
+    write_config(DataDir(reader.directory / "ben"), "ben", LOOPBACK)
+    ben = reader.start("anna", "bitcraps app --data ben")
+    ben.read("Keep this window open")  # A second app, and not Anna's.
+
+
+def join_and_start(reader: Reader, host: Terminal, *, is_new_player: bool) -> Terminal:
+    """Let Ben join Anna's lobby, start the game, and return Ben's terminal."""
+    ben = reader.start("ben", "bitcraps join")
+    if is_new_player:
+        ben.read("Your name")
+        ben.type("ben")
+    ben.read("Invite")
+    ben.type(host.read(r"bitcraps3:\S+(?=\s)"))
+    ben.read("In the lobby: anna, ben. The host will start when everyone is here.")
+    host.read("In the lobby: anna, ben")
+    host.type("start")
+    for terminal in (host, ben):
+        terminal.read("type `sit`")
+        terminal.type("sit")
+        terminal.read("you take a seat")
+    return ben
+
+
+def play_in_the_terminal(reader: Reader) -> None:
+    anna = reader.start("anna", "bitcraps host --name friday")
+    anna.read("Your name")
+    anna.type("anna")
+    ben = join_and_start(reader, anna, is_new_player=True)
+
+    for terminal in (anna, ben):
+        terminal.type("pass 10")
+        terminal.read("you bet pass 10")
+    ben.type("ready")
+    anna.read("You're the shooter and everyone is ready: type `roll`.")
+    first_roll = r" 1  [1-6] [1-6]  = "
+    anna.type("roll")
+    while "again" in (result := anna.read(f"{first_roll}|roll again in a moment|not sent again")):
+        anna.type("roll")  # The dealers have not finished, and the terminal asks for this.
+    ben.read(first_roll)
+
+    dice = re.findall(r"\d", result)[1:]
+    summary, _, check = reader.run("anna", "bitcraps status --roll 1").splitlines()
+    assert summary.split()[-2:] == dice
+    recomputed = subprocess.check_output([sys.executable, *shlex.split(check)[1:]], text=True)
+    assert re.findall(r"\d", recomputed) == dice
+
+    ben.process.kill()
+    ben.process.wait()
+    ben = reader.start("ben", "bitcraps play")
+    ben.read("friday: at the table")
+    ben.type("field 5")
+    ben.read("you bet field 5")
+    assert re.search(r"anna +[\d,]+", reader.run("ben", "bitcraps status"))
+
+    for terminal in (ben, anna):
+        terminal.type("quit")
+        assert terminal.process.wait(TIMEOUT_SECONDS) == 0
+    anna = reader.start("anna", "bitcraps host --name friday --new-game")
+    join_and_start(reader, anna, is_new_player=False)
+    assert "friday" in reader.run("anna", "bitcraps tables")
+
+
+WALKTHROUGHS: dict[str, Callable[[Reader], None]] = {
+    "README.md": open_app,
+    "first-game.md": open_app,
+    "play-with-friends.md": open_two_apps,
+    "play-in-the-terminal.md": play_in_the_terminal,
+}
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(
+            name, marks=[pytest.mark.posix("pseudo-terminals")] if "terminal" in name else []
+        )
+        for name in sorted(DOCUMENTS.keys() - {"first-simulation.md"})
+    ],
+)
+def test_walkthrough_runs_exactly_the_commands_of_its_document(name: str, tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        reader = Reader(tmp_path, stack)
+        WALKTHROUGHS[name](reader)
+    documented = {line for line in COMMANDS[name] if not line.startswith((*INSTALLERS, MAKE))}
+    assert set(reader.executed) == documented
+
+
+def test_commands_are_found_in_shell_blocks_and_code_spans_but_not_in_output() -> None:
+    text = (
+        "Run `uv tool\ninstall .`, `.venv/bin/netsim list` or `bitcraps`. `make` and `pass 10`.\n"
+        "```sh\ncurl -I localhost\n```\n```text\nShare it with `bitcraps join`.\n```\n"
+    )
+    assert find_commands(text) == [
+        "curl -I localhost", "uv tool install .", ".venv/bin/netsim list", "bitcraps",
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("block", ["```\nmake x\n```", "```bash\nmake x\n```", "    make x"])
+def test_block_that_could_hide_a_command_is_refused(block: str) -> None:
+    with pytest.raises(ValueError, match="make x"):
+        find_commands(f"Run:\n\n{block}\n")
+
+
+# Installers and `make`. `tests/e2e/test_wheel.py` and the demo's tests are the cheaper relatives.
+
+
+def run_in_repository(line: str, **environment: object) -> str:
+    result = subprocess.run(
+        shlex.split(line), cwd=ROOT, check=False, stdin=subprocess.DEVNULL, capture_output=True,
+        env=os.environ | {"PYTHONPATH": ""} | {key: str(v) for key, v in environment.items()},
+        encoding="utf-8", timeout=TIMEOUT_SECONDS,
+    )  # fmt: skip
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
+
+
+def pack_wheels(requirements: Iterable[str], directory: Path) -> None:
+    """Pack installed packages and their dependencies into wheels, so that no index is needed."""
+    for requirement in map(Requirement, requirements):
+        if requirement.marker and not requirement.marker.evaluate({"extra": ""}):
+            continue
+        package = metadata.distribution(requirement.name)
+        tag = re.findall(r"Tag: (\S+)", package.read_text("WHEEL") or "")[0]
+        path = directory / f"{re.sub(r'[-.]', '_', package.name)}-{package.version}-{tag}.whl"
+        if path.exists():
+            continue
+        files = [
+            file
+            for file in package.files or ()
+            if not {"..", "__pycache__", "INSTALLER", "REQUESTED"}.intersection(file.parts)
+        ]
+        with ZipFile(path, "w") as wheel:
+            for file in files:
+                if file.name == "RECORD":
+                    wheel.writestr(str(file), "".join(f"{each},,\n" for each in files))
+                else:
+                    wheel.write(file.locate(), file)
+        pack_wheels(package.requires or (), directory)
+
+
+@pytest.mark.long
+@pytest.mark.process
+@pytest.mark.posix("finding a program in the PATH of the child process")
+@pytest.mark.parametrize("line", commands_starting_with(*INSTALLERS))
+def test_installer_provides_working_programs(line: str, tmp_path: Path) -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
+    wheels, programs = tmp_path / "wheels", tmp_path / "bin"
+    wheels.mkdir()
+    pack_wheels([*project["project"]["dependencies"], *project["build-system"]["requires"]], wheels)
+    run_in_repository(
+        line, PATH=f"{SCRIPTS}{os.pathsep}{os.environ['PATH']}",
+        UV_OFFLINE=1, UV_FIND_LINKS=wheels, UV_PYTHON=sys.executable, UV_CACHE_DIR=tmp_path / "uv",
+        UV_TOOL_DIR=tmp_path / "tools", UV_TOOL_BIN_DIR=programs,
+        PIP_NO_INDEX=1, PIP_FIND_LINKS=wheels, PIPX_HOME=tmp_path / "pipx", PIPX_BIN_DIR=programs,
+        PIPX_MAN_DIR=tmp_path / "man",
+    )  # fmt: skip
+    assert "pass" in run_in_repository("bitcraps odds", PATH=programs)
+    assert "crashes" in run_in_repository("netsim list", PATH=programs)
+
+
+@pytest.mark.long
+@pytest.mark.process
+@pytest.mark.skipif(not shutil.which("make"), reason="needs make")
+@pytest.mark.parametrize("line", commands_starting_with(MAKE))
+def test_make_target_succeeds_in_an_installed_environment(line: str, tmp_path: Path) -> None:
+    (tmp_path / "bin").symlink_to(SCRIPTS)
+    (tmp_path / ".runtime").touch()  # Tells make that the dependencies are installed.
+    dry_run = "n" if line == "make test" else ""  # The suite cannot run inside itself.
+    assert run_in_repository(line, MAKEFLAGS=f"{dry_run} -- VENV={tmp_path}")
