@@ -246,8 +246,8 @@ def _positive(kind: Callable[[str], float]) -> Callable[[str], float]:
     return number
 
 
-def main() -> None:
-    """Run the benchmark from the command line."""
+def parse_arguments(options: Sequence[str] | None = None) -> argparse.Namespace:
+    """Parse `options`, by default those of the command line. Exits if one is invalid."""
     parser = argparse.ArgumentParser(
         prog="python -m bench.commit",
         description=__doc__.split("\n", 1)[0],
@@ -276,13 +276,19 @@ def main() -> None:
     parser.add_argument("--peer", choices=("pysyncobj",), help="also measure this library")
     parser.add_argument("--dir", help="directory for the stores; use a real disk")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
-    arguments = parser.parse_args()
+    arguments = parser.parse_args(options)
     if arguments.rate and arguments.peer:
         parser.error("--peer supports only closed-loop load: omit --rate or --peer")
     if arguments.peer and importlib.util.find_spec(arguments.peer) is None:
         parser.error(f"{arguments.peer} is not installed: `make check` installs it")
     if arguments.dir and not Path(arguments.dir).is_dir():
         parser.error(f"{arguments.dir} is not a directory")
+    return arguments
+
+
+def main() -> None:
+    """Run the benchmark from the command line."""
+    arguments = parse_arguments()
     result = measure(arguments)
     print(json.dumps(result, indent=2) if arguments.json else format_results(result))
 

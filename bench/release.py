@@ -7,14 +7,11 @@ For each load, `bench.commit` alternates between this code and the reference. Th
 """
 
 import argparse
-import json
-import subprocess
 import sys
 from collections.abc import Mapping
 from typing import Any
 
-from bench.commit import format_results
-from bench.processes import ROOT
+from bench.commit import format_results, measure, parse_arguments
 
 REFERENCE = "3590b3f"
 RUNS_BY_CLIENTS = {1: 21, 256: 15, 2048: 15}
@@ -37,15 +34,12 @@ def is_within_tolerance(result: Mapping[str, Any]) -> bool:
     return throughput >= 1 - TOLERANCE and latency <= 1 + TOLERANCE and not result["refused"]
 
 
-def measure(clients: int, runs: int) -> dict[str, Any]:
+def measure_load(clients: int, runs: int) -> dict[str, Any]:
     """Run `bench.commit` against the reference, and return its JSON result."""
-    command = [sys.executable, "-m", "bench.commit", "--json", "--against", REFERENCE]
-    command += ["--clients", str(clients), "--runs", str(runs), "--seconds", str(RUN_SECONDS)]
+    options = f"--against {REFERENCE} --clients {clients} --runs {runs} --seconds {RUN_SECONDS}"
     if clients == PEER_CLIENTS:
-        command += ["--peer", "pysyncobj"]
-    output = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
-    result: dict[str, Any] = json.loads(output)
-    return result
+        options += " --peer pysyncobj"
+    return measure(parse_arguments(options.split()))
 
 
 def main() -> None:
@@ -53,7 +47,7 @@ def main() -> None:
     argparse.ArgumentParser(prog="python -m bench.release", description=__doc__).parse_args()
     results = {}
     for clients, runs in RUNS_BY_CLIENTS.items():
-        results[clients] = measure(clients, runs)
+        results[clients] = measure_load(clients, runs)
         print(format_results(results[clients]), end="\n\n", flush=True)
     parts = (
         "{:,} in flight: {:.2f} and {:.2f}".format(clients, *ratios(result))
