@@ -70,7 +70,7 @@ class ForkServer:
                 stdout, stderr = (path.read_text("utf-8") for path in outputs)
         finally:
             self._lock.release()
-        if code == -signal.SIGALRM:
+        if sys.platform == "linux" and code == -signal.SIGALRM:
             raise subprocess.TimeoutExpired(command, TIMEOUT_SECONDS, stdout, stderr)
         return subprocess.CompletedProcess(command, code, stdout, stderr)
 

@@ -32,7 +32,7 @@ INVITE = "invite-in-the-qr-code"
 GUS, EVE = Keys(b"g" * 32), Keys(b"e" * 32)
 
 
-class Host:
+class GuestHost:
     """A one-player table and its guest server, which gets its requests without HTTP."""
 
     def __init__(self, directory: Path) -> None:
@@ -98,24 +98,24 @@ class LobbyThatApprovesGus:
 
 
 @pytest.fixture
-def host(tmp_path: Path) -> Host:
-    return Host(tmp_path)
+def host(tmp_path: Path) -> GuestHost:
+    return GuestHost(tmp_path)
 
 
 @pytest.mark.parametrize("query", ["", "as=", "as=00", "as=xyz"])
 def test_request_without_a_valid_key_is_anonymous_and_never_the_owners(
-    host: Host, query: str
+    host: GuestHost, query: str
 ) -> None:
     assert host.server.viewer_key(request_for(f"/?{query}")) == ANONYMOUS
 
 
-def test_empty_invite_is_not_accepted_before_the_server_has_one(host: Host) -> None:
+def test_empty_invite_is_not_accepted_before_the_server_has_one(host: GuestHost) -> None:
     host.server.feed.guest_invite = ""
     assert not host.server.has_guest_invite(request_for("/?invite="))
 
 
 async def test_other_sites_get_nothing_and_another_members_page_gets_only_the_api(
-    host: Host,
+    host: GuestHost,
 ) -> None:
     host.server._known_addresses["ben"].append("10.0.0.2:7777")
     assert (await host.fetch("/")).status == 200
@@ -128,7 +128,7 @@ async def test_other_sites_get_nothing_and_another_members_page_gets_only_the_ap
         assert (await host.fetch(target, origin=origin)).status == status
 
 
-async def test_previous_table_is_hidden_while_a_lobby_is_open(host: Host) -> None:
+async def test_previous_table_is_hidden_while_a_lobby_is_open(host: GuestHost) -> None:
     async with host.running():
         assert await host.visit("Gus", is_remote=False) is None
         assert (await host.fetch("/api/v1/table")).status == 200
@@ -137,7 +137,7 @@ async def test_previous_table_is_hidden_while_a_lobby_is_open(host: Host) -> Non
         assert (await host.fetch("/api/v1/app")).status == 200
 
 
-async def test_guest_invite_admits_only_on_the_local_network(host: Host) -> None:
+async def test_guest_invite_admits_only_on_the_local_network(host: GuestHost) -> None:
     async with host.running():
         assert await host.join(EVE, "Eve", "a guess") == ""
         assert await host.join(EVE, "Eve", INVITE, is_remote=True) == ""
@@ -145,7 +145,7 @@ async def test_guest_invite_admits_only_on_the_local_network(host: Host) -> None
         assert (guests(host.node), waiting(host.node)) == (["Gus"], ["Eve"])
 
 
-async def test_remote_guest_gets_an_invite_for_one_name_and_one_key(host: Host) -> None:
+async def test_remote_guest_gets_an_invite_for_one_name_and_one_key(host: GuestHost) -> None:
     host.server.lobby = LobbyThatApprovesGus()
     assert (await host.visit("Eve", INVITE, is_remote=False))["invite"] == INVITE
     assert (await host.visit("Eve", INVITE, is_remote=True))["invite"] == ""
@@ -162,7 +162,7 @@ async def test_remote_guest_gets_an_invite_for_one_name_and_one_key(host: Host) 
         assert guests(host.node) == ["Gus"], "the removed guest's invite admitted a new key"
 
 
-async def test_invalid_join_request_is_refused_before_it_reaches_the_node(host: Host) -> None:
+async def test_invalid_join_request_is_refused_before_it_reaches_the_node(host: GuestHost) -> None:
     member = member_of(GUS, "Gus")
     misnamed = host.sign(GUS, Join(NO_INVITE, structs.replace(member, nickname="Gus\0"), ()))
     assert b"your name" in (await host.fetch("/api/v1/join", misnamed)).body
@@ -172,7 +172,7 @@ async def test_invalid_join_request_is_refused_before_it_reaches_the_node(host: 
         assert (await host.fetch("/api/v1/join", body)).status == 400
 
 
-async def test_invalid_action_gets_status_400_and_an_unreachable_node_503(host: Host) -> None:
+async def test_invalid_action_gets_status_400_and_an_unreachable_node_503(host: GuestHost) -> None:
     action = sign_action(GUS.identity, host.node.table.chain_id, 1, 1, [Sit(0)]).envelope
     assert (await host.fetch("/api/v1/actions", action)).status == 503
     assert (await host.fetch("/api/v1/actions", bytes(RELAYED_BYTES_MAX + 1))).status == 400
@@ -181,7 +181,7 @@ async def test_invalid_action_gets_status_400_and_an_unreachable_node_503(host: 
 
 
 async def test_shared_report_is_replaced_after_a_block_or_its_lifetime(
-    host: Host, mock_clock: MockClock
+    host: GuestHost, mock_clock: MockClock
 ) -> None:
     mock_clock.rate = 1
     async with host.running():
