@@ -9,7 +9,7 @@ import os
 import re
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import cache
 from hashlib import blake2b
@@ -114,8 +114,7 @@ def map_runs_cached(
         stack.callback(_evict_oldest)
         computed: Iterator[bytes] = map(compute, missing)
         if parallel and len(missing) > 1 and sum(run.size for run in missing) > PARALLEL_BYTES_MIN:
-            # Otherwise the workers would import Python's own modules from the current directory.
-            os.environ["PYTHONSAFEPATH"] = "1"
+            stack.enter_context(_safe_import_path())
             pool = ProcessPoolExecutor(mp_context=get_context("spawn"))
             computed = stack.enter_context(pool).map(compute, missing)
         for run, path, is_cached in zip(runs, paths, cached_flags, strict=True):
@@ -127,6 +126,17 @@ def map_runs_cached(
                 if run.size >= DISK_BLOCK_BYTES:
                     _store(path, result)
             yield result
+
+
+@contextmanager
+def _safe_import_path() -> Iterator[None]:
+    """Keep new worker processes from importing Python's own modules from the current directory."""
+    previous = os.environ.get("PYTHONSAFEPATH", "")  # Python treats an empty value as unset.
+    os.environ["PYTHONSAFEPATH"] = "1"
+    try:
+        yield
+    finally:
+        os.environ["PYTHONSAFEPATH"] = previous
 
 
 def _store(path: Path, result: bytes) -> None:

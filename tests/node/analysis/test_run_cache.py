@@ -1,5 +1,6 @@
 """Runs are replayed once, in parallel, and stale or corrupt cached results are not used."""
 
+import os
 import shutil
 from pathlib import Path
 
@@ -108,6 +109,7 @@ def test_parallel_replay_gives_the_same_summary_as_one_process(
     monkeypatch.chdir(cache_dir.parent)
     monkeypatch.setenv("PYTHONSAFEPATH", "")
     assert log("--replay", faulty_table) == summary
+    assert not os.environ["PYTHONSAFEPATH"], "later child processes would inherit the setting"
 
 
 @pytest.mark.slow
