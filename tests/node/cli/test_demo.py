@@ -184,7 +184,7 @@ def test_no_node_outlives_the_demo_when_it_is_killed_by_a_signal(
 
 def test_demo_fails_and_names_a_node_that_was_killed(tmp_path: Path) -> None:
     keep_dir = tmp_path / "kept"
-    demo = start("demo", "--rolls", 5, "--keep", keep_dir, stdin=subprocess.DEVNULL)
+    demo = start("demo", "--rolls", 8, "--keep", keep_dir, stdin=subprocess.DEVNULL)
     wait_until(lambda: is_node_running(keep_dir / "ben"))
     pid, _ = require_node_process(keep_dir / "ben")
     assert first_word(demo) == "1"  # the remaining rolls leave enough time to kill a node

@@ -542,7 +542,8 @@ def test_verify_warns_if_a_proof_belongs_to_a_table_other_than_the_users(
 
 @pytest.mark.process
 def test_bet_proof_from_a_node_process_verifies_from_a_file_and_from_stdin(tmp_path: Path) -> None:
-    run_checked("demo", "--nodes", 2, "--rolls", 2, "--keep", tmp_path, "--json")
+    # The fourth bot bets on the field, so a bet is settled whatever the dice show.
+    run_checked("demo", "--nodes", 4, "--rolls", 2, "--keep", tmp_path, "--json")
     for node in sorted(tmp_path.iterdir()):
         run_checked("verify", node)
     bet_list, _ = run_checked("prove", "--data", node, "--list")
