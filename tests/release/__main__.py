@@ -59,7 +59,7 @@ def check_release(root: Path, steps: Sequence[Step], options: argparse.Namespace
     if not options.no_report and (changed := uncommitted_files(root)):
         raise OperatorError(f"commit or remove these changes first: {', '.join(changed[:5])}")
     commit = git(root, "rev-parse", "--short=10", "HEAD").strip()
-    store = ResultStore(root, options.directory)
+    store = ResultStore(root, options.directory, steps)
     for step in selected:
         for program in step.programs:
             if store.pending_jobs(step) and not shutil.which(program):

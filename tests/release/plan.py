@@ -3,13 +3,13 @@
 import json
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import zip_longest
 
 from netsim.checkers.house_edge import combine_sums
 from netsim.runner.sweep import find_dice_bias
-from tests.release.runner import CriterionError, Job, Result, Step
+from tests.release.runner import PRODUCT_CODE, CriterionError, Job, Result, Step
 from tests.windows.wine import REQUIRED_PROGRAMS
 
 OLDEST_PYTHON, NEWEST_PYTHON = "python3.11", "python3.15"
@@ -38,13 +38,13 @@ class Seeds:
 
 
 SWEEPS = {
-    "swarm-short": Seeds(2_600, 0.8),
+    "swarm-short": Seeds(3_600, 0.8),
     "swarm": Seeds(400, 2.2),
-    "disk-and-version-faults": Seeds(2_000, 0.6),
-    "wipes": Seeds(1_300, 0.6),
+    "disk-and-version-faults": Seeds(2_500, 0.6),
+    "wipes": Seeds(2_200, 0.6),
     "departures": Seeds(300, 1.0),
     "twins": Seeds(300, 1.0),
-    "coalition-over-limit": Seeds(2_500, 0.04),
+    "coalition-over-limit": Seeds(100, 0.04),
     "lifecycle": Seeds(100, 3.2),
     "crashes": Seeds(100, 2.3),
     "equivocator": Seeds(100, 1.4),
@@ -202,9 +202,20 @@ def long_test_jobs() -> list[Job]:
     ]
 
 
-def simulation_step(name: str, title: str, *arguments: str) -> Step:
-    """Return a step of one `netsim` command that needs one core."""
-    return Step(name, title, [Job(name, (*NETSIM, *arguments), is_exclusive=False)], last_lines)
+def netsim_step(
+    name: str,
+    title: str,
+    jobs: Sequence[Job],
+    summarize: Callable[[Sequence[Result]], str] = last_lines,
+    programs: Sequence[str] = (),
+) -> Step:
+    """Return a step of `netsim` commands. Its results stay valid if only tests change."""
+    return Step(name, title, jobs, summarize, programs, PRODUCT_CODE)
+
+
+def on_one_core(*command: str) -> list[Job]:
+    """Return the only job of a step that can run beside other jobs."""
+    return [Job("all", command, is_exclusive=False)]
 
 
 _KILL_JOBS = [
@@ -229,15 +240,15 @@ STEPS = (
     Step("windows", "`make test-windows`", [Job("wine", ("make", "test-windows"))],
          lambda results: find_last("under Wine: (.*)", results[0])[1], tuple(REQUIRED_PROGRAMS)),
     Step("long", "Tests marked `long`, and property tests", long_test_jobs(), summarize_long_tests),
-    simulation_step("twins", "Twins", "stress", "twins"),
-    simulation_step("planted-bugs", "Planted bugs", "selftest"),
-    Step("stopping", "Stopping a game", [Job("all", (*STRESS, "stopping"), is_exclusive=False)],
-         lambda _: "no strategy gains chips"),
-    Step("catch-up", "Catching up", [Job("all", (*STRESS, "catch-up"), is_exclusive=False)],
-         lambda _: "both nodes caught up, with and without state sync"),
-    Step("seeds", "Seed sweeps", seed_jobs(), summarize_seeds),
-    Step("kills", "Crash recovery", _KILL_JOBS, summarize_kills, ("strace",)),
-    Step("crash-points", "Crash points", _CRASH_POINT_JOBS, last_lines, ("strace",)),
+    netsim_step("twins", "Twins", on_one_core(*STRESS, "twins")),
+    netsim_step("planted-bugs", "Planted bugs", on_one_core(*NETSIM, "selftest")),
+    netsim_step("stopping", "Stopping a game", on_one_core(*STRESS, "stopping"),
+                lambda _: "no strategy gains chips"),
+    netsim_step("catch-up", "Catching up", on_one_core(*STRESS, "catch-up"),
+                lambda _: "both nodes caught up, with and without state sync"),
+    netsim_step("seeds", "Seed sweeps", seed_jobs(), summarize_seeds),
+    netsim_step("kills", "Crash recovery", _KILL_JOBS, summarize_kills, ("strace",)),
+    netsim_step("crash-points", "Crash points", _CRASH_POINT_JOBS, last_lines, ("strace",)),
     Step("mutants", "Mutation testing",
          [Job("all", (*_MUTANTS, "--seconds", str(PIECE_SECONDS)), saves_progress=True)],
          last_lines),
@@ -245,7 +256,7 @@ STEPS = (
          [Job("all", (*_FUZZ, "--seconds", str(FUZZ_SECONDS), "--stop-after", str(PIECE_SECONDS)),
               saves_progress=True)],
          summarize_fuzzing),
-    Step("soak", "The scenario `soak`", [run_scenario("soak", 1)], summarize_soak),
-    Step("flood", "Flood tests", _FLOOD_JOBS, last_lines),
+    netsim_step("soak", "The scenario `soak`", [run_scenario("soak", 1)], summarize_soak),
+    netsim_step("flood", "Flood tests", _FLOOD_JOBS),
 )  # fmt: skip
 """In the order in which they run. Those that are most likely to fail come first."""

@@ -2,7 +2,8 @@
 
 A step is one suite, and a job is one command of that suite. The job is the unit of resumption: its
 result is stored when its command has ended, and a job with a result never runs again, even if it
-failed. Results are stored under a hash of the code, so they never count for other code.
+failed. A step's results are stored under a hash of its commands and of the files that they use, so
+they never count for other code.
 """
 
 import hashlib
@@ -37,8 +38,10 @@ STOP_SECONDS = 10
 POLL_SECONDS = 0.02
 REMOVED_VARIABLES = ("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "ARGS", "PYTEST_ADDOPTS")
 """Environment variables through which the caller could change what a job tests."""
-NOT_MARKDOWN = ("--", ".", ":(exclude)*.md")
+ALL_CODE = (".", ":(exclude)*.md")
 """A Git pathspec for the files that count as code."""
+PRODUCT_CODE = (*ALL_CODE, ":(exclude)tests", ":(exclude)bench", ":(exclude)docs")
+"""The files that a `netsim` command can use. `test_tidy.py` ensures that it imports no others."""
 
 
 class CriterionError(Exception):
@@ -87,6 +90,7 @@ class Step:
         summarize: Gets the results in the order of `jobs`, once all have succeeded. Returns the
             counts for the report, or raises `CriterionError`.
         programs: Must be on the PATH.
+        inputs: A Git pathspec. If one of these files changes, the step starts again.
     """
 
     name: str
@@ -94,6 +98,7 @@ class Step:
     jobs: Sequence[Job]
     summarize: Callable[[Sequence[Result]], str]
     programs: Sequence[str] = ()
+    inputs: tuple[str, ...] = ALL_CODE
 
 
 def git(root: Path, *arguments: str) -> str:
@@ -109,14 +114,15 @@ def git(root: Path, *arguments: str) -> str:
 
 def uncommitted_files(root: Path) -> list[str]:
     """Return the changed and the untracked files, except for Markdown and ignored files."""
-    status = git(root, "status", "--porcelain", "--untracked-files=all", *NOT_MARKDOWN)
+    status = git(root, "status", "--porcelain", "--untracked-files=all", "--", *ALL_CODE)
     return [line[3:] for line in status.splitlines()]
 
 
-def hash_code(root: Path) -> str:
-    """Return a hash of the working tree, except for Markdown and ignored files."""
-    names = git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard", *NOT_MARKDOWN)
-    digest = hashlib.sha256()
+def hash_step(root: Path, step: Step) -> str:
+    """Return a hash of a step's jobs, and of its input files in the working tree."""
+    options = ("-z", "--cached", "--others", "--exclude-standard")
+    names = git(root, "ls-files", *options, "--", *step.inputs)
+    digest = hashlib.sha256(repr(step.jobs).encode())
     for name in sorted(names.split("\0")):
         if (root / name).is_file():
             digest.update(name.encode() + hashlib.sha256((root / name).read_bytes()).digest())
@@ -133,16 +139,15 @@ def describe_machine() -> str:
 
 
 class ResultStore:
-    """The results for the current code of the repository `root`, in a subdirectory of `parent`."""
+    """The results for the current code of the repository `root`, below `directory`."""
 
-    def __init__(self, root: Path, parent: Path) -> None:
-        self.root = root
-        self._code_hash = hash_code(root)
-        self.directory = parent.resolve() / self._code_hash
+    def __init__(self, root: Path, directory: Path, steps: Sequence[Step]) -> None:
+        self.root, self.directory = root, directory.resolve()
+        self._hashes = {step.name: hash_step(root, step) for step in steps}
 
     def log_path(self, step: Step, job: Job) -> Path:
         """Return the file to which a job's command writes its output."""
-        return self.directory / step.name / f"{job.name}.log"
+        return self.directory / step.name / self._hashes[step.name] / f"{job.name}.log"
 
     def _result_path(self, step: Step, job: Job) -> Path:
         return self.log_path(step, job).with_suffix(".json")
@@ -166,9 +171,9 @@ class ResultStore:
             if job.name not in results and not (has_failed and job.is_exclusive)
         ]
 
-    def require_unchanged_code(self) -> None:
-        """Raise `OperatorError` if the code is no longer the one that these results are for."""
-        if hash_code(self.root) != self._code_hash:
+    def require_unchanged_code(self, step: Step) -> None:
+        """Raise `OperatorError` if one of the step's input files has changed since the start."""
+        if hash_step(self.root, step) != self._hashes[step.name]:
             changed = ", ".join(uncommitted_files(self.root)[:5]) or "a new commit"
             raise OperatorError(
                 f"the code changed during the check ({changed}), so the running jobs do not count; "
@@ -290,7 +295,7 @@ def _finish_job(store: ResultStore, running: _RunningJob, waiting: deque[tuple[S
         code = EXIT_HUNG
     if code is None:
         return False
-    store.require_unchanged_code()
+    store.require_unchanged_code(step)
     if job.saves_progress and code == EXIT_UNFINISHED:
         waiting.appendleft((step, job))
         status = "to be continued"

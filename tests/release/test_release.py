@@ -76,6 +76,22 @@ def test_results_survive_a_commit_of_markdown_but_not_a_commit_of_code(root: Pat
     assert started(root) == ["a", "a"]
 
 
+def test_netsim_step_starts_again_for_other_product_code_or_commands_but_not_for_other_tests(
+    root: Path,
+) -> None:
+    def count_runs_after_change(path: str, script: str = "") -> int:
+        (root / path).parent.mkdir(exist_ok=True)
+        (root / path).write_text("changed")
+        commit(root)
+        assert check(root, [plan.netsim_step("seeds", "Title", [shell("a", script)])]) == 0
+        return len(started(root))
+
+    assert count_runs_after_change("tests/test_first.py") == 1
+    assert count_runs_after_change("tests/test_second.py") == 1
+    assert count_runs_after_change("code.py") == 2
+    assert count_runs_after_change("tests/plan.py", "echo more seeds") == 3
+
+
 @pytest.mark.parametrize("name", ["code.py", "untracked.py"])
 def test_uncommitted_code_is_refused_unless_no_report_is_written(root: Path, name: str) -> None:
     (root / name).write_text("2")
@@ -90,7 +106,7 @@ def test_job_does_not_count_if_the_code_changed_while_it_ran(root: Path) -> None
     with pytest.raises(OperatorError, match=r"code changed during the check \(code.py\)"):
         check(root, [step])
     git(root, "checkout", "code.py")
-    assert ResultStore(root, root.parent / "results").read(step) == {}
+    assert ResultStore(root, root.parent / "results", [step]).read(step) == {}
 
 
 def test_failed_job_is_never_retried_and_skips_only_exclusive_jobs_of_its_step(root: Path) -> None:
@@ -138,7 +154,7 @@ def test_jobs_share_the_cores_and_an_exclusive_job_waits_for_them(root: Path) ->
         shell("c", "ls {directory}/a.json {directory}/b.json"),
     )
     os.mkfifo(root.parent / "pipe")  # type: ignore[attr-defined, unused-ignore]
-    store = ResultStore(root, root.parent / "results")
+    store = ResultStore(root, root.parent / "results", [step])
     run_jobs(store, [step], 2, 60)
     assert [result.code for result in store.read(step).values()] == [0, 0, 0]
 
@@ -148,7 +164,7 @@ def test_interruption_ends_all_processes_of_a_job_and_keeps_earlier_results(root
     waiter = shell("b", "sleep 600 & echo $! > ../pid; wait", is_exclusive=False)
     script = "until test -s ../pid; do :; done; kill -INT $PPID; exec sleep 600"
     step = step_of(shell("a"), waiter, shell("c", script, is_exclusive=False))
-    store = ResultStore(root, root.parent / "results")
+    store = ResultStore(root, root.parent / "results", [step])
     run_jobs(store, [step], 2, 60)
     assert list(store.read(step)) == ["a"]
     wait_until(lambda: has_ended(int((root.parent / "pid").read_text())))

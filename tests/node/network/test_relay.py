@@ -1,6 +1,5 @@
 """Members without a direct path connect through a relay; tested on loopback (PROTOCOL 14.2)."""
 
-import subprocess
 import sys
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -17,10 +16,9 @@ from node.network.mesh import LocalLinkProvider, Mesh
 from node.network.nat_traversal import NatTraversal
 from node.network.relay import QUEUE_BYTES_MAX, RELAY_FRAME, RelayDirection, Relays, relay_frame
 from node.runtime.reporting import table_view
-from tests.namespaces import EARLIEST_TIMEOUT_SECONDS, UNSHARE_PREFIX, needs_nat_routers
+from tests.namespaces import UNSHARE_PREFIX, assert_recovers_before_timeout, needs_nat_routers
 from tests.node.network.lobbies import run_in_virtual_time
 from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
-from tests.node.processes import ROOT
 from tests.node.runtime.test_runtime_table import (
     PARAMS,
     MemberNode,
@@ -164,8 +162,7 @@ async def measure_udp_failover() -> float:
 @needs_nat_routers
 def test_failed_direct_tcp_link_is_replaced_by_a_relay_before_its_idle_timeout() -> None:
     command = [*UNSHARE_PREFIX, sys.executable, "-m", "tests.node.network.netns_tcp_drop"]
-    result = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
-    assert float(result.stdout) < EARLIEST_TIMEOUT_SECONDS
+    assert_recovers_before_timeout(command)
 
 
 @pytest.mark.slow

@@ -1,6 +1,5 @@
 """A two-player table with TCP links resumes quickly after one computer changes networks."""
 
-import subprocess
 import sys
 from itertools import count
 from pathlib import Path
@@ -12,8 +11,7 @@ from node.game.params import encode_params
 from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
-from tests.namespaces import EARLIEST_TIMEOUT_SECONDS, needs_network_namespaces
-from tests.node.processes import ROOT
+from tests.namespaces import assert_recovers_before_timeout, needs_network_namespaces
 from tests.node.runtime.test_runtime_table import PARAMS
 from tests.transport.udp.roaming import FIRST_IP, FRIEND, PORT
 
@@ -59,5 +57,4 @@ def test_play_over_tcp_resumes_before_the_idle_timeout_after_a_network_change(
         "tests.node.network.netns_roaming",
         str(tmp_path),
     ]
-    result = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
-    assert float(result.stdout) < EARLIEST_TIMEOUT_SECONDS
+    assert_recovers_before_timeout(command)

@@ -3,7 +3,6 @@
 import os
 import random
 import socket
-import subprocess
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
@@ -13,7 +12,10 @@ import pytest
 import trio
 import trio.lowlevel
 
-from tests.namespaces import EARLIEST_TIMEOUT_SECONDS, needs_network_namespaces
+from tests.namespaces import (
+    assert_recovers_before_timeout,
+    needs_network_namespaces,
+)
 from tests.node.network.lobbies import run_in_virtual_time
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from tests.transport.udp.lossy_proxy import LossyProxy
@@ -117,8 +119,7 @@ async def test_udp_link_survives_a_change_of_the_dialers_address() -> None:
 @pytest.mark.parametrize("role", ["dial", "accept"])
 def test_udp_link_survives_when_a_host_changes_networks(role: str) -> None:
     argv = ["unshare", "-rn", sys.executable, "-m", "tests.transport.udp.roaming", role]
-    result = subprocess.run(argv, cwd=ROOT, check=True, capture_output=True, text=True)
-    assert float(result.stdout) < EARLIEST_TIMEOUT_SECONDS
+    assert_recovers_before_timeout(argv)
 
 
 @pytest.mark.slow
