@@ -112,7 +112,7 @@ def _sort_modules(items: list[pytest.Item]) -> None:
 def _prepare_session() -> Iterator[None]:
     """Exclude the collected tests from garbage collection, and enable the fork server."""
     gc.freeze()
-    fork_server.is_enabled = sys.platform == "linux"
+    fork_server.enable()
     yield
     fork_server.close()
 

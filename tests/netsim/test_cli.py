@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from netsim.__main__ import main
-from tests.fork_server import ROOT, fork_server
+from tests.fork_server import ROOT, run_module
 
 pytestmark = pytest.mark.process
 
@@ -27,7 +27,7 @@ INCONCLUSIVE_SCENARIO = (
 def run_netsim(*args: str, hash_seed: str = "", cwd: Path = ROOT) -> tuple[int, str, str]:
     """Run `netsim` in a subprocess and return its exit code, stdout and stderr."""
     variables = {"PYTHONHASHSEED": hash_seed} if hash_seed else {}
-    process = fork_server.run(["netsim", *args], cwd=cwd, variables=variables)
+    process = run_module(["netsim", *args], cwd=cwd, variables=variables)
     return process.returncode, process.stdout, process.stderr
 
 

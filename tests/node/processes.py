@@ -15,10 +15,10 @@ from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.system import IS_WINDOWS
 from node.views.table import TableView
-from tests.fork_server import fork_server
+from tests.fork_server import QuickPopen, run_module
 
 
-class Process(subprocess.Popen[str]):
+class Process(QuickPopen):
     """Subprocess that is killed if its `with` block raises, so a failed test cannot hang."""
 
     def __exit__(  # type: ignore[explicit-override]  # typing.override is 3.12
@@ -61,7 +61,7 @@ def run(
     *args: object, stdin_text: str = "", cwd: Path = ROOT, **env: object
 ) -> subprocess.CompletedProcess[str]:
     """Run a command to completion, with `stdin_text` as input and `env` added to os.environ."""
-    return fork_server.run(["node", *args], stdin_text=stdin_text, cwd=cwd, variables=env)
+    return run_module(["node", *args], stdin_text=stdin_text, cwd=cwd, variables=env)
 
 
 def run_checked(*args: object, code: int = 0, **options: Any) -> tuple[str, str]:

@@ -14,6 +14,7 @@ from urllib.request import Request, urlopen
 from node.game.craps.params import CrapsParams
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
+from tests.fork_server import QuickPopen
 from tests.node.tables import free_ports
 
 TIMEOUT_SECONDS = 40
@@ -38,8 +39,8 @@ class App:
     def start(self) -> None:
         """Start the process, or start it again after `kill`."""
         options = ("--no-browser", "--data", str(self.data_dir), *self._options)
-        self.process = subprocess.Popen(
-            [sys.executable, "-P", "-m", "node", "app", *options],
+        self.process = QuickPopen(
+            [sys.executable, "-m", "node", "app", *options],
             stdin=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
             encoding="utf-8",

@@ -22,6 +22,7 @@ from node.game.params import TIMER_MS_MAX, GameParams, encode_params
 from node.runtime.startup import store_new_table
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
+from tests.fork_server import QuickPopen
 from tests.node.client.web.apps import App, create_player, running_app
 from tests.node.tables import free_ports
 
@@ -56,7 +57,7 @@ def store_table(
 
 def start_node(*args: object) -> subprocess.Popen[str]:
     """Start a command whose standard input stays open, and whose standard error can be read."""
-    return subprocess.Popen(
+    return QuickPopen(
         [*BITCRAPS, *map(str, args)],
         cwd=ROOT,
         stdin=subprocess.PIPE,

@@ -28,6 +28,7 @@ from node.storage.config import DataDir
 from node.storage.internet import InternetSettings, write_internet
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
+from tests.fork_server import QuickPopen
 from tests.node.client.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, store_table
 from tests.transport.test_noise_psk import VECTOR
 from transport.broker.session import parse_broker_url
@@ -106,7 +107,7 @@ def running_table(root: Path, relays: Sequence[str]) -> Iterator[dict[str, str]]
             settings = InternetSettings(tuple(relays), (), site, SECRET)
             write_internet(DataDir(root / name).require_current().internet, settings)
             command = [*BITCRAPS, "run", "--exit-on-eof", "--data", str(root / name)]
-            stack.enter_context(subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE))
+            stack.enter_context(QuickPopen(command, cwd=ROOT, stdin=subprocess.PIPE))
         yield {name: keys[name].identity.public_key.hex() for name in keys}
 
 
