@@ -4,14 +4,20 @@ VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 
-.PHONY: demo test test-fast test-windows check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots docs clean
+.PHONY: demo test test-fast test-long test-windows check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots docs clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
 
+TEST_PROGRAMS := $(VENV)/.browser $(VENV)/.headless $(VENV)/.router $(VENV)/.servers
+
 # A worker runs a whole module, so its fixtures are set up once. tests/conftest.py orders the modules.
-test: check $(VENV)/.browser $(VENV)/.headless $(VENV)/.router $(VENV)/.servers
+test: check $(TEST_PROGRAMS)
 	$(BIN)/python -m pytest -q -n auto --dist loadfile --no-loadscope-reorder
+
+# The tests that `make test` leaves out.
+test-long: $(VENV)/.dev $(TEST_PROGRAMS)
+	$(BIN)/python -m pytest -q -n logical --dist worksteal -m long
 
 # Unit and simulation tests that are not marked slow. They are CPU-bound, so use one worker per core.
 test-fast: $(VENV)/.dev

@@ -43,7 +43,7 @@ def run_benchmark(*arguments: str) -> dict[str, object]:
 
 
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.long
 def test_commit_benchmark_reports_all_fields_and_removes_its_temporary_files(
     tmp_path: Path,
 ) -> None:
@@ -56,7 +56,7 @@ def test_commit_benchmark_reports_all_fields_and_removes_its_temporary_files(
 
 
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.skipif(not (shutil.which("git") and (ROOT / ".git").exists()), reason="needs git")
 def test_commit_benchmark_also_measures_the_git_commit_given_with_against() -> None:
     result = run_benchmark("bench.commit", "--nodes", "1", "--seconds", "0.5", "--against", "HEAD")
@@ -78,7 +78,7 @@ def test_commit_benchmark_rejects_invalid_option_and_names_the_value(
 
 
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.long
 def test_pysyncobj_benchmark_completes_operations_without_refusals() -> None:
     metrics = measure_pysyncobj(PYSYNCOBJ_VARIANTS["batched every 2 ms"], clients=8, seconds=0.5)
     assert metrics["ops_per_s"] > 0
@@ -150,7 +150,7 @@ def test_fsync_probe_removes_its_temporary_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.long
 def test_consensus_benchmark_reports_cpu_time_above_the_minimum_signature_time() -> None:
     result: dict[str, Any] = run_benchmark("bench.agreement", "--validators", "4")
     size = result["sizes"][0]
@@ -160,7 +160,7 @@ def test_consensus_benchmark_reports_cpu_time_above_the_minimum_signature_time()
 
 
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.posix("the benchmark reads memory use from /proc")
 def test_catch_up_benchmark_syncs_an_empty_node_in_simulation_and_as_a_process() -> None:
     result: Any = run_benchmark("bench.catch_up", "--blocks", "40", "--processes")
@@ -178,7 +178,7 @@ def test_proofs_benchmark_keeps_a_bet_proof_under_16_kib_across_three_epochs() -
 
 
 @pytest.mark.namespace
-@pytest.mark.slow
+@pytest.mark.long
 @needs_network_namespaces
 def test_transport_benchmark_measures_udp_with_and_without_packet_loss() -> None:
     metrics = run_benchmark("bench.transports", "--only", "udp", "--seconds", "0.5")["udp"]

@@ -24,7 +24,7 @@ ROOT = Path(__file__).parent.parent.parent
 
 
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.long
 def test_game_benchmark_prints_json_results_for_all_workloads() -> None:
     process = subprocess.run(
         [sys.executable, "-m", "bench.game", "--json", "--runs", "1", "--rolls", "100"],

@@ -152,6 +152,7 @@ def downloaded_csv(player: Player) -> bytes:
     return download.value.path().read_bytes()
 
 
+@pytest.mark.long
 def test_three_computers_and_three_phones_play_a_game_night(room: Room) -> None:
     anna, ben, carla = computers = [room.computer(name) for name in ("Anna", "Ben", "Carla")]
     link = create_table(anna)

@@ -20,6 +20,7 @@ def play(game: str, directory: Path) -> None:
     subprocess.run([*UNSHARE_PREFIX, *script], cwd=ROOT, check=True, timeout=TIMEOUT_SECONDS)
 
 
+@pytest.mark.long
 def test_four_homes_play_despite_a_stranger_a_dead_broker_and_new_addresses(tmp_path: Path) -> None:
     play("homes", tmp_path)
 

@@ -192,7 +192,7 @@ def long_test_jobs() -> list[Job]:
     settles = (*PYTEST, "tests/node/game/craps/test_settles.py")
     stateful = (*PYTEST, "tests/simulated/test_stateful.py")
     return [
-        Job("marked-long", (*PYTEST, "-m", "long", "-n", "logical", "--dist", "worksteal")),
+        Job("marked-long", ("make", "test-long")),
         Job("settles", settles, {"GAME_EXAMPLES": "2000"}, is_exclusive=False),
         # Each run of this test draws other examples.
         *(

@@ -82,7 +82,7 @@ def test_table_resumes_after_mtu_black_hole_heals(stream: str) -> None:
     assert (outcome.violations, outcome.verdict) == ((), "ok")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_full_node_simulation_closes_stalled_links_and_resumes_after_mtu_black_hole_heals() -> None:
     text = black_hole_scenario('"all"', tier="node", duration="52s", length="50s", think="4s")
     outcome, _ = simulate(parse_scenario(text), 1)

@@ -53,6 +53,7 @@ def test_report_is_self_contained_and_shows_first_violation(
         assert re.fullmatch(r"[1-9]\d+ messages shown", page.inner_text("#shown"))
 
 
+@pytest.mark.long
 def test_report_of_long_run_shows_its_early_partition_stall_and_conviction(
     browser: Browser, tmp_path: Path
 ) -> None:

@@ -29,6 +29,7 @@ from netsim.runner.sweep import (
     worker_failure_result,
 )
 from netsim.scenario.schema import parse_scenario
+from tests.cases import long_cases
 from tests.netsim.runner.test_report import LIVENESS_FAILURE_SCENARIO
 from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
 
@@ -158,6 +159,7 @@ def sweep_on_terminal(
         yield terminal, run
 
 
+@pytest.mark.long
 @pytest.mark.process
 @pytest.mark.posix("needs a pseudo-terminal")
 def test_sweep_shows_progress_speed_and_violations_on_terminal(tmp_path: Path) -> None:
@@ -179,9 +181,9 @@ def test_sweep_shows_progress_speed_and_violations_on_terminal(tmp_path: Path) -
 
 @pytest.mark.process
 @pytest.mark.posix("needs a pseudo-terminal and signals")
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM], ids=["SIGINT", "SIGTERM"])
-def test_interrupted_sweep_prints_and_saves_partial_results(tmp_path: Path, number: int) -> None:
-    output = b""
+@pytest.mark.parametrize("name", ["SIGINT", *long_cases("SIGTERM")])
+def test_interrupted_sweep_prints_and_saves_partial_results(tmp_path: Path, name: str) -> None:
+    number, output = signal.Signals[name], b""
     with sweep_on_terminal(tmp_path, QUICK_SCENARIO, "--seeds", "1..9999", "--json") as (
         terminal,
         run,

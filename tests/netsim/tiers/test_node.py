@@ -128,6 +128,7 @@ for = "1s"
 """
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_full_node_simulation_digest_does_not_depend_on_hash_seed_or_tracing(
     tmp_path: Path,

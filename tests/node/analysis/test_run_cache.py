@@ -97,6 +97,7 @@ def test_corrupt_cache_file_is_recomputed_by_replay(
     assert log("--replay", healthy_table) == summary
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_parallel_replay_gives_the_same_summary_as_one_process(
     faulty_table: Path, cache_dir: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch

@@ -25,7 +25,7 @@ def test_replay_token_with_record_option_writes_recordings_that_log_can_read(
     assert log("diff", tmp_path / "nodes" / "node-0", tmp_path / "nodes" / "node-2")[0] == 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.simulation
 def test_recording_converts_to_a_runnable_scenario_with_its_faults(
     faulty_table: Path, tmp_path: Path

@@ -182,6 +182,7 @@ def test_no_node_outlives_the_demo_when_it_is_killed_by_a_signal(
     wait_until(lambda: not any(map(find_node_process, data_dirs)))
 
 
+@pytest.mark.long
 def test_demo_fails_and_names_a_node_that_was_killed(tmp_path: Path) -> None:
     keep_dir = tmp_path / "kept"
     demo = start("demo", "--rolls", 8, "--keep", keep_dir, stdin=subprocess.DEVNULL)
@@ -194,6 +195,7 @@ def test_demo_fails_and_names_a_node_that_was_killed(tmp_path: Path) -> None:
     assert "ben" in errors.splitlines()[-1]
 
 
+@pytest.mark.long
 def test_demo_suspended_longer_than_the_stall_timeout_still_finishes() -> None:
     if sys.platform == "win32":
         pytest.skip("POSIX only: signals")

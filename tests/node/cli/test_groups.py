@@ -302,6 +302,7 @@ def test_game_after_an_upgrade_opens_with_the_stack_in_the_result(
     assert (descriptor.group, descriptor.stacks) == (old.descriptor.group, (8_400,))
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_new_players_start_a_game_and_later_its_next_game(
     tmp_path: Path, processes: list[Process]

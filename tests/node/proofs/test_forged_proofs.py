@@ -663,7 +663,7 @@ def expected_audit(intact_dir: Path) -> AuditResult | None:
     return audit_or_none(intact_dir)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.simulation
 @settings(max_examples=25, deadline=None)
 @given(choices=st.data())

@@ -118,7 +118,7 @@ def test_decided_bet_proof_shows_the_payout_and_is_under_16_kib(
     assert epochs == {1, 2, 3}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.simulation
 def test_proof_is_under_16_kib_with_a_full_layout_and_an_offline_validator() -> None:
     """An offline validator's shares are published in the state; a come bet needs two rolls."""

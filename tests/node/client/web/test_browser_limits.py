@@ -60,6 +60,7 @@ def test_page_without_javascript_says_what_to_do(browser: Browser, party: Party)
         expect(page.get_by_text("turn on JavaScript")).to_be_visible()
 
 
+@pytest.mark.long
 def test_guest_sits_down_with_six_tabs_open(visit: Visit, party: Party) -> None:
     page = visit(qr_link(party))
     for _ in range(CONNECTIONS_PER_BROWSER - 1):

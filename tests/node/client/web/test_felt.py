@@ -203,6 +203,7 @@ def bounding_box(page: Page, selector: str) -> FloatRect:
     return bounds
 
 
+@pytest.mark.long
 def test_main_screens_have_no_accessibility_violations(page: Page) -> None:
     sit(page)
     while page.locator("#history li").count() < 2:

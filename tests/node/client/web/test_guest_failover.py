@@ -262,6 +262,7 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_part
     expect(phone.locator("#history li:not(.verified)")).to_have_count(0)
 
 
+@pytest.mark.long
 def test_rejoin_code_restores_seat_in_another_browser(visit: Visit, party: Party) -> None:
     phone = sit_down(visit, party.guest_url, "Gina")
     offered = phone.locator("#secondary", has_text="Rejoin code")

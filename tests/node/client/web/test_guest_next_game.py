@@ -4,6 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.request import Request, urlopen
 
+import pytest
 from playwright.sync_api import Page, expect
 
 from tests.node.client.web.conftest import (
@@ -63,6 +64,7 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         shows(phone, "#rail .stack strong", "500")
 
 
+@pytest.mark.long
 def test_guest_of_an_absent_host_follows_through_a_fallback(
     visit: Visit, four_nodes: FourNodeTable
 ) -> None:
@@ -89,6 +91,7 @@ def test_guest_of_an_absent_host_follows_through_a_fallback(
     bet_on_field(phone, 5)
 
 
+@pytest.mark.long
 def test_host_adds_seats_restores_a_guest_locks_the_table_and_leaves(
     visit: Visit, tmp_path: Path
 ) -> None:

@@ -87,6 +87,7 @@ def test_form_offers_internet_play_and_says_why_it_is_unavailable(home: Page) ->
     assert_accessible(home)
 
 
+@pytest.mark.long
 def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None:
     press(home, "New table")
     home.get_by_label("Table name").fill("<b>Friday</b>")

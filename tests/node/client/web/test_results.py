@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 from urllib.request import urlopen
 
 import msgspec
+import pytest
 import trio
 from playwright.sync_api import Page, Route, expect
 
@@ -43,6 +44,7 @@ def downloaded_csv(page: Page) -> bytes:
     return download.value.path().read_bytes()
 
 
+@pytest.mark.long
 def test_phone_keeps_the_result_and_its_csv_after_the_host_has_stopped(
     visit: Visit, tmp_path: Path
 ) -> None:
