@@ -120,6 +120,10 @@ class Sandbox:
 
         async def run_main() -> T:
             trio.socket.set_custom_hostname_resolver(_NoDns())
+            # Not before trio has started, because it connects a pair of sockets on Windows.
+            for name in {"connect", "sendto", "sendmsg"} & {*dir(socket.socket)}:
+                method = getattr(socket.socket, name)
+                self.patch.setattr(socket.socket, name, self._confined(method))
             with trio.fail_after(VIRTUAL_SECONDS_MAX):
                 return await main()
 
@@ -127,8 +131,6 @@ class Sandbox:
         self.patch.setattr(
             time, "time_ns", lambda: WALL_MS_START * 10**6 + int(clock.current_time() * 1e9)
         )
-        for name in {"connect", "sendto", "sendmsg"} & {*dir(socket.socket)}:
-            self.patch.setattr(socket.socket, name, self._confined(getattr(socket.socket, name)))
         return trio.run(run_main, clock=clock)
 
     def _confined(self, method: Callable[..., T]) -> Callable[..., T]:

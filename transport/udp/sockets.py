@@ -175,7 +175,8 @@ class BorrowedSocket:
 
 def is_own_address(family: int, host: str) -> bool:
     """Return True if this computer currently has the IP address `host`."""
-    with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
+    # The probe is a TCP socket, because Wine lets a UDP socket bind to any IPv4 address.
+    with suppress(OSError), socket.socket(family, socket.SOCK_STREAM) as probe:
         probe.bind((host, 0))
         return True
     return False

@@ -143,7 +143,7 @@ def test_report_has_the_docstring_and_a_replay_command_that_works(netsim: Netsim
     documented = FAILS_AT_ONCE.replace(":\n", ':\n    """Blocks are\n    bad.\n\n    Why."""\n', 1)
     plugins = f"--plugin {write_plugin(documented)} --plugin players.py"
     directory = json.loads(netsim(f"run short.toml --seed 1 --json {plugins}")[1])["run"]
-    html = Path(netsim(f"report {directory}")[1].strip()).read_text("utf-8")
+    html = Path(netsim(f"report {Path(directory).as_posix()}")[1].strip()).read_text("utf-8")
     assert '"Blocks are bad."' in html
     (command,) = re.findall(r'"netsim (replay [^"]+)"', html)
     assert netsim(command)[0] == 1

@@ -84,6 +84,7 @@ def test_hidden_guest_tab_and_replaced_owner_tab_close_their_event_streams(
     expect(page.locator("#headline")).to_have_text("You’re playing in another tab.")
 
 
+@pytest.mark.process
 def test_static_files_do_not_use_up_a_guests_request_limit(party: Party) -> None:
     for path in ["lib/dom.js"] * 2 * REQUESTS_BURST + ["api/v1/table"]:
         with urlopen(party.guest_url + path) as response:
