@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import settings
+from hypothesis import given, settings, strategies as st
 from playwright.sync_api import Browser, expect, sync_playwright
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
@@ -111,6 +111,9 @@ def _sort_modules(items: list[pytest.Item]) -> None:
 @pytest.fixture(scope="session", autouse=True)
 def _prepare_session() -> Iterator[None]:
     """Exclude the collected tests from garbage collection, and enable the fork server."""
+    # On first use, Hypothesis looks for the owner of its random generator among the objects that
+    # are not frozen, and on newer Pythons warns if it finds none.
+    given(st.none())(lambda _: None)()
     gc.freeze()
     fork_server.enable()
     yield

@@ -40,8 +40,8 @@ from tests.node.processes import new_data_dir, read_files, table_root
 OWN_FILES = ("taxes.db", "server.key", "package.json", "bitcraps.new", "seat.part")
 
 
-LONG_NAME_CODE = 2 if system.IS_WINDOWS else 1
-"""The exit code for an overlong name, which Windows reports like a missing file."""
+LONG_NAME_CODE = 2 if system.IS_WINDOWS or sys.version_info >= (3, 14) else 1
+"""The exit code for an overlong name. Windows and newer Pythons report it like a missing file."""
 needs_symlinks = pytest.mark.posix("creating a symbolic link needs a privilege on Windows")
 
 
