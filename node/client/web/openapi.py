@@ -1,5 +1,6 @@
 """Generates the OpenAPI document of the HTTP API's JSON routes from the served types."""
 
+import inspect
 from dataclasses import dataclass
 from typing import Any
 
@@ -117,6 +118,9 @@ def openapi() -> dict[str, Any]:
     schemas, components = msgspec.json.schema_components(
         types, ref_template="#/components/schemas/{name}"
     )
+    for component in components.values():  # Python 3.13 removes this indentation by itself.
+        if "description" in component:
+            component["description"] = inspect.cleandoc(component["description"])
 
     def content(kind: object) -> dict[str, object]:
         if kind is None:
