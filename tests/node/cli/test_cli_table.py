@@ -5,7 +5,6 @@ import json
 import os
 import re
 import select
-import signal
 import socket
 import subprocess
 import sys
@@ -270,6 +269,7 @@ def test_lobby_invite_is_refused_after_the_table_has_started(
 
 
 @pytest.mark.slow
+@pytest.mark.process
 def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> None:
     terminal = PseudoTerminal("join", "--data", data_dirs[1])
     terminal.read_until("Invite: ")
@@ -415,7 +415,7 @@ class PseudoTerminal:
 
     def __init__(self, *args: object) -> None:
         self.text = ""
-        self.pid, self.fd = _spawn(command(*args))
+        self.process, self.fd = _spawn(command(*args))
 
     def type(self, line: str) -> None:
         os.write(self.fd, line.encode() + b"\n")
@@ -449,7 +449,7 @@ class PseudoTerminal:
     def close(self) -> None:
         """Wait for the process to exit on its own, and close the terminal."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
-        while sys.platform != "win32" and os.waitpid(self.pid, os.WNOHANG)[0] == 0:
+        while self.process.poll() is None:
             assert time.monotonic() < deadline, "timed out waiting for the process to exit"
             if select.select([self.fd], [], [], 0.1)[0]:
                 try:
@@ -459,19 +459,19 @@ class PseudoTerminal:
         os.close(self.fd)
 
 
-def _spawn(argv: list[str]) -> tuple[int, int]:
+def _spawn(argv: list[str]) -> "tuple[subprocess.Popen[bytes], int]":
+    """Start a process on a new terminal. `pty.fork` is unsafe, because pytest has threads."""
     if sys.platform == "win32":
         pytest.skip("POSIX only: pseudo-terminals")
-    import pty
-
-    pid, fd = pty.fork()
-    if pid == 0:
-        os.chdir(ROOT)
-        os.execv(argv[0], argv)
-    return pid, fd
+    ours, theirs = os.openpty()
+    login = "import os, sys; os.login_tty(0); os.execv(sys.argv[1], sys.argv[1:])"
+    process = subprocess.Popen([sys.executable, "-P", "-c", login, *argv], stdin=theirs, cwd=ROOT)
+    os.close(theirs)
+    return process, ours
 
 
 @pytest.mark.slow
+@pytest.mark.process
 def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
     terminal = PseudoTerminal("demo", "--nodes", 3, "--data", tmp_path)
     terminal.read_until(r"you take a seat")
@@ -503,7 +503,7 @@ def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) ->
     terminal.read_until(r"everyone is ready|Place your bets|you bet pass 10")
     terminal.type("ready")
     terminal.roll()
-    os.kill(terminal.pid, signal.SIGTERM)  # `quit` would end a game with one computer.
+    terminal.process.terminate()  # `quit` would end a game with one computer.
     terminal.close()
     assert json.loads(run_checked("status", "--data", data_dirs[0], "--json")[0])["rolls"] >= 1
     # No node is running now, so `play` starts one.
