@@ -104,7 +104,8 @@ def parse_invite(text: str) -> Invite:
     prefixes = [*_ANY_PREFIX.finditer(compact)]
     if not prefixes:
         raise OperatorError(
-            f"{compact[:24]!r} is not an invite: invites start with {INVITE_PREFIX!r}"
+            f"{compact[:24]!r} is not an invite: paste the host's whole link, or the line that "
+            f"starts with {INVITE_PREFIX!r}"
         )
     ends = [match.start() for match in prefixes[1:]] + [len(compact)]
     invites, errors = set[Invite](), list[OperatorError]()

@@ -328,7 +328,7 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         ([*HOST_ALONE, "--buy-in", "0"], "--buy-in 0: must be at least 1"),
         ([*HOST_ALONE, "--rule", "bar=2", "--rule", "bar=12"], "rule bar is given twice"),
         ([*HOST_ALONE, "--rule", "line=5-"], "'5-' is not MIN-MAX"),
-        (["join", "hello"], "'hello' is not an invite: invites start with 'bitcraps3:'"),
+        (["join", "hello"], "'hello' is not an invite: paste the host's whole link"),
         (["join", "bitcraps3:hellohello"], "'bitcraps3:hellohello' is not an invite"),
         (
             ["join", "bitcraps1:hellohello"],

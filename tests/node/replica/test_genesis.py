@@ -171,7 +171,7 @@ def test_invite_is_extracted_from_surrounding_text_quotes_and_line_breaks(templa
 
 
 def test_missing_damaged_truncated_or_ambiguous_invite_gives_a_specific_error() -> None:
-    with pytest.raises(OperatorError, match="is not an invite: invites start with"):
+    with pytest.raises(OperatorError, match="is not an invite: paste the host's whole link"):
         parse_invite("hello")
     other = format_invite(msgspec.structs.replace(parse_invite(INVITE), secret=bytes([1]) * 16))
     with pytest.raises(OperatorError, match="contains 2 different invites"):

@@ -113,6 +113,8 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     press(anna, "End game")
     confirm(anna, "End game")
     press(ben, "Agree")
+    shows(ben, "End the game for everyone?")
+    expect(ben.get_by_role("alertdialog").get_by_role("button", name="Agree")).to_have_count(0)
     confirm(ben, "End game")
     press(ben, "Play again")
     shows(anna, "Ben proposed the next game: fresh stacks")

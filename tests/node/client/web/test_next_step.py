@@ -86,7 +86,7 @@ def test_disconnected_page_shows_reconnecting_and_no_countdown(texts: GetTexts) 
         "", "Reconnecting…", "No need to reload"
     )  # fmt: skip
     assert texts(soon, connectionError="down", disconnectedAt=-60_000).hint == (
-        "Start BitCraps again to get a new one."
+        "Start it again to return to the game."
     )
 
 

@@ -135,3 +135,20 @@ def test_stored_game_is_shown_and_a_missed_one_counts_once_confirmed(
     expect(games.get_by_role("cell").first).to_have_text("2")
     sheet.get_by_role("button", name="Reject").click()
     expect(games.get_by_role("cell").first).to_have_text("1")
+
+
+@pytest.mark.parametrize(
+    ("nets", "text"), [((10, -5, -20), "You finished 2nd of 3"), ((10, -5, -5), "You tied for 2nd")]
+)
+def test_summary_gives_the_viewers_place_and_names_a_tie(
+    static_page: Page, nets: tuple[int, ...], text: str
+) -> None:
+    ranking = [{"name": NAMES[n], "net": net, "isMe": n == 1} for n, net in enumerate(nets)]
+    script = """async (ranking) => {
+        const { summary } = await import('/screens/results/panels.js');
+        const { patch } = await import('/lib/dom.js');
+        const parent = document.createElement('div');
+        patch(parent, summary('Friday', null, ranking, 'final'));
+        return parent.textContent;
+    }"""
+    assert text in static_page.evaluate(script, ranking)

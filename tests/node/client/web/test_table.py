@@ -54,7 +54,7 @@ def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
     expect(page.locator(".verify-result")).to_contain_text("The roll checks out.")
 
 
-def test_owner_page_reports_expired_link_when_server_stays_unreachable(page: Page) -> None:
+def test_owner_page_says_to_restart_when_server_stays_unreachable(page: Page) -> None:
     sit(page)
     expect(page.locator(".trust")).to_contain_text("Anna is the house here")
     page.clock.install()
@@ -62,7 +62,7 @@ def test_owner_page_reports_expired_link_when_server_stays_unreachable(page: Pag
     page.locator("#primary").wait_for()
     page.context.set_offline(offline=True)
     page.clock.run_for(30_000)
-    expect(page.locator("#headline")).to_have_text("This link has expired.")
+    expect(page.locator("#headline")).to_have_text("BitCraps is not responding.")
     expect(page.locator("#primary")).to_contain_text("Not connected")
     expect(page.locator(".trust")).to_have_count(0)
 

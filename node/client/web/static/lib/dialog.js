@@ -7,7 +7,7 @@ const TOAST_MS = 3500;
 
 let renderSheet = null;
 let drawConfirm = () => {};
-let renderNotices = () => null;
+let renderNotices = (_isInConfirmation = false) => null;
 let toastTimer;
 
 /** Set what every dialog shows below its title, because it hides the rest of the page. */
@@ -70,7 +70,7 @@ export function confirm({ title, text, action, cancel = "Cancel" }) {
       patch(
         dialog,
         h("header", h("h2", { id: "confirm-title" }, title)),
-        renderNotices(),
+        renderNotices(true),
         h(
           "div.body",
           text && h("p", text),

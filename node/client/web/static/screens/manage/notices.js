@@ -19,6 +19,7 @@ import { TEXT } from "./texts.js";
  * @property {number} [seat] The subject's index for the avatar, or -1 for a newcomer.
  * @property {string} [count] The state of the vote, such as "1 of 2".
  * @property {boolean} [isUrgent] Somebody is waiting for the viewer's decision.
+ * @property {boolean} [needsConfirmation] Accepting opens a confirmation.
  * @property {[string, () => unknown] | false} [accept] The main button's label and action.
  * @property {[string, () => unknown] | false} [refuse] Replaces the button that dismisses it.
  */
@@ -42,6 +43,7 @@ function requestNotice(request) {
     seat: -1,
     count: request.approvals ? fill(TEXT.count, request) : "",
     isUrgent: !approved,
+    needsConfirmation: replaces.length > 0,
     accept: !approved && mayModerate() && [label, () => approve(request)],
     refuse: !approved && [WORDS.decline, () => post("decline", { join })],
   };
@@ -58,6 +60,7 @@ function motionNotice({ removes, approvers, needed }) {
     seat: approvers[0],
     count: fill(TEXT.count, { approvals: approvers.length, needed }),
     isUrgent,
+    needsConfirmation: true,
     accept: isUrgent && [WORDS.agree, () => vote(removes)],
   };
 }
@@ -132,6 +135,12 @@ function noticeRow({ key, subject, text, seat, count, accept, refuse }) {
   );
 }
 
-/** Return the notices as a live region. The style sheet decides how many are visible. */
-export const noticeList = () =>
-  h("div.notices", { "aria-live": "polite" }, openNotices().map(noticeRow));
+/**
+ * Return the notices as a live region. The style sheet decides how many are visible.
+ *
+ * @param {boolean} [isInConfirmation] Leave out those that would need a second confirmation.
+ */
+export function noticeList(isInConfirmation = false) {
+  const shown = openNotices().filter((notice) => !(isInConfirmation && notice.needsConfirmation));
+  return h("div.notices", { "aria-live": "polite" }, shown.map(noticeRow));
+}

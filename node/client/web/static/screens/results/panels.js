@@ -43,6 +43,7 @@ export function summary(name, charts, ranking, phase) {
   const me = ranking.find((player) => player.isMe);
   const facts = [name, charts && counted(charts.rolls, "roll"), duration(charts?.duration_ms ?? 0)];
   const place = me && ordinal(1 + ranking.findIndex((player) => player.net === me.net));
+  const isTied = ranking.filter((player) => player.net === me?.net).length > 1;
   return h(
     "div.summary",
     { role: "status" },
@@ -50,7 +51,7 @@ export function summary(name, charts, ranking, phase) {
     me &&
       h(
         "p.mine",
-        h("span", fill(TEXT.place[phase], { place, count: ranking.length })),
+        h("span", fill(TEXT[isTied ? "tied" : "place"][phase], { place, count: ranking.length })),
         net(me.net),
       ),
   );

@@ -15,7 +15,7 @@ export const TEXT = {
     ended: ["Game over.", "The players with computers can continue or start a new game."],
     removed: ["The other players have removed you.", "Your result stays in the standings."],
     replaced: ["Your seat has moved to another device.", "Keep playing there, with your stack."],
-    expired: ["This link has expired.", "Start BitCraps again to get a new one."],
+    expired: ["BitCraps is not responding.", "Start it again to return to the game."],
   },
   hint: {
     pass: "Pass wins on {n} and loses on 7.",
@@ -71,7 +71,7 @@ export const TEXT = {
     rejoinCode: ["Rejoin code"],
     ready: ["Done betting", "{shooter}"],
     passDice: ["Pass the dice", "The next player shoots"],
-    waiting: ["You’re ready", "Changed your mind? Just bet."],
+    waiting: ["You’re ready", "You can still bet"],
     rollSoon: ["You roll next", "{wait}"],
     mayRollSoon: ["You may roll next", "{wait}"],
     paused: ["Waiting for {name}", "See what you can do"],
