@@ -42,20 +42,21 @@ class ForkServer:
     """The test's end of the server, whose process starts on first use."""
 
     def __init__(self) -> None:
-        self.is_enabled = False
-        """Set for the test session only. Scripts that tests start may change their namespaces."""
+        self._owner: int | None = None
+        """The test process. Its forks and the scripts that it starts could not adopt a command."""
         self._environment: dict[str, str] = {}
         self._server: tuple[subprocess.Popen[bytes], socket.socket] | None = None
         self._lock = threading.Lock()
 
     def enable(self) -> None:
         """Use forks from now on, if this system supports them."""
-        self.is_enabled, self._environment = sys.platform == "linux", dict(os.environ)
+        if sys.platform == "linux":
+            self._owner, self._environment = os.getpid(), dict(os.environ)
 
     def can_start(self, command: Sequence[str], environment: Mapping[str, str]) -> bool:
         """Return True if a fork behaves like a new interpreter that runs this command."""
         return (
-            self.is_enabled
+            self._owner == os.getpid()
             and any(list(command[:3]) == [sys.executable, "-m", name] for name in PRELOADED)
             and _startup_variables(environment) == _startup_variables(self._environment)
         )

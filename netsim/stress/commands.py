@@ -133,17 +133,17 @@ def flood(seconds: float, datagrams: int, followers: int) -> None:
     if followers:
         baseline, flooded, after = measure_follower_flood(seconds, followers)
         click.echo(f"{baseline:.2f} blocks/s before, {flooded:.2f} during and {after:.2f} after")
-        sys.exit(int(2 * flooded < baseline or after < 0.8 * baseline))
+        sys.exit(int(not 0 < baseline <= 2 * flooded or after < 0.8 * baseline))
     if datagrams:
         baseline, flooded, growth_mib = measure_datagram_flood(seconds, datagrams)
         click.echo(
             f"{baseline:.2f} blocks/s without a flood, {flooded:.2f} while each node received "
             f"{datagrams:,} datagrams; memory grew by {growth_mib:.1f} MiB"
         )
-        sys.exit(int(2 * flooded < baseline or growth_mib > FLOOD_MIB_MAX))
+        sys.exit(int(not 0 < baseline <= 2 * flooded or growth_mib > FLOOD_MIB_MAX))
     baseline, flooded = measure_message_flood(seconds)
     click.echo(f"{baseline:.2f} blocks/s with a silent member, {flooded:.2f} during its flood")
-    sys.exit(int(2 * flooded < baseline))
+    sys.exit(int(not 0 < baseline <= 2 * flooded))
 
 
 @stress.command("catch-up")

@@ -254,7 +254,7 @@ def pack_wheels(requirements: Iterable[str], directory: Path) -> None:
         if requirement.marker and not requirement.marker.evaluate({"extra": ""}):
             continue
         package = metadata.distribution(requirement.name)
-        tag = re.findall(r"Tag: (\S+)", package.read_text("WHEEL") or "")[0]
+        tag = re.findall(r"Tag: (\S+)", package.read_text("WHEEL") or "")[-1]  # Not py2.
         path = directory / f"{re.sub(r'[-.]', '_', package.name)}-{package.version}-{tag}.whl"
         if path.exists():
             continue

@@ -67,6 +67,9 @@ SWEEPS = {
 SINGLE_RUNS = {"processes": 3, "thousand": 1, "tenthousand": 1}
 """The numbers of seeds for the scenarios of which one run needs the whole machine."""
 
+TEST_PROGRAMS = ("npm", "chromium", "nft", "mosquitto", "nats-server", "turnserver", "strace")
+"""Without one of these, `make test` would skip tests and still pass."""
+
 PYTEST = (sys.executable, "-m", "pytest", "-q")
 NETSIM = (sys.executable, "-m", "netsim")
 STRESS = (*NETSIM, "stress")
@@ -117,17 +120,18 @@ def summarize_seeds(results: Sequence[Result]) -> str:
     counts: dict[str, int] = {}
     for summary in summaries:  # `netsim run` has one seed, and prints no count.
         counts[summary["name"]] = counts.get(summary["name"], 0) + summary.get("seeds", 1)
-    total, mixed = sum(counts.values()), sum(counts.get(name, 0) for name in MIXED_SCENARIOS)
+    total = sum(counts.values())
+    mixed = sum(summary["ok"] for summary in summaries if summary["name"] in MIXED_SCENARIOS)
     require_count(total, SEEDS_MIN, "seeds")
-    require_count(mixed, MIXED_SEEDS_MIN, "seeds under mixed faults")
+    require_count(mixed, MIXED_SEEDS_MIN, "conclusive seeds under mixed faults")
     for name in counts:
         sums = (summary.get("dice_sums", {}) for summary in summaries if summary["name"] == name)
         if bias := find_dice_bias(combine_sums(sums)):
             raise CriterionError(f"{name}: {bias}")
     inconclusive = sum(summary.get("unknown", 0) for summary in summaries)
     return (
-        f"{total:,} seeds of {len(counts)} scenarios without a violation, {mixed:,} of them under "
-        f"mixed faults; {inconclusive:,} lacked an event that their scenario expects"
+        f"{total:,} seeds of {len(counts)} scenarios without a violation; {inconclusive:,} lacked "
+        f"an event that their scenario expects, and {mixed:,} of the others had mixed faults"
     )
 
 
@@ -234,12 +238,13 @@ _FLOOD_JOBS = [
 STEPS = (
     Step("test", f"`make test` with {OLDEST_PYTHON}, {TEST_RUNS} times in a row",
          make_jobs(OLDEST_PYTHON, TEST_RUNS), summarize_repeated_tests,
-         (OLDEST_PYTHON, "npm")),
+         (OLDEST_PYTHON, *TEST_PROGRAMS)),
     Step("test-newest", f"`make test` with {NEWEST_PYTHON}", make_jobs(NEWEST_PYTHON, 1),
-         lambda results: count_tests(results[-1]), (NEWEST_PYTHON,)),
+         lambda results: count_tests(results[-1]), (NEWEST_PYTHON, *TEST_PROGRAMS)),
     Step("windows", "`make test-windows`", [Job("wine", ("make", "test-windows"))],
          lambda results: find_last("under Wine: (.*)", results[0])[1], tuple(REQUIRED_PROGRAMS)),
-    Step("long", "Tests marked `long`, and property tests", long_test_jobs(), summarize_long_tests),
+    Step("long", "Tests marked `long`, and property tests", long_test_jobs(), summarize_long_tests,
+         TEST_PROGRAMS),
     netsim_step("twins", "Twins", on_one_core(*STRESS, "twins")),
     netsim_step("planted-bugs", "Planted bugs", on_one_core(*NETSIM, "selftest")),
     netsim_step("stopping", "Stopping a game", on_one_core(*STRESS, "stopping"),

@@ -36,9 +36,8 @@ def format_report(store: ResultStore, steps: Sequence[Step], commit: str) -> str
     when = f"on {dates[0]}" if len(dates) == 1 else f"from {dates[0]} to {dates[-1]}"
     machines = " and on ".join(sorted({result.machine for result in results}))
     introduction = (
-        f"`make release-check` gave these results for commit {commit} {when}, on {machines}. They "
-        "also hold for commits that differ from it only in Markdown files, such as the one that "
-        "adds this table."
+        f"`make release-check` gave these results for commit {commit} {when}, on {machines}. Later "
+        "commits may change Markdown files, for example to add this table; `make test` checks them."
     )
     lines = [*textwrap.wrap(introduction, COLUMNS, break_on_hyphens=False), ""]
     lines += ["| Step | Suite | Status | Result |", "|---|---|---|---|"]

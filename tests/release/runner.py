@@ -40,7 +40,10 @@ REMOVED_VARIABLES = ("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "ARGS", "PYTEST_ADDOPTS
 """Environment variables through which the caller could change what a job tests."""
 ALL_CODE = (".", ":(exclude)*.md")
 """A Git pathspec for the files that count as code."""
-PRODUCT_CODE = (*ALL_CODE, ":(exclude)tests", ":(exclude)bench", ":(exclude)docs")
+PRODUCT_CODE = (
+    "consensus", "transport", "node", "netsim", "pyproject.toml", "requirements*.lock",
+    ":(exclude)node/client/web/static",
+)  # fmt: skip
 """The files that a `netsim` command can use. `test_tidy.py` ensures that it imports no others."""
 
 

@@ -88,7 +88,7 @@ def test_netsim_step_starts_again_for_other_product_code_or_commands_but_not_for
 
     assert count_runs_after_change("tests/test_first.py") == 1
     assert count_runs_after_change("tests/test_second.py") == 1
-    assert count_runs_after_change("code.py") == 2
+    assert count_runs_after_change("node/code.py") == 2
     assert count_runs_after_change("tests/plan.py", "echo more seeds") == 3
 
 
@@ -184,9 +184,11 @@ def result_of(output: str, seconds: float = 1) -> Result:
     return Result(0, seconds, "2026-01-01", "a machine", f"$ command\n{output}\n")
 
 
-def sweep_result(name: str, seeds: int, rolls: Sequence[int] = (0,) * 36) -> Result:
-    dice = {"all": {"rolls": rolls}}
-    return result_of(json.dumps({"name": name, "seeds": seeds, "dice_sums": dice}))
+def sweep_result(
+    name: str, seeds: int, rolls: Sequence[int] = (0,) * 36, unknown: int = 0
+) -> Result:
+    counts = {"seeds": seeds, "ok": seeds - unknown, "unknown": unknown}
+    return result_of(json.dumps({"name": name, **counts, "dice_sums": {"all": {"rolls": rolls}}}))
 
 
 SLIGHTLY_BIASED = (150, *[100] * 35)
@@ -197,8 +199,8 @@ SLIGHTLY_BIASED = (150, *[100] * 35)
     ("summarize", "results", "reason"),
     [
         (plan.summarize_seeds, [sweep_result("swarm", 9_999)], "9,999 seeds, but 10,000"),
-        (plan.summarize_seeds, [sweep_result("swarm", 2_999), sweep_result("idle", 9_000)],
-         "2,999 seeds under mixed faults"),
+        (plan.summarize_seeds, [sweep_result("swarm", 10_000, unknown=7_001)],
+         "2,999 conclusive seeds under mixed faults"),
         (plan.summarize_seeds, [sweep_result("swarm", 2_000, SLIGHTLY_BIASED)] * 5,
          "swarm: unfair"),
         (plan.summarize_repeated_tests, [result_of("9 passed", time) for time in (1, 599, 600)],

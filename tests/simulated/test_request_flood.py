@@ -1,14 +1,17 @@
 """Per-peer work budgets keep a table running during a request flood (PROTOCOL 8)."""
 
 from itertools import pairwise
+from pathlib import Path
 
 import pytest
+import trio
 
 from consensus.protocol.messages import FrameType
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
-from netsim.stress.flood import measure_message_flood
+from netsim.stress.flood import FloodRun, measure_message_flood
 from netsim.tiers.core import CoreTierRun
+from node.errors import OperatorError
 
 UNTIL_MS = 2_500
 FLOOD_SECONDS = 5
@@ -61,3 +64,17 @@ def test_node_processes_keep_finalizing_blocks_during_block_request_flood() -> N
     """The rates depend on the load of the machine, so only `make soak` compares them."""
     baseline_rate, flooded_rate = measure_message_flood(FLOOD_SECONDS, [FrameType.GET_BLOCKS])
     assert min(baseline_rate, flooded_rate) > 0
+
+
+@pytest.mark.process
+@pytest.mark.long
+def test_flood_test_fails_if_a_node_has_exited(tmp_path: Path) -> None:
+    async def kill_a_node() -> None:
+        async with FloodRun(tmp_path)._run_nodes() as nodes:
+            process = nodes[1].process
+            assert process is not None
+            process.kill()
+            await process.wait()
+
+    with pytest.raises(OperatorError, match="exited during the flood"):
+        trio.run(kill_a_node)
