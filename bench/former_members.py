@@ -68,7 +68,7 @@ async def start_table(
         request = encode(Join(b"an invite secret", member_of(absent, f"former {number}"), ()))
         envelope = sign_envelope(absent.identity, Domain.JOIN, table.chain_id, request)
         [result] = await runtimes[0].submit(
-            [Admit(envelope, runtimes[0].replica.setup.params.buy_in)]
+            [Admit(envelope, runtimes[0].replica.setup.params.buy_in, ())]
         )
         assert not result.receipt.code, result
         for runtime in runtimes:

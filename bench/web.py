@@ -261,7 +261,7 @@ async def measure_browser(root: Path, seconds: float) -> dict[str, object]:
         guests = [ScriptedGuest(number, chain_id) for number in range(1, PLAYERS)]
         await node.submit((CreateSession(CRAPS), Sit(0)))
         for guest in guests:
-            await node.submit((Admit(guest.join, (await node.view()).buy_in),))
+            await node.submit((Admit(guest.join, (await node.view()).buy_in, ()),))
             await guest.submit(node, Sit(0))
         with serve_web_ui(nodes[0].data_dir.root) as (address, _):
             async with trio.open_nursery() as nursery:

@@ -235,7 +235,7 @@ class CrapsCluster:
         )
         key = self._keys[index][1]
         return Admit(
-            sign_envelope(key, Domain.JOIN, self.chain_id, encode(request)), self.params.buy_in
+            sign_envelope(key, Domain.JOIN, self.chain_id, encode(request)), self.params.buy_in, ()
         )
 
     def approval_of(self, index: int) -> Admit:
@@ -245,7 +245,7 @@ class CrapsCluster:
         """
         identity = self.identity_of(index)
         is_proposed = self.replicas[0].final.membership.find_applicant(identity) is not None
-        return Admit(identity, self.params.buy_in) if is_proposed else self.admission_of(index)
+        return Admit(identity, self.params.buy_in, ()) if is_proposed else self.admission_of(index)
 
     @property
     def validator_slots(self) -> list[int]:

@@ -125,7 +125,9 @@ class FloodRun:
                 join = Join(b"an invite secret", member_of(keys, f"flooder {number}"), ())
                 for data_dir in self._data_dirs:
                     async with await open_control(data_dir.root) as client:
-                        await client.submit([Admit(sign_join(keys, self._table.chain_id, join), 0)])
+                        await client.submit(
+                            [Admit(sign_join(keys, self._table.chain_id, join), 0, ())]
+                        )
             for keys, port in itertools.product(crowd, self._ports[:ATTACKER]):
                 nursery.start_soon(self._attack, keys, Address("127.0.0.1", port))
             await trio.sleep(1)  # Give the followers time to connect.
@@ -161,7 +163,11 @@ class FloodRun:
 
     @asynccontextmanager
     async def _run_nodes(self) -> AsyncIterator[list[NodeProcess]]:
-        """Run the three honest nodes. The context is entered once they have warmed up."""
+        """Run the three honest nodes. The context is entered once they have warmed up.
+
+        Raises:
+            OperatorError: A node has exited by the end. A rate can hide a late crash.
+        """
         processes = []
         for data_dir in self._data_dirs:
             store_new_table(data_dir, self._table)
@@ -174,6 +180,9 @@ class FloodRun:
                 while self._read_tip()[0] < WARMUP_BLOCKS:  # noqa: ASYNC110  (polls a node's store)
                     await trio.sleep(0.1)
             yield processes
+            for node in processes:
+                if node.process and node.process.poll() is not None:
+                    raise OperatorError(f"{node.name} exited during the flood: {node.log_tail()}")
         finally:
             with trio.CancelScope(shield=True):
                 for process in processes:

@@ -277,7 +277,7 @@ def parse_restore(name: str, view: TableView) -> Play | Message:
 def parse_admit(name: str, view: TableView) -> Play | Message:
     """Return the command that approves `name`'s request to join, or an error message."""
     if request := find_request(name, view, restores=False):
-        return Play((Admit(request.join, request.stack),))
+        return Play((Admit(request.join, request.stack, ()),))
     if request := find_request(name, view, restores=True):
         return Message(join_request_text(request, view.buy_in))
     if any(name_key(person.name) == name_key(normalize_name(name)) for person in view.players):

@@ -348,7 +348,7 @@ class AutoApprover:
                 # Whatever stack another validator proposes, this client approves only the buy-in.
                 approved = {request.join for request in view.join_requests if request.approved}
                 approvals = [
-                    Admit(request.join, view.buy_in)
+                    Admit(request.join, view.buy_in, ())
                     for request in view.join_requests
                     if not (request.join in approved or request.uninvited or request.replaces)
                     and request.returning_stack is None

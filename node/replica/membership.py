@@ -110,7 +110,7 @@ class Admit(Record, frozen=True, tag=20):
 
     join: Annotated[bytes, msgspec.Meta(max_length=JOIN_BYTES_MAX)]
     stack: Chips
-    replaces: OptionalSlot = ()
+    replaces: OptionalSlot
 
 
 class NextKeys(Record, frozen=True, tag=21):

@@ -167,7 +167,9 @@ class GuestAdmission:
     async def _approve(self, request: _GuestRequest) -> tuple[int, str]:
         request.is_in_flight = True
         try:
-            (result,) = await self._submit((Admit(request.envelope, self._stack(request.guest)),))
+            (result,) = await self._submit(
+                (Admit(request.envelope, self._stack(request.guest), ()),)
+            )
         finally:
             request.is_in_flight = False
         # The next repetition detects any other lasting refusal. The rest are temporary.

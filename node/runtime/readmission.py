@@ -122,5 +122,5 @@ class Readmission:
                 smaller = (request.stack for request in proposals if request.stack < stack)
                 stacks.add(max(smaller, default=stack))
             stacks -= {request.stack for request in proposals if request.approved}
-            approvals += [Admit(join, due) for due in sorted(stacks, reverse=True)]
+            approvals += [Admit(join, due, ()) for due in sorted(stacks, reverse=True)]
         return approvals

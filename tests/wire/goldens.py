@@ -332,7 +332,7 @@ OPERATIONS = (
     PlaceBets(3, ((20, 2, 5), (20, 12, 5))),
     Rebuy(),
     SetPaused(1),
-    Admit(b"an envelope", 8_400),
+    Admit(b"an envelope", 8_400, ()),
     NextKeys(7, digest("golden", b"vote key"), digest("golden", b"box key")),
     SetVote(1),
     Remove(3),

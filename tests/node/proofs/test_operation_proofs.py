@@ -40,7 +40,7 @@ def ended(tmp_path_factory: pytest.TempPathFactory) -> tuple[SignedTable, Path]:
             assert table.submit_and_wait(0, operation).code == DONE.code, operation
 
     old, new = (signed_join(name, chain_id=table.chain_id)[1] for name in (b"old", b"new"))
-    submit(Admit(old, 777), Admit(new, 0, (1,)), Remove(2))
+    submit(Admit(old, 777, ()), Admit(new, 0, (1,)), Remove(2))
     submit(SetPaused(1), SetPaused(0), SetLocked(1), Sit(0))
     while table.replicas[0].final.game.chips_of(0) >= 100:
         submit(PlaceBet(0, CrapsBet.ANY_SEVEN, 0, 50))

@@ -288,7 +288,7 @@ def test_admitting_a_member_is_refused_if_table_closed_sender_non_voting_or_requ
 ) -> None:
     params = GameParams(join_rule=rule)
     validator, leader = (ExecutionHarness(4, params=params, validators=3) for _ in range(2))
-    admit = sign_action(KEYS[player], CHAIN, player, 1, [Admit(b"no request", 0)])
+    admit = sign_action(KEYS[player], CHAIN, player, 1, [Admit(b"no request", 0, ())])
     assert validator.execute(*leader.build(admit)) is None
     [(_, _, [receipt])] = validator.execution.final.result.actions
     assert receipt.code == code
@@ -313,7 +313,7 @@ def test_new_member_is_refused_if_another_buy_in_would_exceed_the_chip_limit() -
     request = sign_envelope(keys[0], Domain.JOIN, CHAIN, encode(Join(bytes(16), newcomer, ())))
     for players, code in ((3, ReceiptCode.DONE), (4, ReceiptCode.TABLE_FULL)):
         validator, leader = (ExecutionHarness(players, params=params) for _ in range(2))
-        admit = sign_action(KEYS[0], CHAIN, 0, 1, [Admit(request, params.buy_in)])
+        admit = sign_action(KEYS[0], CHAIN, 0, 1, [Admit(request, params.buy_in, ())])
         assert validator.execute(*leader.build(admit)) is None
         [(_, _, [receipt])] = validator.execution.final.result.actions
         assert receipt.code == code
@@ -325,7 +325,7 @@ def admit_with(harness: ExecutionHarness, player: int, stack: int) -> int:
     newcomer = MemberKeys(keys[0].public_key, keys[1].public_key, digest("box", b"new"), "carla")
     request = sign_envelope(keys[0], Domain.JOIN, CHAIN, encode(Join(bytes(16), newcomer, ())))
     seq = harness.execution.final.game.accounts[player].seq + 1
-    action = sign_action(KEYS[player], CHAIN, player, seq, [Admit(request, stack)])
+    action = sign_action(KEYS[player], CHAIN, player, seq, [Admit(request, stack, ())])
     assert harness.execute(*harness.build(action)) is None
     [(_, _, [receipt])] = harness.execution.final.result.actions
     return receipt.code
@@ -405,7 +405,7 @@ def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> No
     validator = ExecutionHarness(3, params=params)
     (old_key, old), (_, new) = signed_join(b"old"), signed_join(b"new")
     for slot in (0, 1):
-        assert validator.apply(slot, Admit(old, 777)) == ReceiptCode.DONE
+        assert validator.apply(slot, Admit(old, 777, ())) == ReceiptCode.DONE
     for operation in (Sit(0), PlaceBet(0, 1, 0, 10)):
         assert validator.apply(3, operation, old_key) == ReceiptCode.DONE
     assert validator.apply(0, Admit(new, 0, (2,))) == ReceiptCode.NOT_A_GUEST
@@ -426,7 +426,7 @@ def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> No
 def test_restored_seat_waits_for_a_closed_roll_and_keeps_the_number_of_rebuys() -> None:
     validator = ExecutionHarness(1, params=GameParams(rebuys_max=1))
     (old_key, old), (new_key, new) = signed_join(b"old"), signed_join(b"new")
-    assert validator.apply(0, Admit(old, 777)) == ReceiptCode.DONE
+    assert validator.apply(0, Admit(old, 777, ())) == ReceiptCode.DONE
     for operation in (Rebuy(), Sit(0), PlaceBet(0, 1, 0, 10)):
         assert validator.apply(1, operation, old_key) == ReceiptCode.DONE
     session = validator.execution.final.game.sessions[0]
@@ -444,7 +444,7 @@ def test_guest_cannot_create_a_game_or_be_restored_at_a_full_table(
 ) -> None:
     validator = ExecutionHarness(1)
     (old_key, old), (_, new) = signed_join(b"old"), signed_join(b"new")
-    assert validator.apply(0, Admit(old, 777)) == ReceiptCode.DONE
+    assert validator.apply(0, Admit(old, 777, ())) == ReceiptCode.DONE
     assert validator.apply(1, CreateSession(1), old_key) == ReceiptCode.GUEST
     monkeypatch.setattr("node.game.shared_state.PLAYERS_MAX", 2)
     assert validator.apply(0, Admit(new, 0, (1,))) == ReceiptCode.TABLE_FULL

@@ -12,7 +12,7 @@ from consensus.crypto.signing import (
     sign_envelope,
     verify,
 )
-from consensus.encoding import digest, encode
+from consensus.encoding import _has_optional, digest, encode
 from consensus.protocol.messages import ACTION_BYTES_MAX
 from node.game.operations import PlaceBet, PlaceBets, Ready, Roll
 from node.game.players import BURST_ALLOWANCE_MS, Account
@@ -258,7 +258,7 @@ def test_each_part_of_a_multi_part_bet_counts_toward_action_and_block_limits() -
 
 def test_action_over_the_byte_limit_is_rejected() -> None:
     pool, _ = make_pool()
-    oversized = sign_action(KEYS[0], CHAIN, 0, 1, [Admit(bytes(1_000), 0)] * 70).envelope
+    oversized = sign_action(KEYS[0], CHAIN, 0, 1, [Admit(bytes(1_000), 0, ())] * 70).envelope
     assert len(oversized) > ACTION_BYTES_MAX
     assert (
         admit(pool, oversized)
@@ -273,3 +273,8 @@ def test_action_from_a_stored_block_returns_to_the_mempool_without_verification(
     assert pool.verify_and_add(stored.envelope, ROSTER, trusted=True) == stored
     assert (len(pool), verifier.calls) == (1, 0)
     assert pool.next_actions([0] * 4, 1, ACTION_BYTES_MAX, is_eligible=always_eligible) == [stored]
+
+
+def test_no_operation_has_a_default_field() -> None:
+    """`decode_as` would encode every action again, which costs 7% in `bench.commit`."""
+    assert not _has_optional(ActionBody)

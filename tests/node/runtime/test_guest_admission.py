@@ -76,7 +76,7 @@ def guests(member: MemberNode) -> list[str]:
 
 async def approve_first(member: MemberNode) -> None:
     (result,) = await member.runtime.submit(
-        [Admit(table_view(member.runtime).join_requests[0].join, 10_000)]
+        [Admit(table_view(member.runtime).join_requests[0].join, 10_000, ())]
     )
     assert not result.receipt.code
 

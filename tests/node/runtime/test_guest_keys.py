@@ -24,7 +24,7 @@ GUEST_KEY = GUEST.identity.public_key
 async def admit_guest_and_follower(host: MemberNode) -> None:
     for keys, name, secret in ((GUEST, "Gil", NO_INVITE), (FOLLOWER, "Fay", b"an invite secret")):
         join = sign_join(keys, host.table.chain_id, Join(secret, member_of(keys, name), ()))
-        (result,) = await host.runtime.submit([Admit(join, 10_000)])
+        (result,) = await host.runtime.submit([Admit(join, 10_000, ())])
         assert not result.receipt.code
 
 

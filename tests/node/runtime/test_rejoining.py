@@ -261,7 +261,7 @@ async def test_validators_with_different_results_agree_on_the_smaller_stack(
         table = group.table("Anna", "Ben")
         anna = await group.start("Anna", table, carla_stack=9_000)
         await group.start("Ben", table, carla_stack=8_400)
-        await submit_ok(anna, Admit(join_of("Carla", table), 50_000))
+        await submit_ok(anna, Admit(join_of("Carla", table), 50_000, ()))
         view = await wait_for(anna, lambda view: len(view.players) == 3)
         assert view.players[2].rack == 8_400
 

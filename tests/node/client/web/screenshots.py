@@ -132,7 +132,7 @@ async def main(directory: Path, root: Path) -> None:
         await node.submit((CreateSession(CRAPS), Sit(0)))
         for guest, name in zip(guests, GUESTS, strict=True):
             guest.name = name
-            await node.submit((Admit(guest.join, (await node.view()).buy_in),))
+            await node.submit((Admit(guest.join, (await node.view()).buy_in, ()),))
             await guest.submit(node, Sit(0))
         with serve_web_ui(data_dir.root) as (address, _):
             start_guest_server(address)

@@ -116,7 +116,7 @@ async def approve(data_dir: Path) -> None:
         async with await open_control(data_dir) as node:
             view = await node.wait_for_view(lambda view: bool(view.join_requests))
             (request,) = view.join_requests
-            await node.submit([Admit(request.join, request.stack)])
+            await node.submit([Admit(request.join, request.stack, ())])
 
 
 def test_handshake_reproduces_the_transcript_of_an_independent_implementation(phone: Page) -> None:
