@@ -1,11 +1,12 @@
 """`make screenshots`: capture the web UI at a table of eight players, for visual review.
 
-The script runs one node with seven scripted guests, and shows the owner's seat in a browser.
+The script runs four nodes and four scripted guests, and shows Anna's seat in a browser.
 """
 
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
@@ -25,7 +26,8 @@ from node.runtime.control_socket import open_control
 from node.storage.table_file import load_table
 
 SIZES = {"laptop": (1280, 800), "phone": (390, 844), "small-phone": (320, 640)}
-GUESTS = ("Ben", "Carla", "Dev", "Elena", "Gus", "Maximilian Featherstone", "Priya")
+COMPUTERS = ("Anna", "Ben", "Carla", "Dev")
+GUESTS = ("Elena", "Gus", "Maximilian Featherstone", "Priya")
 RULES = ("betting_min_ms=60000", "betting_max_ms=120000")
 """Long enough that the countdown runs in every screenshot."""
 EXTRA_BETS = (
@@ -44,17 +46,19 @@ ANIMATION_MS = 700
 
 
 class Players:
-    """Plays for the owner, in slot 0, and for the guests."""
+    """Plays for all players, which are given by name. The guests play through Anna's node."""
 
-    def __init__(self, node: NodeAccess, guests: Sequence[ScriptedGuest]) -> None:
-        self._node = node
-        self._guests = guests
+    def __init__(
+        self, nodes: Mapping[str, NodeAccess], guests: Mapping[str, ScriptedGuest]
+    ) -> None:
+        self._node, self._nodes, self._guests = nodes["Anna"], nodes, guests
 
     async def _submit(self, slot: int, *operations: Operation) -> None:
-        if slot:
-            await self._guests[slot - 1].submit(self._node, *operations)
+        name = (await self._node.view()).players[slot].name
+        if name in self._guests:
+            await self._guests[name].submit(self._node, *operations)
         else:
-            await self._node.submit(operations)
+            await self._nodes[name].submit(operations)
 
     async def _bet(self) -> None:
         """Have everyone bet on Pass, or some on Come, and keep their extra bet up."""
@@ -123,20 +127,29 @@ def capture_all(directory: Path, address: str, players: Players) -> None:
 
 async def main(directory: Path, root: Path) -> None:
     """Run the table with its data in `root`, and write the screenshots to `directory`."""
-    plan = DemoPlan(root=root, names=("Anna",), you="Anna", rolls=None, rules=RULES)
-    nodes = prepare(plan)
-    data_dir = nodes[0].data_dir
-    async with open_table(plan, nodes), await open_control(data_dir.root) as node:
-        chain_id = load_table(data_dir.require_current().table).chain_id
-        guests = [ScriptedGuest(number, chain_id) for number in range(len(GUESTS))]
-        await node.submit((CreateSession(CRAPS), Sit(0)))
-        for guest, name in zip(guests, GUESTS, strict=True):
+    plan = DemoPlan(root=root, names=COMPUTERS, you=None, rolls=None, rules=RULES)
+    processes = prepare(plan)
+    data_dir = processes[0].data_dir
+    for process in processes:
+        process.arguments = ("--data", str(process.data_dir.root))  # No bot plays.
+    async with open_table(plan, processes), AsyncExitStack() as stack:
+        nodes = {
+            each.name: await stack.enter_async_context(await open_control(each.data_dir.root))
+            for each in processes
+        }
+        anna, chain_id = nodes["Anna"], load_table(data_dir.require_current().table).chain_id
+        await anna.submit((CreateSession(CRAPS),))
+        for node in nodes.values():
+            await node.submit((Sit(0),))
+        guests = {name: ScriptedGuest(number, chain_id) for number, name in enumerate(GUESTS)}
+        for name, guest in guests.items():
             guest.name = name
-            await node.submit((Admit(guest.join, (await node.view()).buy_in, ()),))
-            await guest.submit(node, Sit(0))
+            for node in nodes.values():
+                await node.submit((Admit(guest.join, (await node.view()).buy_in, ()),))
+            await guest.submit(anna, Sit(0))
         with serve_web_ui(data_dir.root) as (address, _):
             start_guest_server(address)
-            await trio.to_thread.run_sync(capture_all, directory, address, Players(node, guests))
+            await trio.to_thread.run_sync(capture_all, directory, address, Players(nodes, guests))
 
 
 if __name__ == "__main__":
