@@ -239,7 +239,6 @@ def test_settings_that_were_deleted_during_a_game_yield_a_new_token(tmp_path: Pa
         assert urlsplit(app.link).fragment
 
 
-@pytest.mark.long
 @pytest.mark.process
 def test_encrypted_key_without_a_terminal_still_allows_practice(start_app: StartApp) -> None:
     app = start_app("Anna")

@@ -7,6 +7,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.apps import TIMEOUT_SECONDS, App, running_app
+from tests.node.client.web.conftest import play_one_roll
 
 TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 
@@ -101,3 +102,20 @@ def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None
     app.call("app/home", {})
     press(home, "Resume <b>Friday</b>")
     home.get_by_role("button", name="Players").wait_for()
+
+
+@pytest.mark.long
+def test_first_game_of_the_readme_is_a_practice_table_that_can_be_left(
+    home: Page, app: App
+) -> None:
+    home.get_by_label("Your name").fill("Anna")
+    press(home, "Practice with bots")
+    home.locator("#bet-field").click()
+    home.locator("#bet-field .my-chip").wait_for()
+    play_one_roll(app.link, home)
+    home.locator("#open-players").click()
+    press(home, "Leave")
+    question = home.get_by_role("alertdialog")
+    expect(question).to_contain_text("Practice games are not saved.")
+    question.get_by_role("button", name="Leave").click()
+    expect(home.get_by_text("You have left the practice table.")).to_be_visible()

@@ -5,7 +5,7 @@ import { closeSheet, confirm, toast } from "../../lib/dialog.js";
 import { fill, formatList } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { sessionStorage } from "../../lib/storage.js";
-import { game } from "../../lib/store.js";
+import { app, game } from "../../lib/store.js";
 import { TEXT } from "./texts.js";
 
 /** The `removes` field of the motion to end the game. */
@@ -55,7 +55,8 @@ export async function leave() {
   const endsGame = mayModerate() && game.validators.length <= 2 && !game.waitingFor.length;
   const hostsGuests = isOwner && game.guestAddress && game.members.some(({ guest }) => guest);
   const guests = hostsGuests ? TEXT.confirm.guests : "";
-  if (!(await ask(endsGame ? "leaveAndEnd" : "leave", { guests }))) return;
+  const question = isOwner && app?.practice ? "leavePractice" : endsGame ? "leaveAndEnd" : "leave";
+  if (!(await ask(question, { guests }))) return;
   closeSheet();
   if (!isOwner) {
     if (await submit([op.leave()])) sessionStorage.setItem("left", game.chain);

@@ -95,6 +95,7 @@ export const TEXT = {
       "Bets that can come down return to your stack, and the rest stay in play. You can come back with your stack. {guests}",
       "Leave",
     ],
+    leavePractice: ["Leave the practice table?", "Practice games are not saved. {guests}", "Leave"],
     leaveAndEnd: [
       "Leave and end the game?",
       "The table can’t roll without your computer, so the game ends and open bets are cashed out. {guests}",
