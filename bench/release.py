@@ -1,6 +1,6 @@
 """Check that commit throughput and latency are no worse than those of a reference commit.
 
-Run `python -m bench.release` on an idle machine. It takes about ten minutes.
+Run `python -m bench.release` on an idle machine. It takes about a quarter of an hour.
 
 For each load, `bench.commit` alternates between this code and the reference. The command exits with
 1 if the throughput or the median latency is more than 5% worse than the reference's.
