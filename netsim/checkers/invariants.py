@@ -121,6 +121,8 @@ class Invariants:
         # ((epoch, view), kind) -> certified block hash
         self._certified: dict[tuple[EpochView, int], bytes] = {}
         self._verified_certificates: dict[bytes, _Statement] = {}  # cache of verified certificates
+        self._sole_holders: dict[bytes, int | None] = {}
+        """For each certificate, the only host that has it, or None once it has been sent."""
         self._stored_certificates: dict[tuple[int, EpochView, int], bytes] = {}
         self._blocks: dict[bytes, tuple[bytes, bytes]] = {}  # blocks that any host has stored
         self._chain: list[tuple[bytes, Header]] = []  # the finalized chain, starting at height 1
@@ -188,13 +190,19 @@ class Invariants:
     def replace_disk(self, host: int, records: Sequence[LogRecord]) -> None:
         """Record that a host's disk now holds only `records`.
 
-        Votes that it has sent still count.
+        Votes that it has sent still count, also those that it sent only inside a certificate.
         """
         surviving_votes = {
             (record.epoch, record.view, record.kind)
             for record in records
             if isinstance(record, VoteLogged)
         }
+        for data, holder in self._sole_holders.items():
+            certificate = decode_as(data, Certificate)
+            hosts = self._hosts[certificate.epoch]
+            mask = int.from_bytes(certificate.signers, "little")
+            if holder != host and host in hosts and mask >> hosts.index(host) & 1:
+                surviving_votes.add((certificate.epoch, certificate.view, certificate.kind))
         for key in [
             key for key in self._stored_votes if key[0] == host and key not in self._sent_votes
         ]:
@@ -409,6 +417,8 @@ class Invariants:
 
         `rule`, `host` and `verb` form the start of the violation message.
         """
+        if verb == "sent" or self._sole_holders.setdefault(data, host) != host:
+            self._sole_holders[data] = None
         cached = self._verified_certificates.get(data)
         if cached is not None:
             return cached
