@@ -33,7 +33,7 @@ START_TIMEOUT_SECONDS = 10
 """How long a second command waits for the link of an app that is starting, or for one to stop."""
 TOKEN_IDLE_MS_MAX = 24 * 3_600_000
 """The token is replaced if neither the app nor a game was started for this long. An open tab has to
-survive a restart during one evening, but a link that has leaked should not work forever.
+survive a restart during a game night, but a link that has leaked should not work forever.
 """
 
 

@@ -173,8 +173,8 @@ async def _check_internet(
         "internet", False,
         "your router (NAT) blocks incoming connections from remote players",
         "this is fine if the host chooses internet play (`--internet`). Otherwise, "
-        f"forward {port} to {address.host} on your router and pass its public address with "
-        "`--public`",
+        f"forward {port} to {address.host} on your router and set `public` in bitcraps.toml to "
+        "the router's address",
     )  # fmt: skip
 
 

@@ -71,8 +71,8 @@ def unreachable_warning(addresses: Sequence[Address], alternative: str) -> str:
         )
     return (
         f"Remote players can't reach you: forward port {address.port} (TCP and UDP) to "
-        f"{address.host} on your router and pass its public address with --public, have a "
-        f"reachable player {alternative}, or restart with --internet."
+        f"{address.host} on your router and set `public` in bitcraps.toml to the router's "
+        f"address, have a reachable player {alternative}, or restart with --internet."
     )
 
 

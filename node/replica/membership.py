@@ -84,7 +84,7 @@ class _RateLimit(NamedTuple):
 
 MEMBER_VOTE_REQUESTS = _RateLimit(burst=6, interval_ms=60 * 60_000)
 """How often one member may ask to become a validator. Each request can cause two epochs, and each
-epoch makes every later proof longer. Six are enough for an evening on a bad connection.
+epoch makes every later proof longer. Six are enough for a game night on a bad connection.
 """
 TABLE_VOTE_REQUESTS = _RateLimit(burst=TABLE_VALIDATORS_MAX, interval_ms=10 * 60_000)
 """How often all members together may ask again, so that taking turns does not evade the limit.

@@ -219,4 +219,5 @@ def test_host_invite_has_the_upnp_address_or_host_prints_port_forwarding_advice(
         assert invite_addresses == "192.168.1.20:7777"
         assert first_line.startswith("Remote players can't reach you: forward")
         assert "port 7777 (TCP and UDP) to 192.168.1.20" in first_line
+        assert "set `public` in bitcraps.toml" in first_line  # The app has no `--public`.
         assert first_line.count(". ") == 0
