@@ -41,6 +41,7 @@ from consensus.protocol.messages import (
 )
 from consensus.vss.dealing import DealHeader
 from consensus.vss.reveal import RevealPayload
+from netsim.checkers.invariants import quorum_of
 
 BATCHES_ACCEPTED = 2
 """A node accepts a dealer's next batch and the one after it (PROTOCOL 11.2)."""
@@ -105,11 +106,6 @@ def is_conflicting(kind: int, digest: bytes, other_kind: int, other_digest: byte
     if kind == other_kind:
         return digest != other_digest
     return {kind, other_kind} == {VoteKind.NULLIFY, VoteKind.FINALIZE}
-
-
-def quorum_of(n: int) -> int:
-    """Return the quorum size for `n` validators (PROTOCOL 5)."""
-    return n - (n - 1) // 3
 
 
 def share_at(shares: Mapping[int, bytes], holder: int) -> bytes:

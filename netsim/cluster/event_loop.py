@@ -178,6 +178,7 @@ class Network:
             self.trace.note(self.now_ms, index, "refuses", str(error))
             return
         host.boots += 1
+        host.booted_ms = self.now_ms
         host.crash_after = None
         host.frozen_until_ms = 0
         self._inboxes[index] = {}

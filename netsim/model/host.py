@@ -336,6 +336,8 @@ class Host:
     clock: HostClock = field(default_factory=HostClock)
     node: SimulatedNode | None = None
     boots: int = 0
+    booted_ms: int = 0
+    """The virtual time of the last boot."""
     crash_after: int | None = None
     """The number of effects that the node can still perform before the power fails, or None."""
     frozen_until_ms: int = 0

@@ -23,7 +23,7 @@ from consensus.protocol.messages import (
     parse_frame,
 )
 from netsim.checkers.accounting import AccountingChecker, closing_block_of
-from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.invariants import InvariantViolationError, quorum_of
 from netsim.checkers.memory_bounds import exceeded_bounds
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.cash_out import cash_out
@@ -105,7 +105,8 @@ class EffectObserver:
                 if height == self._ledger.height + 1:
                     block = self._next_block
                     self.post_block(result, block.header, block.body)
-                    self._check_betting_window(self._cluster.replicas[host].final, result)
+                    state = self._cluster.replicas[host].final
+                    self._check_betting_window(state, result, block.header.epoch)
                 self._check_balances(host, height)
             case _:
                 pass
@@ -197,20 +198,26 @@ class EffectObserver:
         if self._faulty_votes.setdefault(key, vote.digest) != vote.digest:
             self._trace.count("equivocations")
 
-    def _check_betting_window(self, state: ChainState, result: BlockResult) -> None:
+    def _check_betting_window(self, state: ChainState, result: BlockResult, epoch: int) -> None:
         """Check by the simulator's clock that betting did not close early.
 
         A close before the minimum time by the block timestamps is skipped here, because the rules
-        allow it when all players are ready.
+        allow it when all players are ready. So is a window that a whole quorum did not have to
+        measure, because each of its validators is faulty or has restarted since (PROTOCOL 12.5).
         """
         now_ms, minimum_ms = self._network.now_ms, self._cluster.params.betting_min_ms
         for slot in result.closed if state.height == result.height else ():
             session = state.game.sessions[slot]
             if session is None or result.time_ms < session.since_ms + minimum_ms:
                 continue
-            open_ms = now_ms - self._stored_ms_by_block_time[session.since_ms]
-            # Only half is required, because a node that restarted observed a shorter window.
-            if open_ms < minimum_ms // 2:
+            opened_ms = self._stored_ms_by_block_time[session.since_ms]
+            exempt = [
+                host in self._faulty or self._network.hosts[host].booted_ms > opened_ms
+                for host, _ in self._cluster.invariants.keys_at(epoch)
+            ]
+            open_ms = now_ms - opened_ms
+            # Half leaves a margin: a validator's clock drifts, and starts when it executes a block.
+            if open_ms < minimum_ms // 2 and sum(exempt) < quorum_of(len(exempt)):
                 raise InvariantViolationError(
                     f"window: betting was open for {open_ms} ms; the minimum is {minimum_ms} ms"
                 )
