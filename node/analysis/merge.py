@@ -7,6 +7,7 @@ round trip. If they still place a receipt before its send, the receipt is held b
 import heapq
 from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing
 
 from msgspec.msgpack import decode
 
@@ -41,18 +42,20 @@ def merged_events(
     runs = [list(source.runs(event_filter.since_ms, event_filter.until_ms)) for source in sources]
     recorded = [run.recorded for node_runs in runs for run in node_runs]
     encoded_runs = map_runs_cached("events", encode_run_events, recorded, parallel=True)
-    for index, node_runs in enumerate(runs):
-        slot, events = -index - 1, list[TimelineEvent]()
-        for run in node_runs:
-            run_events = decode(next(encoded_runs), type=RunEvents)
-            names = max(names, run_events.names, key=len)
-            if run_events.slot is not None:
-                slot = run_events.slot
-            if len(sources) == 1:
-                yield from ((event, names) for event in run_events.select(event_filter, run.clock))
-            else:
-                events += run_events.select(event_filter, run.clock)
-        nodes[slot] = _merge_duplicates(nodes[slot], events) if slot in nodes else events
+    with closing(encoded_runs):
+        for index, node_runs in enumerate(runs):
+            slot, events = -index - 1, list[TimelineEvent]()
+            for run in node_runs:
+                run_events = decode(next(encoded_runs), type=RunEvents)
+                names = max(names, run_events.names, key=len)
+                if run_events.slot is not None:
+                    slot = run_events.slot
+                selected = run_events.select(event_filter, run.clock)
+                if len(sources) == 1:
+                    yield from ((event, names) for event in selected)
+                else:
+                    events += selected
+            nodes[slot] = _merge_duplicates(nodes[slot], events) if slot in nodes else events
     if names and event_filter.peer not in {"", *names}:
         raise OperatorError(
             f"no player is named {event_filter.peer!r}; the players are {', '.join(names)}"

@@ -7,7 +7,8 @@ the hashes, because that would require guessing the key too.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from functools import cached_property, partial
 from hashlib import blake2b, sha256
@@ -136,24 +137,25 @@ def pseudonyms_for(nodes: Sequence[Sequence[RecordedRun]]) -> Pseudonyms:
 
 def with_pseudonyms(
     nodes: Sequence[Sequence[RecordedRun]], pseudonyms: Pseudonyms
-) -> Iterator[Iterator[bytes | Gap]]:
+) -> Generator[Iterator[bytes | Gap], None, None]:
     """Yield each node's segments with pseudonyms. This replays the runs to collect hashes."""
     runs = [run for node_runs in nodes for run in node_runs]
     hashes = map_runs_cached(
         f"hashes-{pseudonyms.fingerprint}", partial(hashes_of_run, pseudonyms), runs, parallel=True
     )
-    for node_runs in nodes:
-        yield (
-            content
-            for run, run_hashes in zip(node_runs, hashes, strict=False)
-            for part in run.parts
-            if (
-                content := part
-                if isinstance(part, Gap)
-                else pseudonyms.rewrite_segment(part, run_hashes)
+    with closing(hashes):
+        for node_runs in nodes:
+            yield (
+                content
+                for run, run_hashes in zip(node_runs, hashes, strict=False)
+                for part in run.parts
+                if (
+                    content := part
+                    if isinstance(part, Gap)
+                    else pseudonyms.rewrite_segment(part, run_hashes)
+                )
+                is not None
             )
-            is not None
-        )
 
 
 def hashes_of_run(pseudonyms: Pseudonyms, run: RecordedRun) -> bytes:

@@ -7,7 +7,7 @@ to either causes a new replay, so a cached result cannot be stale.
 
 import os
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -98,8 +98,10 @@ def map_runs_cached(
     runs: Sequence[RecordedRun],
     *,
     parallel: bool,
-) -> Iterator[bytes]:
+) -> Generator[bytes, None, None]:
     """Yield `compute(run)` for each run, using cached results where they exist.
+
+    Exhaust or close the generator. Only then does it stop its workers and trim the cache.
 
     Args:
         result_name: Identifies this kind of result in the cache.

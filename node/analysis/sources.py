@@ -5,6 +5,7 @@ A `Recording` takes and returns times on the common timeline of `node/analysis/c
 
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
@@ -90,12 +91,11 @@ class Recording:
         runs = runs_of(self.files)
         saved_by_run = [run.saved_reports() for run in runs]
         unsaved = [run for run, saved in zip(runs, saved_by_run, strict=True) if saved is None]
-        replayed = replayed_reports(unsaved)
-        reports = [
-            next(replayed) if saved is None else ReplayedReports(saved, [])
-            for saved in saved_by_run
-        ]
-        replayed.close()
+        with closing(replayed_reports(unsaved)) as replayed:
+            reports = [
+                next(replayed) if saved is None else ReplayedReports(saved, [])
+                for saved in saved_by_run
+            ]
         clocks = run_clocks([each.run_reports for each in reports])
         timed_runs = []
         for run, each, clock in zip(runs, reports, clocks, strict=True):

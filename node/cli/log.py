@@ -8,7 +8,7 @@ import json
 import re
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 
 import click
@@ -368,10 +368,11 @@ def bundle(file: Path, paths: tuple[Path, ...], data_dir: DataDir, *, names: boo
     with _inconclusive_on_error():
         nodes = [[run.recorded for run in source.runs()] for source in _sources(paths, data_dir)]
         pseudonyms = None if names else pseudonyms_for(nodes)
-        write_bundle(
-            file,
-            original_segments(nodes) if pseudonyms is None else with_pseudonyms(nodes, pseudonyms),
-        )
+        if pseudonyms is None:
+            write_bundle(file, original_segments(nodes))
+        else:
+            with closing(with_pseudonyms(nodes, pseudonyms)) as segments:
+                write_bundle(file, segments)
     _print_sanitized(str(file))
     if pseudonyms is None:
         click.echo(REAL_NAMES_WARNING, err=True)

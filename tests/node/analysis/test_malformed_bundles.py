@@ -1,5 +1,6 @@
 """A bundle is untrusted input: `bitcraps log` shows it safely or rejects it with a message."""
 
+import gc
 import sys
 import zipfile
 from collections import Counter
@@ -12,6 +13,7 @@ from msgspec import Raw, to_builtins
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
+from node.analysis import run_cache
 from node.analysis.bundle import write_bundle
 from node.analysis.run_summaries import slow_validators
 from node.analysis.sources import find_sources
@@ -192,6 +194,20 @@ def test_bundle_omits_a_report_from_another_version(log: LogCommand, tmp_path: P
 def test_forged_recording_is_inconclusive(log: LogCommand, tmp_path: Path) -> None:
     code, text = log("bundle", tmp_path / "new.zip", bundle_of([start_segment("0", 7)], tmp_path))
     assert (code, text.startswith("bitcraps: "), text.count("\n")) == (2, True, 1)
+
+
+def test_failed_bundle_cleans_up_before_the_command_returns(
+    cache_dir: Path, log: LogCommand, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(run_cache, "CACHE_BYTES_MAX", 0)
+    monkeypatch.setattr(run_cache, "DISK_BLOCK_BYTES", 1)  # Even a tiny run is cached.
+    forged = bundle_of([start_segment("0", 7)], tmp_path)
+    gc.disable()  # A collection would finish the abandoned generators, but at any later time.
+    try:
+        assert log("bundle", tmp_path / "new.zip", forged)[0] == 2
+        assert not [*cache_dir.iterdir()]
+    finally:
+        gc.enable()
 
 
 def test_tiny_runs_do_not_fill_the_cache(cache_dir: Path, log: LogCommand, tmp_path: Path) -> None:
