@@ -120,13 +120,11 @@ class Sandbox:
 
         async def run_main() -> T:
             trio.socket.set_custom_hostname_resolver(_NoDns())
-            # Not before trio has started, because it connects a pair of sockets on Windows.
-            for name in {"connect", "sendto", "sendmsg"} & {*dir(socket.socket)}:
-                method = getattr(socket.socket, name)
-                self.patch.setattr(socket.socket, name, self._confined(method))
             with trio.fail_after(VIRTUAL_SECONDS_MAX):
                 return await main()
 
+        for name in {"connect", "sendto", "sendmsg"} & {*dir(socket.socket)}:
+            self.patch.setattr(socket.socket, name, self._confined(getattr(socket.socket, name)))
         self.patch.setattr(trio.to_thread, "run_sync", run_inline)
         self.patch.setattr(
             time, "time_ns", lambda: WALL_MS_START * 10**6 + int(clock.current_time() * 1e9)
@@ -136,6 +134,9 @@ class Sandbox:
     def _confined(self, method: Callable[..., T]) -> Callable[..., T]:
         def call(*arguments: Any) -> T:
             match arguments[-1]:
+                # Without Unix sockets, trio and nodes use loopback ports. Fuzzing runs on Linux.
+                case ("127.0.0.1", *_) if sys.platform != "linux":
+                    return method(*arguments)
                 case (str(host), int(port), *_) if (host, port) not in self.reachable:
                     raise OSError(errno.ENETUNREACH, "outside the sandbox")
                 case _:
