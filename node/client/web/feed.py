@@ -81,6 +81,7 @@ class PageState:
         node_error: Why the node is unreachable, or "". If set, the other fields are the last known
             values.
         proof: Proof of the latest roll and of the finality of its block.
+        oldest_provable: The height of the oldest block whose proof this server offers.
     """
 
     host: str
@@ -103,6 +104,7 @@ class PageState:
     full: bool = False
     node_error: str = ""
     proof: "BlockReply | None" = None
+    oldest_provable: int = 0
 
 
 @lru_cache(maxsize=64)
@@ -253,6 +255,7 @@ class TableFeed:
         self._proof: BlockReply | None = None
         self._results: dict[int, BlockResult] = {}
         self._result_added = trio.Event()
+        self._connected_height = 0  # The feed gets the results of all later blocks.
 
     @property
     def _table(self) -> ServedTable:
@@ -325,7 +328,7 @@ class TableFeed:
     async def _on_connected(self, node: NodeAccess) -> None:
         view = await node.view()
         self._follow_move(view)
-        self.host = view.own.name
+        self.host, self._connected_height = view.own.name, view.height
         if view.me >= 0:
             identity = bytes.fromhex(view.member_keys[view.me])
             self.site_link = self._table.site_link(identity)
@@ -344,6 +347,7 @@ class TableFeed:
         if self._loaded_table is None or view.chain != self.chain_id.hex():
             self._loaded_table = self._load_table()
             self._view, self._proof, self._results = None, None, {}
+            self._connected_height = 0
         if view.chain != self.chain_id.hex():
             raise OperatorError("the node is moving to the next game")
 
@@ -405,7 +409,7 @@ class TableFeed:
         if height not in self._results:
             raise OperatorError(
                 f"no proof is available for block {height}: only the latest {RESULTS_KEPT} "
-                "final blocks can be proven"
+                "blocks since this server connected to its node can be proven"
             )
         result = self._results[height]
         descriptor, steps, block, proofs = await self._prove_stored(result)
@@ -488,6 +492,7 @@ class TableFeed:
             internet_notice="" if member else self._table.internet_notice,
             full=0 < view.guest_seats <= guests,
             proof=self._proof,
+            oldest_provable=1 + max(self._connected_height, view.height - RESULTS_KEPT),
         )
 
     async def events(self, member: bytes = b"") -> AsyncGenerator[bytes, None]:

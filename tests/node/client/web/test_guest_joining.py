@@ -1,6 +1,7 @@
 """Joining as a guest in a browser: the guest invite, approval, restarts and keys."""
 
 import json
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,11 +15,12 @@ from tests.node.client.web.conftest import (
     GUEST_INVITES,
     Party,
     Visit,
+    play_one_roll,
     read_guest_url,
     start_node,
     store_table,
 )
-from tests.node.client.web.test_guests import fetch
+from tests.node.client.web.test_guests import fetch, sit_down
 from tests.node.tables import free_ports
 
 
@@ -88,3 +90,25 @@ def test_join_survives_a_restart_and_another_group_gets_another_key(
     with node_with_guests(new_table(tmp_path / "saturday", port)):
         phone.locator("#name").wait_for()
         assert phone.evaluate(identity) != first_key
+
+
+def test_page_requests_no_proof_of_a_block_from_before_a_restart(
+    visit: Visit, tmp_path: Path
+) -> None:
+    data_dir = new_table(tmp_path / "friday", *free_ports(1))
+    with node_with_guests(data_dir) as guest_url:
+        phone = sit_down(visit, guest_url, "Ben")
+        play_one_roll(guest_url, phone)
+        expect(phone.locator("#history li").last).to_have_class(re.compile("verified"))
+        phone.goto("about:blank")
+    with node_with_guests(data_dir):
+        requested: list[str] = []
+        phone.on("request", lambda request: requested.append(request.url))
+        phone.goto(guest_url)
+        phone.locator("#history button").click()
+        phone.get_by_role("button", name="Verify this roll").click()
+        expect(phone.locator(".verify-result")).to_contain_text("signatures")
+        assert not [url for url in requested if "/blocks/" in url]
+        phone.locator("#sheet .close").click()
+        play_one_roll(guest_url, phone)
+        expect(phone.locator("#history li").last).to_have_class(re.compile("verified"))

@@ -112,13 +112,13 @@ def test_roll_reported_without_its_payouts_fails_verification(page: Page, addres
     script = """async () => {
       const { request } = await import("/lib/api.js");
       const { verifyRoll } = await import("/verify/verify.js");
-      const { chain, view, game } = await request("GET", "table");
+      const { chain, view, game, oldest_provable } = await request("GET", "table");
       const roll = view.recent_rolls.findLast(
         ({ payouts }) => payouts.reduce((net, { chips }) => net + chips, 0),
       );
       if (!roll) return null;
       const check = async (payouts) =>
-        (await verifyRoll(chain, { ...roll, game, payouts }, view.height)).isValid;
+        (await verifyRoll(chain, { ...roll, game, payouts }, oldest_provable)).isValid;
       return [await check(roll.payouts), await check([])];
     }"""
     while (verdicts := page.evaluate(script)) is None:

@@ -6,7 +6,6 @@ import { diceFromProof, digest, fromHex, toHex } from "./proof.js";
 const worker = new Worker(new URL("verify_worker.js", import.meta.url), { type: "module" });
 const resolvers = new Map(); // By request id.
 let lastRequestId = 0;
-const PROVABLE_BLOCKS = 64; // The server can prove only this many of the latest blocks.
 
 worker.onmessage = ({ data: [id, result] }) => {
   resolvers.get(id)(result);
@@ -40,17 +39,16 @@ export async function verifyAccepted(chain, height, player, count) {
  *
  * @param {string} chain The table id in hexadecimal.
  * @param {object} roll The roll as the node reported it.
- * @param {number} tipHeight The height of the latest final block.
+ * @param {number} oldestProvable The height of the oldest block whose proof the server offers.
  * @returns {Promise<object>} {proof, isValid}, or {error, isValid} if the roll's proof is
  *   unavailable. `isValid` is null if the roll's proof or the block's signatures are unavailable.
  */
-export async function verifyRoll(chain, roll, tipHeight) {
+export async function verifyRoll(chain, roll, oldestProvable) {
   const { serial, number } = roll;
   const { error, proof, height } = await request("GET", `rolls/${number}?game=${serial}`);
   if (error !== undefined) return { error, isValid: null };
   const bytes = fromHex(proof);
-  const block =
-    height > tipHeight - PROVABLE_BLOCKS ? await verifyBlock(chain, height) : { error: "" };
+  const block = height >= oldestProvable ? await verifyBlock(chain, height) : { error: "" };
   return {
     proof: bytes,
     isValid: block.error === undefined ? matchesBlock(roll, bytes, block) : null,

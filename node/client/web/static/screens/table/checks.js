@@ -61,7 +61,7 @@ export async function verifyRecentRolls() {
   for (let roll = nextUnverified(); roll; roll = nextUnverified()) {
     const results = rollValidity; // The map may be replaced during the await.
     const { chain } = game;
-    const { isValid } = await verifyRoll(chain, roll, game.height);
+    const { isValid } = await verifyRoll(chain, roll, game.oldestProvable);
     if (chain !== game.chain) continue; // The proof may be from the next game.
     results.set(roll.number, isValid);
     if (isValid === false) reportVerificationFailure();

@@ -105,7 +105,7 @@ export function fairnessSection(game, number, refresh) {
     refresh();
     const roll = game.recentRolls.find((recent) => recent.number === number);
     const { error, proof, isValid } = roll
-      ? await verifyRoll(game.chain, roll, game.height)
+      ? await verifyRoll(game.chain, roll, game.oldestProvable)
       : entry;
     if (error !== undefined) entry.message = error || TEXT.blocked.disconnected;
     else {

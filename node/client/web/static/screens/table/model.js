@@ -32,6 +32,7 @@ export function buildGame({
   internet_notice: internetNotice,
   full,
   node_error: connectionError,
+  oldest_provable: oldestProvable,
   server,
 }) {
   const me = view.players[view.me];
@@ -78,6 +79,7 @@ export function buildGame({
     guestServers: view.guest_servers,
     seq: view.seq,
     height: view.height,
+    oldestProvable,
     scene: view.me < 0 && !isOwner ? "join" : "",
     myName: me?.name,
     myIndex: view.me,
