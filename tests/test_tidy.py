@@ -22,6 +22,7 @@ import pytest
 Check: TypeAlias = Callable[["Module"], Iterator[str]]
 
 ROOT = Path(__file__).parent.parent
+BIOME = ROOT / "node_modules" / ".bin" / "biome"
 PACKAGES = ("bench", "consensus", "netsim", "node", "tests", "transport")
 FUNCTION_LINES_MAX = 70
 MODULE_LINES_MAX = 800
@@ -654,3 +655,14 @@ def test_text_check_reports_an_installation_by_project_name() -> None:
     for command in ("pip install '{}[ble]'", "uv tool install {}", "pipx install --force {}"):
         assert len(list(check_text(command.format("bitcraps")))) == 1
     assert list(check_text('uv tool install ".[ble]"')) == []
+
+
+@pytest.mark.skipif(not BIOME.exists() or not shutil.which("node"), reason="needs Biome")
+@pytest.mark.posix("Wine cannot run the Linux build of Biome")
+def test_javascript_check_does_not_scan_the_virtual_environment(tmp_path: Path) -> None:
+    """`make test-windows` leaves a Wine prefix there, with a link to the whole file system."""
+    shutil.copy(ROOT / "biome.json", tmp_path)
+    (tmp_path / ".venv").mkdir()
+    (tmp_path / ".venv" / "biome.json").write_text("{}")  # Biome rejects a second configuration.
+    result = subprocess.run([BIOME, "check"], cwd=tmp_path, capture_output=True, check=False)
+    assert result.returncode == 0, result.stderr
