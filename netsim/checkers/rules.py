@@ -55,6 +55,6 @@ RULES = {
     "validity": "Every bet was signed by its owner and legal when it was made.",
     "double-vote": "A node that is killed at any write never signs two conflicting votes.",
     "verify": "Every data directory passes `bitcraps verify`.",
-    "window": "Betting stays open for the required time by the clocks of honest validators.",
+    "window": "Betting stays open for the required time, unless a quorum is faulty or restarts.",
 }
 """Descriptions by name. The name is the first word of a violation's message."""
