@@ -1,5 +1,6 @@
 """`bitcraps standings`: who is winning, in this game and in all games of the group."""
 
+import json
 from contextlib import AsyncExitStack, suppress
 
 import click
@@ -58,7 +59,8 @@ def standings(
     for message in report.damaged:
         click.echo(f"bitcraps: skipped: {printable_line(message)}", err=True)
     if as_json:
-        click.echo(msgspec.json.encode(report))
+        # msgspec would not escape DEL and the C1 controls, which a forged result can contain.
+        click.echo(json.dumps(msgspec.to_builtins(report)))
     elif as_csv:
         click.echo(standings_csv(report), nl=False)
     elif lists_groups:

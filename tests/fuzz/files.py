@@ -187,7 +187,7 @@ def _feed_result(data: bytes, sandbox: Sandbox) -> bool:
     sandbox.run_async(partial(exchange.accept, bytes(32), game.chain_id, data))
     for held in store.all():
         store.confirm(game.chain_id, held.id)
-        for options in ((), ("--json",)):
+        for options in ((), ("--json",), ("--csv",), ("--groups",), ("--results",)):
             assert _run_command("standings", "--data", data_dir.root, *options) == 0
     return bool(store.all())
 
