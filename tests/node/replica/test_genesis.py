@@ -69,7 +69,8 @@ def test_key_file_overwrite_bad_passphrase_and_damage_are_errors(
         load_keys(path, "wrong")
     with pytest.raises(OperatorError, match="needs a passphrase"):
         load_keys(path)
-    path.write_bytes(path.read_bytes()[:-1] + b"?")
+    data = path.read_bytes()
+    path.write_bytes(data[:-1] + bytes((data[-1] ^ 1,)))
     with pytest.raises(OperatorError, match="damaged"):
         load_keys(path, "right")
 

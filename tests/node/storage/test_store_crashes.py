@@ -153,8 +153,9 @@ def test_has_lost_commits_detects_corruption_but_accepts_intact_or_truncated_log
     assert not has_lost_commits(BytesIO(b""))
     assert not has_lost_commits(BytesIO(log))
     assert not has_lost_commits(BytesIO(log[:-100]))
-    assert has_lost_commits(BytesIO(log[:2000] + b"?" + log[2001:]))
-    assert has_lost_commits(BytesIO(log[:20] + b"?" + log[21:]))
+    for offset in (20, 2000):  # The random salt in the header, and a page in the first frame.
+        flipped = log[:offset] + bytes((log[offset] ^ 1,)) + log[offset + 1 :]
+        assert has_lost_commits(BytesIO(flipped))
 
 
 def unshare() -> list[str]:

@@ -245,6 +245,7 @@ async def change_address() -> None:
     await trio.run_process(["ip", "link", "set", "lo", "up"])
     async with trio.open_nursery() as nursery:
         async with connect_broker(await serve(nursery, [CONNACK])) as session:
+            await wait_all_tasks_blocked()  # Another task records the first address.
             route = "local 127.0.0.1 dev lo table local src 127.0.0.2"
             await trio.run_process(["ip", "route", "replace", *route.split()])
             with pytest.raises(BrokerError, match="address changed"):
