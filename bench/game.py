@@ -31,11 +31,13 @@ from bench.measures import medians, quantile, rounded
 from consensus.encoding import digest
 from node.game.craps.bets import CrapsBet, bet_key
 from node.game.craps.board import POINT
+from node.game.craps.rules import rules_for
 from node.game.operations import CreateSession, Operation, PlaceBet, Ready, Roll, Sit, TakeDown
 from node.game.params import TIMER_MS_MAX, GameParams
-from node.game.registry import CRAPS
+from node.game.registry import CRAPS, PRESETS, validate_offered_params
 from node.game.rules import BetKey, Bets
 from node.game.state import GameState
+from node.group.new_table import TableRequest, table_settings
 
 BUY_IN = 10**7
 BANK = 10**12
@@ -411,6 +413,23 @@ def _closed_sessions(state: GameState) -> list[int]:
     ]
 
 
+def measure_new_tables() -> dict[str, object]:
+    """Time the validation of the app's New table form with each preset, as host and as joiner."""
+    cpu_ms: dict[str, object] = {}
+    for preset in PRESETS:
+        rules_for.cache_clear()  # Host and joiner are different processes, and share no rules.
+        start = time.process_time()
+        _, params = table_settings(TableRequest("Anna", preset=preset.id))
+        hosted = time.process_time()
+        rules_for.cache_clear()
+        problem = validate_offered_params(params)
+        joined = time.process_time()
+        assert problem is None, problem
+        cpu_ms[f"{preset.id}_host_ms"] = (hosted - start) * 1_000
+        cpu_ms[f"{preset.id}_joiner_ms"] = (joined - hosted) * 1_000
+    return cpu_ms
+
+
 def run(runs: int, rolls: int) -> dict[str, object]:
     """Run every measurement `runs` times and return the medians."""
     parts: dict[str, Callable[[int], dict[str, object]]] = {
@@ -422,6 +441,7 @@ def run(runs: int, rolls: int) -> dict[str, object]:
         "thousand_players": lambda _seed: measure_root(1_000),
         "games_100": lambda seed: measure_games(100, 20, seed),
         "games_1000": lambda seed: measure_games(1_000, 5, seed),
+        "new_table": lambda _seed: measure_new_tables(),
     }
     results: dict[str, object] = {"python": platform.python_version(), "runs": runs, "rolls": rolls}
     for name, measure in parts.items():

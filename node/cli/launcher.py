@@ -198,8 +198,15 @@ class Launcher:
 
     async def create_table(self, request: TableRequest) -> None:
         """Begin to open a lobby. A table with an earlier game's name belongs to the same group."""
+
+        def show_progress(text: str) -> None:
+            if self._app.state.stage == "home":  # Another tab may have begun an activity.
+                self._app.update(progress=text)
+
         self._require_home()
-        name, params = await trio.to_thread.run_sync(table_settings, request)
+        name, params = await trio.to_thread.run_sync(
+            table_settings, request, lambda text: trio.from_thread.run_sync(show_progress, text)
+        )
         self._require_home()
         last = latest_game(self._games, name)
         plan = NewTable(

@@ -21,6 +21,7 @@ from node.cli.options import (
     discover_tables,
     input_validation,
     print_invite,
+    print_progress,
     qr_option,
     read_invite,
     unlock,
@@ -307,7 +308,7 @@ def join(
                     nursery.start_soon(_refuse_commands, read)
                 table = await join_table(
                     LocalPlayer(data_dir, keys, config), target, seat, results,
-                    on_change=_LobbyConsole().show, on_wait=partial(click.echo, err=True),
+                    on_change=_LobbyConsole().show, on_wait=print_progress,
                 )  # fmt: skip
                 nursery.cancel_scope.cancel()
         return await run_seat(data_dir, table, keys, config, seat, read=read)

@@ -9,7 +9,7 @@ import trio
 from node.cli.lifecycle import run_until_ended
 from node.cli.options import data_option, input_validation, require_table
 from node.errors import OperatorError
-from node.runtime.control import NextGame
+from node.runtime.control import NextGame, NodeAccess
 from node.runtime.control_socket import open_control
 from node.storage.config import DataDir
 
@@ -57,13 +57,22 @@ def new_game(
     )
 
 
+async def _announce_check(node: NodeAccess) -> None:
+    """Print a notice as soon as the node is checking unusual rules, which delays its reply."""
+    with suppress(OperatorError):  # The request itself reports a node that has gone.
+        view = await node.wait_for_view(lambda view: view.next_game.is_checking)
+        click.echo(view.next_game.text, err=True)
+
+
 def _request(data_dir: DataDir, request: NextGame, start_after: int | None) -> int | None:
     with input_validation():
         old_chain = require_table(data_dir).chain_id.hex()
 
     async def wait_for_next_game() -> int:
-        async with await open_control(data_dir.root) as node:
+        async with await open_control(data_dir.root) as node, trio.open_nursery() as nursery:
+            nursery.start_soon(_announce_check, node)
             await node.next_game(request)
+            nursery.cancel_scope.cancel()
         start_at = trio.current_time() + (math.inf if start_after is None else start_after)
         shown = failure = ""
         with trio.move_on_after((start_after or 0) + AGREEMENT_TIMEOUT_SECONDS):

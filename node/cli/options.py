@@ -256,6 +256,12 @@ def print_notice(text: str) -> None:
     click.echo(text, err=True)
 
 
+def print_progress(text: str) -> None:
+    """Print what the player is waiting for to standard error. "" ends the wait silently."""
+    if text:
+        click.echo(text, err=True)
+
+
 def ask_new_passphrase() -> str:
     """Return the passphrase for a new key file, from the environment or a confirming prompt."""
     if passphrase := os.environ.get(PASSPHRASE_VARIABLE):

@@ -228,7 +228,8 @@ async def join_table(
         seat: Whether the player votes, and uses Bluetooth and the internet.
         results: The player's results, with which the opening stacks are compared.
         on_change: Called with each state of a lobby.
-        on_wait: Called with a sentence about the approvals that a running table has given so far.
+        on_wait: Called with a sentence about the approvals that a running table has given so far,
+            or about the check of unusual rules. Called with "" when that check ends.
 
     Raises:
         OperatorError: The data directory is in use, or the table is unreachable or refuses.
@@ -249,6 +250,11 @@ async def join_table(
         on_wait(f"Waiting to be admitted: {approvals}.")
         set_status(f"this node is still waiting to be admitted to the table: it has {approvals}")
 
+    def validate_params(params: bytes) -> str | None:
+        return validate_offered_params(
+            params, lambda text: trio.from_thread.run_sync(on_wait, text)
+        )
+
     def show_stacks(descriptor: Descriptor) -> None:
         known = last_entries(results, descriptor.group)
         for line in stack_notices(descriptor, invite.host, known):
@@ -268,7 +274,7 @@ async def join_table(
                     keys, config.nickname, invite, tuple(map(str, addresses)),
                     on_wait=show_approvals, rendezvous=rendezvous,
                     save=partial(store_admitted, data_dir, identity, internet=internet),
-                    validate_params=validate_offered_params, bluetooth=bluetooth,
+                    validate_params=validate_params, bluetooth=bluetooth,
                 )  # fmt: skip
                 table = admitted.table
             else:
@@ -276,7 +282,7 @@ async def join_table(
                     keys, config.nickname, format_invite(invite), addresses,
                     on_change=show, on_descriptor=show_stacks, rendezvous=rendezvous,
                     save=partial(store_new_table, data_dir, internet=internet), votes=seat.votes,
-                    validate_params=validate_offered_params, bluetooth=bluetooth,
+                    validate_params=validate_params, bluetooth=bluetooth,
                 )  # fmt: skip
                 _print_fault_tolerance(table)
     _save_port(data_dir, config, address)

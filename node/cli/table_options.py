@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 import click
 
+from node.cli.options import print_progress
 from node.errors import OperatorError
 from node.game.params import BankMode, GameParams, encode_params, validate_params
 from node.game.registry import NUMBERS, rules_of_table, validate_edges
@@ -82,10 +83,10 @@ class TableArguments:
     def check_sound(self) -> None:
         """Raise `OperatorError` if any bet favors the player or has an excessive house edge.
 
-        Computing the edge of every bet takes about a second. The default rules are not checked.
+        This takes seconds if the rules are unusual, and then prints a notice first.
         """
         params, rules = self.parse()
-        if error := validate_edges(params, rules):
+        if error := validate_edges(params, rules, print_progress):
             raise OperatorError(f"house rules: {error}")
 
     def parse(self) -> tuple[GameParams, GameRules]:

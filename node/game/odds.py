@@ -177,8 +177,8 @@ def validate_house_edge(rules: GameRules, rake_bp: int = 0) -> str | None:
     """Return an error message if any bet's house edge is outside 0% to 25%, or None.
 
     The lower bound is checked without the rake, because small wins pay none. The upper bound is
-    checked with the full rake. The check takes about one second, or two with a rake, and is skipped
-    if `rules.allows_unsound` is set.
+    checked with the full rake. The check takes seconds, and is skipped if `rules.allows_unsound` is
+    set.
     """
     if rules.allows_unsound:
         return None

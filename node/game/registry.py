@@ -17,7 +17,7 @@ from node.game.craps.option_format import OPTION_FORMATS as CRAPS_FORMATS
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import GAME_NAME as CRAPS_NAME, load_rules as load_craps
 from node.game.odds import validate_house_edge
-from node.game.options import OptionFormat, parse_options
+from node.game.options import OptionFormat, StakeLimits, parse_options
 from node.game.params import GameParams, decode_params
 from node.game.rules import Board, GameRules
 from node.game.sicbo.params import SicboParams
@@ -25,6 +25,10 @@ from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_si
 
 GameFactory: TypeAlias = Callable[[bytes], GameRules | str]
 """Builds rules from encoded options (empty for the defaults), or returns an error message."""
+OnProgress: TypeAlias = Callable[[str], None]
+"""Shows the player a sentence on what they are waiting for, or removes it if given ""."""
+
+CHECKING_EDGES = "Checking the house edge of every bet…"
 
 CRAPS = 1
 SICBO = 2
@@ -35,6 +39,10 @@ OPTION_FORMATS: Mapping[int, Mapping[str, OptionFormat]] = {CRAPS: CRAPS_FORMATS
 """Text formats of the options that are not simple numbers, by game number and option name."""
 NUMBERS: Mapping[str, int] = {CRAPS_NAME: CRAPS, SICBO_NAME: SICBO}
 """Game numbers by game name."""
+_OTHER_LIMITS: Mapping[type[Record], tuple[str, ...]] = {
+    CrapsParams: ("odds", "odds_round_up", "prize_max")
+}
+"""The options that only limit stakes, besides those of type `StakeLimits`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,20 +141,65 @@ def named_options(game: int, overrides: Mapping[str, object]) -> Record | str:
     return parse_options(OPTIONS[game], name, overrides)
 
 
-def validate_offered_params(data: bytes) -> str | None:
-    """Return the reason why a joining node should reject these encoded `GameParams`, or None."""
+def validate_offered_params(data: bytes, on_progress: OnProgress = lambda _: None) -> str | None:
+    """Return the reason why a joining node should reject these encoded `GameParams`, or None.
+
+    This can take seconds. See `validate_edges`, also for `on_progress`.
+    """
     try:
         params = decode_params(data)
     except DecodeError as error:
         return f"they cannot be decoded: {error}"
     rules = rules_of_table(params.rules)
-    return rules if isinstance(rules, str) else validate_edges(params, rules)
+    return rules if isinstance(rules, str) else validate_edges(params, rules, on_progress)
 
 
-def validate_edges(params: GameParams, rules: GameRules) -> str | None:
+def validate_edges(params: GameParams, rules: GameRules, on_progress: OnProgress) -> str | None:
     """Return an error message if a bet's house edge is out of bounds, else None.
 
-    The default rules are skipped, because the test suite checks them.
+    A preset with any limits and no rake is accepted at once, because the test suite checks the
+    presets. So are rules that allow unsound bets. All others are checked exactly. That takes
+    seconds, so a caller that has an event loop must use a thread.
+
+    Args:
+        params: The table's parameters.
+        rules: The rules that `params` select.
+        on_progress: Called with `CHECKING_EDGES` before an exact check, and with "" after it.
     """
-    is_default = rules.options == type(rules.options)() and not params.rake_bp
-    return None if is_default else validate_house_edge(rules, params.rake_bp)
+    if rules.allows_unsound or (not params.rake_bp and _is_preset(rules)):
+        return None
+    on_progress(CHECKING_EDGES)
+    problem = validate_house_edge(rules, params.rake_bp)
+    on_progress("")
+    return problem
+
+
+def _is_preset(rules: GameRules) -> bool:
+    """Return True if the rules differ from a preset in nothing but their limits."""
+    presets = (_options_of(preset) for preset in PRESETS if preset.game == rules.name)
+    return _without_limits(rules.options) in map(_without_limits, presets)
+
+
+def _options_of(preset: Preset) -> Record:
+    game = NUMBERS[preset.game]
+    formats = OPTION_FORMATS[game]
+    values = {
+        name: formats[name].read(text) if name in formats else int(text)
+        for name, text in preset.rules.items()
+    }
+    options = named_options(game, values)
+    assert not isinstance(options, str), options
+    return options
+
+
+def _without_limits(options: Record) -> dict[str, object]:
+    """Return the options that can change a house edge, by name.
+
+    A limit only decides which stakes are accepted. It never changes what a stake wins or the vig
+    that it pays, and `validate_house_edge` chooses its stakes without regard to the limits.
+    """
+    return {
+        name: value
+        for name, value in msgspec.structs.asdict(options).items()
+        if not isinstance(value, StakeLimits) and name not in _OTHER_LIMITS.get(type(options), ())
+    }

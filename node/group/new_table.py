@@ -19,6 +19,7 @@ from node.game.registry import (
     OPTION_FORMATS,
     OPTIONS,
     PRESETS,
+    OnProgress,
     Preset,
     game_title,
     validate_edges,
@@ -139,10 +140,12 @@ def default_table_name(nickname: str) -> str:
     return f"{nickname[: NAME_CHARS_MAX - len(TABLE_SUFFIX)]}{TABLE_SUFFIX}"
 
 
-def table_settings(request: TableRequest) -> tuple[str, bytes]:
+def table_settings(
+    request: TableRequest, on_progress: OnProgress = lambda _: None
+) -> tuple[str, bytes]:
     """Return the name and the encoded `GameParams` of a new table.
 
-    This takes about a second, because it computes the house edge of every bet.
+    This takes seconds if the rules are unusual. See `validate_edges`, also for `on_progress`.
 
     Raises:
         OperatorError: A value is invalid. The message names it by its label in the form.
@@ -166,7 +169,8 @@ def table_settings(request: TableRequest) -> tuple[str, bytes]:
         )
     except OperatorError as error:
         raise OperatorError(_with_labels(str(error), preset.game)) from None
-    if problem := validate_params(params, MEMBERS_MAX) or validate_edges(params, rules):
+    problem = validate_params(params, MEMBERS_MAX) or validate_edges(params, rules, on_progress)
+    if problem:
         raise OperatorError(_with_labels(problem, preset.game))
     return name, encode_params(params)
 

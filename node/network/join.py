@@ -452,8 +452,7 @@ async def _check_params(
     descriptor: Descriptor, validate_params: Callable[[bytes], str | None]
 ) -> None:
     """Raise `OperatorError` if this node does not accept the descriptor's game parameters."""
-    # Computing the odds of house rules takes about a second, so use a thread to keep the link
-    # alive.
+    # Checking unusual house rules takes seconds, so use a thread to keep the link alive.
     if problem := await trio.to_thread.run_sync(validate_params, descriptor.params):
         raise OperatorError(f"cannot accept the rules of {descriptor.name!r}: {problem}")
 

@@ -73,6 +73,7 @@ class NextGameService:
         self._view = NextGameView()
         self._woken = trio.Event()
         self._checking = trio.Lock()
+        self._progress = ""
         self._summary: Summary | None = None
         self._rolls = 0
         self._stalled_since = self._sampled_at = -math.inf
@@ -80,6 +81,8 @@ class NextGameService:
 
     def view(self, member: bytes = b"") -> NextGameView:
         """Return the state of the agreement, with the cashed-out bets of `member` or the owner."""
+        if self._progress:
+            return replace(self._view, is_checking=True, text=self._progress)
         cashed_out = self._runtime.cashed_out
         if cashed_out is None or self._runtime.rolls:
             return self._view
@@ -118,6 +121,17 @@ class NextGameService:
         params = change_params(params_of(self._runtime.table), rules)
         terms = Terms(int(keeps_stacks), encode_params(params))
         await self._consent(terms, is_proposal=True, joins=False)
+
+    def validate_params(self, params: bytes) -> str | None:
+        """Run `validate_offered_params`, and show its progress in `view`. Call it in a thread."""
+
+        def show_progress(text: str) -> None:
+            self._progress = text
+            self._runtime.events.publish(NextGameChanged())
+
+        return validate_offered_params(
+            params, lambda text: trio.from_thread.run_sync(show_progress, text)
+        )
 
     def start(self) -> None:
         """Go on without the computers that hold up the next game. Raises `OperatorError`."""
@@ -194,8 +208,8 @@ class NextGameService:
         table = self._runtime.table
         problem = validate_terms(table, terms)
         if problem is None and terms.params != table.descriptor.params:
-            async with self._checking:  # Computing all house edges takes about a second.
-                problem = await trio.to_thread.run_sync(validate_offered_params, terms.params)
+            async with self._checking:
+                problem = await trio.to_thread.run_sync(self.validate_params, terms.params)
         if problem:
             raise OperatorError(f"cannot play with these rules: {problem}")
         self._step()  # The consent depends on the links of this moment.

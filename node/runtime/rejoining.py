@@ -17,7 +17,6 @@ import trio
 from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError
 from node.errors import OperatorError
-from node.game.registry import validate_offered_params
 from node.group.next_game import NEXT_GAME_FRAME
 from node.group.standings import Source
 from node.network import mdns
@@ -77,9 +76,15 @@ class Rejoining:
         keys: Keys,
         save: Callable[[Admitted], None],
         bluetooth: LocalLinkFactory | None = None,
+        *,
+        validate_params: Callable[[bytes], str | None],
     ) -> None:
-        """Serve the group links of `runtime`. `save` stores a table and makes it current."""
+        """Serve the group links of `runtime`. `save` stores a table and makes it current.
+
+        `validate_params` returns why a table's rules are unacceptable. It runs in a thread.
+        """
         self.runtime = runtime
+        self._validate_params = validate_params
         self._data_dir, self._keys, self._save, self._bluetooth = data_dir, keys, save, bluetooth
         self._held: dict[bytes, _HeldOffer] = {}
         self._ignored_until: dict[bytes, float] = {}
@@ -211,7 +216,7 @@ class Rejoining:
         with trio.move_on_after(JOIN_SECONDS):
             await join_running_table(
                 self._keys, own.nickname, invite, own.addresses, on_wait=lambda _: None, save=save,
-                validate_params=validate_offered_params, bluetooth=self._bluetooth,
+                validate_params=self._validate_params, bluetooth=self._bluetooth,
                 rendezvous=broker_links.rendezvous if broker_links else None,
             )  # fmt: skip
         if not saved:

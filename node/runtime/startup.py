@@ -328,7 +328,10 @@ def _follow_group(
     runtime.next_game = runtime.mesh.next_game = next_game
     runtime.sync_members()
     store_joined = partial(store_admitted, data_dir, keys.identity.public_key, internet=internet)
-    return next_game, Rejoining(runtime, data_dir, keys, store_joined, bluetooth)
+    rejoining = Rejoining(
+        runtime, data_dir, keys, store_joined, bluetooth, validate_params=next_game.validate_params
+    )
+    return next_game, rejoining
 
 
 def _now() -> Now:

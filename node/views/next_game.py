@@ -27,6 +27,7 @@ class NextGameView:
         has_agreed: The local player is one of them.
         waiting_for: The players that `start` would leave out.
         is_left_alone: The others have gone, so only `start` begins the next game.
+        is_checking: The node is computing the house edges of unusual rules, and `text` says so.
         text: What the node's owner should know or type now, as sentences, or "".
         has_moved: The node has moved to this table, and no roll has been settled since.
         cashed_out: While `has_moved`, a sentence for each bet that the viewer had at the old table.
@@ -43,6 +44,7 @@ class NextGameView:
     has_agreed: bool = False
     waiting_for: tuple[str, ...] = ()
     is_left_alone: bool = False
+    is_checking: bool = False
     text: str = ""
     has_moved: bool = False
     cashed_out: tuple[str, ...] = ()

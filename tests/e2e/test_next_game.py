@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import trio
 
+from node.game.registry import CHECKING_EDGES
 from node.network.interfaces import local_addresses
 from node.runtime.next_game import GAME_IS_LIVE
 from node.storage.config import DataDir
@@ -124,3 +125,13 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         read_until(anna.stderr, "is taking over")
     assert trio.run(fetch_view, data_dir.root).buy_in == 500
     assert len(data_dir.tables()) == 3
+
+
+def test_new_game_command_says_that_unusual_rules_are_being_checked(
+    nodes: NodeProcesses,  # noqa: F811
+) -> None:
+    nodes.open_table(["anna"], bot=())
+    nodes.cli("anna", "end")
+    nodes.wait_for("anna", lambda view: view.ended)
+    _, notices = run_checked("new-game", "--data", nodes.data_dir("anna"), "--rule", "field_2=3")
+    assert CHECKING_EDGES in notices

@@ -18,6 +18,7 @@ from node.cli.seating import stack_notices
 from node.cli.table_options import TableArguments
 from node.errors import OperatorError
 from node.game.params import GameParams, decode_params, encode_params
+from node.game.registry import CHECKING_EDGES
 from node.group.result_store import ResultStore, Source
 from node.group.summary import PlayerResult, Result, Status, Summary
 from node.group.table_rules import change_params
@@ -331,8 +332,8 @@ def test_new_players_start_a_game_and_later_its_next_game(
     assert (first.descriptor.name, read_config(ben).nickname) == ("anna's table", "ben")
     output, _ = run_checked("play", "--data", ben.root, stdin_text="sit\npass 700\nquit\n")
     assert f"`bitcraps play --data {ben.root}`" in output
-    stop(host)
-    stop(joiner)
+    assert CHECKING_EDGES in stop(host)
+    assert CHECKING_EDGES in stop(joiner)
 
     host, _ = open_lobby("--new-game")
     host.kill()

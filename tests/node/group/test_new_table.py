@@ -21,7 +21,6 @@ def table_of(request: TableRequest) -> tuple[GameParams, GameRules]:
     return params, rules
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("preset", "game"),
     [
@@ -31,7 +30,7 @@ def table_of(request: TableRequest) -> tuple[GameParams, GameRules]:
         ("sicbo", "Sic bo"),
     ],
 )
-def test_every_preset_passes_the_house_edge_check(preset: str, game: str) -> None:
+def test_every_preset_gives_a_table_with_the_default_limits(preset: str, game: str) -> None:
     table = table_of(TableRequest("Anna", preset=preset))
     assert table_summary(*table) == f"{game} · Bets 5-500 · Buy-in 1,000"
 

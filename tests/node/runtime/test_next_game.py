@@ -12,6 +12,7 @@ import trio.testing
 from node.errors import OperatorError
 from node.game.operations import Sit
 from node.game.params import GameParams, encode_params
+from node.game.registry import CHECKING_EDGES
 from node.group.next_game import Founder, next_descriptor, same_terms
 from node.replica.membership import EndGame, SetLocked
 from node.runtime.control import Control, NextGame
@@ -95,6 +96,26 @@ async def test_new_game_needs_an_ended_table_sound_rules_and_consent_to_the_same
     assert DataDir(tmp_path / "b").current() == DataDir(tmp_path / "b").table_dir(
         first.next_table.chain_id
     )
+
+
+async def test_view_says_so_while_the_unusual_rules_of_a_new_game_are_checked(
+    tmp_path: Path,
+) -> None:
+    table, keys, _ = make_table(1, params=encode_params(PARAMS))
+    async with running(tmp_path, table, keys[0]) as runtime:
+        node = Control(runtime)
+        await node.submit((EndGame(),))
+        await node.wait_for_view(lambda view: view.ended)
+
+        async def propose() -> None:
+            with pytest.raises(OperatorError, match=r"small at 40:1 has a house edge of -8\.05"):
+                await node.next_game(NextGame(action="new", rules=("small_tall_pay=40",)))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(propose)
+            view = await node.wait_for_view(lambda view: view.next_game.is_checking)
+        assert view.next_game.text == CHECKING_EDGES
+        assert not (await node.view()).next_game.is_checking
 
 
 @pytest.mark.parametrize("is_backup", [False, True])

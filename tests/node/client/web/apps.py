@@ -11,7 +11,6 @@ from typing import Any, Self
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-from node.game.craps.params import CrapsParams
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
 from tests.fork_server import QuickPopen
@@ -19,7 +18,6 @@ from tests.node.tables import free_ports
 
 TIMEOUT_SECONDS = 40
 LISTEN = "127.0.0.1:0"
-LINE_LIMITS = CrapsParams().line
 State = dict[str, Any]
 
 
@@ -112,15 +110,8 @@ class App:
         raise AssertionError(f"the table stays in the state {view}")
 
     def open_lobby(self, nickname: str = "Anna", **settings: object) -> State:
-        """Create a table, and return the app's state once its lobby is open.
-
-        The table has the default bet limits. With any others, each computer would spend a second on
-        computing the house edges.
-        """
-        limits = {"min_bet": LINE_LIMITS.minimum, "max_bet": LINE_LIMITS.maximum}
-        reply = self.call(
-            "app/tables", {"nickname": nickname, "name": "Friday", **limits, **settings}
-        )
+        """Create a table, and return the app's state once its lobby is open."""
+        reply = self.call("app/tables", {"nickname": nickname, "name": "Friday", **settings})
         assert not reply["error"], reply
         return self.wait_for_stage("lobby")
 

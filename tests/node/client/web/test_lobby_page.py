@@ -5,6 +5,7 @@ from collections.abc import Callable
 
 from playwright.sync_api import Page, expect
 
+from node.game.registry import CHECKING_EDGES
 from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.apps import App
 from tests.node.client.web.conftest import Visit
@@ -53,3 +54,21 @@ def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(
         page.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).wait_for()
     players = ben.call("table")["view"]["players"]
     assert {player["name"] for player in players} == {"Anna", "Ben", "Elena", "Gus"}
+
+
+def test_host_and_joiner_see_that_unusual_rules_are_being_checked(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna, ben = start_app("Anna"), start_app("Ben")
+    host, joiner = visit(anna.link), visit(ben.link)
+    host.get_by_role("button", name="New table").click()
+    host.get_by_text("Advanced rules").click()
+    host.get_by_label("Field 2 pays").fill("3")
+    host.get_by_role("button", name="Create table").click()
+    host.get_by_role("status").get_by_text(CHECKING_EDGES).wait_for()
+
+    ben.call("app/join", {"nickname": "Ben", "link": anna.wait_for_stage("lobby")["lobby"]["link"]})
+    shows(joiner, "You’re in, Ben.")
+    host.get_by_role("button", name="Start now").click()
+    joiner.get_by_role("status").get_by_text(CHECKING_EDGES).wait_for()
+    assert ben.wait_for_stage("table")["progress"] == ""

@@ -110,6 +110,7 @@ export function renderForm(app) {
       h(
         "footer",
         errorLine("create", app.error),
+        app.progress && h("p.note", { role: "status" }, icon("info"), app.progress),
         h("button.primary", h("strong", isBusy ? TEXTS.creating : TEXTS.create)),
       ),
     ),

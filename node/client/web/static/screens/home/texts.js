@@ -49,7 +49,7 @@ export const NEW_TABLE = {
   advancedHint: "Odds, payouts, limits, rebuys",
   followsLimits: "Table limits",
   create: "Create table",
-  creating: "Checking the rules…",
+  creating: "Creating the table…",
   games: { craps: "Craps", crapless: "Crapless craps", sicbo: "Sic bo" },
   minimum: "Minimum",
   maximum: "Maximum",

@@ -22,7 +22,7 @@ export let hasShownLobby = false;
 export function render({ app, game }) {
   if (app.stage === "table") return isOwner ? null : renderJoining(game);
   if (!isOwner) return renderWaiting();
-  return app.lobby ? renderLobby(app.lobby) : renderProgress(app);
+  return app.lobby ? renderLobby(app.lobby, app.progress) : renderProgress(app);
 }
 
 /** Return the screen of a computer that is opening a lobby, or waiting to be let into one. */
@@ -46,7 +46,7 @@ async function post(path) {
   if (error) toast(error);
 }
 
-function renderLobby(lobby) {
+function renderLobby(lobby, progress) {
   hasShownLobby = true;
   const leave = async () => {
     const affectsOthers = lobby.is_host && lobby.players.length > 1;
@@ -76,7 +76,7 @@ function renderLobby(lobby) {
         h("p.note", icon("info"), toleranceText(lobby)),
         lobby.is_host
           ? primaryButton(TEXT.start, { onclick: () => post("start") })
-          : h("p.awaiting", fill(TEXT.waitingForStart, lobby)),
+          : h("p.awaiting", { role: "status" }, progress || fill(TEXT.waitingForStart, lobby)),
       ),
     ),
   );

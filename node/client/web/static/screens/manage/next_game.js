@@ -31,6 +31,7 @@ export const isStalled = () =>
 /** Return the controls for a player who has consented or has an offer to rejoin, otherwise null. */
 function progress() {
   const { next_game: next, offer, offer_text: problem } = game.view;
+  if (next.is_checking) return [statusLine(next.text)];
   if (offer && !next.has_agreed) {
     const moved = fill(NEXT.moved, { name: formatList(offer.names), n: offer.stack });
     const house = offer.house && fill(NEXT.house, { name: offer.house });
