@@ -2,6 +2,8 @@
 
 import hashlib
 import json
+import subprocess
+import sys
 import time
 import tracemalloc
 from contextlib import suppress
@@ -309,3 +311,13 @@ def test_encode_items_cache_gives_the_same_bytes_for_true_and_1(first: int) -> N
     """`True == 1` as a cache key, so both must produce the same encoding."""
     encode_items.cache_clear()
     assert encode_items(first, 300) == encode_items(1, 300) == encode((1, 300))[1:]
+
+
+@pytest.mark.process
+@pytest.mark.slow
+def test_two_threads_can_use_a_type_for_the_first_time_at_once() -> None:
+    """With msgspec 0.22, the script ends with a segmentation fault."""
+    command = [sys.executable, "-X", "faulthandler", "-m", "tests.consensus.msgspec_threads"]
+    root = Path(__file__).parents[2]
+    result = subprocess.run(command, cwd=root, check=False, capture_output=True, text=True)
+    assert result.returncode == 0, result.stderr
