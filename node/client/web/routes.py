@@ -27,12 +27,15 @@ from node.client.web.http import WRONG_HOST, EventStream, Request, Response, is_
 from node.errors import OperatorError
 from node.game.odds import entry_statistics
 from node.game.receipts import describe
+from node.game.rules import CatalogEntry, GameRules
 from node.replica.effects import SubmissionResult
 from node.runtime.site_link import API_VERSION
 
 API = f"/api/{API_VERSION}"
 PROOFS_KEPT = 32
 """Number of proof responses that are cached."""
+ODDS_KEPT = 1_024
+"""Number of bets whose odds are cached. That is enough for the catalogs of several tables."""
 _STATIC_FILES = resources.files("node.client.web") / "static"
 _CONTENT_TYPES = {
     ".html": "text/html; charset=utf-8",
@@ -71,7 +74,6 @@ class BaseServer(ABC):
         self.feed = feed
         self.app = AppFeed()
         self._files = dict(read_static_files())
-        self._odds_cache: dict[tuple[bytes, str], OddsReply] = {}
         self._proof_cache: dict[str, Response] = {}
 
     @abstractmethod
@@ -161,7 +163,7 @@ class BaseServer(ABC):
             case "GET", ["odds"]:
                 name = query_parameter(request, "bet")
                 async with self.slow_request_turn(request.address):
-                    return await trio.to_thread.run_sync(self._odds_response, name)
+                    return await trio.to_thread.run_sync(_odds_response, self.feed.rules, name)
             case "GET", ["rolls", number] if number.isascii() and number.isdigit():
                 game = query_parameter(request, "game")
                 async with self.slow_request_turn(request.address):
@@ -202,18 +204,19 @@ class BaseServer(ABC):
             ]
         )
 
-    def _odds_response(self, name: str) -> Response:
-        """Return a bet's odds. Computing them can take a second for bets on a whole hand."""
-        rules, key = self.feed.rules, (self.feed.chain_id, name)
-        offer = next(
-            (candidate for candidate in rules.bet_catalog() if candidate.name == name), None
-        )
-        if offer is None:
-            return error_response(404, f"unknown bet {name[:40]!r}")
-        if key not in self._odds_cache:
-            figures = entry_statistics(rules, offer)
-            self._odds_cache[key] = OddsReply(name, _percent(figures.edge), _percent(figures.win))
-        return json_response(self._odds_cache[key])
+
+def _odds_response(rules: GameRules, name: str) -> Response:
+    offer = next((candidate for candidate in rules.bet_catalog() if candidate.name == name), None)
+    if offer is None:
+        return error_response(404, f"unknown bet {name[:40]!r}")
+    return json_response(_odds_of(rules, offer))
+
+
+@lru_cache(maxsize=ODDS_KEPT)
+def _odds_of(rules: GameRules, offer: CatalogEntry) -> OddsReply:
+    """Return a bet's odds. Computing them can take a second for bets on a whole hand."""
+    figures = entry_statistics(rules, offer)
+    return OddsReply(offer.name, _percent(figures.edge), _percent(figures.win))
 
 
 def _accepts_events(request: Request) -> bool:
