@@ -173,9 +173,10 @@ def _browse() -> tuple[DiscoveredTable, ...]:
     # that share the mDNS port (RFC 6762, 15.1).
     question_type = DNSQuestionType.QM
     try:
-        ServiceBrowser(client, SERVICE, handlers=[on_service_changed], question_type=question_type)
-        time.sleep(BROWSE_SECONDS)
-        for label in [*labels]:
+        # The browser has a thread of its own, which closing the client does not stop.
+        with ServiceBrowser(client, SERVICE, [on_service_changed], question_type=question_type):
+            time.sleep(BROWSE_SECONDS)
+        for label in labels:
             with suppress(Error):  # An advertised name may not be a valid service name.
                 infos.append(
                     client.get_service_info(

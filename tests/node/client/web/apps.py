@@ -36,13 +36,7 @@ class App:
 
     def start(self) -> None:
         """Start the process, or start it again after `kill`."""
-        options = ("--no-browser", "--data", str(self.data_dir), *self._options)
-        self.process = QuickPopen(
-            [sys.executable, "-m", "node", "app", *options],
-            stdin=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            encoding="utf-8",
-        )
+        self.process = self.spawn("--no-browser", "--data", str(self.data_dir), *self._options)
         output = ""
         for line in self.process.stderr or ():
             output += line
@@ -50,6 +44,15 @@ class App:
                 self.link = match[0]
                 return
         raise AssertionError(output)
+
+    def spawn(self, *options: str) -> subprocess.Popen[str]:
+        """Start `bitcraps app` with a pipe as its standard error."""
+        return QuickPopen(
+            [sys.executable, "-m", "node", "app", *options],
+            stdin=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            encoding="utf-8",
+        )
 
     def kill(self) -> None:
         self.process.kill()

@@ -1,0 +1,82 @@
+"""Runs `bitcraps`, and prints the counts of its resources for each byte of standard input.
+
+The waits between repeated activities are shortened, and mDNS stays on loopback.
+"""
+
+import json
+import os
+import sys
+import threading
+from functools import partial
+from typing import Any
+
+import psutil
+import trio
+import zeroconf
+
+from node.__main__ import main
+from node.cli import app_lobby, demo_table, launcher
+from node.network import mdns
+from node.recording import ring_buffer
+from transport.broker import rendezvous
+
+
+class Probe(trio.abc.Instrument):
+    """Counts the live trio tasks, and all mDNS searches and advertisements so far."""
+
+    def __init__(self) -> None:
+        self._tasks = self._mdns_starts = 0
+
+    def task_spawned(self, task: trio.lowlevel.Task) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        self._tasks += 1
+
+    def task_exited(self, task: trio.lowlevel.Task) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        self._tasks -= 1
+
+    def open_zeroconf_on_loopback(self) -> zeroconf.Zeroconf:
+        self._mdns_starts += 1
+        return zeroconf.Zeroconf(interfaces=["127.0.0.1"])
+
+    def answer_requests(self) -> None:
+        process = psutil.Process()
+        while os.read(sys.stdin.fileno(), 1):
+            resources = {
+                "threads": process.num_threads(),
+                "file descriptors": process.num_fds(),
+                "tasks": self._tasks,
+                "child processes": len(process.children(recursive=True)),
+            }
+            print(
+                json.dumps({"resources": resources, "mdns_starts": self._mdns_starts}), flush=True
+            )
+
+
+def run() -> None:
+    probe = Probe()
+    replacements: list[tuple[Any, str, object]] = [
+        (trio, "run", partial(trio.run, instruments=[probe])),
+        # trio keeps an idle worker thread for 10 s, which would look like a leak.
+        (sys.modules["trio._core._thread_cache"], "IDLE_TIMEOUT", 0.01),
+        (mdns, "_open_zeroconf", probe.open_zeroconf_on_loopback),
+        (mdns, "lan_address", lambda listen: listen),
+        (mdns, "multicast_works", lambda: True),
+        (mdns, "SERVICE", "_bitcraps-leaks._udp.local."),  # Other tests must not find the tables.
+        (mdns, "BROWSE_SECONDS", 0.02),
+        (app_lobby, "BROWSE_PAUSE_SECONDS", 0.2),
+        (ring_buffer, "FLUSH_SECONDS", 0.05),  # The first flush opens a file that stays open.
+        (rendezvous, "OFFLINE_RECONNECT_SECONDS", 0.1),
+        (
+            launcher,
+            "practice_plan",
+            partial(demo_table.practice_plan, nodes=1),
+        ),  # Nodes start slowly.
+    ]
+    for module, name, value in replacements:
+        assert hasattr(module, name), f"{module.__name__} has no {name}"
+        setattr(module, name, value)
+    threading.Thread(target=probe.answer_requests, daemon=True).start()
+    main()
+
+
+if __name__ == "__main__":
+    run()
