@@ -3,28 +3,50 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
+PYTEST := $(BIN)/python -m pytest -q
 
-.PHONY: demo test test-fast test-long test-windows check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots docs clean
+.PHONY: demo test test-all test-extended test-fast test-long test-windows programs check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots docs clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
 
-TEST_PROGRAMS := $(VENV)/.browser $(VENV)/.headless $(VENV)/.router $(VENV)/.servers
-
 # A worker runs a whole module, so its fixtures are set up once. tests/conftest.py orders the modules.
-test: check $(TEST_PROGRAMS)
-	$(BIN)/python -m pytest -q -n auto --dist loadfile --no-loadscope-reorder
+BY_MODULE := --dist loadfile --no-loadscope-reorder
 
-# The tests that `make test` leaves out.
-test-long: $(VENV)/.dev $(TEST_PROGRAMS)
-	$(BIN)/python -m pytest -q -n logical --dist worksteal -m long
+# Needs only Python. The type check covers the product, because some tests import further packages.
+test: $(VENV)/.test
+	@$(MAKE) --no-print-directory -j2 mypy-product test-quick
 
-# Unit and simulation tests that are not marked slow. They are CPU-bound, so use one worker per core.
-test-fast: $(VENV)/.dev
-	$(BIN)/python -m pytest -q -n logical --dist worksteal -m "(unit or simulation) and not slow and not long"
+test-all: test
+	@$(MAKE) --no-print-directory test-extended
+
+# The part of `make test-all` that `make test` leaves out. `STRICT=1` makes a missing program a failure.
+test-extended: programs
+	@$(MAKE) --no-print-directory check
+	$(PYTEST) -n auto $(BY_MODULE) $(REQUIRE_PROGRAMS) -m "not long and extended"
+
+test-long: programs
+	$(PYTEST) -n logical --dist worksteal $(REQUIRE_PROGRAMS) -m long
+
+REQUIRE_PROGRAMS := $(if $(STRICT),--require-programs)
+
+# The tests of `make test` without the smoke tests. They are CPU-bound, so use one worker per core.
+test-fast: $(VENV)/.test
+	$(PYTEST) -n logical --dist worksteal -m "not smoke and not long and not extended"
+
+# Installs the programs that the extended tests need, if it may. Otherwise it names them.
+programs: $(VENV)/.dev
+	@$(BIN)/python -m tests.programs
+
+.PHONY: test-quick mypy-product
+test-quick: check-ruff
+	$(PYTEST) -n logical $(BY_MODULE) -m "not long and not extended"
+
+mypy-product: $(VENV)/.test
+	$(BIN)/mypy --cache-dir .mypy_cache/product -p node -p consensus -p transport -p netsim
 
 # The suite on Windows CPython under Wine, then a table of Windows and Linux nodes. `ARGS` selects tests.
-test-windows: $(VENV)/.dev $(VENV)/.browser $(VENV)/.wine
+test-windows: programs $(VENV)/.wine
 	$(BIN)/python -m tests.windows $(ARGS)
 
 # The checks are independent, and mypy uses one core, so they run in parallel.
@@ -32,7 +54,7 @@ check: $(VENV)/.dev
 	@$(MAKE) --no-print-directory -j5 check-ruff check-js mypy-linux mypy-win32 mypy-darwin
 
 .PHONY: check-ruff check-js mypy-linux mypy-win32 mypy-darwin
-check-ruff: $(VENV)/.dev
+check-ruff: $(VENV)/.test
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 
@@ -109,39 +131,15 @@ fuzz: $(VENV)/.dev
 	nice $(BIN)/python -m tests.fuzz --seconds $(or $(SECONDS),1800) $(TARGETS)
 
 # Screenshots of the main states of the web UI during a demo game, for manual review.
-screenshots: $(VENV)/.dev $(VENV)/.browser
+screenshots: programs
 	$(BIN)/python -m tests.node.client.web.screenshots $(or $(DIR),runs/screenshots)
 
 # The documentation as a static site, with references generated from the code. Warnings are errors.
 docs: $(VENV)/.dev
 	$(BIN)/python -m tests.docs.build $(or $(DIR),runs/docs)
 
-# Some tests need Chromium, nftables or Wine. pip cannot install these, so try apt.
-CONSEQUENCE = the tests that need it cannot run
-$(VENV)/.browser: PROGRAM = chromium
-$(VENV)/.browser: PACKAGE = chromium
-$(VENV)/.headless: PROGRAM = chromium-headless-shell
-$(VENV)/.headless: PACKAGE = chromium-headless-shell
-$(VENV)/.headless: CONSEQUENCE = the browser tests take longer
-$(VENV)/.router: PROGRAM = nft
-$(VENV)/.router: PACKAGE = nftables
-$(VENV)/.wine: PROGRAM = wine
-$(VENV)/.wine: PACKAGE = --no-install-recommends wine wine64 binutils
-$(VENV)/.browser $(VENV)/.headless $(VENV)/.router $(VENV)/.wine: | $(VENV)/bin/python
-	@command -v $(PROGRAM) >/dev/null || { [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null && \
-	  apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y $(PACKAGE) >/dev/null; } || \
-	  echo "$(PROGRAM) is not installed, so $(CONSEQUENCE). On Debian or Ubuntu: apt install $(PACKAGE)"
-	@touch $@
-
-# Tests of internet play start their own servers. Installing these packages would also start system
-# services, now and at every boot, so the services of the packages that are new here are masked first.
-$(VENV)/.servers: | $(VENV)/bin/python
-	@missing=$$(for pair in mosquitto:mosquitto nats-server:nats-server turnserver:coturn; do \
-	  PATH="$$PATH:/usr/sbin" command -v $${pair%:*} >/dev/null || printf ' %s' $${pair#*:}; done); \
-	[ -z "$$missing" ] || { [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null && \
-	  { [ ! -d /run/systemd/system ] || systemctl --quiet mask $$missing; } && \
-	  apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y $$missing >/dev/null; } || \
-	  echo "The tests of internet play need servers that are not installed. On Debian or Ubuntu: apt install$$missing"
+$(VENV)/.wine: $(VENV)/.dev
+	@command -v wine >/dev/null || $(BIN)/python -m tests.programs wine wine64 binutils
 	@touch $@
 
 $(VENV)/bin/python:
@@ -156,7 +154,11 @@ $(VENV)/.runtime: requirements.lock pyproject.toml | $(VENV)/bin/python
 	$(PIP) install --no-deps --no-build-isolation -e .
 	@touch $@
 
-$(VENV)/.dev: requirements-dev.lock $(VENV)/.runtime
+$(VENV)/.test: requirements-test.lock $(VENV)/.runtime
+	$(PIP) install --require-hashes -r requirements-test.lock
+	@touch $@
+
+$(VENV)/.dev: requirements-dev.lock $(VENV)/.test
 	$(PIP) install --require-hashes -r requirements-dev.lock
 	@touch $@
 

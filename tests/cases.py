@@ -1,4 +1,4 @@
-"""Keep the additional seeds and sizes of a parametrized test out of `make test`."""
+"""Keep the additional seeds and sizes of a parametrized test out of `make test-all`."""
 
 import pytest
 

@@ -1,27 +1,33 @@
-"""Pytest configuration for the whole suite: test kinds, Hypothesis, Chromium and `--rewrite`."""
+"""Pytest configuration for the whole suite: kinds and parts, Hypothesis, Chromium, options."""
 
 import gc
 import os
+import re
 import signal
 import sys
 from collections.abc import Generator, Iterator
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pytest
 from hypothesis import given, settings, strategies as st
-from playwright.sync_api import Browser, expect, sync_playwright
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from node.network import upnp
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.fork_server import fork_server
-from tests.servers import authority, coturn, each_broker, mosquitto  # noqa: F401  (fixtures)
+from tests.programs import REQUIREMENTS, is_available
+from tests.servers import SERVER_FIXTURES, authority, coturn, each_broker, mosquitto  # noqa: F401
+
+if TYPE_CHECKING:
+    from playwright.sync_api import Browser
 
 KINDS = ("namespace", "browser", "process", "simulation", "unit")
 """The marks of which every test has exactly one, slowest first. `pyproject.toml` describes them."""
 IN_PROCESS_KINDS = ("unit", "simulation")
 SIMULATED_TESTS = Path(__file__).parent / "simulated"
+EXTENDED_MODULE = re.compile(r"^pytestmark = (\[[^]]*|)pytest\.mark\.extended\b", re.MULTILINE)
+"""Matches the source of a module whose tests are all `extended`."""
 EXPECT_TIMEOUT_MS = 45_000
 """How long `expect` waits for a page. Playwright's 5 s are too short for a busy machine."""
 
@@ -79,6 +85,35 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     return cores if config.option.numprocesses == "logical" else cores + 2
 
 
+def _requirements(item: pytest.Item) -> list[str]:
+    """Return the names in `REQUIREMENTS` that a test needs, by its marks and its fixtures."""
+    names = [name for mark in item.iter_markers("needs") for name in mark.args]
+    fixtures = getattr(item, "fixturenames", ())
+    if "browser" in fixtures:
+        names.append("chromium")
+    if not SERVER_FIXTURES.isdisjoint(fixtures):
+        names.append("servers")
+    return names
+
+
+def _is_extended(item: pytest.Item) -> bool:
+    """Return True if a test needs more time or more programs than `make test` has."""
+    marks = {mark.name for mark in item.iter_markers()}
+    is_expensive = not marks.isdisjoint({"slow", "process"}) and "smoke" not in marks
+    return is_expensive or bool(_requirements(item))
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not import an `extended` module if `-m` excludes its tests.
+
+    Such a module may import packages that `make test` does not install.
+    """
+    is_excluded = config.option.markexpr.endswith("not extended")
+    if is_excluded and collection_path.match("test_*.py"):
+        return bool(EXTENDED_MODULE.search(collection_path.read_text("utf-8"))) or None
+    return None
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Give each test exactly one kind before `-m` selects tests, and apply the other marks."""
@@ -87,6 +122,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         assert len(kinds) <= 1, f"{item.nodeid} is marked with several kinds: {sorted(kinds)}"
         if not kinds:
             item.add_marker(_default_kind(item))
+        if _is_extended(item):
+            item.add_marker("extended")
         if mark := item.get_closest_marker("posix"):
             (reason,) = mark.args
             item.add_marker(pytest.mark.skipif(os.name != "posix", reason=f"POSIX only: {reason}"))
@@ -121,8 +158,12 @@ def _prepare_session() -> Iterator[None]:
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_runtest_setup() -> None:
-    """Discard the child processes recorded for the previous test."""
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Check the test's requirements, and discard the child processes of the previous test."""
+    for name in _requirements(item):
+        if not is_available(name):
+            stop = pytest.fail if item.config.getoption("--require-programs") else pytest.skip
+            stop(f"needs {REQUIREMENTS[name].description}")
     _child_processes.clear()
 
 
@@ -135,7 +176,12 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the `--rewrite` option, which regenerates golden files."""
+    """Add the options `--require-programs` and `--rewrite`."""
+    parser.addoption(
+        "--require-programs",
+        action="store_true",
+        help="fail a test that needs a missing program or kernel feature, instead of skipping it",
+    )
     parser.addoption(
         "--rewrite",
         action="store_true",
@@ -150,10 +196,10 @@ def rewrite(request: pytest.FixtureRequest) -> bool:
 
 
 @pytest.fixture(scope="session")
-def browser() -> Iterator[Browser]:
+def browser() -> Iterator["Browser"]:
     """The one Chromium of this test process. Playwright cannot be started twice in a thread."""
-    if CHROMIUM is None:
-        pytest.skip("Chromium not found: install it or set CHROMIUM to its path")
+    from playwright.sync_api import expect, sync_playwright
+
     expect.set_options(timeout=EXPECT_TIMEOUT_MS)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)

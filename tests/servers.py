@@ -7,24 +7,19 @@ import pytest
 
 from bench.servers import (
     BROKERS,
-    PACKAGES,
     Authority,
     Server,
-    find_program,
     running_coturn,
     running_mosquitto,
 )
 
-MISSING = [package for program, package in PACKAGES.items() if not find_program(program)]
-SKIP_REASON = f"servers not found: install {', '.join(MISSING)}"
-needs_servers = pytest.mark.skipif(bool(MISSING), reason=SKIP_REASON)
+SERVER_FIXTURES = frozenset({"authority", "coturn"})
+"""A test that uses one of these, directly or through another fixture, needs the servers."""
 
 
 @pytest.fixture
 def authority(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Authority:
     """A certificate authority that this test and its child processes trust."""
-    if MISSING:
-        pytest.skip(SKIP_REASON)
     authority = Authority(tmp_path / "authority")
     monkeypatch.setenv("SSL_CERT_FILE", str(authority.file))
     return authority
@@ -47,7 +42,5 @@ def each_broker(request: pytest.FixtureRequest, authority: Authority) -> Iterato
 @pytest.fixture
 def coturn() -> Iterator[Server]:
     """A STUN server on loopback."""
-    if MISSING:
-        pytest.skip(SKIP_REASON)
     with running_coturn() as server:
         yield server

@@ -19,10 +19,11 @@ from typing import TypeAlias
 
 import pytest
 
+from tests.programs import BIOME
+
 Check: TypeAlias = Callable[["Module"], Iterator[str]]
 
 ROOT = Path(__file__).parent.parent
-BIOME = ROOT / "node_modules" / ".bin" / "biome"
 PACKAGES = ("bench", "consensus", "netsim", "node", "tests", "transport")
 FUNCTION_LINES_MAX = 70
 MODULE_LINES_MAX = 800
@@ -657,7 +658,7 @@ def test_text_check_reports_an_installation_by_project_name() -> None:
     assert list(check_text('uv tool install ".[ble]"')) == []
 
 
-@pytest.mark.skipif(not BIOME.exists() or not shutil.which("node"), reason="needs Biome")
+@pytest.mark.needs("biome")
 @pytest.mark.posix("Wine cannot run the Linux build of Biome")
 def test_javascript_check_does_not_scan_the_virtual_environment(tmp_path: Path) -> None:
     """`make test-windows` leaves a Wine prefix there, with a link to the whole file system."""

@@ -64,12 +64,12 @@ jobs:
           check-latest: true
           cache: pip
           cache-dependency-path: requirements*.lock
-      # Without these, the tests of internet play and of NAT traversal would be skipped.
+      # Without these, the tests of internet play, NAT traversal and crashes would be skipped.
       - name: Install relays and routers, and allow network namespaces
         if: runner.os == 'Linux'
         run: |
           sudo apt-get update
-          sudo apt-get install --yes coturn mosquitto nats-server nftables
+          sudo apt-get install --yes coturn mosquitto nats-server nftables strace
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - name: Install BitCraps
         shell: bash

@@ -1,7 +1,6 @@
 """Test that the benchmarks run from the command line and print the expected JSON fields."""
 
 import json
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -13,7 +12,6 @@ from bench.clients import merge_results
 from bench.commit import PYSYNCOBJ_VARIANTS, distribute_clients, main, measure_pysyncobj
 from bench.measures import medians, probe_fsync_ms, quantile
 from bench.release import is_within_tolerance
-from tests.namespaces import needs_network_namespaces
 
 ROOT = Path(__file__).parent.parent.parent
 COMMIT_FIELDS = {
@@ -57,7 +55,8 @@ def test_commit_benchmark_reports_all_fields_and_removes_its_temporary_files(
 
 @pytest.mark.process
 @pytest.mark.long
-@pytest.mark.skipif(not (shutil.which("git") and (ROOT / ".git").exists()), reason="needs git")
+@pytest.mark.needs("git")
+@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="not a Git checkout")
 def test_commit_benchmark_also_measures_the_git_commit_given_with_against() -> None:
     result = run_benchmark("bench.commit", "--nodes", "1", "--seconds", "0.5", "--against", "HEAD")
     assert isinstance(before := result["against"], dict)
@@ -179,7 +178,7 @@ def test_proofs_benchmark_keeps_a_bet_proof_under_16_kib_across_three_epochs() -
 
 @pytest.mark.namespace
 @pytest.mark.long
-@needs_network_namespaces
+@pytest.mark.needs("namespaces")
 def test_transport_benchmark_measures_udp_with_and_without_packet_loss() -> None:
     metrics = run_benchmark("bench.transports", "--only", "udp", "--seconds", "0.5")["udp"]
     assert isinstance(metrics, dict)

@@ -18,7 +18,10 @@ from bench.game import (
     run_crapssim,
 )
 
-pytestmark = pytest.mark.posix("crapssim imports numpy, which aborts under Wine 8")
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.posix("crapssim imports numpy, which aborts under Wine 8"),
+]
 
 ROOT = Path(__file__).parent.parent.parent
 

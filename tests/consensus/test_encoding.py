@@ -314,7 +314,7 @@ def test_encode_items_cache_gives_the_same_bytes_for_true_and_1(first: int) -> N
 
 
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.smoke
 def test_two_threads_can_use_a_type_for_the_first_time_at_once() -> None:
     """With msgspec 0.22, the script ends with a segmentation fault."""
     command = [sys.executable, "-X", "faulthandler", "-m", "tests.consensus.msgspec_threads"]

@@ -8,7 +8,6 @@ simulator is followed by `tests/netsim/test_tutorial.py`, which runs whatever co
 import os
 import re
 import shlex
-import shutil
 import subprocess
 import sys
 import sysconfig
@@ -294,7 +293,7 @@ def test_installer_provides_working_programs(line: str, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.process
-@pytest.mark.skipif(not shutil.which("make"), reason="needs make")
+@pytest.mark.needs("make")
 @pytest.mark.parametrize("line", commands_starting_with(MAKE))
 def test_make_target_succeeds_in_an_installed_environment(line: str, tmp_path: Path) -> None:
     (tmp_path / "bin").symlink_to(SCRIPTS)

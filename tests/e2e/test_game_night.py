@@ -17,6 +17,8 @@ from playwright.sync_api import Browser, Locator, Page, ViewportSize, expect
 
 from tests.node.client.web.apps import TIMEOUT_SECONDS, App, running_app
 
+pytestmark = pytest.mark.extended
+
 TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 CLICKS_MAX = 3
 """The most clicks from opening the app to a QR code, or to a seat in somebody's lobby."""

@@ -6,12 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.browser import CHROMIUM
-from tests.namespaces import UNSHARE_PREFIX, needs_nat_routers
+from tests.namespaces import UNSHARE_PREFIX
 from tests.node.processes import ROOT
-from tests.servers import needs_servers
 
-pytestmark = [pytest.mark.namespace, needs_nat_routers, needs_servers]
+pytestmark = [pytest.mark.namespace, pytest.mark.needs("nat-routers", "servers")]
 TIMEOUT_SECONDS = 300
 
 
@@ -25,7 +23,7 @@ def test_four_homes_play_despite_a_stranger_a_dead_broker_and_new_addresses(tmp_
     play("homes", tmp_path)
 
 
-@pytest.mark.skipif(CHROMIUM is None, reason="needs Chromium")
+@pytest.mark.needs("chromium")
 def test_phone_behind_another_nat_joins_from_an_https_site_and_verifies_rolls(
     tmp_path: Path,
 ) -> None:

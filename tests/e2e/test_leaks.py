@@ -19,7 +19,6 @@ import pytest
 from bench.servers import LOOPBACK, Server, running_mosquitto, unused_port
 from tests.node.client.web.apps import TIMEOUT_SECONDS, App, State, create_player
 from tests.node.processes import ROOT
-from tests.servers import needs_servers
 
 POLL_SECONDS = 0.07
 SAMPLES = 7
@@ -184,11 +183,11 @@ def next_game(players: Players) -> Rounds:
 @pytest.mark.parametrize(
     ("activity", "repetitions"),
     [
-        (discovery, 10),
+        pytest.param(discovery, 10, marks=pytest.mark.smoke),
         (opening_lobbies, 8),
         (opening_pages, 20),
         (reconnecting_to_a_peer, 5),
-        pytest.param(reconnecting_to_a_broker, 8, marks=needs_servers),
+        pytest.param(reconnecting_to_a_broker, 8, marks=pytest.mark.needs("servers")),
         (practice, 3),
         (next_game, 4),
     ],

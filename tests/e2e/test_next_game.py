@@ -70,6 +70,7 @@ def stacks(view: TableView) -> dict[str, int]:
     return {player.name: player.bought_in for player in view.players}
 
 
+@pytest.mark.smoke
 def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
     nodes: NodeProcesses,  # noqa: F811
 ) -> None:

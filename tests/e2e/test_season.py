@@ -26,6 +26,8 @@ from tests.node.client.web.conftest import Visit, visit  # noqa: F401  (a fixtur
 from tests.node.processes import Process, run_checked, start
 from tests.node.tables import free_ports
 
+pytestmark = pytest.mark.extended
+
 WAIT_SECONDS = 45
 """The limit for one step. The longest is a change of validators, which takes up to 20 s."""
 POLL_SECONDS = 0.02

@@ -14,7 +14,7 @@ from tests.windows.wine import REQUIRED_PROGRAMS
 
 OLDEST_PYTHON, NEWEST_PYTHON = "python3.11", "python3.15"
 TEST_RUNS = 5
-TEST_SECONDS_MAX = 600
+TEST_SECONDS_MAX = 300
 """Each run of `make test` on the oldest Python must take less time than this."""
 SEEDS_MIN = 10_000
 MIXED_SEEDS_MIN = 3_000
@@ -68,7 +68,7 @@ SINGLE_RUNS = {"processes": 3, "thousand": 1, "tenthousand": 1}
 """The numbers of seeds for the scenarios of which one run needs the whole machine."""
 
 TEST_PROGRAMS = ("npm", "chromium", "nft", "mosquitto", "nats-server", "turnserver", "strace")
-"""Without one of these, `make test` would skip tests and still pass."""
+"""Without one of these, the extended tests would fail, hours after the check has started."""
 
 PYTEST = (sys.executable, "-m", "pytest", "-q")
 NETSIM = (sys.executable, "-m", "netsim")
@@ -106,12 +106,17 @@ def count_tests(result: Result) -> str:
 
 
 def summarize_repeated_tests(results: Sequence[Result]) -> str:
-    """Check the duration of each `make test`. The first result is that of the installation."""
-    runs = results[1:]
+    """Check the duration of each `make test` among the results of `make_jobs`."""
+    _installation, *runs, extended = results
     times = ", ".join(f"{int(run.seconds) // 60}:{int(run.seconds) % 60:02}" for run in runs)
     if any(run.seconds >= TEST_SECONDS_MAX for run in runs):
-        raise CriterionError(f"no test failed, but not every run took under 10 minutes: {times}")
-    return f"{count_tests(runs[-1])}; minutes for each run: {times}"
+        raise CriterionError(f"no test failed, but not every run took under 5 minutes: {times}")
+    return f"{summarize_both_parts([runs[-1], extended])}; minutes for each `make test`: {times}"
+
+
+def summarize_both_parts(results: Sequence[Result]) -> str:
+    """Count the tests of `make test-all`, whose two parts are the last two results."""
+    return f"{count_tests(results[-2])}; extended: {count_tests(results[-1])}"
 
 
 def summarize_seeds(results: Sequence[Result]) -> str:
@@ -161,10 +166,14 @@ def summarize_long_tests(results: Sequence[Result]) -> str:
 
 
 def make_jobs(python: str, runs: int) -> list[Job]:
-    """Return jobs that install the lock files for an interpreter, and then run `make test`."""
+    """Return jobs that install the lock files for an interpreter, and run `make test-all`.
+
+    Its first part, `make test`, runs `runs` times.
+    """
     variables = (f"PYTHON={python}", f"VENV=.venv/{python}")
     tests = [Job(f"run-{run + 1}", ("make", "test", *variables)) for run in range(runs)]
-    return [Job("install-and-check", ("make", "check", *variables)), *tests]
+    extended = Job("extended", ("make", "test-extended", "STRICT=1", *variables))
+    return [Job("install-and-check", ("make", "check", *variables)), *tests, extended]
 
 
 def run_scenario(scenario: str, seed: int) -> Job:
@@ -196,7 +205,7 @@ def long_test_jobs() -> list[Job]:
     settles = (*PYTEST, "tests/node/game/craps/test_settles.py")
     stateful = (*PYTEST, "tests/simulated/test_stateful.py")
     return [
-        Job("marked-long", ("make", "test-long")),
+        Job("marked-long", ("make", "test-long", "STRICT=1")),
         Job("settles", settles, {"GAME_EXAMPLES": "2000"}, is_exclusive=False),
         # Each run of this test draws other examples.
         *(
@@ -236,11 +245,11 @@ _FLOOD_JOBS = [
 ]
 
 STEPS = (
-    Step("test", f"`make test` with {OLDEST_PYTHON}, {TEST_RUNS} times in a row",
+    Step("test", f"`make test-all` with {OLDEST_PYTHON}, and `make test` {TEST_RUNS} times",
          make_jobs(OLDEST_PYTHON, TEST_RUNS), summarize_repeated_tests,
          (OLDEST_PYTHON, *TEST_PROGRAMS)),
-    Step("test-newest", f"`make test` with {NEWEST_PYTHON}", make_jobs(NEWEST_PYTHON, 1),
-         lambda results: count_tests(results[-1]), (NEWEST_PYTHON, *TEST_PROGRAMS)),
+    Step("test-newest", f"`make test-all` with {NEWEST_PYTHON}", make_jobs(NEWEST_PYTHON, 1),
+         summarize_both_parts, (NEWEST_PYTHON, *TEST_PROGRAMS)),
     Step("windows", "`make test-windows`", [Job("wine", ("make", "test-windows"))],
          lambda results: find_last("under Wine: (.*)", results[0])[1], tuple(REQUIRED_PROGRAMS)),
     Step("long", "Tests marked `long`, and property tests", long_test_jobs(), summarize_long_tests,

@@ -18,7 +18,10 @@ from netsim.runner.sweep import LocalEngine, Sweep
 from netsim.scenario.schema import parse_scenario
 from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
 
-pytestmark = pytest.mark.posix("Dask imports numpy, which aborts under Wine 8")
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.posix("Dask imports numpy, which aborts under Wine 8"),
+]
 
 WORKER_ARGS = ["worker", "--nthreads", "1", "--no-nanny", "--no-dashboard", "--memory-limit", "0"]
 

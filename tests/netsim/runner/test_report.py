@@ -17,6 +17,8 @@ from netsim.scenario.schema import parse_scenario
 from node.analysis.html_report import MESSAGES_MAX
 from tests.node.analysis.reports import open_report
 
+pytestmark = pytest.mark.extended
+
 LIVENESS_FAILURE_SCENARIO = (
     'name = "stuck"\nduration = "4s"\n[nodes]\ncount = 4\n[liveness]\nwithin = "4s"\nrolls = 999\n'
     '[[byzantine]]\nstrategy = "silent"\nnodes = [0]\n'

@@ -33,6 +33,8 @@ from tests.cases import long_cases
 from tests.netsim.runner.test_report import LIVENESS_FAILURE_SCENARIO
 from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
 
+pytestmark = pytest.mark.extended
+
 SHORT_SCENARIO = (
     QUICK_SCENARIO.replace('"6s"', '"2s"')
     + "[expect]\nbets = 0\nrolls = 0\n[liveness]\nrolls = 0\n"

@@ -15,6 +15,7 @@ BLOCKS = 100
 @pytest.mark.simulation
 @pytest.mark.slow
 @pytest.mark.parametrize("use_state_sync", [True, *long_cases(False)])
+@pytest.mark.smoke
 def test_lagging_node_and_new_member_catch_up_from_single_honest_peer(
     use_state_sync: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

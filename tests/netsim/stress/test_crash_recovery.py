@@ -24,9 +24,8 @@ from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.store import NodeStore
 from tests.node.storage.store_child import CHAIN_ID, OWNER
-from tests.tracing import needs_strace
 
-pytestmark = needs_strace
+pytestmark = pytest.mark.needs("strace")
 
 
 @pytest.mark.process

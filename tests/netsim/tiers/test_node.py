@@ -78,6 +78,7 @@ nodes = "all"
 
 @pytest.mark.slow
 @pytest.mark.simulation
+@pytest.mark.smoke
 def test_nodes_reconnect_after_all_connections_are_reset() -> None:
     outcome, run = simulate(parse_scenario(RESET_SCENARIO), 1, trace_limit=20_000)
     assert (outcome.violations, outcome.verdict) == ((), "ok")

@@ -19,6 +19,8 @@ from node.analysis.time_format import format_time
 from tests.node.analysis.recordings import LogCommand, record_scenario
 from tests.node.analysis.reports import open_report
 
+pytestmark = pytest.mark.extended
+
 SCENARIO = """
 name = "cheat"
 duration = "6s"

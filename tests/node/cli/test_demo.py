@@ -78,6 +78,7 @@ def report() -> dict[str, Any]:
     return parsed
 
 
+@pytest.mark.smoke
 def test_four_nodes_have_the_same_state_root_after_the_last_roll(report: dict[str, Any]) -> None:
     assert report["agree"] is True
     assert len(report["rolls"]) >= ROLLS

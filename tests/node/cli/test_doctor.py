@@ -9,7 +9,6 @@ import pytest
 
 from node.network.diagnostics import DiagnosticResult, run_diagnostics
 from node.storage.config import Config
-from tests.namespaces import needs_network_namespaces
 from tests.node.processes import command, run_checked
 from transport.base import Address
 
@@ -47,7 +46,7 @@ def test_loopback_only_node_is_advised_to_change_its_listen_address(
 
 
 @pytest.mark.namespace
-@needs_network_namespaces
+@pytest.mark.needs("namespaces")
 def test_machine_without_a_network_is_reported(tmp_path: Path) -> None:
     argv = ["unshare", "-rn", *command("doctor", "--json", "--data", tmp_path)]
     result = subprocess.run(argv, check=False, capture_output=True, text=True)

@@ -165,7 +165,7 @@ def test_plot_without_matplotlib_gives_a_one_line_error(tmp_path: Path) -> None:
 @pytest.mark.process
 def test_plot_option_writes_a_png_file(tmp_path: Path) -> None:
     path = tmp_path / "x.png"
-    pytest.importorskip("matplotlib")
+    pytest.importorskip("matplotlib")  # It cannot be imported under Wine.
     args = (
         "--strategy",
         "pass,dont",

@@ -3,7 +3,6 @@
 import os
 import re
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -37,9 +36,8 @@ def unit(home: Path) -> Path:
     return file
 
 
+@pytest.mark.needs("systemd-analyze")
 def test_documented_unit_passes_systemd_analyze_verify(home: Path, unit: Path) -> None:
-    if not shutil.which("systemd-analyze"):
-        pytest.skip("systemd-analyze is not installed")
     result = subprocess.run(
         ["systemd-analyze", "--user", "--man=no", "verify", unit],
         env={**os.environ, "HOME": str(home), "XDG_RUNTIME_DIR": str(home)},

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.namespaces import UNSHARE_PREFIX, needs_nat_routers
+from tests.namespaces import UNSHARE_PREFIX
 from tests.node.processes import ROOT, TIMEOUT_SECONDS
 
-pytestmark = [pytest.mark.namespace, needs_nat_routers]
+pytestmark = [pytest.mark.namespace, pytest.mark.needs("nat-routers")]
 
 
 def run_check(name: str, root: Path) -> None:

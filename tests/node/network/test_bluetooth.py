@@ -23,7 +23,6 @@ from node.network.mdns import DiscoveredTable
 from node.runtime.control import Control
 from node.storage.keystore import credentials_of
 from node.storage.table_file import Table, rules_of
-from tests.namespaces import needs_dbus_daemon, needs_network_namespaces
 from tests.node.network.lobbies import KEYS, LOOPBACK, PARAMS
 from tests.node.network.netns_lan import TerminalPlayer
 from tests.node.runtime.test_runtime_table import (
@@ -34,6 +33,8 @@ from tests.node.runtime.test_runtime_table import (
 )
 from tests.node.tables import make_table
 from tests.transport.ble.virtual_radio import computers
+
+pytestmark = pytest.mark.extended
 
 ROLLS = 3
 
@@ -95,8 +96,7 @@ async def test_player_in_range_discovers_and_joins_a_lobby_without_a_network(
 
 @pytest.mark.namespace
 @pytest.mark.slow
-@needs_dbus_daemon
-@needs_network_namespaces
+@pytest.mark.needs("dbus-daemon", "namespaces")
 async def test_two_cli_processes_without_a_network_start_a_table_over_bluetooth(
     tmp_path: Path,
 ) -> None:

@@ -18,7 +18,7 @@ from node.network.hole_punching import (
     public_first,
 )
 from node.network.nat_traversal import NatTraversal
-from tests.namespaces import UNSHARE_PREFIX, needs_nat_routers
+from tests.namespaces import UNSHARE_PREFIX
 from tests.node.network.test_mesh import channel_of, in_dial_order, running_meshes
 from tests.node.network.test_relay import block_direct_paths, skip_punching
 from tests.transport.udp.lossy_proxy import LossyProxy
@@ -37,7 +37,7 @@ def run_nat_script(*args: str) -> str:
 
 
 @pytest.mark.namespace
-@needs_nat_routers
+@pytest.mark.needs("nat-routers")
 @pytest.mark.slow
 def test_member_behind_nat_invites_player_behind_nat_and_they_connect_directly(
     tmp_path: Path,
@@ -48,7 +48,7 @@ def test_member_behind_nat_invites_player_behind_nat_and_they_connect_directly(
 
 
 @pytest.mark.namespace
-@needs_nat_routers
+@pytest.mark.needs("nat-routers")
 @pytest.mark.slow
 def test_two_members_behind_symmetric_nats_connect_through_a_relay() -> None:
     assert run_nat_script("symmetric").splitlines() == [

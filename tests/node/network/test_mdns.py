@@ -27,7 +27,6 @@ from node.network.mdns import DiscoveredTable, _register_service, lan_address
 from node.replica.genesis import Join
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
-from tests.namespaces import needs_network_namespaces
 from tests.node.network.lobbies import (
     KEYS,
     listening,
@@ -286,7 +285,7 @@ async def test_advertising_an_ipv6_address_with_a_zone_does_not_raise() -> None:
 
 
 @pytest.mark.namespace
-@needs_network_namespaces
+@pytest.mark.needs("namespaces")
 @pytest.mark.slow
 def test_three_players_on_one_lan_join_a_table_without_an_invite(tmp_path: Path) -> None:
     command = [

@@ -9,10 +9,9 @@ import pytest
 
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
 from node.replica.genesis import RULES_VERSION
-from tests.namespaces import UNSHARE_PREFIX, needs_nat_routers
+from tests.namespaces import UNSHARE_PREFIX
 from tests.node.network.lobbies import KEYS
 from tests.node.processes import ROOT, TIMEOUT_SECONDS, new_data_dir, run
-from tests.servers import needs_servers
 
 
 def run_script(mode: str, root: Path) -> list[str]:
@@ -24,8 +23,7 @@ def run_script(mode: str, root: Path) -> list[str]:
 
 
 @pytest.mark.namespace
-@needs_nat_routers
-@needs_servers
+@pytest.mark.needs("nat-routers", "servers")
 def test_doctor_names_the_kind_of_a_real_nat(tmp_path: Path) -> None:
     cone, symmetric, blocked = run_script("doctor", tmp_path)
     assert "cone NAT" in cone
@@ -34,8 +32,7 @@ def test_doctor_names_the_kind_of_a_real_nat(tmp_path: Path) -> None:
 
 
 @pytest.mark.namespace
-@needs_nat_routers
-@needs_servers
+@pytest.mark.needs("nat-routers", "servers")
 def test_relay_only_player_sends_packets_only_to_the_relay_and_announces_no_address(
     tmp_path: Path,
 ) -> None:

@@ -16,7 +16,7 @@ from node.network.mesh import LocalLinkProvider, Mesh
 from node.network.nat_traversal import NatTraversal
 from node.network.relay import QUEUE_BYTES_MAX, RELAY_FRAME, RelayDirection, Relays, relay_frame
 from node.runtime.reporting import table_view
-from tests.namespaces import UNSHARE_PREFIX, assert_recovers_before_timeout, needs_nat_routers
+from tests.namespaces import UNSHARE_PREFIX, assert_recovers_before_timeout
 from tests.node.network.lobbies import run_in_virtual_time
 from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
 from tests.node.runtime.test_runtime_table import (
@@ -159,7 +159,7 @@ async def measure_udp_failover() -> float:
 
 
 @pytest.mark.namespace
-@needs_nat_routers
+@pytest.mark.needs("nat-routers")
 def test_failed_direct_tcp_link_is_replaced_by_a_relay_before_its_idle_timeout() -> None:
     command = [*UNSHARE_PREFIX, sys.executable, "-m", "tests.node.network.netns_tcp_drop"]
     assert_recovers_before_timeout(command)

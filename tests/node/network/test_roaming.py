@@ -11,7 +11,7 @@ from node.game.params import encode_params
 from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
-from tests.namespaces import assert_recovers_before_timeout, needs_network_namespaces
+from tests.namespaces import assert_recovers_before_timeout
 from tests.node.runtime.test_runtime_table import PARAMS
 from tests.transport.udp.roaming import FIRST_IP, FRIEND, PORT
 
@@ -42,7 +42,7 @@ def create_two_player_table(root: Path, first: str) -> None:
 
 
 @pytest.mark.namespace
-@needs_network_namespaces
+@pytest.mark.needs("namespaces")
 @pytest.mark.slow
 @pytest.mark.parametrize("first", ["laptop", "friend"])
 def test_play_over_tcp_resumes_before_the_idle_timeout_after_a_network_change(

@@ -15,7 +15,7 @@ from netsim.tiers.node import NodeTierRun, deterministic_environment
 from node.network.diagnostics import DiagnosticResult, check_paths
 from node.runtime.reporting import diagnose
 from node.views.diagnosis import Cause, Diagnosis
-from tests.namespaces import UNSHARE_PREFIX, needs_nat_routers
+from tests.namespaces import UNSHARE_PREFIX
 
 Observation = tuple[int, Diagnosis, list[DiagnosticResult]]
 """A node's number of rolls, and what `status --why` and `doctor` report."""
@@ -79,7 +79,7 @@ def test_path_on_which_links_keep_stalling_is_blamed_instead_of_a_player(tmp_pat
 
 
 @pytest.mark.namespace
-@needs_nat_routers
+@pytest.mark.needs("nat-routers")
 def test_large_frames_cross_a_real_path_of_576_bytes_over_udp_and_over_tcp() -> None:
     command = [*UNSHARE_PREFIX, sys.executable, "-m", "tests.node.network.netns_small_mtu"]
     root = Path(__file__).parents[3]

@@ -15,7 +15,6 @@ import trio
 
 from node.network import upnp
 from node.network.upnp import add_port_mapping
-from tests.namespaces import needs_network_namespaces
 from transport.base import Address
 
 ROOT = Path(__file__).parents[3]
@@ -192,7 +191,7 @@ async def test_router_is_not_contacted_if_the_environment_disables_upnp() -> Non
 
 
 @pytest.mark.namespace
-@needs_network_namespaces
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("mode", ["upnp", "no-upnp"])
 def test_host_invite_has_the_upnp_address_or_host_prints_port_forwarding_advice(
     tmp_path: Path, mode: str

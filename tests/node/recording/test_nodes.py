@@ -31,6 +31,7 @@ def count_runs(node: RestartableNode) -> int:
 
 
 @pytest.mark.slow
+@pytest.mark.smoke
 async def test_replay_sends_the_frames_that_peers_recorded_as_received(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

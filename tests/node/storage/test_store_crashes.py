@@ -21,7 +21,6 @@ from node.storage.files import lock_data_dir
 from node.storage.sqlite_wal import has_lost_commits
 from node.storage.store import NodeStore, Store
 from tests.node.storage.store_child import CHAIN_ID, FINAL_EVERY, OWNER, make_batch
-from tests.tracing import needs_strace
 
 if sys.platform != "win32":
     import resource
@@ -158,17 +157,8 @@ def test_has_lost_commits_detects_corruption_but_accepts_intact_or_truncated_log
         assert has_lost_commits(BytesIO(flipped))
 
 
-def unshare() -> list[str]:
-    """Return the command prefix for a private mount namespace, or skip if it is unavailable."""
-    command = [shutil.which("unshare") or "unshare", "-rm"]
-    try:
-        subprocess.run([*command, "true"], check=True, capture_output=True)
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip("unprivileged mount namespaces are not available")
-    return command
-
-
 @pytest.mark.process
+@pytest.mark.needs("mount-namespaces")
 def test_full_disk_stops_the_writer_with_an_error_message_and_loses_nothing(tmp_path: Path) -> None:
     full_dir, saved_dir = tmp_path / "full", tmp_path / "saved"
     full_dir.mkdir()
@@ -184,7 +174,7 @@ def test_full_disk_stops_the_writer_with_an_error_message_and_loses_nothing(tmp_
         {writer} $next | head -n 9 >> {output_file}
         cp {full_dir}/store.db* {saved_dir}/
     """
-    subprocess.run([*unshare(), "sh", "-c", script], capture_output=True, check=True)
+    subprocess.run(["unshare", "-rm", "sh", "-c", script], capture_output=True, check=True)
     output = output_file.read_text().splitlines()
     assert output[-10] == (
         f"the disk is full: cannot write {full_dir}/store.db, so the node is stopping"
@@ -206,7 +196,7 @@ def test_opening_a_new_store_does_not_write_to_it(tmp_path: Path) -> None:
 
 
 @pytest.mark.process
-@needs_strace
+@pytest.mark.needs("strace")
 def test_store_creation_on_a_full_disk_leaves_no_store_file(tmp_path: Path) -> None:
     journal = tmp_path / f"{store.STORE_FILE}.new-journal"
     injection = "pwrite64:error=ENOSPC:when=7+"  # the last write, whose failure SQLite ignores

@@ -21,6 +21,8 @@ from transport.ble.gatt import LINK_UUIDS, SLOT_UUID
 from transport.framing import join_frames
 from transport.stream_carrier import StreamCarrier
 
+pytestmark = pytest.mark.extended
+
 NAME = f"{SERVICE_UUID_PREFIX}9a51-2d6f7c3eabcd"
 
 

@@ -10,16 +10,17 @@ import trio
 
 pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 
-from tests.namespaces import needs_dbus_daemon
 from tests.transport.ble.bluez_daemon import BluezDaemon, system_bus
 from tests.transport.ble.test_adapter import NAME, assert_echo
 from tests.transport.ble.virtual_radio import computers
 from transport.ble.adapter import Bluetooth
 from transport.ble.asyncio_bridge import ChunkStream
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.process
-@needs_dbus_daemon
+@pytest.mark.needs("dbus-daemon")
 @pytest.mark.parametrize("is_central", [True, False])
 async def test_bluez_backend_carries_a_stream_as_both_central_and_peripheral(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_central: bool

@@ -17,7 +17,6 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from wsproto import ConnectionType, WSConnection, events
 
 from bench.servers import BROKERS, Authority, Server
-from tests.namespaces import needs_network_namespaces
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from transport.base import Counters
 from transport.broker import mqtt
@@ -254,7 +253,7 @@ async def change_address() -> None:
 
 
 @pytest.mark.namespace
-@needs_network_namespaces
+@pytest.mark.needs("namespaces")
 def test_session_ends_when_the_local_address_changes() -> None:
     code = "import trio, tests.transport.broker.test_mqtt as t; trio.run(t.change_address)"
     argv = ["unshare", "-rn", sys.executable, "-c", code]

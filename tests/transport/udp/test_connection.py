@@ -14,7 +14,6 @@ import trio.lowlevel
 
 from tests.namespaces import (
     assert_recovers_before_timeout,
-    needs_network_namespaces,
 )
 from tests.node.network.lobbies import run_in_virtual_time
 from tests.transport.links import TABLE, A, B, accept_any, credentials
@@ -115,7 +114,7 @@ async def test_udp_link_survives_a_change_of_the_dialers_address() -> None:
 
 
 @pytest.mark.namespace
-@needs_network_namespaces
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("role", ["dial", "accept"])
 def test_udp_link_survives_when_a_host_changes_networks(role: str) -> None:
     argv = ["unshare", "-rn", sys.executable, "-m", "tests.transport.udp.roaming", role]

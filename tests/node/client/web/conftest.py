@@ -1,4 +1,9 @@
-"""Fixtures that test the web UI in a real browser against real node processes."""
+"""Fixtures that test the web UI in a real browser against real node processes.
+
+`make test` imports this module without Playwright, for the tests that need no browser.
+"""
+
+from __future__ import annotations
 
 import json
 import re
@@ -9,13 +14,12 @@ from contextlib import ExitStack, contextmanager
 from importlib import resources
 from mimetypes import guess_type
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 from urllib.request import Request, urlopen
 
 import psutil
 import pytest
-from playwright.sync_api import Browser, Page, Route, ViewportSize
 
 from netsim.cluster.genesis import build_signed_table
 from node.game.params import TIMER_MS_MAX, GameParams, encode_params
@@ -26,9 +30,12 @@ from tests.fork_server import QuickPopen
 from tests.node.client.web.apps import App, create_player, running_app
 from tests.node.tables import free_ports
 
+if TYPE_CHECKING:
+    from playwright.sync_api import Browser, Page, Route, ViewportSize
+
 ROOT = Path(__file__).parents[4]
 TIMEOUT_SECONDS = 40
-PHONE = ViewportSize(width=390, height=760)
+PHONE: ViewportSize = {"width": 390, "height": 760}
 BITCRAPS = (sys.executable, "-m", "node")
 GUEST_INVITES: dict[str, str] = {}
 """The guest invite of each guest server that a fixture has started, by the server's URL."""
@@ -201,7 +208,7 @@ def four_nodes(tmp_path: Path) -> Iterator[FourNodeTable]:
         node.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin makes the node exit.
 
 
-Visit = Callable[[str], Page]
+Visit = Callable[[str], "Page"]
 
 
 @pytest.fixture

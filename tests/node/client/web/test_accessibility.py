@@ -1,8 +1,11 @@
 """The accessibility check finds each kind of problem that it claims to find."""
 
+import pytest
 from playwright.sync_api import Browser
 
 from tests.node.client.web.accessibility import accessibility_problems
+
+pytestmark = pytest.mark.extended
 
 FAULTY_PAGE = """<!doctype html><html lang="en"><title>Faults</title>
 <style>

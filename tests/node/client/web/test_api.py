@@ -38,6 +38,7 @@ def test_request_without_a_token_is_told_how_to_send_one(address: str) -> None:
 
 
 @pytest.mark.process
+@pytest.mark.smoke
 def test_example_bot_in_api_docs_plays_a_game(address: str) -> None:
     text = (DOCS / "api.md").read_text(encoding="utf-8")
     match = re.search(r"<!-- example bot -->\n```python\n(.*?)```", text, re.DOTALL)

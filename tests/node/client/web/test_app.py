@@ -26,6 +26,8 @@ from tests.node.client.web.apps import TIMEOUT_SECONDS, App, running_app
 from tests.node.client.web.conftest import Visit, play_one_roll, single_node_table, wait_for_table
 from tests.node.client.web.test_table import sit
 
+pytestmark = pytest.mark.extended
+
 StartApp = Callable[[str], App]
 
 

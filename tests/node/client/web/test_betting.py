@@ -25,6 +25,8 @@ from tests.node.game.tables import GameHarness
 from tests.node.game.test_craps_table import craps_game, outcome_of
 from tests.node.view_fixtures import ANNA, BEN, CARLA, RULES, TABLE
 
+pytestmark = pytest.mark.extended
+
 SHOW_JS = """async (state) => {
   const { msUntil } = await import("/lib/api.js");
   const { closeSheet, refreshSheet } = await import("/lib/dialog.js");

@@ -13,6 +13,8 @@ from node.client.web.http import CONNECTIONS_PER_BROWSER, REQUESTS_BURST
 from tests.node.client.web.conftest import GUEST_INVITES, TIMEOUT_SECONDS, Party, Visit
 from tests.node.client.web.test_guest_failover import enter_code
 
+pytestmark = pytest.mark.extended
+
 SET_HIDDEN_JS = """(value) => {
   Object.defineProperty(document, "hidden", { value, configurable: true });
   document.dispatchEvent(new Event("visibilitychange"));
@@ -30,7 +32,7 @@ def join(page: Page, name: str) -> None:
     expect(page.locator("#players .me")).to_contain_text("You")
 
 
-@pytest.mark.skipif(FULL_CHROMIUM is None, reason="needs a browser with content settings")
+@pytest.mark.needs("full-chromium")
 def test_page_works_and_warns_when_site_data_is_blocked(
     browser: Browser, party: Party, tmp_path: Path
 ) -> None:

@@ -19,6 +19,8 @@ from tests.node.client.web.conftest import (
 )
 from tests.node.client.web.test_browser_limits import SET_HIDDEN_JS
 
+pytestmark = pytest.mark.extended
+
 Computers = dict[str, tuple[subprocess.Popen[str], str]]
 
 

@@ -9,10 +9,13 @@ import random
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
 from playwright.sync_api import Page
 
 from consensus.crypto.signing import PublicKey, SigningKey, verify
 from consensus.encoding import DEPTH_MAX, INT_MAX, ITEMS_MAX, DecodeError, Value, decode, encode
+
+pytestmark = pytest.mark.extended
 
 DATA = Path(__file__).parents[3] / "data"
 L = 2**252 + 27742317777372353535851937790883648493

@@ -7,6 +7,8 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
+pytestmark = pytest.mark.extended
+
 STATIC = resources.files("node.client.web") / "static"
 PAGE_HTML = '<!doctype html><script type="module" src="page.js"></script><body></body>'
 PAGE_JS = """

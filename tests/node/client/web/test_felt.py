@@ -14,7 +14,7 @@ from tests.node.client.web.accessibility import accessibility_problems
 from tests.node.client.web.conftest import PHONE, UNTIMED, Visit, single_node_table
 from tests.node.client.web.test_table import TAP_ALL_JS, sit, stack
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
 SMALL = ViewportSize(width=320, height=640)
 WIDE = ViewportSize(width=1280, height=800)

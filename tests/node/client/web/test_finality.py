@@ -19,6 +19,8 @@ from node.replica.epoch_change import Leaf, build_epoch_change
 from node.replica.membership import EPOCH_MS_MIN, SetVote, genesis_members
 from node.replica.state import receipt_leaves
 
+pytestmark = pytest.mark.extended
+
 MUTATIONS = 60
 """Number of single-bit mutations tried on each proof."""
 VERIFY_JS = """async ([descriptor, steps, blocks, forgedSteps]) => {

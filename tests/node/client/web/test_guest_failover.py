@@ -39,6 +39,8 @@ from tests.node.client.web.conftest import (
 from tests.node.client.web.test_guests import fetch, sit_down
 from tests.node.processes import run_checked
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.slow
 @pytest.mark.parametrize(

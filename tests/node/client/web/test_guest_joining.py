@@ -23,6 +23,8 @@ from tests.node.client.web.conftest import (
 from tests.node.client.web.test_guests import fetch, sit_down
 from tests.node.tables import free_ports
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.process
 def test_guest_server_reveals_the_invite_to_nobody(party: Party) -> None:

@@ -34,6 +34,8 @@ from tests.transport.test_noise_psk import VECTOR
 from transport.broker.session import parse_broker_url
 from transport.link import Credentials
 
+pytestmark = pytest.mark.extended
+
 SECRET = bytes(range(16))
 SET_UP_JS = """async () => {
   for (const name of ["lib/noise", "lib/link", "verify/proof"])

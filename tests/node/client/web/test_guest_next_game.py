@@ -19,6 +19,8 @@ from tests.node.client.web.test_guest_failover import bet_on_field, enter_code
 from tests.node.client.web.test_guests import fetch, sit_down
 from tests.node.processes import run_checked
 
+pytestmark = pytest.mark.extended
+
 
 def shows(page: Page, selector: str, text: str) -> None:
     """Wait for a text. The table keeps its last texts while another screen hides it."""

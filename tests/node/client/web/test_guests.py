@@ -32,6 +32,8 @@ from tests.node.client.web.conftest import (
 )
 from tests.node.client.web.test_felt import roll_once as throw_once
 
+pytestmark = pytest.mark.extended
+
 
 def fetch(url: str, data: bytes | None = None, **headers: str) -> tuple[int, Any]:
     try:

@@ -9,6 +9,8 @@ from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.apps import TIMEOUT_SECONDS, App, running_app
 from tests.node.client.web.conftest import play_one_roll
 
+pytestmark = pytest.mark.extended
+
 TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 
 

@@ -24,6 +24,8 @@ from tests.node.client.web.conftest import (
 from tests.node.client.web.test_guest_failover import bet_on_field
 from tests.node.client.web.test_guests import fetch, sit_down
 
+pytestmark = pytest.mark.extended
+
 HEARTBEAT_SECONDS = 0.5
 
 

@@ -3,12 +3,15 @@
 import re
 from collections.abc import Callable
 
+import pytest
 from playwright.sync_api import Page, expect
 
 from node.game.registry import CHECKING_EDGES
 from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.apps import App
 from tests.node.client.web.conftest import Visit
+
+pytestmark = pytest.mark.extended
 
 
 def shows(page: Page, heading: str) -> None:

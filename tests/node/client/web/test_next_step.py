@@ -14,6 +14,8 @@ from node.client.web.feed import encode_update, game_page_state
 from node.views.table import PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, CARLA, DMITRI, RULES, TABLE
 
+pytestmark = pytest.mark.extended
+
 PAGE_TEXTS_JS = """async ([state, overrides]) => {
   const { msUntil } = await import("/lib/api.js");
   const { buildGame, withPendingBets } = await import("/screens/table/model.js");

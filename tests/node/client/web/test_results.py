@@ -34,6 +34,8 @@ from tests.node.client.web.test_guests import fetch, sit_down
 from tests.node.group.summaries import key_of, result_of
 from tests.node.processes import run_checked
 
+pytestmark = pytest.mark.extended
+
 NAMES = ("Anna", "Ben", "<b>Carla</b>", "Dev", "Elena", "Gus", "Maximilian Featherstone", "Priya")
 RESULTS = "import('/screens/results/results.js')"
 

@@ -33,6 +33,8 @@ from tests.node.client.web.test_guest_failover import bet_on_field
 from tests.node.client.web.test_lobby_page import ask_for_seat, shows
 from tests.node.client.web.test_waiting_list import INVITE
 
+pytestmark = pytest.mark.extended
+
 TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 POST_JS = """async ([path, body]) => {
   const [{ GuestLink }, { linkedTable }, { fromHex }] = await Promise.all(

@@ -9,6 +9,8 @@ from node.game.craps.rules import load_rules
 from node.runtime.inspection import dice_of
 from tests.node.client.web.conftest import play_one_roll
 
+pytestmark = pytest.mark.extended
+
 TAP_ALL_JS = "(selectors) => selectors.forEach((css) => document.querySelector(css).click())"
 """Clicks several elements in one JavaScript task, faster than a person could."""
 

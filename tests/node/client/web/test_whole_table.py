@@ -23,7 +23,7 @@ from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.test_table import sit
 from tests.node.view_fixtures import RULES, TABLE
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
 SMALL = ViewportSize(width=320, height=640)
 PHONE = ViewportSize(width=390, height=844)

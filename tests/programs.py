@@ -1,0 +1,141 @@
+"""The programs and kernel features that some tests need besides Python.
+
+A test names them with `@pytest.mark.needs(...)`, which keeps it out of `make test`. Where one is
+missing, the test is skipped, or fails if pytest runs with `--require-programs`.
+
+`python -m tests.programs` installs the missing ones if it runs as root on Debian or Ubuntu.
+Otherwise it names them. Given the names of packages, it does the same for those.
+"""
+
+import functools
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.browser import CHROMIUM, FULL_CHROMIUM
+from bench.servers import PACKAGES as SERVER_PACKAGES, find_program
+from tests.namespaces import UNSHARE_PREFIX
+
+BIOME = Path(__file__).parent.parent / "node_modules/.bin/biome"
+
+
+@dataclass(frozen=True)
+class Requirement:
+    """Something that a test needs from the machine.
+
+    Attributes:
+        description: Completes the sentence "This test needs ...".
+        packages: The Debian package of each program, by the program's name.
+        check: Returns True if the requirement is met. By default, the programs only have to exist.
+    """
+
+    description: str
+    packages: dict[str, str]
+    check: Callable[[], bool] | None = None
+
+    def missing_packages(self) -> list[str]:
+        return [package for name, package in self.packages.items() if not find_program(name)]
+
+
+def _succeeds(*command: str) -> bool:
+    try:
+        return subprocess.run(command, check=False, capture_output=True).returncode == 0
+    except OSError:
+        return False
+
+
+def _can_create_network_namespaces() -> bool:
+    add_link = ("unshare", "-rn", "ip", "link", "add", "type", "veth")
+    return os.access("/dev/net/tun", os.W_OK) and _succeeds(*add_link)
+
+
+def _can_create_nat_routers() -> bool:
+    has_programs = all(map(shutil.which, ("nft", "nsenter")))
+    return has_programs and is_available("namespaces") and _succeeds(*UNSHARE_PREFIX, "true")
+
+
+REQUIREMENTS = {
+    "chromium": Requirement(
+        "Chromium, on the PATH or in the variable CHROMIUM",
+        {"chromium-headless-shell": "chromium-headless-shell"},
+        lambda: CHROMIUM is not None,
+    ),
+    "full-chromium": Requirement(
+        "a complete Chromium, with content settings",
+        {"chromium": "chromium"},
+        lambda: FULL_CHROMIUM is not None,
+    ),
+    "servers": Requirement("mosquitto, nats-server and coturn", SERVER_PACKAGES),
+    "strace": Requirement(
+        "strace, and the permission to trace processes",
+        {"strace": "strace"},
+        lambda: _succeeds("strace", "-qq", "true"),
+    ),
+    "namespaces": Requirement(
+        "Linux with user namespaces, iproute2 and /dev/net/tun",
+        {"ip": "iproute2"},
+        _can_create_network_namespaces,
+    ),
+    "nat-routers": Requirement(
+        "Linux with user namespaces, iproute2, nftables and /dev/net/tun",
+        {"ip": "iproute2", "nft": "nftables"},
+        _can_create_nat_routers,
+    ),
+    "mount-namespaces": Requirement(
+        "Linux with unprivileged mount namespaces", {}, lambda: _succeeds("unshare", "-rm", "true")
+    ),
+    "dbus-daemon": Requirement("dbus-daemon", {"dbus-daemon": "dbus-daemon"}),
+    "systemd-analyze": Requirement("systemd-analyze", {"systemd-analyze": "systemd"}),
+    "biome": Requirement(
+        "Node.js and Biome, which `make check` installs with npm",
+        {"npm": "npm"},
+        lambda: BIOME.exists() and shutil.which("node") is not None,
+    ),
+    "git": Requirement("Git", {"git": "git"}),
+    "make": Requirement("Make", {"make": "make"}),
+}
+
+
+@functools.cache
+def is_available(name: str) -> bool:
+    """Return True if this machine meets the requirement with this name in `REQUIREMENTS`."""
+    requirement = REQUIREMENTS[name]
+    if requirement.check is None:
+        return not requirement.missing_packages()
+    return requirement.check()
+
+
+def install(packages: Sequence[str]) -> bool:
+    """Install Debian packages. Return False if this user or system cannot install all of them."""
+    if not shutil.which("apt-get") or not os.access("/var/lib/dpkg", os.W_OK):
+        return False
+    # The tests start their own servers. The packages would also start them at every boot.
+    services = [package for package in packages if package in SERVER_PACKAGES.values()]
+    if services and Path("/run/systemd/system").exists():
+        subprocess.run(["systemctl", "--quiet", "mask", *services], check=True)
+    print(f"Installing {', '.join(packages)}", flush=True)
+    commands = (["update"], ["install", "--yes", "--no-install-recommends", *packages])
+    environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
+    return all(
+        subprocess.run(
+            ["apt-get", "-qq", *arguments], env=environment, stdout=subprocess.DEVNULL, check=False
+        ).returncode
+        == 0
+        for arguments in commands
+    )
+
+
+def missing_packages() -> list[str]:
+    """Return the packages that are missing for the requirements that this machine does not meet."""
+    unmet = [requirement for name, requirement in REQUIREMENTS.items() if not is_available(name)]
+    return sorted({package for requirement in unmet for package in requirement.missing_packages()})
+
+
+if __name__ == "__main__":
+    wanted = sys.argv[1:] or missing_packages()
+    if wanted and not install(wanted):
+        print(f"Some tests need more programs. On Debian or Ubuntu: apt install {' '.join(wanted)}")
