@@ -146,8 +146,10 @@ def _sort_modules(items: list[pytest.Item]) -> None:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _prepare_session() -> Iterator[None]:
+def _prepare_session(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Exclude the collected tests from garbage collection, and enable the fork server."""
+    # `bitcraps log` caches its reports, which must not end up in the developer's home directory.
+    os.environ["XDG_CACHE_HOME"] = str(tmp_path_factory.mktemp("cache"))
     # On first use, Hypothesis looks for the owner of its random generator among the objects that
     # are not frozen, and on newer Pythons warns if it finds none.
     given(st.none())(lambda _: None)()
