@@ -139,7 +139,7 @@ docs: $(VENV)/.dev
 	$(BIN)/python -m tests.docs.build $(or $(DIR),runs/docs)
 
 $(VENV)/.wine: $(VENV)/.dev
-	@command -v wine >/dev/null || $(BIN)/python -m tests.programs wine wine64 binutils
+	@command -v wine >/dev/null || $(BIN)/python -m tests.programs --no-install-recommends wine wine64 binutils
 	@touch $@
 
 $(VENV)/bin/python:

@@ -4,7 +4,7 @@ A test names them with `@pytest.mark.needs(...)`, which keeps it out of `make te
 missing, the test is skipped, or fails if pytest runs with `--require-programs`.
 
 `python -m tests.programs` installs the missing ones if it runs as root on Debian or Ubuntu.
-Otherwise it names them. Given the names of packages, it does the same for those.
+Otherwise it names them. Given arguments for `apt-get install`, it does the same for those.
 """
 
 import functools
@@ -118,7 +118,8 @@ def install(packages: Sequence[str]) -> bool:
     if services and Path("/run/systemd/system").exists():
         subprocess.run(["systemctl", "--quiet", "mask", *services], check=True)
     print(f"Installing {', '.join(packages)}", flush=True)
-    commands = (["update"], ["install", "--yes", "--no-install-recommends", *packages])
+    # Recommended packages are needed too: those of Chromium include the fonts of the page.
+    commands = (["update"], ["install", "--yes", *packages])
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
     return all(
         subprocess.run(
@@ -130,9 +131,9 @@ def install(packages: Sequence[str]) -> bool:
 
 
 def missing_packages() -> list[str]:
-    """Return the packages that are missing for the requirements that this machine does not meet."""
-    unmet = [requirement for name, requirement in REQUIREMENTS.items() if not is_available(name)]
-    return sorted({package for requirement in unmet for package in requirement.missing_packages()})
+    """Return the package of each program in `REQUIREMENTS` that this machine lacks."""
+    requirements = REQUIREMENTS.values()
+    return sorted({package for each in requirements for package in each.missing_packages()})
 
 
 if __name__ == "__main__":

@@ -387,11 +387,10 @@ def read_module(path: PurePosixPath) -> Module:
 
 def committed_files() -> list[Path]:
     """Return every file that git tracks and that exists in the working tree."""
-    git = shutil.which("git")
-    if git is None or not (ROOT / ".git").exists():
+    if not (ROOT / ".git").exists():
         pytest.skip("not a git checkout")
     # In a container the checkout may belong to another user. `git ls-files` runs no hooks.
-    command = [git, "-c", "safe.directory=*", "ls-files", "-z"]
+    command = ["git", "-c", "safe.directory=*", "ls-files", "-z"]
     listing = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
     paths = [ROOT / name for name in listing.stdout.split("\0") if name]
     return [path for path in paths if path.is_file()]
@@ -489,6 +488,7 @@ def test_import_cycle_check_reports_the_members_of_a_cycle(
     assert find_import_cycle(modules) == cycle
 
 
+@pytest.mark.needs("git")
 def test_committed_files_contain_no_local_path_or_package_index_url() -> None:
     violations = []
     for path in committed_files():
