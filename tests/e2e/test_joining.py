@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from consensus.crypto.signing import key_id
+from node.errors import NodeEndedError
 from node.runtime.control_socket import open_control
 from node.runtime.inspection import read_node_summary
 from node.storage.config import DataDir, write_config
@@ -72,7 +73,10 @@ class NodeProcesses:
             except Exception:  # noqa: BLE001  (any failure means that the node is not up yet)
                 return None
             async with client:
-                return await client.view()
+                try:
+                    return await client.view()
+                except NodeEndedError:  # A node closes its socket when it moves to another table.
+                    return None
 
         return trio.run(fetch_view)
 
