@@ -18,6 +18,7 @@ import trio
 
 from node.cli.main import run_command
 from node.game.params import decode_params
+from node.game.registry import CHECKING_EDGES
 from node.network.invite import Invite, format_invite
 from node.storage.config import DataDir
 from node.storage.files import write_file
@@ -310,17 +311,12 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         ([*HOST_ALONE, "--rule", "bar=7"], "bar is 7"),
         ([*HOST_ALONE, "--rule", "bar=x"], "'x' is not a whole number"),
         ([*HOST_ALONE, "--rule", "line=9-5"], "line limits of 9 to 5 chips"),
-        ([*HOST_ALONE, "--rule", "field_12=9"], "house edge"),
         ([*HOST_ALONE, "--rule", "betting_max_ms=1"], "minimum betting time"),
         ([*HOST_ALONE, "--listen", "here"], "'here' is not host:port"),
         ([*HOST_ALONE, "--public", "0.0.0.0"], "wildcard address"),
         ([*HOST_ALONE, "--bot", "lucky"], "'lucky' is not one of"),
         ([*HOST_ALONE, "--game", "sicbo", "--bot", "pass"], "sicbo has no strategy 'pass'"),
         ([*HOST_ALONE, "--game", "sicbo", "--rule", "bar=2"], "unknown rule 'bar'"),
-        (
-            [*HOST_ALONE, "--game", "sicbo", "--rule", "triple_pay=150"],
-            "triple 1 at 150:1 has a house edge of 30.09 %",
-        ),
         ([*HOST_ALONE, "--rolls", "-1"], "-1 is not in the range"),
         ([*HOST_ALONE, "--rolls", "3"], "choose one with --bot"),
         (["run", "--pace", "3"], "choose one with --bot"),
@@ -365,6 +361,28 @@ def test_invalid_arguments_give_a_one_line_error_and_change_nothing(
 ) -> None:
     before = read_files(data_dirs[0])
     assert message in usage_error_of(args[0], "--data", data_dirs[0], *args[1:])
+    assert read_files(data_dirs[0]) == before
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (["--rule", "field_12=9"], "house edge"),
+        (
+            ["--game", "sicbo", "--rule", "triple_pay=150"],
+            "triple 1 at 150:1 has a house edge of 30.09 %",
+        ),
+    ],
+)
+def test_unsound_rules_give_a_notice_and_a_one_line_error_and_change_nothing(
+    data_dirs: list[Path], options: list[str], message: str
+) -> None:
+    before = read_files(data_dirs[0])
+    output, errors = run_checked(*HOST_ALONE, "--data", data_dirs[0], *options, code=2)
+    notice, error = errors.splitlines()
+    assert (output, notice) == ("", CHECKING_EDGES)
+    assert message in error
     assert read_files(data_dirs[0]) == before
 
 
