@@ -38,6 +38,8 @@ class Probe(trio.abc.Instrument):
         return zeroconf.Zeroconf(interfaces=["127.0.0.1"])
 
     def answer_requests(self) -> None:
+        if sys.platform == "win32":
+            raise AssertionError("Windows has no count of file descriptors")
         process = psutil.Process()
         while os.read(sys.stdin.fileno(), 1):
             resources = {
