@@ -81,6 +81,10 @@ class TimedReplica:
         """Report a newly connected peer to the replica."""
         return self._timed(lambda: self.replica.peer_up(peer, now))
 
+    def peer_down(self, peer: PeerId, now: Now) -> Sequence[object]:
+        """Report a lost link to the replica."""
+        return self._timed(lambda: self.replica.peer_down(peer, now))
+
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
         """Deliver received frames to the replica."""
         if not self._serves_states:

@@ -94,21 +94,21 @@ class Dissemination:
         if self._views.has_own_votes():
             self._retransmit(now)
         else:
-            self._request_status(None, now)
+            self.request_status(None, now)
 
     def peer_up(self, peer: ValidatorIndex, now: Now) -> None:
         """Handle a new link: reset the peer's tracked progress and request its `Status`."""
         peer_state = self.peers[peer]
         peer_state.view = peer_state.final_view = 0
         self.peers.mark_present(peer_state)
-        peer_state.votes_echoed = False
+        peer_state.is_linked, peer_state.votes_echoed = True, False
         peer_state.next_catch_up_ms = 0
-        self._request_status(peer, now)
+        self.request_status(peer, now)
 
     def check_clock(self, now: Now) -> None:
         """Measure the peers' clocks again if the local wall clock has stepped."""
         if self.timing.detect_step(now) and len(self.peers) > 1:
-            self._request_status(None, now)
+            self.request_status(None, now)
 
     def _echo_votes(self, peer: ValidatorIndex) -> None:
         """Send a peer its own recent votes, so it can detect lost votes or a duplicated key.
@@ -256,9 +256,9 @@ class Dissemination:
             self._round_ms = now_ms + STATUS_IDLE_MS
             self.peers.expire()
             if self._me >= self._validators.n:  # Without votes, only this shows that it is present.
-                self._request_status(None, now)
+                self.request_status(None, now)
         if now_ms >= self._status_ms:
-            self._request_status(self.peers.next_round_robin(), now)
+            self.request_status(self.peers.next_round_robin(), now)
 
     def deadline_ms(self, *, active: bool, needs_certificate: bool) -> int | None:
         """Return the monotonic time at which to call `send_due`, or None without peers."""
@@ -334,7 +334,7 @@ class Dissemination:
 
     def _retransmit(self, now: Now) -> None:
         """Retransmit certificates and votes, preceded by a `Status` so that peers can help too."""
-        self._request_status(None, now)
+        self.request_status(None, now)
         for peer, _ in self.peers.others:
             self._send_catch_up(peer)
         self._retransmit_votes(None)
@@ -361,7 +361,8 @@ class Dissemination:
         self.sends += [Send(to, data) for data in frames]
         return bool(frames)
 
-    def _request_status(self, peer: ValidatorIndex | None, now: Now) -> None:
+    def request_status(self, peer: ValidatorIndex | None, now: Now) -> None:
+        """Send this node's `Status` to one peer or to all, and ask for theirs."""
         self.timing.on_request_sent(now)
         self._status_ms = now.mono_ms + STATUS_IDLE_MS
         self._send(peer, FrameType.STATUS, self._status(now, ask=1, echo_ms=0))

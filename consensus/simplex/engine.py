@@ -183,6 +183,15 @@ class Engine:
         self._now = now
         self._dissemination.peer_up(peer, now)
 
+    def peer_down(self, peer: ValidatorIndex) -> None:
+        """Record that this node has no link to `peer`. Until then, a peer counts as linked."""
+        self._dissemination.peers[peer].is_linked = peer == self.me
+        self._views.dirty = True
+
+    def request_status(self, peer: ValidatorIndex, now: Now) -> None:
+        """Send `peer` this node's `Status`, and ask for one in return."""
+        self._dissemination.request_status(peer, now)
+
     def receive(
         self, sender: ValidatorIndex, frame_type: FrameType, message: Message, now: Now
     ) -> None:
@@ -785,6 +794,8 @@ class Engine:
             if leader != self.me and self._dissemination.peers[leader].is_unresponsive:
                 return self._timers_start_ms
             deltas = PROPOSAL_TIMEOUT_DELTAS
+            if not self._dissemination.peers[leader].is_linked:
+                return self._timers_start_ms + deltas * self.timing.delta_ms
         # Back off for each view since the finalized block that had no notarization or that this
         # node nullified. A node that always times out too early can prevent finalization.
         failed_views = self._views.view - 1 - self._chain.final.view

@@ -17,6 +17,7 @@ class Peer:
 
     __slots__ = (
         "final_view",
+        "is_linked",
         "is_present",
         "is_unresponsive",
         "next_catch_up_ms",
@@ -29,6 +30,7 @@ class Peer:
 
     def __init__(self) -> None:
         """Start with no known progress."""
+        self.is_linked = True
         self.is_present = False  # it is in `Peers.others`
         self.silent_rounds = 0  # calls of `Peers.expire` since its last message
         self.view = 0

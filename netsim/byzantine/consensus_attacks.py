@@ -90,6 +90,10 @@ class Adversary:
         """Notify the wrapped node of a new link to `peer`."""
         return self._apply_strategy(self.context.node.peer_up(peer, now))
 
+    def peer_down(self, peer: PeerId, now: Now) -> list[object]:
+        """Notify the wrapped node that the link to `peer` is lost."""
+        return self._apply_strategy(self.context.node.peer_down(peer, now))
+
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[object]:
         """Pass a batch of frames to the strategy, then to the wrapped node."""
         extra_sends: list[object] = []

@@ -360,6 +360,10 @@ class Twins:
         """Notify both twins of a new link to `peer`."""
         return self._run_both(now, lambda replica: replica.peer_up(peer, now))
 
+    def peer_down(self, peer: PeerId, now: Now) -> list[object]:
+        """Notify both twins that the link to `peer` is lost."""
+        return self._run_both(now, lambda replica: replica.peer_down(peer, now))
+
     def handle_deadline(self, now: Now) -> list[object]:
         """Fire the expired timers of both twins."""
         return self._run_both(now, lambda replica: replica.handle_deadline(now))

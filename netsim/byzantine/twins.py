@@ -113,6 +113,14 @@ class TwinPair:
             for effect in self._route_effects(twin, node.peer_up(peer, now))
         ]
 
+    def peer_down(self, peer: PeerId, now: Now) -> list[Effect]:
+        """Notify both twins that the link to `peer` is lost."""
+        return [
+            effect
+            for twin, node in enumerate(self.nodes)
+            for effect in self._route_effects(twin, node.peer_down(peer, now))
+        ]
+
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[Effect]:
         """Deliver to each twin the frames that the partition allows it to receive."""
         effects: list[Effect] = []

@@ -157,6 +157,11 @@ class CounterNode:
         self.engine.peer_up(ValidatorIndex(peer), now)
         return self._step(now)
 
+    def peer_down(self, peer: PeerId, now: Now) -> list[Effect]:
+        """Handle the loss of the link to `peer`."""
+        self.engine.peer_down(ValidatorIndex(peer))
+        return self._step(now)
+
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[Effect]:
         """Process a batch of (sender, frame) pairs in order."""
         for peer, data in batch:

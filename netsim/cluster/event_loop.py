@@ -29,7 +29,7 @@ from netsim.model.network_model import Integrity, Links, NetworkModel, pairs_bet
 from netsim.model.trace import Trace
 from node.network.mesh import OUTBOX_BYTES_MAX
 from node.replica.effects import PeerId
-from transport.link import WRITE_TIMEOUT_SECONDS
+from transport.link import IDLE_TIMEOUT_SECONDS, WRITE_TIMEOUT_SECONDS
 
 EVENTS_PER_MS_MAX = 20_000
 """Limit on the events in one virtual millisecond. Only a livelock exceeds it."""
@@ -38,7 +38,7 @@ BATCH_FRAMES_MAX = 100
 
 _PRIORITY_OFFSET = 1 << 40
 _CALL, _DELIVERY, _TIMER = 0, 1, 2
-_FRAME, _DEADLINE, _ENTROPY, _PEER_UP, _START = range(5)
+_FRAME, _DEADLINE, _ENTROPY, _PEER_UP, _START, _PEER_DOWN = range(6)
 _INTACT = Integrity.INTACT  # used for every frame, and Enum attribute access is slow
 _VOTE, _CERTIFICATE = int(FrameType.VOTE), int(FrameType.CERTIFICATE)
 
@@ -113,6 +113,8 @@ class Network:
         self._heap: list[tuple[int, int, int, int, Callable[[], None] | None]] = []
         self._inboxes: list[dict[int, list[tuple[PeerId, bytes]]]] = [{} for _ in self.hosts]
         self._outboxes: dict[tuple[int, int], _Outbox] = {}
+        # Each link that a node was told is up, as (host, peer), and the time at which it times out.
+        self._open_links: dict[tuple[int, int], int | None] = {}
         self._sequence = 0
         self._priority_sequence = 0
 
@@ -204,8 +206,34 @@ class Network:
         """Notify a host's node of a new link to `peer`, if both are running."""
         node = self.hosts[index].node
         if node is not None and self.hosts[peer].node is not None:
+            self._open_links[index, peer] = None
             self.trace.input(self.now_ms, index, _PEER_UP, 1)
             self.perform(index, node.peer_up(PeerId(peer), self.clock(index)))
+
+    def link_down(self, index: int, peer: int) -> None:
+        """Notify a host's node that its link to `peer` has closed, unless it has no such link."""
+        node = self.hosts[index].node
+        if node is not None and (index, peer) in self._open_links:
+            del self._open_links[index, peer]
+            self.trace.input(self.now_ms, index, _PEER_DOWN, 1)
+            self.perform(index, node.peer_down(PeerId(peer), self.clock(index)))
+
+    def _start_idle_timeouts(self, links: Iterable[tuple[int, int]]) -> None:
+        """Close each of these links after the idle timeout, unless it is reconnected earlier."""
+        timeout_ms = self.now_ms + IDLE_TIMEOUT_SECONDS * 1_000
+        for link in links:
+            if link in self._open_links and self._open_links[link] is None:
+                self._open_links[link] = timeout_ms
+                self.at(timeout_ms, partial(self._time_out, link, timeout_ms))
+
+    def _time_out(self, link: tuple[int, int], timeout_ms: int) -> None:
+        if self._open_links.get(link) != timeout_ms:
+            return
+        frozen_until_ms = self.hosts[link[0]].frozen_until_ms
+        if frozen_until_ms > self.now_ms:
+            self.at(frozen_until_ms, partial(self._time_out, link, timeout_ms))
+        else:
+            self.link_down(*link)
 
     def crash(self, index: int, reason: str = "power") -> None:
         """Cut a host's power.
@@ -219,6 +247,8 @@ class Network:
         self.model.reset_node(index)
         for pair in [pair for pair in self._outboxes if index in pair]:
             del self._outboxes[pair]
+        self._open_links = {link: ms for link, ms in self._open_links.items() if link[0] != index}
+        self._start_idle_timeouts((peer, index) for peer in range(len(self.hosts)))
         self.counts.crashes += 1
         self.trace.note(
             self.now_ms, index, "crash", f"{reason}, {lost} records lost" if lost else reason
@@ -258,8 +288,14 @@ class Network:
 
         If `one_way` is True, only the links from earlier groups to later ones are cut.
         """
-        self.model.unblock(self._all_cuts())
-        self.model.block(pairs_between(groups, one_way=one_way))
+        earlier_cuts = self._all_cuts()
+        self.cut_links(pairs_between(groups, one_way=one_way))
+        self.heal_links(earlier_cuts)
+
+    def cut_links(self, pairs: Sequence[tuple[int, int]]) -> None:
+        """Cut the given directed links. Both ends notice that after the idle timeout."""
+        self.model.block(pairs)
+        self._start_idle_timeouts([*pairs, *((b, a) for a, b in pairs)])
 
     def heal(self) -> None:
         """Undo every cut of every link, and notify the nodes that are reconnected."""

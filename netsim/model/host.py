@@ -51,6 +51,10 @@ class SimulatedNode(Protocol):
         """Handle a newly established link to `peer`."""
         ...
 
+    def peer_down(self, peer: PeerId, now: Now) -> Sequence[object]:
+        """Handle the loss of the link to `peer`."""
+        ...
+
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
         """Process a batch of (sender, frame) pairs in order."""
         ...

@@ -1,10 +1,8 @@
 """Run a core-tier table with flight recorders, for inspection with `bitcraps log`."""
 
 from contextlib import ExitStack, closing
-from itertools import permutations
 from pathlib import Path
 
-from netsim.cluster.event_loop import Network
 from netsim.model.determinism import determinism_guard
 from netsim.runner.plugins import activate_plugins
 from netsim.scenario.resolve import resolve
@@ -14,33 +12,9 @@ from netsim.tiers.outcome import TableResult
 from node.recording.entries import InputKind
 from node.recording.recorder import EntryValues, RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RecordingRing
-from transport.link import IDLE_TIMEOUT_SECONDS
 
 FLUSH_INTERVAL_MS = 1_000
 """Interval of virtual time after which the recordings are written to disk."""
-
-
-class _LinkTimeouts:
-    """Finds the links that a real node would have closed. The core tier never closes one."""
-
-    def __init__(self, network: Network) -> None:
-        self._network = network
-        self._cut_ms: dict[tuple[int, int], int] = {}
-
-    def expired(self, now_ms: int) -> list[tuple[int, int]]:
-        """Return each (host, peer) whose link has been cut for the idle timeout by this flush."""
-        network, timeout_ms = self._network, 1_000 * IDLE_TIMEOUT_SECONDS
-        self._cut_ms = {
-            (host, peer): self._cut_ms.get((host, peer), now_ms)
-            for host, peer in permutations(range(len(network.hosts)), 2)
-            if network.is_up(host) and not (network.is_up(peer) and network.is_linked(host, peer))
-        }
-        return [
-            (host, peer)
-            for (host, peer), cut_ms in self._cut_ms.items()
-            if now_ms - cut_ms == timeout_ms - FLUSH_INTERVAL_MS
-            and network.hosts[host].frozen_until_ms <= now_ms
-        ]
 
 
 def record_table(
@@ -69,14 +43,11 @@ def record_table(
             run = CoreTierRun(
                 resolve(scenario, seed), seed, table, registry=registry, record=store_entry
             )
-        now_ms, timeouts = 0, _LinkTimeouts(run.network)
+        now_ms = 0
         while not run.is_done and now_ms != until_ms:
             now_ms = min(now_ms + FLUSH_INTERVAL_MS, until_ms or now_ms + FLUSH_INTERVAL_MS)
             with determinism_guard():
                 run.advance(now_ms)
-            for host, peer in timeouts.expired(now_ms):
-                if host in rings:
-                    tape_of(host).record_event(InputKind.PEER_DOWN, run.network.clock(host), peer)
             for ring in rings.values():
                 ring.flush()
         for host in rings:

@@ -56,6 +56,10 @@ class CorruptingPeer:
         """Report a new link to the wrapped node, and corrupt its sync responses."""
         return _corrupt(self._node.peer_up(peer, now))
 
+    def peer_down(self, peer: PeerId, now: Now) -> Sequence[object]:
+        """Report a lost link to the wrapped node, and corrupt its sync responses."""
+        return _corrupt(self._node.peer_down(peer, now))
+
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
         """Deliver frames to the wrapped node, and corrupt its sync responses."""
         return _corrupt(self._node.receive(batch, now))

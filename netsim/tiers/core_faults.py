@@ -90,7 +90,7 @@ class FaultInjector:
                 self._degrade_links(fault, end_ms)
             case s.Partition():
                 pairs = pairs_between(fault.groups, one_way=fault.oneway)
-                network.model.block(pairs)
+                network.cut_links(pairs)
                 self._trace.count("partitions")
                 network.at(end_ms, lambda: network.heal_links(pairs))
             case s.Clog():

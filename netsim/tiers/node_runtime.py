@@ -5,13 +5,11 @@
 
 import math
 from collections.abc import Callable, Sequence
-from functools import partial
 
 import trio
 
 from consensus.protocol.effects import LogRecord, Now
 from netsim.model.process import Process
-from node.recording.entries import InputKind
 from node.recording.recorder import RecordedReplica
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.journal import NodeJournal
@@ -65,11 +63,7 @@ class SimulatedRuntime(ProtocolRuntime):
 
         `on_long_wait` is called once for each wait of the player that reaches `LONG_WAIT_SECONDS`.
         """
-        super().__init__(
-            replica, journal, table, credentials,
-            on_link_down=partial(replica.tape.record_event, InputKind.PEER_DOWN),
-            on_sync=replica.tape.record_sync,
-        )  # fmt: skip
+        super().__init__(replica, journal, table, credentials, on_sync=replica.tape.record_sync)
         self._process = process
         self._on_long_wait = on_long_wait
         self._wait_is_long_at: float | None = None

@@ -56,8 +56,8 @@ RUN_START, INPUT, BARE_INPUT, RUN_REPORT = 0, 1, 2, 3
 class InputKind(enum.IntEnum):
     """Type of a recorded input.
 
-    Each value names a `Replica` method, except `PEER_DOWN`, `END` and `SLOW_SYNC`, which the
-    replica never receives.
+    Each value names a `Replica` method, except `END` and `SLOW_SYNC`, which the replica never
+    receives.
     """
 
     START = 0

@@ -139,6 +139,8 @@ class Playback:
                 return replica.start(now)
             case InputKind.PEER_UP:
                 return replica.peer_up(PeerId(arguments[0][0]), now)
+            case InputKind.PEER_DOWN:
+                return replica.peer_down(PeerId(arguments[0][0]), now)
             case InputKind.RECEIVE:
                 return replica.receive([(PeerId(peer), data) for peer, data in arguments], now)
             case InputKind.SUBMIT:
@@ -149,7 +151,7 @@ class Playback:
                 return replica.entropy(arguments[0][1], now)
             case InputKind.DEADLINE:
                 return replica.handle_deadline(now)
-            case InputKind.PEER_DOWN | InputKind.END | InputKind.SLOW_SYNC:
+            case InputKind.END | InputKind.SLOW_SYNC:
                 self.expired = 0, ()
                 return []
 

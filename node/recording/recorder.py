@@ -38,6 +38,7 @@ BITCRAPS_VERSION = version("bitcraps")
 SLOW_SYNC_MS = 50
 """Faster writes are not recorded. A healthy disk takes up to about 30 ms to write and sync."""
 _START, _PEER_UP, _RECEIVE, _SUBMIT, _RELAY, _ENTROPY, _DEADLINE = map(int, tuple(InputKind)[:7])
+_PEER_DOWN = int(InputKind.PEER_DOWN)
 EntryValues: TypeAlias = Sequence[Value]
 """An entry as a list of encodable values: its type tag, followed by its fields."""
 
@@ -131,9 +132,9 @@ class RecordingTape:
         self._results, self._overrides = [], []
 
     def record_event(self, kind: InputKind, now: Now, value: int = 0, error: str = "") -> None:
-        """Record an event that the replica does not receive, such as a lost link.
+        """Record an event that the replica does not receive, such as the end of the run.
 
-        `value` is the peer's slot for `PEER_DOWN`, and the duration in ms for `SLOW_SYNC`.
+        `value` is the duration in ms for `SLOW_SYNC`.
         """
         self.begin_input(int(kind), now, [(value, b"")])
         self._emit((INPUT, *self._input, (), (), error))
@@ -206,6 +207,11 @@ class RecordedReplica(Replica):
         """Record and handle a new link to a peer."""
         with self.tape.begin_input(_PEER_UP, now, [(peer, b"")]):
             return super().peer_up(peer, now)
+
+    def peer_down(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
+        """Record and handle the loss of the link to a peer."""
+        with self.tape.begin_input(_PEER_DOWN, now, [(peer, b"")]):
+            return super().peer_down(peer, now)
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         """Record and handle frames from authenticated peers."""

@@ -5,7 +5,7 @@ then the other members in slot order. All other code identifies peers by member 
 translates between the two. A follower does not run a beacon.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 
 from consensus.beacon.participant import Beacon, RollWaiting
@@ -211,8 +211,11 @@ class Epoch:
 
     # Input methods. Each only records its input; the caller then calls `advance`.
 
-    def start(self, now: Now) -> None:
-        """Start the engine and the beacon, or resume them after a restart."""
+    def start(self, now: Now, linked: Container[int]) -> None:
+        """Start or resume the engine and the beacon. This node has links to the `linked` slots."""
+        for slot in self._index:
+            if slot not in linked:
+                self.peer_down(slot)
         self.engine.start(now)
         self.on_finalized(self.execution.final, self.execution.base, now)
 
@@ -242,6 +245,16 @@ class Epoch:
             if self.beacon is not None and index < self.execution.validators.n:
                 self.beacon.peer_up(index, now)
                 self._send_evidence(index)
+
+    def peer_down(self, peer: int) -> None:
+        """Record that this node has no link to a peer."""
+        if (index := self._index.get(peer)) is not None:
+            self.engine.peer_down(index)
+
+    def request_status(self, peer: int, now: Now) -> None:
+        """Send a peer this node's status, so that it answers with what this node lacks."""
+        if (index := self._index.get(peer)) is not None:
+            self.engine.request_status(index, now)
 
     def receive(self, peer: int, frame_type: FrameType, message: Message, now: Now) -> None:
         """Pass a decoded message to the engine or the beacon.

@@ -189,6 +189,8 @@ class Replica:
         self._transfer = StateTransfer(self._chain_context, recovered)
         self.snapshot_height = state.height
         """The height of the newest snapshot, from which a restart executes the blocks again."""
+        self.linked: dict[int, None] = {}
+        """The slots of the peers to which this node has a link, oldest link first."""
         self._next_catch_up_ms: dict[int, int] = {}
         self._records: list[LogRecord] = []
         self._deferred: list[LogRecord] = []
@@ -224,16 +226,22 @@ class Replica:
 
     def start(self, now: Now) -> list[ReplicaEffect]:
         """Start the replica, or resume it after a restart, and return the initial effects."""
-        self._epoch.start(now)
+        self._epoch.start(now, self.linked)
         self._collect(self._transfer.resume(self._trusted_epoch(), now), now)
         self._effects += self._relay.send_pending(None, self._tip)
         return self._step(now)
 
     def peer_up(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
         """Handle a newly connected peer by sending it the messages that it may have missed."""
-        self._transfer.peers[peer] = None
+        self.linked[peer] = self._transfer.peers[peer] = None
         self._epoch.peer_up(peer, now)
         self._effects += self._relay.send_pending(peer, self._tip)
+        return self._step(now)
+
+    def peer_down(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
+        """Handle the loss of the link to a peer, so that no component goes on waiting for it."""
+        self.linked.pop(peer, None)
+        self._epoch.peer_down(peer)
         return self._step(now)
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
@@ -439,7 +447,7 @@ class Replica:
             return
         self._next_catch_up_ms[peer] = now.mono_ms + self.engine.delta_ms
         if epoch > self._epoch.number:
-            self._epoch.peer_up(peer, now)
+            self._epoch.request_status(peer, now)
         elif (seal := self._seals.get(epoch)) is not None:
             self._effects.append(Send(peer, frame(FrameType.CERTIFICATE, seal)))
 
@@ -625,7 +633,7 @@ class Replica:
         self.engine = self._epoch.engine
         self.budget.set_validators(state.membership.validator_slots)
         self._epoch.inherit(previous)
-        self._epoch.start(now)
+        self._epoch.start(now, self.linked)
         if state.membership.has_ended:
             self._effects += self._outbox.refuse_all()
         self._effects += self._relay.send_pending(None, self._tip)

@@ -189,7 +189,6 @@ class ProtocolRuntime:
         limits: PersonalLimits | None = None,
         resume: Callable[[], Replica] | None = None,
         is_restart_due: Callable[[], bool] = lambda: False,
-        on_link_down: Callable[[Now, PeerId], None] = lambda _now, _peer: None,
         on_sync: Callable[[Now, int], None] = lambda _start, _duration_ms: None,
         counters: RuntimeCounters | None = None,
         rolls: Iterable[RollResult] = (),
@@ -207,8 +206,6 @@ class ProtocolRuntime:
             resume: Builds a new replica from the journal.
             is_restart_due: Returns True when the current run of the replica has become long. The
                 replica is then rebuilt with `resume` as soon as it is idle.
-            on_link_down: Called when a link closes, in order with the replica's inputs. The replica
-                itself is not notified of that.
             on_sync: Called after each write to the disk, with its start and its duration in ms.
             counters: Counters restored from earlier runs of the node.
             rolls: Rolls settled before this start.
@@ -240,7 +237,6 @@ class ProtocolRuntime:
         self.replica = replica
         self._resume = resume
         self._is_restart_due = is_restart_due
-        self._on_link_down = on_link_down
         self._on_sync = on_sync
         self._journal = journal
         self._wall_ms = wall_ms
@@ -519,14 +515,14 @@ class ProtocolRuntime:
         self.health.check(self.replica, self.halted)
 
     def _handle_link_changes(self, now: Now) -> list[ReplicaEffect]:
-        """Publish the mesh's link changes, and notify the replica of each new link."""
+        """Publish the mesh's link changes, and notify the replica of each."""
         effects: list[ReplicaEffect] = []
         for peer, up in self.mesh.take_changes():
             self.events.publish(LinkChanged(peer, up))
             if up:
                 effects += self.replica.peer_up(peer, now)
             else:
-                self._on_link_down(now, peer)
+                effects += self.replica.peer_down(peer, now)
         return effects
 
     def _submit(self, batch: list[Submission], now: Now) -> list[ReplicaEffect]:

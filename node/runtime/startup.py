@@ -266,8 +266,7 @@ async def serve_node(
         runtime = ProtocolRuntime(
             replica, journal, table, credentials_of(keys),
             book=book, limits=PersonalLimits(data_dir.root), resume=resume,
-            is_restart_due=ring.is_run_too_long,
-            on_link_down=partial(tape.record_event, InputKind.PEER_DOWN), on_sync=tape.record_sync,
+            is_restart_due=ring.is_run_too_long, on_sync=tape.record_sync,
             counters=restored.counters, rolls=restored.rolls,
         )  # fmt: skip
         runtime.mesh.local_links = bluetooth and bluetooth(table.descriptor.group, table.chain_id)

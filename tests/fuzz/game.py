@@ -13,7 +13,7 @@ from node.recording.recorder import EntryValues, RecordedReplica
 from node.replica.replica import Replica
 from tests.node.signed_table import SignedTable
 
-REPLICA_INPUTS = ("start", "peer_up", "receive", "entropy", "handle_deadline")
+REPLICA_INPUTS = ("start", "peer_up", "peer_down", "receive", "entropy", "handle_deadline")
 
 
 class _InputLog:

@@ -99,6 +99,9 @@ class ScriptedReplica:
     def peer_up(self, peer: PeerId, now: Now) -> Effects:
         return self._record_call("peer_up", peer)
 
+    def peer_down(self, peer: PeerId, now: Now) -> Effects:
+        return self._record_call("peer_down", peer)
+
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Effects:
         return self._record_call("receive", list(batch))
 

@@ -13,6 +13,7 @@ from netsim.model.network_model import FRAME_OVERHEAD_BYTES, Links, NetworkModel
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.replica.effects import PeerId
+from transport.link import IDLE_TIMEOUT_SECONDS
 
 SMALL_QUEUES_SCENARIO = """
 name = "narrow"
@@ -49,13 +50,14 @@ def test_packet_larger_than_queue_limit_passes_only_if_queue_is_empty() -> None:
 
 
 class RecordingNode:
-    """A simulated node that sends nothing and records received frames and new links."""
+    """A simulated node that sends nothing and records received frames and link changes."""
 
     deadline_ms = None
 
     def __init__(self) -> None:
         self.received: list[tuple[int, bytes]] = []
         self.connected_peers: list[int] = []
+        self.lost_peers: list[int] = []
 
     def start(self, now: Now) -> Sequence[object]:
         del now
@@ -64,6 +66,11 @@ class RecordingNode:
     def peer_up(self, peer: PeerId, now: Now) -> Sequence[object]:
         del now
         self.connected_peers.append(int(peer))
+        return ()
+
+    def peer_down(self, peer: PeerId, now: Now) -> Sequence[object]:
+        del now
+        self.lost_peers.append(int(peer))
         return ()
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
@@ -100,6 +107,33 @@ def test_heal_restores_a_link_that_was_cut_twice() -> None:
     network.transmit(0, 1, b"frame")
     network.run(1_000)
     assert nodes[1].received == [(0, b"frame")]
+
+
+def test_both_ends_of_a_cut_link_lose_it_after_the_idle_timeout() -> None:
+    network, nodes = make_network(Links())
+    network.cut_links([(0, 1)])
+    network.run(IDLE_TIMEOUT_SECONDS * 1_000 - 1)
+    assert [node.lost_peers for node in nodes] == [[], [], []]
+    network.run(60_000)
+    assert [node.lost_peers for node in nodes] == [[1], [0], []]
+
+
+def test_link_that_is_healed_within_the_idle_timeout_is_not_lost() -> None:
+    network, nodes = make_network(Links())
+    network.cut_links([(0, 1)])
+    network.at(5_000, network.heal)
+    network.run(60_000)
+    assert [node.lost_peers for node in nodes] == [[], [], []]
+
+
+def test_peers_of_a_crashed_host_lose_their_links_but_a_paused_one_only_when_it_resumes() -> None:
+    network, nodes = make_network(Links())
+    network.hosts[1].frozen_until_ms = 30_000
+    network.crash(2)
+    network.run(29_999)
+    assert [node.lost_peers for node in nodes] == [[2], [], []]
+    network.run(30_000)
+    assert [node.lost_peers for node in nodes] == [[2], [2], []]
 
 
 def send_through_full_queue(
