@@ -25,6 +25,7 @@ from consensus.protocol.messages import (
     Header,
     VoteKind,
     block_hash,
+    justified_views,
 )
 from consensus.protocol.validators import VALIDATORS_MAX, Validators
 from consensus.simplex.chain import genesis
@@ -43,7 +44,8 @@ class FinalHeader(Record, frozen=True):
     """A block header with a proof that it is final.
 
     `path` lists the headers of its descendants in order, and `certificate` finalizes the last of
-    them. `path` is empty if the certificate finalizes the header itself.
+    them. `path` is empty if the certificate finalizes the header itself. Of the tail blocks after a
+    seal, it lists only the finalized one, which names the seal.
     """
 
     header: HeaderBytes
@@ -146,13 +148,14 @@ def _check_epoch(trusted: TrustedEpoch, header: Header) -> str:
 
 
 def _check_link(parent: Header, parent_hash: bytes, header: Header) -> str:
-    """Return an error message if `header` is not a child of `parent`, otherwise ""."""
+    """Return an error message if `header` may not follow `parent` in a proof, otherwise ""."""
+    if parent.flags != BlockFlag.PLAIN:
+        is_tail = header.flags == BlockFlag.TAIL and header.receipts_root == parent_hash
+        return "" if is_tail else f"block {header.height} follows the seal of its epoch"
     if header.parent_hash != parent_hash:
         return f"block {header.height} has a different parent hash"
     if header.height != parent.height + 1 or header.view <= parent.view:
         return f"block {header.height} in view {header.view} cannot follow block {parent.height}"
-    if parent.flags != BlockFlag.PLAIN and header.flags != BlockFlag.TAIL:
-        return f"block {header.height} follows the seal of its epoch"
     return ""
 
 
@@ -215,7 +218,8 @@ def check_ancestry(
         )
     if header.proposer != trusted.validators.leader(header.view):
         return f"block {header.height} was not proposed by the leader of view {header.view}"
-    if len(body.skips) != header.view - view - 1:
+    skipped_views = justified_views(view, header.view)
+    if len(body.skips) != len(skipped_views):
         return f"block {header.height} has {len(body.skips)} nullifications for its skipped views"
     verifier = trusted.vote_verifier(verify)
     if parent_header is None:
@@ -228,7 +232,7 @@ def check_ancestry(
         verifier, body.parent_cert, (VoteKind.NOTARIZE, VoteKind.FINALIZE), view, parent_hash
     ):
         return f"the parent of block {header.height}: {problem}"
-    for skipped, skip in enumerate(body.skips, view + 1):
+    for skipped, skip in zip(skipped_views, body.skips, strict=True):
         if problem := check_certificate(verifier, skip, (VoteKind.NULLIFY,), skipped, NO_DIGEST):
             return f"the skipped view {skipped} below block {header.height}: {problem}"
     return ""

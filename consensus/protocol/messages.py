@@ -41,8 +41,12 @@ MESSAGE_BYTES_MAX = 1 << 20
 BODY_BYTES_MAX = 512 << 10
 """Maximum total size of the system items and actions in one block.
 
-The justification (one certificate per skipped view) does not count. If it did, a busy table could
-not recover from a long outage.
+The justification does not count. If it did, a busy table could not recover from a long outage.
+"""
+SKIPS_MAX = 32
+"""Maximum number of nullifications in one block. With 128 validators, they take 264 KiB.
+
+A validator requests the nullifications of older skipped views separately (PROTOCOL 7 R2).
 """
 ACTION_BYTES_MAX = 64 << 10
 """Maximum size of one signed action, including all its operations."""
@@ -87,7 +91,10 @@ class BlockFlag(enum.IntEnum):
     SEAL = 1
     """The last block of its epoch. Its state lists the next validators."""
     TAIL = 2
-    """An empty block after the seal. Its only purpose is to get the seal finalized."""
+    """An empty block after the seal. Its only purpose is to get the seal finalized.
+
+    Its header has the seal's hash in place of a receipts root.
+    """
 
 
 class VotePayload(Record, frozen=True):
@@ -132,14 +139,19 @@ class Body(Record, frozen=True):
     """A block body: justification (PROTOCOL 7 R1), system items and signed actions.
 
     `parent_cert` is empty if the parent is the first block of the epoch. `skips` holds one
-    nullification for each view between the parent's view and this block's, lowest first. Items are
-    encoded records, stored as received.
+    nullification for each view between the parent's view and this block's, lowest first, or for the
+    last `SKIPS_MAX` of them. Items are encoded records, stored as received.
     """
 
     parent_cert: CertificateBytes
     skips: tuple[CertificateBytes, ...]
     system: tuple[bytes, ...]
     actions: tuple[ActionBytes, ...]
+
+
+def justified_views(parent_view: int, view: int) -> range:
+    """Return the skipped views whose nullifications a block of `view` carries (PROTOCOL 6)."""
+    return range(parent_view + 1, view)[-SKIPS_MAX:]
 
 
 class Proposal(Record, frozen=True):

@@ -13,7 +13,7 @@ DELTA_MS_MIN, DELTA_MS_MAX = 20, 10_000
 DELTA_MS_DEFAULT = 50
 """Assumed one-way delay to a peer until it has been measured."""
 TIMER_MS_MAX = 60_000
-"""Upper bound of every backoff, so a table resumes within a minute after the network heals."""
+"""Upper bound of every backoff. It is three times the round trip of the slowest link."""
 BACKOFF_STEPS_MAX = 30
 """After this many steps (a factor of 1.5**30), even the shortest timer exceeds `TIMER_MS_MAX`."""
 STATUS_REQUESTS_MAX = 2 * VALIDATORS_MAX
@@ -22,6 +22,10 @@ CLOCK_STEP_MS_MAX = 1_000
 """Maximum drift between the wall clock and the monotonic clock for which offsets stay valid.
 
 A larger drift means that the clock was set or the node was suspended, so it measures them again.
+"""
+STALE_ESTIMATE_MS = 1_000
+"""A round trip that is this much shorter than the estimate, and less than half of it, replaces the
+estimate. The earlier samples then measured an outage that has ended.
 """
 
 _SMOOTHING = 4
@@ -54,6 +58,8 @@ class Timing:
         self._me = me
         # smoothed round-trip times, multiplied by _SMOOTHING
         self._round_trips: list[int | None] = [None] * validators.n
+        # the time of this node's proposal in the current view, and the validators yet to vote on it
+        self._proposed_ms = self._awaited_mask = 0
         self._offsets = [0] * validators.n
         self._newest_answered = [-1] * validators.n
         # send times of requests: wall-clock ms -> monotonic ms
@@ -136,10 +142,34 @@ class Timing:
         self.sample(peer, round_trip_ms)
         return True
 
+    def on_view_entered(self) -> None:
+        """Stop timing the votes on this node's proposal."""
+        self._awaited_mask = 0
+
+    def on_proposed(self, now: Now) -> None:
+        """Start timing the validators' votes on the block that this node has just proposed."""
+        self._proposed_ms, self._awaited_mask = now.mono_ms, (1 << len(self._round_trips)) - 1
+
+    def on_notarize_vote(self, peer: ValidatorIndex, now: Now) -> None:
+        """Take a sample from a validator's first vote on this node's proposal.
+
+        The sample includes the peer's execution and disk time, which are part of a view's duration.
+        """
+        if self._awaited_mask >> peer & 1:
+            self._awaited_mask &= ~(1 << peer)
+            self.sample(peer, now.mono_ms - self._proposed_ms)
+
+    def on_new_link(self, peer: ValidatorIndex) -> None:
+        """Forget the round-trip time of a validator's previous link."""
+        self._awaited_mask &= ~(1 << peer)
+        self._round_trips[peer] = None
+        self.delta_ms = self._estimate()
+
     def sample(self, peer: ValidatorIndex, round_trip_ms: int) -> None:
         """Add one round-trip sample for `peer`. It includes the peer's processing time."""
         smoothed = self._round_trips[peer]
-        if smoothed is None:
+        stale_above_ms = round_trip_ms + max(round_trip_ms, STALE_ESTIMATE_MS)
+        if smoothed is None or smoothed // _SMOOTHING > stale_above_ms:
             self._round_trips[peer] = round_trip_ms * _SMOOTHING
         else:
             self._round_trips[peer] = smoothed + round_trip_ms - smoothed // _SMOOTHING

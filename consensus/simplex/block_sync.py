@@ -28,8 +28,6 @@ HASHES_MAX = 100_000
 
 If more blocks are missing, the newest hashes are dropped and fetched again later.
 """
-OPEN_HASHES_MAX = 48
-"""Maximum length of a fetched chain that is notarized but not final. Honest ones are short."""
 BODIES_PER_REQUEST = 16
 BODIES_IN_FIRST_REQUEST = 4
 """The first request asks for this many full blocks, because usually only one block is missing."""
@@ -39,6 +37,10 @@ FETCH_TIMEOUT_DELTAS = 4
 """Time that a peer has to respond to a block request, in multiples of the delay estimate Δ̂."""
 TIMEOUT_DOUBLINGS_MAX = 6
 """The request timeout doubles after each consecutive timeout, at most this many times."""
+REQUESTS_PER_TURN_MAX = 32
+"""Requests after which the next peer is asked. A peer that answers each request just before the
+timeout thus delays only its own share of a long fetch.
+"""
 
 
 class Fetch:
@@ -69,15 +71,17 @@ class Fetch:
                 return GetBlocks(self._hashes[-distance], distance, 0)
         raise AssertionError("all requested bodies have arrived, but none was consumed")
 
-    def on_response(self, response: Blocks, is_known: Callable[[bytes], bool]) -> tuple[int, str]:
+    def on_response(
+        self, response: Blocks, is_known: Callable[[bytes], bool]
+    ) -> tuple[list[int], str]:
         """Process a response to this or an earlier request. Unrequested blocks are ignored.
 
         Returns:
-            The number of blocks accepted, and an error message or "".
+            The size in bytes of each accepted block, and an error message or "".
         """
-        accepted = 0
+        sizes: list[int] = []
         if response.blocks and block_hash(response.blocks[0][0]) != response.hash:
-            return 0, "block does not match the requested hash"
+            return sizes, "block does not match the requested hash"
         for header_bytes, body_bytes in response.blocks:
             header_hash = block_hash(header_bytes)
             if self.is_connected:
@@ -85,9 +89,10 @@ class Fetch:
             else:
                 fault = self._accept_header(header_hash, header_bytes, body_bytes, is_known)
             if fault:
-                return accepted, fault
-            accepted += fault is not None
-        return accepted, ""
+                return sizes, fault
+            if fault is not None:
+                sizes.append(len(header_bytes) + len(body_bytes) * (header_hash in self._blocks))
+        return sizes, ""
 
     def _accept_header(
         self,
@@ -143,12 +148,11 @@ class Fetch:
 
     @property
     def is_dead_end(self) -> bool:
-        """True if a non-final target is on a fork or too far ahead, and should be abandoned.
+        """True if a non-final target is on a fork, and should be abandoned.
 
-        An honest chain has at most `OPEN_HASHES_MAX` non-final blocks. A nullified view can have a
-        notarized block that no later block extends.
+        A nullified view can have a notarized block that no later block extends.
         """
-        return not self.final and (self.is_fork or len(self._hashes) > OPEN_HASHES_MAX)
+        return not self.final and self.is_fork
 
 
 def serve_blocks(chain: Chain, request: GetBlocks) -> Blocks | None:
@@ -171,7 +175,7 @@ def serve_blocks(chain: Chain, request: GetBlocks) -> Blocks | None:
 
 
 class Fetcher:
-    """Runs one fetch at a time, and switches peer after a timeout or an invalid response."""
+    """Runs one fetch at a time, and switches peer if one is slow, wrong or without a link."""
 
     def __init__(self, chain: Chain, peers: Peers) -> None:
         """Start without a fetch."""
@@ -180,6 +184,7 @@ class Fetcher:
         self._fetch: Fetch | None = None
         self._peer = ValidatorIndex(0)
         self._requested_count = 0
+        self._turn_requests = 0  # requests sent to `_peer` in a row
         self._timeouts = 0
         # abandoned targets; cleared when the finalized block changes
         self._dead_ends: dict[BlockHash, None] = {}
@@ -202,9 +207,18 @@ class Fetcher:
         self.deadline_ms = None
         if target is not None and (final or not self.is_dead_end(target)):
             self._fetch = Fetch(target, final=final, height=self._chain.final.height)
-            self._peer = leader if leader != self._peers.me else self._peers.after(leader)
             self._timeouts = 0
-            self.deadline_ms = 0
+            self._ask(self._peers.first_from(leader))
+
+    def _ask(self, peer: ValidatorIndex) -> None:
+        """Start the turn of `peer`, with a request that is due now."""
+        self._peer, self._turn_requests, self.deadline_ms = peer, 0, 0
+
+    def on_link_changed(self, peer: ValidatorIndex) -> None:
+        """Ask the next peer at once if the pending request was lost or had no link to travel on."""
+        is_lost = peer == self._peer or not self._peers[self._peer].is_linked
+        if self._fetch is not None and is_lost:
+            self._ask(self._peers.after(self._peer))
 
     def on_finalized(self) -> None:
         """Handle a new finalized block: restart a fetch that has not reached the local chain."""
@@ -216,9 +230,11 @@ class Fetcher:
         """Return the next request and the peer to send it to, or None if no request is due."""
         if self._fetch is None or self.deadline_ms is None or now_ms < self.deadline_ms:
             return None
-        if self.deadline_ms:
-            self._timeouts += 1
-            self._peer = self._peers.after(self._peer)
+        has_timed_out = self.deadline_ms > 0
+        if has_timed_out or self._turn_requests >= REQUESTS_PER_TURN_MAX:
+            self._timeouts += has_timed_out
+            self._ask(self._peers.after(self._peer))
+        self._turn_requests += 1
         request = self._fetch.next_request()
         self._requested_count = request.count
         self.deadline_ms = now_ms + (
@@ -234,16 +250,21 @@ class Fetcher:
         fetch = self._fetch
         if fetch is None:
             return fault
-        accepted = 0
+        was_connected = fetch.is_connected
+        sizes: list[int] = []
         if not fault:
-            accepted, fault = fetch.on_response(response, self._can_extend)
-        if accepted:
-            self._timeouts = 0
-            self.deadline_ms = 0
-        is_incomplete = accepted < self._requested_count and 2 * _size(response) < BLOCKS_BYTES_MAX
-        if sender == self._peer and (fault or (accepted and is_incomplete)):
-            self._peer = self._peers.after(self._peer)
-            self.deadline_ms = 0
+            sizes, fault = fetch.on_response(response, self._can_extend)
+        # Only a complete response postpones the timeout. Otherwise a peer could supply one block at
+        # a time, and keep this node from asking anyone else.
+        is_complete = (
+            len(sizes) >= self._requested_count
+            or 2 * sum(sizes) >= BLOCKS_BYTES_MAX
+            or fetch.is_connected is not was_connected
+        )
+        if sender == self._peer and (fault or (sizes and not is_complete)):
+            self._ask(self._peers.after(self._peer))
+        elif sizes and is_complete:
+            self._timeouts = self.deadline_ms = 0
         self.conflict = fetch.final and fetch.is_fork
         if fetch.is_dead_end:
             self._dead_ends[fetch.target] = None
@@ -270,7 +291,3 @@ class Fetcher:
             return self._chain.tip_of(parent_hash) is not None
         _, root = self._chain.trace(BlockHash(Digest(parent_hash)), executed=False)
         return root == self._chain.final.hash
-
-
-def _size(response: Blocks) -> int:
-    return sum(len(header) + len(body) for header, body in response.blocks)

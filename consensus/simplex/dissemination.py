@@ -5,6 +5,7 @@ exchanges `Status` messages so that peers can detect that a node is behind.
 """
 
 from collections.abc import Sequence
+from itertools import filterfalse
 
 from consensus.encoding import Record
 from consensus.protocol.effects import Now, Send
@@ -44,6 +45,8 @@ RELAYS_FIRST = 2
 
 All other nodes do so after 2 Δ̂, in case these are faulty.
 """
+CERTIFICATE_REQUESTS_MAX = 32
+"""Number of views whose certificates are requested at once, if one request was not enough."""
 STATUS_IDLE_MS = 60_000
 """Interval at which an idle node sends a `Status` to one peer. It sends no votes or blocks."""
 
@@ -76,7 +79,8 @@ class Dissemination:
         self._relay_progress = self._relay_all_progress = (0, 0)
         self._expected_progress = (0, 0)  # the progress that every peer has had time to reach
         self._status_ms = self._round_ms = 0
-        self._request_ms = 0
+        # The pending certificate requests: their timeout, peer and lowest view.
+        self._request_ms, self._request_peer, self._request_view = 0, me, 0
 
     @property
     def retries_exhausted(self) -> bool:
@@ -94,7 +98,7 @@ class Dissemination:
         if self._views.has_own_votes():
             self._retransmit(now)
         else:
-            self.request_status(None, now)
+            self._request_status(None, now)
 
     def peer_up(self, peer: ValidatorIndex, now: Now) -> None:
         """Handle a new link: reset the peer's tracked progress and request its `Status`."""
@@ -103,12 +107,29 @@ class Dissemination:
         self.peers.mark_present(peer_state)
         peer_state.is_linked, peer_state.votes_echoed = True, False
         peer_state.next_catch_up_ms = 0
-        self.request_status(peer, now)
+        if peer < self._validators.n:
+            self.timing.on_new_link(peer)
+        self.fetcher.on_link_changed(peer)
+        self._request_status(peer, now)
+
+    def peer_down(self, peer: ValidatorIndex) -> None:
+        """Handle a lost link: stop waiting for blocks from that peer."""
+        self.peers[peer].is_linked = False
+        self.fetcher.on_link_changed(peer)
+
+    def restart_retransmission(self, now: Now) -> None:
+        """Return to the shortest retransmission interval, because an outage has ended."""
+        self._retries = self._request_ms = 0
+        self._retry_ms = min(self._retry_ms, now.mono_ms + self.timing.delta_ms)
+
+    def send_status(self, peer: ValidatorIndex, now: Now) -> None:
+        """Send a `Status` that needs no response, so it displaces none of the tracked requests."""
+        self._send(peer, FrameType.STATUS, self._status(now, ask=0, echo_ms=0))
 
     def check_clock(self, now: Now) -> None:
         """Measure the peers' clocks again if the local wall clock has stepped."""
         if self.timing.detect_step(now) and len(self.peers) > 1:
-            self.request_status(None, now)
+            self._request_status(None, now)
 
     def _echo_votes(self, peer: ValidatorIndex) -> None:
         """Send a peer its own recent votes, so it can detect lost votes or a duplicated key.
@@ -250,15 +271,15 @@ class Dissemination:
             request = self.fetcher.next_request(now_ms, self.timing.delta_ms)
             if request is not None:
                 self._send(request[0], FrameType.GET_BLOCKS, request[1])
-        if unsettled is not None and now_ms >= self._request_ms:
-            self._request_certificate(unsettled, now)
+        if unsettled is not None:
+            self._request_certificates(unsettled, now)
         if now_ms >= self._round_ms:
             self._round_ms = now_ms + STATUS_IDLE_MS
             self.peers.expire()
             if self._me >= self._validators.n:  # Without votes, only this shows that it is present.
-                self.request_status(None, now)
+                self._request_status(None, now)
         if now_ms >= self._status_ms:
-            self.request_status(self.peers.next_round_robin(), now)
+            self._request_status(self.peers.next_round_robin(), now)
 
     def deadline_ms(self, *, active: bool, needs_certificate: bool) -> int | None:
         """Return the monotonic time at which to call `send_due`, or None without peers."""
@@ -320,21 +341,42 @@ class Dissemination:
         entry = self._views.entry_certificate()
         if entry is not None and entry is not final and peer.view < self._views.view:
             self._send(to, FrameType.CERTIFICATE, entry.data)
+            # The peer's finalize vote may be all that the newest notarized block lacks.
+            tip = self._views.open[-1].notarization if self._views.open else None
+            if tip is not None and tip is not entry:
+                self._send(to, FrameType.CERTIFICATE, tip.data)
             helped = True
         return helped
 
-    def _request_certificate(self, view: int, now: Now) -> None:
-        """Request a view's certificate, first from the next view's leader, then round-robin."""
-        first = self._validators.leader(view + 1)
-        peer = (
-            first if self._request_ms == 0 and first != self._me else self.peers.next_round_robin()
-        )
+    def _request_certificates(self, view: int, now: Now) -> None:
+        """Request the certificate of `view`, unless an earlier request may still be answered.
+
+        The first request goes to a leader that must hold the certificate. If the peer answers but
+        an older view is still unsettled, it is asked for many views at once. After a timeout, the
+        next peer is asked.
+        """
+        views = [view]
+        if self._request_ms == 0:
+            leader = self._validators.leader(self._views.view)
+            holder = leader if leader != self._me else self._validators.leader(view + 1)
+            is_usable = holder != self._me and self.peers[holder].is_linked
+            self._request_peer = holder if is_usable else self.peers.next_round_robin()
+        elif view < self._request_view:
+            lowest = max(view - CERTIFICATE_REQUESTS_MAX, self._views.final.view)
+            views += filterfalse(self._views.is_nullified, range(view - 1, lowest, -1))
+        elif now.mono_ms >= self._request_ms:
+            self._request_peer = self.peers.after(self._request_peer)
+        else:
+            return
         self._request_ms = now.mono_ms + RETRY_DELTAS * self.timing.delta_ms
-        self._send(peer, FrameType.GET_CERT, GetCert(self._verifier.epoch, view))
+        self._request_view = views[-1]
+        for missing in views:
+            request = GetCert(self._verifier.epoch, missing)
+            self._send(self._request_peer, FrameType.GET_CERT, request)
 
     def _retransmit(self, now: Now) -> None:
         """Retransmit certificates and votes, preceded by a `Status` so that peers can help too."""
-        self.request_status(None, now)
+        self._request_status(None, now)
         for peer, _ in self.peers.others:
             self._send_catch_up(peer)
         self._retransmit_votes(None)
@@ -361,8 +403,7 @@ class Dissemination:
         self.sends += [Send(to, data) for data in frames]
         return bool(frames)
 
-    def request_status(self, peer: ValidatorIndex | None, now: Now) -> None:
-        """Send this node's `Status` to one peer or to all, and ask for theirs."""
+    def _request_status(self, peer: ValidatorIndex | None, now: Now) -> None:
         self.timing.on_request_sent(now)
         self._status_ms = now.mono_ms + STATUS_IDLE_MS
         self._send(peer, FrameType.STATUS, self._status(now, ask=1, echo_ms=0))

@@ -48,9 +48,11 @@ from consensus.protocol.messages import (
     Status,
     VoteKind,
     frame,
+    justified_views,
 )
 from consensus.protocol.timing import backed_off, earliest
 from consensus.protocol.validators import ValidatorIndex, Validators
+from consensus.simplex.backoff import ViewBackoff, pause_ms
 from consensus.simplex.chain import Application, Block, BuiltBlock, Chain, LoadBlock, Tip, genesis
 from consensus.simplex.dissemination import RETRY_DELTAS, Dissemination
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, DoubleSignGuard, SigningFloor
@@ -138,6 +140,7 @@ class Engine:
             self._vote_verifier, me, self._chain, self._views, max(peer_count, validators.n)
         )
         self.timing = self._dissemination.timing
+        self._backoff = ViewBackoff(self._views, validators.f)
         self.deadline_ms: int | None = None
         self._now, self._has_work, self._has_new_input = Now(0, 0), False, True
         # When a timer can next make a rule fire, and the delay estimate used to compute that time.
@@ -148,8 +151,7 @@ class Engine:
         self._timers_start_ms: int | None = None  # when the view timers start; None while idle
         # the vote for a proposal with a future timestamp waits until then
         self._early_ms: int | None = None
-        self._proposed_ms: int | None = None
-        self._unsettled: int | None = None  # the view whose certificate this leader is requesting
+        self._unsettled: int | None = None  # the view whose certificate this node is requesting
         # the block to fetch, and whether it is final
         self._missing: tuple[BlockHash, bool] | None = None
         self._records: list[LogRecord] = [*self.sign_guard.new_records]
@@ -181,16 +183,28 @@ class Engine:
     def peer_up(self, peer: ValidatorIndex, now: Now) -> None:
         """Handle a newly established link to `peer`."""
         self._now = now
+        had_quorum = self._is_linked_to_quorum()
         self._dissemination.peer_up(peer, now)
+        # Only a regained quorum ends the backoff. Otherwise a Byzantine validator could keep the
+        # timeouts short by reconnecting.
+        if not had_quorum and self._is_linked_to_quorum():
+            self._backoff.reset()
+            self._dissemination.restart_retransmission(now)
+        self._views.dirty = True
+
+    def _is_linked_to_quorum(self) -> bool:
+        validators = self._dissemination.peers[: self._validators.n]
+        return sum(peer.is_linked for peer in validators) >= self._validators.q
 
     def peer_down(self, peer: ValidatorIndex) -> None:
         """Record that this node has no link to `peer`. Until then, a peer counts as linked."""
-        self._dissemination.peers[peer].is_linked = peer == self.me
-        self._views.dirty = True
+        if peer != self.me:
+            self._dissemination.peer_down(peer)
+            self._views.dirty = True
 
-    def request_status(self, peer: ValidatorIndex, now: Now) -> None:
-        """Send `peer` this node's `Status`, and ask for one in return."""
-        self._dissemination.request_status(peer, now)
+    def send_status(self, peer: ValidatorIndex, now: Now) -> None:
+        """Send `peer` this node's `Status`, without asking for one in return."""
+        self._dissemination.send_status(peer, now)
 
     def receive(
         self, sender: ValidatorIndex, frame_type: FrameType, message: Message, now: Now
@@ -362,10 +376,8 @@ class Engine:
             return
         _, kind, view = vote_info
         peer.on_vote(kind, view)
-        if self._proposed_ms is not None and kind is NOTARIZE and view == self._views.view:
-            # This sample includes the peer's execution and disk time, which are part of a view's
-            # duration.
-            self.timing.sample(sender, self._now.mono_ms - self._proposed_ms)
+        if kind is NOTARIZE and view == self._views.view:
+            self.timing.on_notarize_vote(sender, self._now)
 
     # Protocol rules.
 
@@ -437,7 +449,7 @@ class Engine:
         self._update_tip()
 
     def _apply_fetched_block(self) -> bool:
-        """Process the next fetched block. Blocks of a finalized chain are applied immediately."""
+        """Execute the next fetched block, and finalize it if it is known to be final."""
         fetched = self._dissemination.fetcher.next_block()
         if self._dissemination.fetcher.conflict:
             self._halt(
@@ -446,14 +458,16 @@ class Engine:
         if fetched is None:
             return False
         block, is_final = fetched
-        if not is_final or block.header.flags != BlockFlag.PLAIN:
-            # A seal is applied only together with its tail blocks, which are needed to prove it
-            # final.
-            self._chain.add(block)
+        # A seal is finalized only together with its tail blocks, because they prove it final.
+        if is_final and block.header.flags == BlockFlag.PLAIN:
+            path, root = self._chain.trace(block.parent, executed=False)
+            if root == self._chain.final.hash:
+                self._apply([*path, block])
             return True
-        path, root = self._chain.trace(block.parent, executed=False)
-        if root == self._chain.final.hash:
-            self._apply([*path, block])
+        path, root = self._chain.trace(block.parent, executed=True)
+        if self._chain.tip_of(root) is not None and self._execute_certified([*path, block]):
+            self._chain.add(block)
+            self._update_tip()
         return True
 
     def _advance_finalized(self) -> None:
@@ -482,7 +496,7 @@ class Engine:
 
     def _apply(self, path: list[Block]) -> None:
         for count, block in enumerate(path, 1):
-            if not self._execute_certified(block):
+            if not self._execute_certified([block]):
                 return
             self._commit(block)
             if block.header.flags == BlockFlag.SEAL:
@@ -493,21 +507,31 @@ class Engine:
                 self._records += [tail.to_record() for tail in path[count:] if not tail.logged]
                 return
 
-    def _execute_certified(self, block: Block) -> bool:
-        """Execute a certified block. If it fails, the local state has diverged, so halt (R5)."""
+    def _execute(self, block: Block) -> str:
+        """Execute a block and log it if it is valid. Return an error message or "".
+
+        Every executed block is thus in the journal, however many of them memory has dropped.
+        """
         problem = self._chain.execute(block)
-        if problem:
-            self._halt(
-                f"state diverged at height {block.header.height}: a quorum accepted a "
-                f"block that is invalid on this node ({problem})"
-            )
-        return not problem
+        if not problem and not block.logged:
+            self._records.append(block.to_record())
+        return problem
+
+    def _execute_certified(self, path: list[Block]) -> bool:
+        """Execute certified blocks. If one fails, the local state has diverged, so halt (R5)."""
+        for block in path:
+            if problem := self._execute(block):
+                self._halt(
+                    f"state diverged at height {block.header.height}: a quorum accepted a "
+                    f"block that is invalid on this node ({problem})"
+                )
+                return False
+        return True
 
     def _commit(self, block: Block) -> None:
         """Finalize the next executed block, and log it with its certificate if it has one."""
         header = block.header
-        if not block.logged:
-            self._records.append(block.to_record())
+        self._backoff.on_final(header)
         view_state = self._views.get(header.view)
         finalization = view_state.finalization if view_state is not None else None
         certificate = block.certificate = finalization.data if finalization is not None else b""
@@ -552,12 +576,13 @@ class Engine:
             return
         views.view = views.top_view + 1
         self._entered_ms = self._now.mono_ms
-        self._timers_start_ms = self._proposed_ms = None
+        self._timers_start_ms = None
+        self.timing.on_view_entered()
         self._dissemination.on_view_entered(self._now)
 
     def _try_notarize(self) -> bool:
         """R2, R3: validate the current view's proposal and vote to notarize it."""
-        self._early_ms = None
+        self._early_ms = self._unsettled = None
         view = self._views.view
         view_state = self._views.get(view)
         if (
@@ -570,6 +595,8 @@ class Engine:
         if not self.sign_guard.may_vote(view) or not self._leader_is_trusted:
             return False
         block = view_state.proposal
+        if self._is_paused() or self._views.is_obsolete(block.header):
+            return False
         if not view_state.justified:
             view_state.fault = self._check_proposal(block.header, block.body)
             view_state.justified = not view_state.fault
@@ -582,8 +609,6 @@ class Engine:
             leader = self._validators.leader(view)
             self._report(leader, f"invalid proposal: {view_state.fault}")
             return True
-        if not block.logged:
-            self._records.append(block.to_record())
         self._vote(NOTARIZE, view_state, block.hash)
         return True
 
@@ -614,11 +639,13 @@ class Engine:
         """R2: execute a proposal. Return "" if valid, an error message, or None to defer.
 
         A proposal is deferred if its parent is missing; the parent is certified, so R5 fetches it.
-        It is also deferred if it is too early by the table clock or for the application. A deferred
+        It is also deferred until this node holds the nullifications for which the block has no
+        room, and while it is too early by the table clock or for the application. A deferred
         proposal is not a fault, and the view timers keep running.
         """
+        self._unsettled = self._views.find_missing_nullification(block.header)
         parent = self._chain.tip_of(block.parent)
-        if parent is None:
+        if parent is None or self._unsettled is not None:
             return None
         time_ms = block.header.time_ms
         if time_ms <= parent.time_ms:
@@ -627,7 +654,7 @@ class Engine:
         if early_ms > 0:
             self._early_ms = self._now.mono_ms + early_ms
             return None
-        if problem := self._chain.execute(block):
+        if problem := self._execute(block):
             return problem
         early_ms = self._chain.early_ms(block)
         if early_ms > 0:
@@ -652,17 +679,13 @@ class Engine:
                     # Otherwise the finalized block has no certificate of its own, and this view was
                     # nullified.
                     continue
-                if not all(self._execute_certified(block) for block in path):
+                if not self._execute_certified(path):
                     return False
                 self._update_tip()
                 executed = True  # a deferred proposal may have been waiting for this parent
             voted = view_state.nullify is not None or view_state.finalize is not None
             if voted or not self.sign_guard.may_vote(view_state.view):
                 continue
-            block = self._chain.get(notarization.digest)
-            assert block is not None, "an executed non-final block is in memory or in the journal"
-            if not block.logged:
-                self._records.append(block.to_record())
             self._vote(FINALIZE, view_state, notarization.digest)
             return True
         return executed
@@ -670,7 +693,6 @@ class Engine:
     def _try_propose(self) -> bool:
         """R1: as leader, propose a block on the highest parent that this node can justify."""
         self._update_timers()
-        self._unsettled = None
         view = self._views.view
         view_state = self._views.get(view)
         if (
@@ -699,13 +721,13 @@ class Engine:
         view_state = self._views.get_or_create(view)
         view_state.proposal, view_state.justified = block, True
         self._records.append(block.to_record())
-        self._proposed_ms = self._now.mono_ms
+        self.timing.on_proposed(self._now)
         self._vote(NOTARIZE, view_state, block.hash)
         return True
 
     def _build(self, parent: Tip, parent_certificate: QuorumCertificate | None) -> Block:
         skips = []
-        for view in range(parent.view + 1, self._views.view):
+        for view in justified_views(parent.view, self._views.view):
             skipped = self._views.get_or_create(view).nullification
             assert skipped is not None, f"view {view} is not settled"
             skips.append(skipped.data)
@@ -735,7 +757,7 @@ class Engine:
         invalid = view_state is not None and bool(view_state.fault)
         self._rules_ms = timeout_ms = self._timeout_ms(view_state)
         timed_out = timeout_ms is not None and self._now.mono_ms >= timeout_ms
-        if not (invalid or timed_out or self._views.must_nullify()):
+        if not (invalid or timed_out or self._views.must_nullify()) or self._is_paused():
             return False
         self._vote(NULLIFY, view_state or self._views.get_or_create(view), NO_DIGEST)
         return True
@@ -746,7 +768,7 @@ class Engine:
         """Start, delay or stop the view timers.
 
         They start at once if there is something to agree on, after a delay if only a notarized
-        block awaits finalization, and stop otherwise.
+        block awaits finalization, and stop otherwise. They never start during a pause.
         """
         if self._has_work or self._is_view_open():
             start_ms, deltas = self._now.mono_ms, RETRY_DELTAS
@@ -761,8 +783,16 @@ class Engine:
         if self._timers_start_ms is None:
             self._timers_start_ms = start_ms
             self._dissemination.on_timers_started(self._now, deltas)
-        elif start_ms < self._timers_start_ms:
-            self._timers_start_ms = start_ms
+        self._timers_start_ms = max(min(start_ms, self._timers_start_ms), self._pause_end_ms())
+
+    def _pause_end_ms(self) -> int:
+        """Return the time before which this node only casts finalize votes in the current view."""
+        final = self._chain.final
+        open_blocks, open_views = self.tip.height - final.height, self._views.view - final.view
+        return self._entered_ms + pause_ms(open_blocks, open_views)
+
+    def _is_paused(self) -> bool:
+        return self._now.mono_ms < self._pause_end_ms()
 
     def _can_extend_tip(self) -> bool:
         """Return True if this node is the leader and has executed the newest notarized block.
@@ -796,13 +826,8 @@ class Engine:
             deltas = PROPOSAL_TIMEOUT_DELTAS
             if not self._dissemination.peers[leader].is_linked:
                 return self._timers_start_ms + deltas * self.timing.delta_ms
-        # Back off for each view since the finalized block that had no notarization or that this
-        # node nullified. A node that always times out too early can prevent finalization.
-        failed_views = self._views.view - 1 - self._chain.final.view
-        for open_view in self._views.open:
-            failed_views -= open_view.nullify is None
         return self._timers_start_ms + backed_off(
-            deltas * self.timing.delta_ms, max(failed_views, 0)
+            deltas * self.timing.delta_ms, self._backoff.steps()
         )
 
     def _next_deadline(self) -> int | None:

@@ -30,7 +30,7 @@ class Peer:
 
     def __init__(self) -> None:
         """Start with no known progress."""
-        self.is_linked = True
+        self.is_linked = True  # until the engine is told otherwise
         self.is_present = False  # it is in `Peers.others`
         self.silent_rounds = 0  # calls of `Peers.expire` since its last message
         self.view = 0
@@ -101,9 +101,18 @@ class Peers(list[Peer]):
         self._turn = self.after(self._turn)
         return self._turn
 
+    def first_from(self, index: ValidatorIndex) -> ValidatorIndex:
+        """Return `index` if that is another node with a link, and otherwise the peer after it."""
+        return index if index != self.me and self[index].is_linked else self.after(index)
+
     def after(self, index: int) -> ValidatorIndex:
-        """Return the peer in `others` after `index`, wrapping around, or any if it is empty."""
-        if self.others:
-            return next((other for other, _ in self.others if other > index), self.others[0][0])
+        """Return the next peer in `others` after `index`, wrapping around.
+
+        Peers without a link are passed over, unless no peer has one. If `others` is empty, any
+        other peer is returned.
+        """
+        linked = [other for other, peer in self.others if peer.is_linked]
+        if candidates := linked or [other for other, _ in self.others]:
+            return next((other for other in candidates if other > index), candidates[0])
         following = (index + 1) % len(self)
         return ValidatorIndex(following if following != self.me else (following + 1) % len(self))

@@ -24,6 +24,7 @@ from consensus.protocol.messages import (
     Proposal,
     VoteKind,
     block_hash,
+    justified_views,
     parse_vote,
 )
 from consensus.protocol.validators import ValidatorIndex
@@ -553,7 +554,8 @@ class Views:
             return f"parent view {parent_view} is not between final and own view"
         if parent_view == final.view and header.parent_hash != final.hash:
             return "parent conflicts with the final block"
-        if len(body.skips) != header.view - parent_view - 1:
+        skipped_views = justified_views(parent_view, header.view)
+        if len(body.skips) != len(skipped_views):
             return f"{len(body.skips)} nullifications for the views skipped"
         if parent_view == 0:
             if body.parent_cert:
@@ -562,10 +564,28 @@ class Views:
             body.parent_cert, (NOTARIZE, FINALIZE), parent_view, header.parent_hash
         ):
             return "parent certificate does not prove the parent"
-        for view, skip in enumerate(body.skips, parent_view + 1):
+        for view, skip in zip(skipped_views, body.skips, strict=True):
             if not self._proves(skip, (NULLIFY,), view, NO_DIGEST):
                 return f"no valid nullification of view {view}"
         return ""
+
+    def find_missing_nullification(self, header: Header) -> int | None:
+        """Return the highest view that a block skips whose nullification is not held, or None."""
+        skipped_views = range(header.view - 1, header.parent_view, -1)
+        return next((view for view in skipped_views if not self.is_nullified(view)), None)
+
+    def is_nullified(self, view: int) -> bool:
+        """Return True if this node holds a nullification of `view`."""
+        view_state = self._states.get(view)
+        return view_state is not None and view_state.nullification is not None
+
+    def is_obsolete(self, header: Header) -> bool:
+        """Return True if a block bypasses the final block, but its leader may be honest.
+
+        A block that became final through a descendant can lie in a nullified view. An honest leader
+        may have skipped that view, and any peer can replay its proposal.
+        """
+        return header.parent_view < self.final.view and self.finalization is None
 
     def _proves(
         self, data: bytes, kinds: tuple[VoteKind, ...], view: int, block_digest: bytes

@@ -34,8 +34,8 @@ EARLY_ROLLS, PENDING_ROLLS = 8, 64
 """Rolls whose closing block is not final yet, and rolls awaiting shares (PROTOCOL 11.3, 11.4)."""
 STATUS_REQUESTS_MAX = 256
 """A node's own STATUS requests that await a response."""
-HASHES_MAX, OPEN_HASHES_MAX, BODIES_MAX = 100_000, 48, 16
-"""Per block fetch: hashes for a final target, hashes for any other, and bodies (PROTOCOL 10)."""
+HASHES_MAX, BODIES_MAX = 100_000, 2 * 16
+"""Hashes in one block fetch, and bodies at both ends of the gap (PROTOCOL 10)."""
 STATES_SERVED = 2
 """Recent snapshots that a node serves for state sync (PROTOCOL 10)."""
 CACHED_CHECKS_MAX = 512
@@ -114,9 +114,8 @@ def _measure_engine(engine: Engine, validator_count: int, open_views: int) -> Me
         ("abandoned fetch targets", len(fetcher._dead_ends), open_views),
     ]
     if (fetch := fetcher._fetch) is not None:
-        largest = HASHES_MAX if fetch.final else OPEN_HASHES_MAX
         sizes += [
-            ("hashes in one block fetch", len(fetch._hashes), largest),
+            ("hashes in one block fetch", len(fetch._hashes), HASHES_MAX),
             ("bodies in one block fetch", len(fetch._blocks), BODIES_MAX),
         ]
     return sizes

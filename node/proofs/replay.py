@@ -26,7 +26,6 @@ from consensus.protocol.messages import (
     Certificate,
     Header,
     VoteKind,
-    block_hash,
 )
 from consensus.simplex.chain import genesis, parse_block
 from node.replica.execution import Execution
@@ -244,16 +243,8 @@ def _finality_of_seal(
     certificate = chain.seals.get(header.epoch)
     if certificate is None:
         return None
-    tails: list[bytes] = []
-    wanted_hash = decode_as(certificate, Certificate).digest
-    while wanted_hash != seal.hash:
-        stored_block = chain.block(wanted_hash)
-        # A forged store could file a block under its own parent hash, which would never end.
-        if stored_block is None or block_hash(stored_block[0]) != wanted_hash:
-            return None
-        tail = decode_as(stored_block[0], Header)
-        if tail.height <= header.height:
-            return None
-        tails.append(stored_block[0])
-        wanted_hash = tail.parent_hash
-    return FinalHeader(target.header, (*path, *reversed(tails)), certificate)
+    finalized = decode_as(certificate, Certificate).digest
+    if finalized == seal.hash:
+        return FinalHeader(target.header, tuple(path), certificate)
+    tail = chain.block(finalized)
+    return None if tail is None else FinalHeader(target.header, (*path, tail[0]), certificate)

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 
 from consensus.beacon.participant import Beacon, RollWaiting
 from consensus.crypto.signing import KeyId
-from consensus.encoding import decode_as
 from consensus.evidence import OffenceKind, epoch_of, is_evidence
 from consensus.light_client import FinalHeader
 from consensus.protocol.effects import (
@@ -22,7 +21,7 @@ from consensus.protocol.effects import (
     Recovered,
     Send,
 )
-from consensus.protocol.messages import BlockHash, FrameType, Header, Message, SystemItems, frame
+from consensus.protocol.messages import BlockHash, FrameType, Message, SystemItems, frame
 from consensus.protocol.timing import earliest
 from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.chain import LoadBlock
@@ -197,17 +196,12 @@ class Epoch:
         """
         proof = self.engine.sealed
         assert proof is not None, "the engine must be sealed once the seal is final"
-        headers: list[bytes] = []
-        block_hash: bytes = proof.digest
-        while True:
+        headers = []
+        for block_hash in dict.fromkeys((seal, proof.digest)):
             block = self.engine.bytes_of(block_hash)
-            assert block is not None, "the seal and its tail blocks must be available"
+            assert block is not None, "the seal and the finalized tail block must be available"
             headers.append(block[0])
-            if block_hash == seal:
-                break
-            block_hash = decode_as(block[0], Header).parent_hash
-        first, *path = reversed(headers)
-        return FinalHeader(first, tuple(path), proof.data)
+        return FinalHeader(headers[0], tuple(headers[1:]), proof.data)
 
     # Input methods. Each only records its input; the caller then calls `advance`.
 
@@ -251,10 +245,10 @@ class Epoch:
         if (index := self._index.get(peer)) is not None:
             self.engine.peer_down(index)
 
-    def request_status(self, peer: int, now: Now) -> None:
+    def send_status(self, peer: int, now: Now) -> None:
         """Send a peer this node's status, so that it answers with what this node lacks."""
         if (index := self._index.get(peer)) is not None:
-            self.engine.request_status(index, now)
+            self.engine.send_status(index, now)
 
     def receive(self, peer: int, frame_type: FrameType, message: Message, now: Now) -> None:
         """Pass a decoded message to the engine or the beacon.

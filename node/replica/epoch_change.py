@@ -9,11 +9,10 @@ from typing import Annotated
 
 import msgspec
 
-from consensus.crypto.merkle import EMPTY_ROOT, MerkleTree, root_from_proof, verify_proof
+from consensus.crypto.merkle import MerkleTree, root_from_proof, verify_proof
 from consensus.crypto.signing import Verify
 from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode
 from consensus.light_client import (
-    PATH_MAX as HEADERS_MAX,
     FinalHeader,
     TrustedEpoch,
     check_final,
@@ -71,14 +70,22 @@ class MemberLeaves(Record, frozen=True):
 
 
 class Tail(Record, frozen=True):
-    """The header fields of a tail block that cannot be derived from the preceding block.
+    """The header fields of a tail block that cannot be derived from the seal.
 
     A tail block is an empty block that follows the last block of an epoch to make it final.
     """
 
     view: Uint
+    height: Uint
     time_ms: Uint
+    parent_view: Uint
+    parent_hash: Bytes32
     body_hash: Bytes32
+
+    @classmethod
+    def of(cls, header: Header) -> "Tail":
+        """Take the fields from the header of a tail block."""
+        return cls(*(getattr(header, field) for field in cls.__struct_fields__))
 
 
 class EpochChange(Record, frozen=True):
@@ -87,8 +94,8 @@ class EpochChange(Record, frozen=True):
     The proof omits everything that a verifier can derive. It contains the seal's header without the
     chain id, epoch, leader and receipts root. The receipts root is computed from the next
     validators' keys, which are its last leaf, and their Merkle path. The proof also contains the
-    tail blocks up to the finalized one, and the finalization's signatures. Any altered byte yields
-    a header that the validators did not sign.
+    finalization's signatures, and the tail block that they are for, unless they are for the seal.
+    Any altered byte yields a header that the validators did not sign.
     """
 
     view: Uint
@@ -101,7 +108,7 @@ class EpochChange(Record, frozen=True):
     validator_keys: tuple[Bytes32, ...]
     receipt_count: Uint
     path: Path
-    tails: Annotated[tuple[Tail, ...], msgspec.Meta(max_length=HEADERS_MAX)]
+    tail: Annotated[tuple[Tail, ...], msgspec.Meta(max_length=1)]
     signers: Bitmap
     signatures: tuple[Signature, ...]
 
@@ -132,18 +139,13 @@ class EpochChange(Record, frozen=True):
             receipts_root=root,
         )
         headers = [encode(header)]
-        for tail in self.tails:
+        for tail in self.tail:
             header = msgspec.structs.replace(
                 header,
-                view=tail.view,
-                height=header.height + 1,
-                time_ms=tail.time_ms,
-                parent_view=header.view,
-                parent_hash=block_hash(headers[-1]),
+                **msgspec.structs.asdict(tail),
                 proposer=trusted.validators.leader(tail.view),
                 flags=BlockFlag.TAIL,
-                body_hash=tail.body_hash,
-                receipts_root=EMPTY_ROOT,
+                receipts_root=block_hash(headers[0]),
             )
             headers.append(encode(header))
         certificate = Certificate(
@@ -192,7 +194,7 @@ def build_epoch_change(result: BlockResult, seal: FinalHeader) -> EpochChange:
         validator_keys=result.voters,
         receipt_count=len(leaves),
         path=MerkleTree(leaves).proof(len(leaves) - 1),
-        tails=tuple(Tail(tail.view, tail.time_ms, tail.body_hash) for tail in tails),
+        tail=tuple(Tail.of(tail) for tail in tails),
         signers=certificate.signers,
         signatures=certificate.signatures,
     )

@@ -118,7 +118,7 @@ class Execution:
         """Choose the contents of a new block and execute them on the parent's state."""
         parent_state = self._states[parent]
         if parent_state.is_sealed:
-            state = tail_state(parent_state, view, time_ms)
+            state = tail_state(parent_state, parent, view, time_ms)
             self._built = (parent, state)
             return BuiltBlock((), (), state.root, state.receipts_root, BlockFlag.TAIL)
         transition = _Transition(self, parent, parent_state, view, time_ms)
@@ -155,7 +155,7 @@ class Execution:
         if parent_state.is_sealed:
             if body.system or body.actions:
                 return "a block after the seal of an epoch must be empty"
-            state = tail_state(parent_state, header.view, header.time_ms)
+            state = tail_state(parent_state, parent, header.view, header.time_ms)
         else:
             transition = _Transition(self, parent, parent_state, header.view, header.time_ms)
             if error := self._apply_body(transition, parent_state, body):

@@ -191,7 +191,8 @@ class Replica:
         """The height of the newest snapshot, from which a restart executes the blocks again."""
         self.linked: dict[int, None] = {}
         """The slots of the peers to which this node has a link, oldest link first."""
-        self._next_catch_up_ms: dict[int, int] = {}
+        # For each peer in another epoch: the lower of the two epochs, and when to answer it again.
+        self._next_catch_up_ms: dict[int, tuple[int, int]] = {}
         self._records: list[LogRecord] = []
         self._deferred: list[LogRecord] = []
         self._flush_ms: int | None = None
@@ -234,6 +235,7 @@ class Replica:
     def peer_up(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
         """Handle a newly connected peer by sending it the messages that it may have missed."""
         self.linked[peer] = self._transfer.peers[peer] = None
+        self._next_catch_up_ms.pop(peer, None)
         self._epoch.peer_up(peer, now)
         self._effects += self._relay.send_pending(peer, self._tip)
         return self._step(now)
@@ -441,13 +443,16 @@ class Replica:
         """Help this node and a peer in a different epoch to catch up with each other.
 
         A peer that is behind receives the certificate that ended its epoch. A peer that is ahead
-        receives this node's status.
+        receives this node's status. Either is repeated at most once per message delay, unless the
+        node that is behind has advanced by an epoch.
         """
-        if now.mono_ms < self._next_catch_up_ms.get(peer, 0):
+        lower_epoch = min(epoch, self._epoch.number)
+        answered_epoch, next_ms = self._next_catch_up_ms.get(peer, (0, 0))
+        if now.mono_ms < next_ms and lower_epoch <= answered_epoch:
             return
-        self._next_catch_up_ms[peer] = now.mono_ms + self.engine.delta_ms
+        self._next_catch_up_ms[peer] = lower_epoch, now.mono_ms + self.engine.delta_ms
         if epoch > self._epoch.number:
-            self._epoch.request_status(peer, now)
+            self._epoch.send_status(peer, now)
         elif (seal := self._seals.get(epoch)) is not None:
             self._effects.append(Send(peer, frame(FrameType.CERTIFICATE, seal)))
 

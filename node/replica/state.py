@@ -27,7 +27,7 @@ from consensus.encoding import (
     encode_cached,
     encode_uint,
 )
-from consensus.protocol.messages import BlockFlag
+from consensus.protocol.messages import BlockFlag, BlockHash
 from node.game.params import GameParams
 from node.game.receipts import BlockResult, Receipt
 from node.game.snapshot import GameLeaves
@@ -215,18 +215,18 @@ def open_epoch(state: ChainState, seal: Digest) -> ChainState:
     return replace(state, position=position)
 
 
-def tail_state(sealed: ChainState, view: int, time_ms: int) -> ChainState:
+def tail_state(sealed: ChainState, parent: BlockHash, view: int, time_ms: int) -> ChainState:
     """Return the state after an empty block that follows the last block of an epoch.
 
-    Such a block keeps the contents and the root of `sealed`, the state at the end of the epoch.
+    Such a block keeps the contents and the root of `sealed`, the state after its `parent`. It has
+    the seal's hash as its receipts root, so that its header alone proves which seal it finalizes.
     """
+    seal = parent if sealed.position.flags == BlockFlag.SEAL else sealed.receipts_root
     position = BlockPosition(
         sealed.height + 1, view, time_ms, BlockFlag.TAIL, sealed.position.leader_seed
     )
     result = BlockResult(position.height, time_ms, (), (), ())
-    return replace(
-        sealed, position=position, result=result, receipts_root=receipts_root(result), rolls=()
-    )
+    return replace(sealed, position=position, result=result, receipts_root=seal, rolls=())
 
 
 class StateRoots(Record, frozen=True):

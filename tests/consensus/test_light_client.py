@@ -67,7 +67,7 @@ def make_proof_with_signatures(*order: int) -> FinalHeader:
 
 
 SEAL = FIRST.with_header(flags=BlockFlag.SEAL)
-TAIL = SECOND.with_header(flags=BlockFlag.TAIL, parent_hash=SEAL.hash)
+TAIL = SECOND.with_header(flags=BlockFlag.TAIL, parent_hash=SEAL.hash, receipts_root=SEAL.hash)
 INVALID_PROOFS: dict[str, tuple[Callable[[], FinalHeader], str]] = {
     "malformed header": (lambda: FinalHeader(b"\x80", (), b""), "malformed header"),
     "another table": (
@@ -97,6 +97,14 @@ INVALID_PROOFS: dict[str, tuple[Callable[[], FinalHeader], str]] = {
     ),
     "ordinary block after a seal": (
         lambda: make_proof(SEAL, SECOND.with_header(parent_hash=SEAL.hash)),
+        "follows the seal of its epoch",
+    ),
+    "tail block of another seal": (
+        lambda: make_proof(SEAL, TAIL.with_header(receipts_root=FIRST.hash)),
+        "follows the seal of its epoch",
+    ),
+    "ordinary block that names the seal": (
+        lambda: make_proof(SEAL, TAIL.with_header(flags=BlockFlag.PLAIN)),
         "follows the seal of its epoch",
     ),
     "tail block": (lambda: make_proof(TAIL), "block 2 is a tail"),

@@ -112,17 +112,19 @@ def test_single_block_is_finalized_after_500_nullified_views() -> None:
     assert table.network.counts.blocks == 1
 
 
-def test_view_timeout_backoff_resets_after_block_is_finalized() -> None:
+def test_view_timeout_backoff_resets_after_blocks_of_two_leaders_are_finalized() -> None:
     table = CounterCluster(4, seed=4)
     table.network.should_drop = lambda _from, _to, data: data[0] == FrameType.PROPOSAL
     table.increment(b"x", at=0)
     table.network.run(30_000)
     table.network.should_drop = None
     table.settle()
+    table.increment(b"y")
+    table.settle()
     table.network.crash(table.validators.leader(table.nodes[0].engine.view))
     start_ms = table.network.now_ms
-    table.increment(b"y")
-    while min(table.totals()) < 2:
+    table.increment(b"z")
+    while min(table.totals()) < 3:
         table.network.run(table.network.now_ms + 10)
     assert table.network.now_ms - start_ms < 500
 

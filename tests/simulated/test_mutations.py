@@ -64,6 +64,7 @@ def skipped_views_not_checked(patch: Patch) -> None:
         return block_digest == NO_DIGEST or proves(self, data, kinds, view, block_digest)
 
     patch.setattr(Views, "_proves", accept_any_skip)
+    patch.setattr(Views, "is_nullified", lambda *_args: True)
 
 
 def votes_lost_on_restart(patch: Patch) -> None:
@@ -93,7 +94,7 @@ def ancestry_from_local_certificates_only(patch: Patch) -> None:
         return try_notarize(self)
 
     patch.setattr(Engine, "_try_notarize", notarize_from_local_certificates)
-    patch.setattr(Dissemination, "_request_certificate", lambda *_args: None)
+    patch.setattr(Dissemination, "_request_certificates", lambda *_args: None)
 
 
 def idle_with_unfinalized_tip(patch: Patch) -> None:

@@ -220,7 +220,7 @@ class ExampleTable:
             validator_keys=tuple(digest("golden", bytes((21 + i,))) for i in range(4)),
             receipt_count=2,
             path=(digest("golden", bytes((25,))),),
-            tails=(Tail(header.view + 1, header.time_ms + 7, tail),),
+            tail=(Tail(VIEW + 1, header.height + 1, header.time_ms + 7, VIEW, self.block, tail),),
             signers=certificate.signers,
             signatures=certificate.signatures,
         )

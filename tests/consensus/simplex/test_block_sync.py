@@ -7,7 +7,8 @@ import pytest
 from consensus.encoding import encode
 from consensus.protocol.messages import Blocks, Certificate, FrameType, GetBlocks, VoteKind
 from consensus.protocol.validators import ValidatorIndex
-from consensus.simplex.block_sync import BLOCKS_BYTES_MAX, OPEN_HASHES_MAX, Fetcher, serve_blocks
+from consensus.simplex import block_sync
+from consensus.simplex.block_sync import BLOCKS_BYTES_MAX, Fetcher, serve_blocks
 from consensus.simplex.chain import (
     FINAL_BLOCKS_MAX,
     OPEN_BLOCKS_MAX,
@@ -60,7 +61,8 @@ class FetchHarness:
         """Start to fetch the last of `blocks`. The fetching node has the first `have` blocks."""
         self.blocks = blocks
         self.chain = make_final_chain(blocks[:have])
-        self.fetcher = Fetcher(self.chain, Peers(4, 4, ValidatorIndex(0)))
+        self.peers = Peers(4, 4, ValidatorIndex(0))
+        self.fetcher = Fetcher(self.chain, self.peers)
         self.source = make_final_chain(blocks)
         self.now_ms = 1_000
         self.set_target(blocks[-1], final=final)
@@ -260,20 +262,79 @@ def test_fetch_reports_conflict_for_finalized_fork_of_the_final_chain() -> None:
     assert sync.chain.final.height == 3
 
 
-def test_fetch_of_distant_notarized_block_is_abandoned_until_a_block_is_finalized() -> None:
-    blocks = make_blocks(OPEN_HASHES_MAX + 20)
-    sync = FetchHarness(blocks, final=False)
-    while sync.fetcher.deadline_ms is not None:
-        sync.step()
-    sync.set_target(blocks[-1], final=False)
+def test_long_chain_of_notarized_blocks_is_fetched_completely() -> None:
+    assert FetchHarness(make_blocks(200), final=False).finish() == list(range(1, 201))
+
+
+def test_fetch_of_notarized_fork_is_abandoned_until_a_block_is_finalized() -> None:
+    harness = EngineHarness()
+    blocks = harness.make_chain(3)
+    fork = harness.make_block(5, blocks[0], (b"fork",))
+    sync = FetchHarness(blocks, have=3)
+    sync.source = make_final_chain([blocks[0], fork])
+    sync.set_target(None)
+    sync.set_target(fork, final=False)
+    assert sync.finish() == []
+    sync.set_target(fork, final=False)
     assert sync.fetcher.deadline_ms is None
     sync.fetcher.on_finalized()
-    sync.set_target(blocks[-1], final=False)
+    sync.set_target(fork, final=False)
     assert sync.fetcher.deadline_ms == 0
+
+
+def test_gap_with_more_hashes_than_the_limit_is_fetched_oldest_part_first(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(block_sync, "HASHES_MAX", 20)
+    sync = FetchHarness(make_blocks(50))
+    heights = []
+    for _ in range(3):
+        sync.set_target(sync.blocks[-1])
+        heights.append(sync.finish())
+    assert heights == [[*range(1, 21)], [*range(21, 41)], [*range(41, 51)]]
+
+
+def test_peer_that_was_not_asked_cannot_postpone_the_timeout_with_single_blocks() -> None:
+    sync = FetchHarness(make_blocks(40))
+    silent_peer, request = sync.next_request()
+    deadline_ms = sync.fetcher.deadline_ms
+    one_block = sync.respond(GetBlocks(request.hash, 1, 0))
+    assert sync.fetcher.on_response(ValidatorIndex(1), one_block) == ""
+    assert sync.fetcher.deadline_ms == deadline_ms
+    assert sync.next_request()[0] != silent_peer
+
+
+def test_padding_does_not_make_an_incomplete_response_count_as_complete() -> None:
+    sync = FetchHarness(make_blocks(40))
+    peer, request = sync.next_request()
+    first = sync.respond(request).blocks[0]
+    padded = Blocks(request.hash, (first, (b"padding", bytes(BLOCKS_BYTES_MAX))), ())
+    assert sync.fetcher.on_response(ValidatorIndex(peer), padded) == ""
+    assert sync.next_request()[0] != peer
+
+
+def test_peer_that_answers_every_request_is_replaced_at_the_end_of_its_turn(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(block_sync, "REQUESTS_PER_TURN_MAX", 2)
+    sync = FetchHarness(make_blocks(64))
+    peers = []
     while sync.fetcher.deadline_ms is not None:
-        sync.step()
-    sync.set_target(blocks[-1], final=True)
-    assert sync.fetcher.deadline_ms == 0
+        peer, request = sync.next_request()
+        peers.append(peer)
+        sync.fetcher.on_response(ValidatorIndex(peer), sync.respond(request))
+        sync.consume_blocks()
+    assert peers == [2, 2, 3, 3, 1, 1]
+
+
+def test_fetch_asks_a_linked_peer_at_once_when_the_link_of_the_asked_peer_closes() -> None:
+    sync = FetchHarness(make_blocks(3))
+    assert sync.next_request()[0] == 2
+    for peer in map(ValidatorIndex, (3, 2)):
+        assert sync.fetcher.next_request(sync.now_ms, DELTA_MS) is None
+        sync.peers[peer].is_linked = False
+        sync.fetcher.on_link_changed(peer)
+    assert (sync.next_request()[0], sync.now_ms) == (1, 1_000)
 
 
 def test_block_response_stays_within_size_limit() -> None:

@@ -780,9 +780,7 @@ def test_fetched_finalized_chain_that_conflicts_with_final_block_halts_the_node(
     harness.advance()
     for block in (child, rival):
         if requests := harness.sent_frames(FrameType.GET_BLOCKS):
-            request = decode_as(requests[0][1], GetBlocks)
-            pair = (block.header_bytes, block.body_bytes)
-            harness.receive(harness.others[0], FrameType.BLOCKS, Blocks(request.hash, (pair,), ()))
+            harness.receive_block(block, sender=requests[0][0])
             harness.advance()
     assert "final" in harness.engine.halted
 

@@ -814,12 +814,10 @@ def test_status_of_a_store_with_forged_blocks_fails_in_one_line(
 def test_forged_certificate_of_a_seal_is_inconclusive() -> None:
     zero = bytes(32)
     seal = Header(1, zero, 0, 1, 1, 1, 0, zero, 0, BlockFlag.SEAL, zero, zero, zero)
-    # This block is stored under its own parent hash. Reading it twice would raise `KeyError`.
-    blocks = {zero: (encode(with_fields(seal, height=2)), b"")}
     chain = StoredChain(
         newest=1,
         final={1: FinalBlock(b"seal", encode(seal), b"", b"")}.get,
-        block=blocks.pop,
+        block=lambda _hash: None,  # the finalized tail block is missing
         seals={0: encode(Certificate(3, 0, 1, zero, b"\x01", (bytes(64),)))},
     )
     assert finality_of(chain, 1) is None

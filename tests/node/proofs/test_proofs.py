@@ -228,7 +228,7 @@ def test_block_after_an_idle_period_proves_that_its_parent_is_final() -> None:
 @pytest.mark.simulation
 def test_validator_set_change_adds_at_most_500_bytes_to_a_proof(bundle: bytes) -> None:
     steps = decode_bundle(bundle).epochs
-    assert [len(decode_as(step, EpochChange).tails) for step in steps] == [0, 0]
+    assert [len(decode_as(step, EpochChange).tail) for step in steps] == [0, 0]
     assert all(len(step) <= 500 for step in steps)
 
 

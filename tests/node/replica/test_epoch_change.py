@@ -5,13 +5,12 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
-from consensus.crypto.merkle import EMPTY_ROOT
 from consensus.crypto.signing import verify
 from consensus.encoding import encode
 from consensus.light_client import FinalHeader, TrustedEpoch, trust_genesis
 from consensus.protocol.messages import BlockFlag
 from node.game.receipts import DONE, BlockResult
-from node.replica.epoch_change import EpochChange, build_epoch_change, verify_epoch_change
+from node.replica.epoch_change import EpochChange, Tail, build_epoch_change, verify_epoch_change
 from node.replica.state import receipts_root
 from tests.consensus.simplex.harness import CHAIN_ID, FINALIZE, EngineHarness
 
@@ -50,11 +49,11 @@ def make_epoch_change(
             parent_hash=blocks[-1].hash,
             proposer=LEADER(view),
             state_root=seal_block.header.state_root,
-            receipts_root=EMPTY_ROOT,
+            receipts_root=seal_block.hash,
         )
         blocks.append(tail)
     certificate = HARNESS.make_certificate(FINALIZE, blocks[-1].header.view, blocks[-1].hash)
-    path = tuple(tail.header_bytes for tail in blocks[1:])
+    path = tuple(tail.header_bytes for tail in blocks[1:][-1:])
     seal = FinalHeader(seal_block.header_bytes, path, encode(certificate))
     return build_epoch_change(result, seal), seal
 
@@ -84,7 +83,7 @@ ALTERED_FIELDS: dict[str, Callable[[], object]] = {
     "validator_keys": lambda: KEYS,
     "receipt_count": lambda: PROOF.receipt_count + 1,
     "path": lambda: (bytes(32), *PROOF.path[1:]),
-    "tails": lambda: PROOF.tails[:-1],
+    "tail": lambda: (),
     "signers": lambda: bytes([PROOF.signers[0] ^ 0b1111]),
     "signatures": lambda: PROOF.signatures[::-1],
 }
@@ -100,16 +99,16 @@ def test_epoch_change_proof_with_any_field_altered_is_rejected() -> None:
         assert verified.startswith("invalid seal of epoch 0: "), (field, verified)
 
 
-@pytest.mark.parametrize("field", ["view", "time_ms", "body_hash"])
+@pytest.mark.parametrize("field", Tail.__struct_fields__)
 def test_epoch_change_proof_with_an_altered_block_after_the_epoch_end_is_rejected(
     field: str,
 ) -> None:
-    first, last = PROOF.tails
-    value = getattr(first, field)
+    (tail,) = PROOF.tail
+    value = getattr(tail, field)
     altered = bytes(32) if isinstance(value, bytes) else value + 1
-    tails = (msgspec.structs.replace(first, **{field: altered}), last)
+    tail = msgspec.structs.replace(tail, **{field: altered})
     verified = verify_epoch_change(
-        trusted_genesis(), msgspec.structs.replace(PROOF, tails=tails), verify
+        trusted_genesis(), msgspec.structs.replace(PROOF, tail=(tail,)), verify
     )
     assert isinstance(verified, str)
     assert "is not signed by" in verified or "in view" in verified

@@ -12,7 +12,8 @@ from consensus.beacon.block_items import recompute_seed
 from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import decode_as, encode
 from consensus.light_client import FinalHeader
-from consensus.protocol.messages import BlockFlag, Certificate, VoteKind
+from consensus.protocol.messages import BlockFlag, Certificate, Header, VoteKind
+from netsim.byzantine.consensus_attacks import read_vote
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.proofs.replay import ReplayedBlock, StoredChain, chain_of_records, finality_of, replay
 from node.replica.epoch_change import Leaf, build_epoch_change
@@ -48,11 +49,32 @@ VERIFY_JS = """async ([descriptor, steps, blocks, forgedSteps]) => {
 }"""
 
 
-@pytest.fixture(scope="module")
-def cluster() -> CrapsCluster:
-    """A four-node table after one roll, an epoch change to three validators, and more play."""
+def finalize_seal_by_tail(table: CrapsCluster, tails: int) -> None:
+    """Drop the finalize votes for the first seal and for all but the last of `tails` blocks."""
+    flags: dict[bytes, int] = {}
+
+    def should_drop(sender: int, _receiver: int, data: bytes) -> bool:
+        vote = read_vote(data)
+        if vote is None or vote.kind != VoteKind.FINALIZE or vote.epoch:
+            return False
+        block = table.replicas[sender].engine.bytes_of(vote.digest)
+        assert block is not None
+        if flag := decode_as(block[0], Header).flags:
+            flags[vote.digest] = flag
+        return vote.digest in list(flags)[:tails]
+
+    table.network.should_drop = should_drop
+
+
+@pytest.fixture(scope="module", params=[0, 3], ids=["seal", "tail blocks"])
+def cluster(request: pytest.FixtureRequest) -> CrapsCluster:
+    """A four-node table after one roll, an epoch change to three validators, and more play.
+
+    The parameter is the number of tail blocks that it takes to finalize the seal.
+    """
     table = CrapsCluster(4, seed=1, signatures="ed25519", with_descriptor=True)
     table.play(1, limit_ms=300_000)
+    finalize_seal_by_tail(table, request.param)
     table.submit_and_wait(2, SetVote(0))
     table.network.run(table.network.now_ms + EPOCH_MS_MIN + 5_000)
     table.play(2, limit_ms=300_000)
@@ -143,6 +165,8 @@ def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
     seal = next(block for block in blocks if block.header.flags == BlockFlag.SEAL)
     final = finality_of(chain, seal.header.height)
     assert final is not None
+    finalized = decode_as((final.header, *final.path)[-1], Header)
+    assert finalized.height - seal.header.height in {0, 3}
     step = encode(build_epoch_change(seal.state.result, final))
 
     with_rolls = [block for block in blocks if block.state.result.rolls]

@@ -12,7 +12,6 @@ const VOTE = 1;
 const FINALIZE = 3;
 const [SEAL, TAIL] = [1, 2];
 const PROTOCOL = new TextEncoder().encode("bitcraps/1");
-const EMPTY_ROOT = digest("merkle/root", uint64Bytes(0));
 
 const bytesEqual = (a, b) => toHex(a) === toHex(b);
 const keyId = (key) => sha256(key).slice(0, 8);
@@ -51,36 +50,33 @@ export function genesisValidators(descriptor) {
 
 /** Verify an `epoch-step`, the proof of an epoch's last block, and return the next validators. */
 export function nextValidators(validators, step) {
-  const [view, height, time, parentView, parent, body, state, keys, count, path, tails, ...votes] =
-    decode(step);
+  const fields = decode(step);
+  const [state, keys, count, path, [tail], ...votes] = fields.slice(6);
   const leaderOrder = validators.keys
     .map((key, index) => [toHex(digest("leader", [...validators.seed, ...keyId(key)])), index])
     .sort(([a], [b]) => (a < b ? -1 : 1));
-  /** @type {(height: number, parent: any[], block: any[], ...rest: any[]) => Uint8Array} */
-  const blockHash = (blockHeight, parentRef, [blockView, blockTime, blockBody], flag, receipts) =>
+  /** @type {(block: any[], flag: number, receipts: Uint8Array) => Uint8Array} */
+  const blockHash = ([view, height, time, parentView, parent, body], flag, receipts) =>
     digest(
       "block",
       encode([
         1,
         validators.table,
         validators.epoch,
-        blockView,
-        blockHeight,
-        blockTime,
-        ...parentRef,
-        leaderOrder[blockView % leaderOrder.length][1],
+        view,
+        height,
+        time,
+        parentView,
+        parent,
+        leaderOrder[view % leaderOrder.length][1],
         flag,
-        blockBody,
+        body,
         state,
         receipts,
       ]),
     );
-  const receipts = merkleRoot([count, count - 1, encode(keys), path]);
-  const seal = blockHash(height, [parentView, parent], [view, time, body], SEAL, receipts);
-  let last = [view, seal];
-  tails.forEach((tail, i) => {
-    last = [tail[0], blockHash(height + 1 + i, last, tail, TAIL, EMPTY_ROOT)];
-  });
+  const seal = blockHash(fields, SEAL, merkleRoot([count, count - 1, encode(keys), path]));
+  const last = tail ? [tail[0], blockHash(tail, TAIL, seal)] : [fields[0], seal];
   verifyCertificate(validators, [...votes, FINALIZE, validators.epoch, ...last], ...last);
   return { table: validators.table, epoch: validators.epoch + 1, keys, seed: seal };
 }
@@ -119,7 +115,10 @@ function verifyCertificate(validators, certificate, view, hash) {
 function verifyFinality(validators, [first, path, certificate]) {
   let hash = digest("block", first);
   for (const data of path) {
-    ensure(bytesEqual(decode(data)[7], hash), "header does not extend the previous block");
+    // A tail block has the hash of its seal in place of a receipts root.
+    const header = decode(data);
+    const ancestor = header[9] === TAIL ? header[12] : header[7];
+    ensure(bytesEqual(ancestor, hash), "header does not extend the previous block");
     hash = digest("block", data);
   }
   const [kind, epoch, view, votedHash, signers, signatures] = decode(certificate);

@@ -1,0 +1,78 @@
+"""Slows down the views while they do not lead to final blocks (PROTOCOL 8).
+
+Timeouts grow so that the honest validators eventually wait long enough for each other. Pauses
+limit how quickly a Byzantine validator can make a node accumulate views and blocks that are not
+final.
+"""
+
+from consensus.protocol.messages import Header
+from consensus.protocol.timing import backed_off
+from consensus.simplex.views import Views
+
+OPEN_BLOCKS_UNPAUSED_MAX = 16
+"""Non-final blocks in a row above which each view starts with a pause. Usually there are two."""
+FIRST_PAUSE_MS = 100
+"""The pause grows from this by half with each further block. It does not depend on the delay
+estimate, so that all nodes pause equally long.
+"""
+OPEN_VIEWS_UNPAUSED_MAX, OPEN_VIEWS_PAUSE_MS = 256, 1_000
+"""Views since the final block above which each view pauses at least this long. At a table of two
+or three, one validator can nullify views as fast as the network allows.
+"""
+
+
+def pause_ms(open_blocks: int, open_views: int) -> int:
+    """Return for how long after entering a view a node neither proposes, notarizes nor nullifies.
+
+    Args:
+        open_blocks: The height of the highest notarized block minus that of the final block.
+        open_views: The current view minus the final view.
+    """
+    minimum_ms = OPEN_VIEWS_PAUSE_MS if open_views > OPEN_VIEWS_UNPAUSED_MAX else 0
+    if open_blocks <= OPEN_BLOCKS_UNPAUSED_MAX:
+        return minimum_ms
+    return max(minimum_ms, backed_off(FIRST_PAUSE_MS, open_blocks - OPEN_BLOCKS_UNPAUSED_MAX))
+
+
+class ViewBackoff:
+    """Counts the failed views by which the view timeouts are backed off.
+
+    A view has failed if it has no notarization, or if this node nullified it. One final block does
+    not show that the timeouts are long enough: Byzantine validators can vote quickly for their own
+    blocks and leave all others to a distant validator. The count therefore starts again only when
+    blocks of f + 1 leaders are final, of whom one is honest.
+    """
+
+    def __init__(self, views: Views, f: int) -> None:
+        """Count the failed views in `views`, for a validator set that tolerates `f` faults."""
+        self._views, self._f = views, f
+        self._ignored_view = 0  # failures up to this view do not count
+        self._failed_below_final = 0
+        self._final_leaders: dict[int, None] = {}
+
+    def steps(self) -> int:
+        """Return the number of backoff steps for the current view.
+
+        The first f failures below the final block do not count, because faulty leaders can cause
+        that many even if the timeouts are long enough.
+        """
+        start = max(self._views.final.view, self._ignored_view)
+        failed = self._views.view - 1 - start
+        for view_state in self._views.open:
+            failed -= view_state.view > start and view_state.nullify is None
+        return max(failed, 0) + max(self._failed_below_final - self._f, 0)
+
+    def on_final(self, header: Header) -> None:
+        """Count the views that failed between the next final block and its parent."""
+        self._final_leaders[header.proposer] = None
+        if len(self._final_leaders) > self._f:
+            self._failed_below_final, self._final_leaders = 0, {}
+        elif header.view > self._ignored_view:
+            view_state = self._views.get(header.view)
+            is_nullified = view_state is not None and view_state.nullify is not None
+            skipped = header.view - 1 - max(header.parent_view, self._ignored_view)
+            self._failed_below_final += skipped + is_nullified
+
+    def reset(self) -> None:
+        """Forget all failures before the current view, because their cause has ended."""
+        self._ignored_view, self._failed_below_final = self._views.view - 1, 0
