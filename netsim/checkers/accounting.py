@@ -763,12 +763,6 @@ class AccountingChecker:
         return sum(session.closed_at == height for session in self._sessions.values())
 
 
-def closing_block_of(reveal: bytes) -> bytes:
-    """Return the hash of the block that closed betting on a REVEAL frame's roll."""
-    _, _, close_hash, *_ = _decode(parse_envelope(reveal[1:]).payload)
-    return bytes(close_hash)
-
-
 def _decode(data: bytes) -> Any:  # noqa: ANN401  (decodes without a schema)
     return encoding.decode(data)
 

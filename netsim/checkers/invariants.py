@@ -3,6 +3,10 @@
 The labels are those of the protocol's safety proof. I1 to I7 apply to each honest validator, across
 restarts. G1 to G8 apply to all honest nodes together. The checker is independent of the engine: it
 inspects only the nodes' effects, and verifies every signature of every certificate.
+
+The rules on which the machine-checked proof rests are in `specification.py`, and `Conformance`
+checks them. This module checks what the specification leaves out: signatures, heights, states and
+actions. It also checks G1, G2 and G4 directly, to detect a fork by more than f validators.
 """
 
 import functools
@@ -44,6 +48,7 @@ from consensus.protocol.messages import (
     FrameType,
     Header,
     Proposal,
+    RevealPaths,
     VoteKind,
     block_hash,
     parse_frame,
@@ -51,6 +56,8 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from consensus.protocol.validators import Validators
+from consensus.vss.reveal import RevealPayload
+from netsim.checkers.conformance import Conformance, StepError
 from node.replica.inbound import Parse
 
 
@@ -65,10 +72,9 @@ class InvariantViolationError(AssertionError):
 
 _ACTION, _CERTIFICATE, _DRAFT = map(int, (FrameType.ACTION, FrameType.CERTIFICATE, FrameType.DRAFT))
 _WITH_VOTE = frozenset(map(int, (FrameType.VOTE, FrameType.PROPOSAL)))
+_WITH_REVEAL = frozenset(map(int, (FrameType.REVEAL, FrameType.REVEAL_PATHS)))
 # Enum attribute access is slow.
 _NOTARIZE, _NULLIFY, _FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
-_CONFLICTING_KIND = {_NULLIFY: _FINALIZE, _FINALIZE: _NULLIFY}
-"""Maps a vote kind to the kind that a validator must not also cast in the same view."""
 EpochView: TypeAlias = tuple[int, int]
 """An (epoch, view) pair."""
 _Statement: TypeAlias = tuple[int, EpochView, bytes]
@@ -115,8 +121,8 @@ class Invariants:
             int, bytes
         ] = {}  # by host: its own action that it has sent but not yet stored
         self._root_of = root_of
-        # (host, (epoch, view), kind) -> block hash of the stored vote
-        self._stored_votes: dict[tuple[int, EpochView, int], bytes] = {}
+        self._conformance = Conformance(self.byzantine)
+        self._conformance.enter_epoch(0, self._hosts[0], quorum_of(validators.n))
         self._sent_votes: dict[tuple[int, EpochView, int], Envelope] = {}
         # ((epoch, view), kind) -> certified block hash
         self._certified: dict[tuple[EpochView, int], bytes] = {}
@@ -128,9 +134,7 @@ class Invariants:
         self._chain: list[tuple[bytes, Header]] = []  # the finalized chain, starting at height 1
         # for each finalized block, the parent (epoch, view) that its child must have
         self._child_parent_views: list[EpochView] = []
-        self._last_notarized = b""  # the last finalized block that passed the notarization check
         self._promotions: Counter[int] = Counter()  # times that each host became a validator
-        self._heights: dict[bytes, int] = {}
         self._actions: dict[bytes, int] = {}
         self._reported: Counter[int] = Counter()  # reported final height, by host
         self._stored: Counter[int] = Counter()  # stored final height, by host
@@ -144,6 +148,7 @@ class Invariants:
                 f"G4 nodes have different validator sets in epoch {epoch}"
             )
         self._hosts.setdefault(epoch, tuple(hosts))
+        self._conformance.enter_epoch(epoch, self._hosts[epoch], quorum_of(validators.n))
 
     def validator_count(self, epoch: int) -> int:
         """Return the number of validators in an epoch that a node has entered."""
@@ -170,10 +175,6 @@ class Invariants:
         """Return the hash of the finalized block at `height`."""
         return self._chain[height - 1][0]
 
-    def height_of(self, hash_: bytes) -> int | None:
-        """Return the height of a finalized block, or None for any other block."""
-        return self._heights.get(hash_)
-
     def set_reported_height(self, host: int, height: int) -> None:
         """Set the reported final height of a host whose effects are not being observed."""
         self._reported[host] = height
@@ -192,22 +193,8 @@ class Invariants:
 
         Votes that it has sent still count, also those that it sent only inside a certificate.
         """
-        surviving_votes = {
-            (record.epoch, record.view, record.kind)
-            for record in records
-            if isinstance(record, VoteLogged)
-        }
-        for data, holder in self._sole_holders.items():
-            certificate = decode_as(data, Certificate)
-            hosts = self._hosts[certificate.epoch]
-            mask = int.from_bytes(certificate.signers, "little")
-            if holder != host and host in hosts and mask >> hosts.index(host) & 1:
-                surviving_votes.add((certificate.epoch, certificate.view, certificate.kind))
-        for key in [
-            key for key in self._stored_votes if key[0] == host and key not in self._sent_votes
-        ]:
-            if (*key[1], key[2]) not in surviving_votes:
-                del self._stored_votes[key]
+        if host not in self.byzantine:
+            self._conformance.replace_disk(host, records)
         finals = (record.height for record in records if isinstance(record, FinalLogged))
         self._stored[host] = max(finals, default=0)
         self._final_views.pop(host, None)
@@ -222,6 +209,7 @@ class Invariants:
                 f"{self._stored[host]}"
             )
         self.check_state_root(host, height, root)
+        self._conformance.restart(host)
         self._unstored_action.pop(host, None)
         self._reported[host] = height
 
@@ -236,6 +224,12 @@ class Invariants:
         """Check one effect of a host. Raises `InvariantViolationError` on a violation."""
         if host in self.byzantine:
             return
+        try:
+            self._check_effect(host, effect)
+        except StepError as error:
+            raise InvariantViolationError(str(error)) from None
+
+    def _check_effect(self, host: int, effect: object) -> None:
         if isinstance(effect, Send):
             frame_type = effect.frame[0]
             if frame_type == _CERTIFICATE:
@@ -249,6 +243,8 @@ class Invariants:
                 vote = parse_envelope(message.vote) if isinstance(message, Proposal) else message
                 assert isinstance(vote, Envelope), "a VOTE or PROPOSAL frame contains a vote"
                 self._check_sent_vote(host, vote)
+            elif frame_type in _WITH_REVEAL:
+                self._check_sent_reveal(host, effect.frame)
             return
         if isinstance(effect, Persist):
             self._check_records(host, effect.records)
@@ -307,10 +303,7 @@ class Invariants:
             elif isinstance(record, CertificateLogged):
                 self._check_certificate("G1", host, "stored", record.certificate)
                 key = (host, (record.epoch, record.view), record.kind)
-                if self._stored_certificates.setdefault(key, record.digest) != record.digest:
-                    raise InvariantViolationError(
-                        f"G1 host {host} stored conflicting certificates for one view"
-                    )
+                self._stored_certificates[key] = record.digest
             elif isinstance(record, BlockLogged):
                 self._blocks[record.hash] = (record.header, record.body)
             elif isinstance(record, FinalLogged):
@@ -319,6 +312,7 @@ class Invariants:
                 self._seen_actions[record.envelope] = None
                 if self._unstored_action.get(host) == record.envelope:
                     del self._unstored_action[host]
+        self._conformance.store(host, records)
         if any(isinstance(record, VoteLogged) for record in records):
             self._check_stored_with_vote(host)
 
@@ -349,25 +343,15 @@ class Invariants:
     def _check_stored_vote(self, host: int, record: VoteLogged, group: Sequence[LogRecord]) -> None:
         """Check a stored vote. `group` holds all records that were written atomically with it."""
         epoch_view, kind = (record.epoch, record.view), VOTE_KINDS[record.kind]
-        if self._stored_votes.setdefault((host, epoch_view, kind), record.digest) != record.digest:
-            raise InvariantViolationError(
-                f"I1 host {host} cast two different {kind.name} votes in (epoch, view) {epoch_view}"
-            )
-        conflicting = _CONFLICTING_KIND.get(kind)
-        if conflicting is not None and (host, epoch_view, conflicting) in self._stored_votes:
-            raise InvariantViolationError(
-                f"I2 host {host} voted both to nullify and to finalize (epoch, view) {epoch_view}"
-            )
         if kind is _FINALIZE:
             notarized_hash = self._stored_certificates.get((host, epoch_view, _NOTARIZE))
-            if notarized_hash != record.digest and not (
-                # A notarization is not stored if a block finalized in the same write supersedes it.
-                any(isinstance(other, FinalLogged) and record.view <= other.view for other in group)
-                and self._is_notarized(epoch_view, record.digest)
+            # A notarization is not stored if a block finalized in the same write supersedes it.
+            if notarized_hash != record.digest and not any(
+                isinstance(other, FinalLogged) and record.view <= other.view for other in group
             ):
                 raise InvariantViolationError(
                     f"I3 host {host} voted to finalize (epoch, view) {epoch_view} without "
-                    "a notarization"
+                    "storing a notarization"
                 )
         if epoch_view <= self._final_views.get(host, (0, 0)):
             raise InvariantViolationError(
@@ -380,11 +364,8 @@ class Invariants:
         signer = self._validator_sets[vote.epoch].index_of_kid[envelope.kid]
         if self._hosts[vote.epoch][signer] != host:
             return
+        self._conformance.send((host,), vote)
         key = (host, (vote.epoch, vote.view), vote.kind)
-        if self._stored_votes.get(key) != vote.digest:
-            raise InvariantViolationError(
-                f"I6 host {host} sent its vote for view {vote.view} before storing it"
-            )
         if self._sent_votes.setdefault(key, envelope) != envelope:
             raise InvariantViolationError(
                 f"I6 host {host} resent its vote for view {vote.view} with different bytes"
@@ -394,35 +375,39 @@ class Invariants:
         """Check that a host stored its own votes before sending them in an early proposal (I6)."""
         body = decode_as(draft.body, Body)
         for data in filter(None, (body.parent_cert, *body.skips)):
-            certificate = decode_as(data, Certificate)
-            is_own = (
-                int.from_bytes(certificate.signers, "little")
-                >> self._hosts[certificate.epoch].index(host)
-                & 1
-            )
-            if (
-                is_own
-                and self._stored_votes.get(
-                    (host, (certificate.epoch, certificate.view), certificate.kind)
-                )
-                != certificate.digest
-            ):
-                raise InvariantViolationError(
-                    f"I6 host {host} sent a draft that contains its vote for view "
-                    f"{certificate.view} before storing the vote"
-                )
+            self._check_certificate("G1", host, "sent", data)
+
+    def _check_sent_reveal(self, host: int, data: bytes) -> None:
+        _, message = self._parse(data)
+        reveal = parse_envelope(message.reveal) if isinstance(message, RevealPaths) else message
+        assert isinstance(reveal, Envelope), "a REVEAL or REVEAL_PATHS frame contains a reveal"
+        self._conformance.reveal(host, decode_as(reveal.payload, RevealPayload).close_hash)
 
     def _check_certificate(self, rule: str, host: int, verb: str, data: bytes) -> _Statement:
-        """Verify a certificate, check it against all earlier ones, and return its statement.
+        """Check a certificate that a host has stored, sent or reported, and return its statement.
 
         `rule`, `host` and `verb` form the start of the violation message.
         """
-        if verb == "sent" or self._sole_holders.setdefault(data, host) != host:
-            self._sole_holders[data] = None
-        cached = self._verified_certificates.get(data)
-        if cached is not None:
-            return cached
-        prefix = f"{rule} host {host} {verb}"
+        statement = self._verified_certificates.get(data)
+        if statement is None:
+            statement = self._verify_certificate(f"{rule} host {host} {verb}", data)
+        # The votes in a certificate have left their signers, except that of its only holder.
+        is_new, holder = data not in self._sole_holders, self._sole_holders.setdefault(data, host)
+        is_shared = holder is not None and (verb == "sent" or holder != host)
+        if is_shared:
+            self._sole_holders[data] = holder = None
+        if is_new or is_shared:
+            certificate = decode_as(data, Certificate)
+            mask, hosts = (
+                int.from_bytes(certificate.signers, "little"),
+                self._hosts[certificate.epoch],
+            )
+            signers = [other for i, other in enumerate(hosts) if mask >> i & 1 and other != holder]
+            self._conformance.send(signers, certificate)
+        return statement
+
+    def _verify_certificate(self, prefix: str, data: bytes) -> _Statement:
+        """Verify a new certificate, check it against all earlier ones, and return its statement."""
         try:
             certificate = decode_as(data, Certificate)
         except DecodeError as error:
@@ -485,31 +470,18 @@ class Invariants:
             raise InvariantViolationError(f"G4 two different blocks are final at height {height}")
         self._final_views[host] = self._child_parent_views[height - 1]
         if record.certificate:
-            self._check_finalization(
-                host, record.certificate, self._chain[height - 1][1], record.hash
-            )
+            header = self._chain[height - 1][1]
+            self._check_finalization(host, "stored", record.certificate, header, record.hash)
 
-    def _check_finalization(self, host: int, data: bytes, header: Header, hash_: bytes) -> None:
-        """Check that a stored finalization matches its block, and that the block is notarized."""
-        epoch_view = (header.epoch, header.view)
-        if self._check_certificate("G3", host, "stored", data) != (_FINALIZE, epoch_view, hash_):
+    def _check_finalization(
+        self, host: int, verb: str, data: bytes, header: Header, hash_: bytes
+    ) -> None:
+        """Check that the finalization that a host has stored or reported matches its block."""
+        statement = _FINALIZE, (header.epoch, header.view), hash_
+        if self._check_certificate("G3", host, verb, data) != statement:
             raise InvariantViolationError(
-                f"G3 host {host} stored a final block with a certificate that does not finalize it"
+                f"G3 host {host} {verb} a final block with a certificate that does not finalize it"
             )
-        if hash_ != self._last_notarized:
-            if not self._is_notarized(epoch_view, hash_):
-                raise InvariantViolationError(
-                    f"G3 the block of (epoch, view) {epoch_view} is final but not notarized"
-                )
-            self._last_notarized = hash_
-
-    def _is_notarized(self, epoch_view: EpochView, hash_: bytes) -> bool:
-        """Return True if a block's stored honest votes plus all Byzantine hosts reach a quorum."""
-        hosts = self._hosts[epoch_view[0]]
-        notarizers = sum(
-            self._stored_votes.get((other, epoch_view, _NOTARIZE)) == hash_ for other in hosts
-        )
-        return notarizers + len(self.byzantine) >= quorum_of(len(hosts))
 
     def _check_reported_block(self, host: int, block: Committed) -> None:
         height = block.height
@@ -526,32 +498,8 @@ class Invariants:
                 f"G4 host {host} reported a different block at height {height} than other hosts"
             )
         if block.certificate:
-            self._check_reported_finalization(host, block)
-
-    def _check_reported_finalization(self, host: int, block: Committed) -> None:
-        """Check that a quorum has stored its finalize votes for a block that a host reports.
-
-        The reporting host itself does not have to have stored the block's finality yet.
-        """
-        epoch_view = block.header.epoch, block.header.view
-        if self._check_certificate("G3", host, "reported", block.certificate) != (
-            _FINALIZE,
-            epoch_view,
-            block.hash,
-        ):
-            raise InvariantViolationError(
-                f"G3 host {host} reported a block with a certificate that does not finalize it"
-            )
-        hosts = self._hosts[epoch_view[0]]
-        stored_votes = sum(
-            self._stored_votes.get((validator, epoch_view, _FINALIZE)) == block.hash
-            for validator in hosts
-        )
-        if stored_votes + len(self.byzantine) < quorum_of(len(hosts)):
-            raise InvariantViolationError(
-                f"G5 host {host} reported height {block.height}, but only {stored_votes} "
-                "honest hosts have stored their finalize vote"
-            )
+            self._check_finalization(host, "reported", block.certificate, block.header, block.hash)
+        self._conformance.report(host, block.hash)
 
     def _extend(self, height: int, hash_: bytes, view: int) -> None:
         """Check a newly finalized block against the chain so far, and append it."""
@@ -588,7 +536,6 @@ class Invariants:
         self._child_parent_views.append(
             (header.epoch + 1, 0) if is_seal else (header.epoch, header.view)
         )
-        self._heights[hash_] = height
         if self._root_of is not None and self._root_of(self.actions) != header.state_root:
             raise InvariantViolationError(
                 f"G6 the state root at height {height} differs from the reference model's"

@@ -11,6 +11,7 @@ RULES = {
     "I1": "An honest node casts at most one vote of each kind per view.",
     "I2": "An honest node never votes to finalize a view that it voted to nullify.",
     "I3": "An honest node votes to finalize only a block that it has seen notarized.",
+    "I4": "An honest node votes to notarize only a block that may extend its parent.",
     "I5": "An honest node votes only in views after its last finalized view.",
     "I6": "An honest node sends a vote only after storing it durably.",
     "I7": "An honest node stores its finalized blocks and own actions before its next vote.",

@@ -22,7 +22,7 @@ from consensus.protocol.messages import (
     VotePayload,
     parse_frame,
 )
-from netsim.checkers.accounting import AccountingChecker, closing_block_of
+from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.invariants import InvariantViolationError, quorum_of
 from netsim.checkers.memory_bounds import exceeded_bounds
 from netsim.cluster.craps_cluster import CrapsCluster
@@ -38,13 +38,13 @@ IN_FLIGHT_FRAMES_MAX = 200_000
 """Limit on one table's frames in flight. More means that the protocol caused a message storm."""
 FOLLOWERS_TIME_DIVISOR, BURST_MS = 4, 250
 """Non-validators share a quarter of a node's time, and can save it up for 250 ms (PROTOCOL 8)."""
-_INSPECTED_FRAMES = frozenset({FrameType.GET_BLOCKS, FrameType.GET_REVEAL, FrameType.REVEAL})
+_INSPECTED_FRAMES = frozenset({FrameType.GET_BLOCKS, FrameType.GET_REVEAL})
 """Frame types that are inspected for every sender. Others are inspected only for faulty hosts."""
 _BLOCKS = int(FrameType.BLOCKS)  # compared with every frame, and Enum attribute access is slow
 
 
 class EffectObserver:
-    """Checks the effects of one table's replicas against the ledger, timing and reveal rules.
+    """Checks the effects of one table's replicas against the ledger and the timing rules.
 
     Every check raises `InvariantViolationError` when it fails.
     """
@@ -158,8 +158,6 @@ class EffectObserver:
                 self._trace.count("blocks_fetched")
             case FrameType.GET_REVEAL:
                 self._trace.count("reveals_requested")
-            case FrameType.REVEAL if host not in self._faulty:
-                self._check_reveal(host, data)
             case _:
                 pass
 
@@ -246,11 +244,3 @@ class EffectObserver:
         if self._checks_cash_out:
             bought_in = [account.bought_in for account in state.game.accounts]
             self._ledger.compare_closing(host, cash_out(state.game).stacks, bought_in)
-
-    def _check_reveal(self, host: int, data: bytes) -> None:
-        invariants = self._cluster.invariants
-        close_height = invariants.height_of(closing_block_of(data))
-        if close_height is None or close_height > invariants.stored_height(host):
-            raise InvariantViolationError(
-                f"reveal: host {host} revealed shares before the close of betting was final"
-            )

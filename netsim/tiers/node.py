@@ -194,22 +194,25 @@ class NodeTierRun:
         for node in self._nodes:
             node.process.clock.offset_ms = scenario.clocks.offset.draw(clocks_rng) // US_PER_MS
             self._restore_speed(node)
+        leader_faults = [
+            (index, fault.behavior)
+            for fault in scenario.fault
+            if isinstance(fault, s.FaultyLeader) and (not fault.tables or table in fault.tables)
+            for index in s.listed_nodes(fault)
+        ]
+        self._faulty = {index for index, _ in leader_faults}
         self.invariants = Invariants(
             self.table.validators(),
             self.table.chain_id,
             replica_setup(self.table, self._keys[0]).verify,
+            # The other faulty leaders sign no vote that can become part of a certificate.
+            byzantine=[index for index, behavior in leader_faults if behavior == "equivocating"],
         )
         self._is_playing = True
         self._capture = FrameCapture(self.trace, n, self._now_ms) if trace_limit else None
         self._height = 0
         self._skews: list[VersionSkew] = []
         self._registry = registry or Registry()
-        self._faulty = {
-            index
-            for fault in scenario.fault
-            if isinstance(fault, s.FaultyLeader) and (not fault.tables or table in fault.tables)
-            for index in s.listed_nodes(fault)
-        }
         self._monitor = InvariantMonitor(
             self._registry.invariants, TableView(self._now_ms, self._nonfaulty_replicas)
         )

@@ -123,8 +123,8 @@ def no_amplification(patch: Patch) -> None:
         (quorum_of_2f_plus_1, scenarios.run_equivocating_leader, 6, 5, "G1|G4|two chains"),
         (fresh_votes_on_rebroadcast, scenarios.run_random_faults, 4, 10, "I1|I2|I6"),
         (votes_lost_on_restart, scenarios.run_random_faults, 4, 20, "I1|I2"),
-        (skipped_views_not_checked, scenarios.run_forking_leaders, 4, 20, "G1|G4|two chains"),
-        (skipped_views_not_checked, scenarios.run_forking_leaders, 7, 20, "G1|G4|two chains"),
+        (skipped_views_not_checked, scenarios.run_forking_leaders, 4, 20, "I4"),
+        (skipped_views_not_checked, scenarios.run_forking_leaders, 7, 20, "I4"),
         (ancestry_from_local_certificates_only, scenarios.run_split_certificates, 4, 3, "L "),
         (idle_with_unfinalized_tip, scenarios.run_split_finalization, 4, 3, "L "),
         # This mutation only slows the cluster down, so the scenario checks a time limit.

@@ -1,0 +1,212 @@
+"""The formal specification of consensus safety within one epoch (PROTOCOL 7.1).
+
+Each rule is written once, against a `State` that supplies the logical operators. The proof in
+`tests/proof` evaluates the rules to Z3 formulas. `conformance.py` evaluates them to booleans, for
+each step that a simulated replica takes.
+
+A *fact* is a vote, a block's finality or a reveal. An honest node holds facts in three places: in
+memory, on disk, and sent to others. A Byzantine validator has signed every possible vote. Timers,
+leaders and messages are left out: an honest node may take any enabled step at any time.
+
+Besides the steps in `STEPS`, a node can crash at any time. A crash replaces the facts in its memory
+with those on its disk.
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Protocol, TypeAlias
+
+# Each of these is a Z3 term in the proof, and a plain value in the simulator.
+Formula: TypeAlias = Any
+Node: TypeAlias = Any
+Block: TypeAlias = Any
+View: TypeAlias = Any
+Subject: TypeAlias = Any
+"""What a fact is about: a view for a nullify vote, and a block for all other kinds."""
+
+MEMORY, DISK, SENT = "memory", "disk", "sent"
+NOTARIZE, NULLIFY, FINALIZE = VOTES = "notarize", "nullify", "finalize"
+FINAL, REVEAL = "final", "reveal"
+
+
+class State(Protocol):
+    """The blocks and facts of one epoch, and the operators that make statements about them."""
+
+    @property
+    def root(self) -> Block:
+        """The block on which the epoch starts. It has view 0, and is its own parent."""
+
+    def view(self, block: Block, /) -> View:
+        """Return the view in which a block was proposed."""
+
+    def parent(self, block: Block, /) -> Block:
+        """Return a block's parent."""
+
+    def extends(self, block: Block, ancestor: Block, /) -> Formula:
+        """State that `block` is `ancestor` or a descendant of it."""
+
+    def is_seal(self, block: Block, /) -> Formula:
+        """State that a block is a seal (PROTOCOL 13.2)."""
+
+    def is_tail(self, block: Block, /) -> Formula:
+        """State that a block is a tail block (PROTOCOL 13.2)."""
+
+    def is_byzantine(self, node: Node, /) -> Formula:
+        """State that a node is Byzantine."""
+
+    def has(self, place: str, kind: str, node: Node, subject: Subject, /) -> Formula:
+        """State that a node holds a fact in `place`."""
+
+    def all_of(self, *formulas: Formula) -> Formula:
+        """Return the conjunction."""
+
+    def any_of(self, *formulas: Formula) -> Formula:
+        """Return the disjunction."""
+
+    def no(self, formula: Formula, /) -> Formula:
+        """Return the negation."""
+
+    def some_node(self, holds: Callable[[Node], Formula], /) -> Formula:
+        """State that `holds` is true of some node."""
+
+    def some_quorum(self, holds: Callable[[Node], Formula], /) -> Formula:
+        """State that `holds` is true of all validators in some quorum."""
+
+    def some_block(self, holds: Callable[[Block], Formula], /) -> Formula:
+        """State that `holds` is true of some block."""
+
+    def some_block_in(self, view: View, holds: Callable[[Block], Formula], /) -> Formula:
+        """State that `holds` is true of some block of `view`."""
+
+    def some_extension(self, block: Block, holds: Callable[[Block], Formula], /) -> Formula:
+        """State that `holds` is true of `block` or of some descendant of it."""
+
+    def all_certified_between(self, kind: str, low: View, high: View, /) -> Formula:
+        """State that `is_certified` is true of each view above `low` and below `high`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """A condition of a step.
+
+    Attributes:
+        rule: The name of the simulator's invariant that a node violates if the condition is false.
+        text: What the condition requires.
+        holds: Evaluates the condition for the node that takes the step, and the step's subject.
+    """
+
+    rule: str
+    text: str
+    holds: Callable[[State, Node, Subject], Formula]
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """A step of an honest node. If all conditions hold, it adds a fact of `kind` to `place`."""
+
+    place: str
+    kind: str
+    conditions: tuple[Condition, ...]
+
+
+def is_certified(s: State, kind: str, subject: Subject) -> Formula:
+    """State that a quorum has cast this vote, so that any node may hold its certificate."""
+    return s.some_quorum(
+        lambda n: s.any_of(
+            s.is_byzantine(n), s.has(DISK, kind, n, subject), s.has(SENT, kind, n, subject)
+        )
+    )
+
+
+def _has_certified_parent(s: State, _: Node, b: Block) -> Formula:
+    p = s.parent(b)
+    certified = s.any_of(p == s.root, is_certified(s, NOTARIZE, p), is_certified(s, FINALIZE, p))
+    return s.all_of(s.view(p) < s.view(b), certified)
+
+
+ONE_BLOCK_PER_VIEW = Condition(
+    "I1",
+    "it has voted to notarize no other block of the view",
+    lambda s, n, b: s.no(
+        s.some_block_in(s.view(b), lambda c: s.all_of(c != b, s.has(MEMORY, NOTARIZE, n, c)))
+    ),
+)
+NO_FINALIZE_VOTE = Condition(
+    "I2",
+    "it has not voted to finalize a block of the view",
+    lambda s, n, v: s.no(s.some_block_in(v, lambda b: s.has(MEMORY, FINALIZE, n, b))),
+)
+NO_NULLIFY_VOTE = Condition(
+    "I2",
+    "it has not voted to nullify the view",
+    lambda s, n, b: s.no(s.has(MEMORY, NULLIFY, n, s.view(b))),
+)
+IS_NOTARIZED = Condition(
+    "I3", "the block is notarized", lambda s, _, b: is_certified(s, NOTARIZE, b)
+)
+PARENT_IS_CERTIFIED = Condition(
+    "I4", "the parent is a certified block of an earlier view", _has_certified_parent
+)
+SKIPS_ARE_NULLIFIED = Condition(
+    "I4",
+    "every view between the parent and the block is nullified",
+    lambda s, _, b: s.all_certified_between(NULLIFY, s.view(s.parent(b)), s.view(b)),
+)
+TAILS_FOLLOW_SEAL = Condition(
+    "I4",
+    "the block is a tail block exactly if its parent is a seal or a tail block",
+    lambda s, _, b: s.is_tail(b) == s.any_of(s.is_seal(s.parent(b)), s.is_tail(s.parent(b))),
+)
+IS_FINAL = Condition(
+    "G5",
+    "a quorum has stored votes to finalize the block or a descendant",
+    lambda s, _, b: s.some_extension(b, lambda d: is_certified(s, FINALIZE, d)),
+)
+IS_VALID = (PARENT_IS_CERTIFIED, SKIPS_ARE_NULLIFIED, TAILS_FOLLOW_SEAL)
+"""The parts of a block's validity on which safety depends (R2 and PROTOCOL 13.2)."""
+
+
+def held_in(place: str, kind: str, rule: str = "I6") -> Condition:
+    """Return the condition that the node holds the step's fact of `kind` in `place`."""
+    text = f"its {place} holds the {'finality' if kind == FINAL else 'vote'}"
+    return Condition(rule, text, lambda s, n, subject: s.has(place, kind, n, subject))
+
+
+STEPS: Mapping[str, Step] = {
+    "sign notarize": Step(MEMORY, NOTARIZE, (ONE_BLOCK_PER_VIEW, *IS_VALID)),
+    "sign nullify": Step(MEMORY, NULLIFY, (NO_FINALIZE_VOTE,)),
+    "sign finalize": Step(MEMORY, FINALIZE, (IS_NOTARIZED, NO_NULLIFY_VOTE)),
+    "commit": Step(MEMORY, FINAL, (IS_FINAL,)),
+    **{f"store {kind}": Step(DISK, kind, (held_in(MEMORY, kind),)) for kind in (*VOTES, FINAL)},
+    **{f"send {kind}": Step(SENT, kind, (held_in(DISK, kind),)) for kind in VOTES},
+    # A node may report a block before it stores the finality, but not reveal (PROTOCOL 9.1).
+    "report": Step(SENT, FINAL, (held_in(MEMORY, FINAL, "G5"),)),
+    "reveal": Step(SENT, REVEAL, (held_in(DISK, FINAL, "reveal"),)),
+}
+
+
+def _no_conflict(s: State, conflict: Callable[[Block, Block], Formula]) -> Formula:
+    """State that no two blocks conflict that honest nodes have reported or revealed shares for."""
+
+    def is_used(b: Block) -> Formula:
+        return s.some_node(
+            lambda n: s.all_of(
+                s.no(s.is_byzantine(n)),
+                s.any_of(s.has(SENT, FINAL, n, b), s.has(SENT, REVEAL, n, b)),
+            )
+        )
+
+    def has_rival(a: Block) -> Formula:
+        return s.some_block(lambda b: s.all_of(is_used(a), is_used(b), conflict(a, b)))
+
+    return s.no(s.some_block(has_rival))
+
+
+def one_chain(s: State) -> Formula:
+    """Guarantee that the blocks that honest nodes report or reveal shares for lie on one chain."""
+    return _no_conflict(s, lambda a, b: s.no(s.any_of(s.extends(a, b), s.extends(b, a))))
+
+
+def one_seal(s: State) -> Formula:
+    """Guarantee that at most one of those blocks is a seal, so that an epoch has one successor."""
+    return _no_conflict(s, lambda a, b: s.all_of(a != b, s.is_seal(a), s.is_seal(b)))
