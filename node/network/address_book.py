@@ -168,6 +168,19 @@ class AddressBook:
                     self.save()
                 return
 
+    def mark_host_verified(self, identity: bytes, remote: str) -> None:
+        """Verify a member's address on the private host from which it has opened a link.
+
+        That host is not an uninvolved one. Without this, a node that never had to dial the member
+        would retry its address only every few minutes.
+        """
+        source, verified = parse_address(remote), self.verified_address_of(identity)
+        if source.is_public or (verified and parse_address(verified).host == source.host):
+            return
+        addresses = map(parse_address, self.addresses_of(identity))
+        if match := next((address for address in addresses if address.host == source.host), None):
+            self.mark_verified(identity, str(match))
+
     def guest_address_of(self, identity: bytes) -> str:
         """Return the address of a member's guest server, or "" if it has announced none."""
         entry = self._entries.get(identity)

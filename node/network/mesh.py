@@ -291,7 +291,7 @@ class Mesh:
 
     def _remove_peer(self, peer: PeerState) -> None:
         peer.is_removed = True
-        peer.address_added.set()
+        peer.should_dial.set()
         peer.relayed.set()
         if peer in self.other_peers:
             self.other_peers.remove(peer)
@@ -438,16 +438,17 @@ class Mesh:
                 peer.disconnect("it sent more than its work budget allows")
                 del self._backlog_since[index]
 
-    def redial_all(self) -> None:
-        """Reconnect all TCP links after the local address has changed.
+    def redial_all(self, *, has_moved: bool) -> None:
+        """End all dial backoff, because this computer has woken up or joined a network.
 
-        UDP links migrate to the new address without reconnecting.
+        If its address has changed (`has_moved`), also reconnect all TCP links. UDP links migrate to
+        the new address without reconnecting.
         """
         for peer in self.other_peers:
             peer.dial_schedule.reset()
+            peer.should_dial.set()
             channel = peer.channel
-            if channel is not None and channel.link.path.name == "tcp":
-                peer.must_dial_now = True
+            if has_moved and channel is not None and channel.link.path.name == "tcp":
                 channel.close("the local address changed")
 
     def versions(self) -> dict[str, tuple[int, ...]]:
@@ -504,10 +505,11 @@ class Mesh:
     async def _keep_linked(self, peer: PeerState) -> None:
         """Dial a peer, with backoff, whenever there is no direct link to it.
 
-        The side with the smaller identity key dials at once, and the other side after a delay.
+        The side with the smaller identity key dials at once. The other side waits before its first
+        dial. `PeerState.should_dial` ends that wait and the backoff.
         """
         dials_first = self._credentials.identity < peer.identity
-        delay = backoff.SECONDS_MIN
+        delay, links_at_last_dial = backoff.SECONDS_MIN, None
         while not peer.is_removed:
             await peer.wait_unlinked(direct=True)
             with trio.move_on_after(backoff.DIRECT_RETRY_SECONDS):
@@ -516,20 +518,22 @@ class Mesh:
                 continue
             if peer.left or not self._book.addresses_of(peer.identity):
                 peer.unreachable_since = -math.inf
-                peer.address_added = trio.Event()
-                await peer.address_added.wait()
+                peer.should_dial = trio.Event()
+                await peer.should_dial.wait()
                 continue
             await trio.sleep(max(0.0, peer.banned_until - trio.current_time()))
-            if not (dials_first or peer.must_dial_now or self._is_hidden_from(peer)):
-                await trio.sleep(backoff.SECOND_DIAL_SECONDS)
+            is_retry = links_at_last_dial == peer.counters.links
+            if not (dials_first or is_retry or self._is_hidden_from(peer)):
+                await peer.pause_dialing(backoff.SECOND_DIAL_SECONDS)
                 if peer.is_direct:
                     continue
             if await self.group_links.wait_closed(peer.identity):
                 continue
             peer.unreachable_since = min(peer.unreachable_since, trio.current_time())
+            peer.should_dial, links_at_last_dial = trio.Event(), peer.counters.links
             if await self._dial_all(peer) >= backoff.SECONDS_MAX:
                 delay = backoff.SECONDS_MIN
-            await trio.sleep(backoff.jittered(delay))
+            await peer.pause_dialing(backoff.jittered(delay))
             delay = min(2 * delay, backoff.SECONDS_MAX)
             if peer.is_follower and peer.channel is None:
                 await self._follower_dials.wait_turn()
@@ -593,8 +597,12 @@ class Mesh:
         return 0.0 if peer is None else await self.run_link_attempt(peer, connect(), dialed=True)
 
     async def dial_group_member(self, identity: bytes, address: Address) -> None:
-        """Dial a known member of the group at an unverified address, and run a group link."""
-        if self.is_relay_only:
+        """Dial a known member of the group at an unverified address, and run the link.
+
+        A member of this table gets an ordinary link, over which both announce their addresses.
+        """
+        peer = self.peers_by_identity.get(identity)
+        if self.is_relay_only or (peer is not None and peer.is_direct):
             return
         try:
             link = await dial(
@@ -604,6 +612,8 @@ class Mesh:
             async with contextlib.aclosing(link):
                 if link.peer_chain_id != self._chain_id:
                     await self.group_links.run(link)
+                elif peer is not None:
+                    await self._run_link(peer, link, dialed=True)
         except LinkRefused as error:
             log.debug("no group link opened address=%s reason=%s", address, error)
         except Exception:
@@ -688,7 +698,7 @@ class Mesh:
             peer.relayed.set()
         elif channel.rank is PathRank.DIRECT:
             peer.unreachable_since = math.inf
-            peer.must_dial_now = False
+            self._book.mark_host_verified(peer.identity, link.remote)
             self.nat.on_direct_link(peer, channel, dialed=dialed)
         peer.counters.links += 1
         self._record_link_change(peer, up=True)
@@ -833,7 +843,8 @@ class Mesh:
         """Wake the dial task of a member, because a new address for it has arrived."""
         if (peer := self.peers_by_identity.get(identity)) is not None:
             peer.dial_schedule.on_announcement()
-            peer.address_added.set()
+            if not peer.is_direct:
+                peer.should_dial.set()
 
     def _record_link_change(self, peer: PeerState, *, up: bool) -> None:
         self._active_peers = [other for other in self.other_peers if other.channel or other.inbox]

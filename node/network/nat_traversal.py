@@ -141,7 +141,9 @@ class NatTraversal:
             if trio.current_time() < peer.unreachable_since + UNREACHABLE_SECONDS:
                 continue
             await trio.sleep(max(0.0, peer.banned_until - trio.current_time()))
-            if await self.try_relays(peer):
+            # A round without any link to a relay does not show that the peer is absent.
+            has_relay = any(other.channel for other in self._mesh.other_peers)
+            if await self.try_relays(peer) or not has_relay:
                 delay = backoff.SECONDS_MIN
             await trio.sleep(backoff.jittered(delay))
             delay = min(2 * delay, RELAY_BACKOFF_SECONDS_MAX)

@@ -79,8 +79,8 @@ class PeerState:
     """
     relay_cost_bytes: int = 0
     """Cost in bytes of this peer's relay traffic since reading from it was last paused."""
-    address_added: trio.Event = field(default_factory=trio.Event)
-    """Set when a new address for this peer arrives, to wake its dial task."""
+    should_dial: trio.Event = field(default_factory=trio.Event)
+    """Set if the peer's address or this node's network has changed since the last dial."""
     dial_schedule: DialSchedule = field(default_factory=DialSchedule)
     banned_until: float = 0.0
     relayed: trio.Event = field(default_factory=trio.Event)
@@ -91,8 +91,6 @@ class PeerState:
     """Set when the peer has sent its observed addresses."""
     probed_at: float = -math.inf
     version: tuple[int, ...] = ()
-    must_dial_now: bool = False
-    """True if this node's address changed, so that it must dial the peer without delay."""
     stalled_at: tuple[float, float] = (-math.inf, -math.inf)
     """When the last two links that stopped delivering data were closed, in order."""
     counters: PeerCounters = field(default_factory=PeerCounters)
@@ -134,6 +132,11 @@ class PeerState:
         self.counters.bytes_received += size
         self.inbox += frames
         self.inbox_bytes += size
+
+    async def pause_dialing(self, seconds: float) -> None:
+        """Wait for `seconds`, or until `should_dial` is set."""
+        with trio.move_on_after(seconds):
+            await self.should_dial.wait()
 
     async def wait_unlinked(self, *, direct: bool = False) -> None:
         """Wait until the peer has no link or, if `direct` is True, no direct link."""

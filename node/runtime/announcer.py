@@ -19,6 +19,9 @@ BURST_SECONDS = (ANNOUNCEMENT_BURST - 1) * ANNOUNCEMENT_INTERVAL_SECONDS - 1
 
 A peer drops an announcement that comes too early, and would then keep the outdated addresses.
 """
+OUTAGE_MS_MIN = 3 * ADDRESS_POLL_SECONDS * 1000
+"""If no poll has found a network for this much wall-clock time, the computer was offline or asleep.
+"""
 
 
 class AddressAnnouncer:
@@ -45,7 +48,8 @@ class AddressAnnouncer:
     async def run(self, signer: Signer, listen: Address, public: Sequence[str]) -> None:
         """Broadcast an announcement whenever this node's addresses change, until cancelled.
 
-        TCP links are redialed when the local IP addresses change.
+        Peers are redialed when the local IP addresses change, when the network comes back, and when
+        the computer wakes up.
 
         Args:
             signer: This node's identity key.
@@ -53,12 +57,13 @@ class AddressAnnouncer:
             public: The configured public hosts.
         """
         previous = set(current_addresses(listen, ()))
-        budget_used_until = trio.current_time()
+        budget_used_until, online_ms = trio.current_time(), wall_clock_ms()
         while True:
-            local = current_addresses(listen, ())
-            if local and set(local) != previous:
-                previous = set(local)
-                self._mesh.redial_all()
+            if local := current_addresses(listen, ()):
+                has_moved = set(local) != previous
+                if has_moved or wall_clock_ms() - online_ms > OUTAGE_MS_MIN:
+                    self._mesh.redial_all(has_moved=has_moved)
+                previous, online_ms = set(local), wall_clock_ms()
             external = (self._external_address,) if self._external_address is not None else ()
             own = current_addresses(listen, public) if public else local
             addresses = tuple(map(str, (*own, *external)))

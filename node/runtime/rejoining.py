@@ -53,8 +53,9 @@ BOT_DELAY_SECONDS = 2.0
 A node that has just started needs a moment to open its links.
 """
 SEARCH_DELAY_SECONDS = 6.0
+"""The delay before the first search of the LAN for the group, and between two without a quorum."""
 SEARCH_SECONDS = 30.0
-"""The delay before the first search of the LAN for the group, and the pause between searches."""
+"""The pause between searches for a node whose table has ended, or that plays alone."""
 
 
 @dataclass(slots=True)
@@ -255,7 +256,7 @@ class Rejoining:
             await trio.sleep(POLL_SECONDS)
 
     async def _search_lan(self, nursery: trio.Nursery) -> None:
-        """Open group links to known computers that advertise another table of the group."""
+        """Dial known computers that advertise a table of the group, whatever their address."""
         runtime = self.runtime
         await trio.sleep(SEARCH_DELAY_SECONDS)
         while True:
@@ -267,7 +268,8 @@ class Rejoining:
                         ):
                             address = parse_address(invite.addresses[0])
                             nursery.start_soon(runtime.mesh.dial_group_member, invite.host, address)
-            await trio.sleep(SEARCH_SECONDS)
+            is_stopped = not (self.is_live or runtime.replica.final.membership.has_ended)
+            await trio.sleep(SEARCH_DELAY_SECONDS if is_stopped else SEARCH_SECONDS)
 
     @property
     def _has_company(self) -> bool:

@@ -397,6 +397,24 @@ async def test_member_found_at_a_new_address_makes_an_offer_there(tmp_path: Path
         assert carla.next_table == table
 
 
+@pytest.mark.slow
+async def test_member_of_this_table_found_at_a_new_address_is_linked_there(tmp_path: Path) -> None:
+    async with running_group(tmp_path) as group:
+        table, outdated = group.table("Anna", "Carla"), (f"{HOST}:{group.ports['Ben']}",)
+
+        def as_known_to(name: str) -> Table:
+            own = (f"{HOST}:{group.ports[name]}",)
+            members = table.descriptor.members
+            addresses = tuple(own if member.nickname == name else outdated for member in members)
+            return Table(table.descriptor, table.accepts, addresses)
+
+        await group.start("Anna", as_known_to("Anna"))
+        carla = await group.start("Carla", as_known_to("Carla"))
+        advertised = Address(HOST, group.ports["Anna"])
+        group.nursery.start_soon(carla.mesh.dial_group_member, identity("Anna"), advertised)
+        await wait_for(carla, lambda view: view.me >= 0 and not view.offline)
+
+
 def rejoining_of(runtime: ProtocolRuntime) -> Rejoining:
     assert isinstance(runtime.rejoining, Rejoining)
     return runtime.rejoining
