@@ -36,7 +36,8 @@ class VoteLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class FloorLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Journal record of a signing floor: this node must not vote in views up to `view`.
 
-    It may have voted in those views and lost the records.
+    It may have voted in those views and lost the records. View 0 records that the floor is
+    unknown, until a record with a higher view replaces it.
     """
 
     epoch: int

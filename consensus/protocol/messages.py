@@ -21,6 +21,7 @@ from consensus.crypto.signing import (
     parse_envelope,
 )
 from consensus.encoding import (
+    INT_MAX,
     Bytes32,
     DecodeError,
     Digest,
@@ -180,7 +181,8 @@ class Status(Record, frozen=True):
     """A peer's current view, finalized block and wall-clock time (PROTOCOL 8).
 
     `ask` is 1 to request a `Status` in response. A response echoes the request's `wall_ms` in
-    `echo_ms`; otherwise `echo_ms` is 0.
+    `echo_ms`; otherwise `echo_ms` is 0. The sender has not voted to notarize in any view above
+    `notarize_view`, which is `INT_MAX` if it cannot tell (PROTOCOL 9.2).
     """
 
     ask: Annotated[int, msgspec.Meta(ge=0, le=1)]
@@ -191,6 +193,7 @@ class Status(Record, frozen=True):
     final_hash: Bytes32
     wall_ms: Uint
     echo_ms: Uint
+    notarize_view: Uint = INT_MAX
 
 
 class GetCert(Record, frozen=True):

@@ -22,7 +22,8 @@ from consensus.protocol.timing import Timing, earliest
 from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.block_sync import Fetcher, serve_blocks
 from consensus.simplex.chain import Chain
-from consensus.simplex.peers import Peer, Peers
+from consensus.simplex.double_sign_guard import DoubleSignGuard
+from consensus.simplex.peers import Peer, Peers, VoteReport
 from consensus.simplex.views import Views
 from consensus.simplex.votes import VoteVerifier
 
@@ -61,6 +62,8 @@ class Dissemination:
         chain: Chain,
         views: Views,
         peer_count: int,
+        *,
+        sign_guard: DoubleSignGuard,
     ) -> None:
         """Start with nothing to send. Validators have the lowest of the `peer_count` indices."""
         self._verifier = verifier
@@ -68,6 +71,7 @@ class Dissemination:
         self._me = me
         self._chain = chain
         self._views = views
+        self._sign_guard = sign_guard
         self.peers = Peers(peer_count, self._validators.n, me)
         self.timing = Timing(self._validators, me)
         self.fetcher = Fetcher(chain, self.peers)
@@ -186,11 +190,16 @@ class Dissemination:
             and self.timing.on_response(sender, status.echo_ms, status.wall_ms, now)
         )
         if is_response:
-            peer.reported_view = status.view
+            report = VoteReport(status.notarize_view, status.view)
+            peer.report = min(report, peer.report or report)
         if status.ask:
             self._echo_votes(sender)
             response = self._status(now, ask=0, echo_ms=status.wall_ms)
             self._send(sender, FrameType.STATUS, response)
+            if self._sign_guard.floor is None and sender < self._validators.n and not peer.report:
+                # The peer may have been in another epoch when this node's request arrived.
+                self._request_status(sender, now)
+        peer.claims_lost_votes = status.notarize_view > status.view
         has_regressed = status.final_view < peer.final_view  # the peer restarted and lost data
         peer.view, peer.final_view, peer.sent_status = status.view, status.final_view, True
         if now.mono_ms < peer.next_catch_up_ms and not has_regressed:
@@ -409,16 +418,19 @@ class Dissemination:
         self._send(peer, FrameType.STATUS, self._status(now, ask=1, echo_ms=0))
 
     def _status(self, now: Now, *, ask: int, echo_ms: int) -> Status:
-        final = self._chain.final
+        final, view = self._chain.final, self._views.view
+        view_state = self._views.get(view)
+        notarize_view = view if view_state is not None and view_state.notarize else view - 1
         return Status(
             ask,
             self._verifier.epoch,
-            self._views.view,
+            view,
             final.height,
             final.view,
             final.hash,
             now.wall_ms,
             echo_ms,
+            max(notarize_view, self._sign_guard.last_unrecorded_view),
         )
 
     def _send(self, to: ValidatorIndex | None, frame_type: FrameType, body: Record | bytes) -> None:

@@ -4,6 +4,13 @@ A data directory can be an old copy, and another device can hold the same key. A
 either case locally. So a starting node waits before it votes: its peers first send back its own
 recent votes, and then report their current views. The wait costs nothing, because a vote is useless
 until q - 1 other validators are reachable.
+
+A node that has lost votes also runs the recovery check, which bounds their views. Let u be the last
+view in which it voted. It entered u with a certificate of view u - 1, which q - 1 other validators
+signed. Any 2f + 1 other validators include an honest one of those. So if 2f + 1 peers report that
+they have not voted above view M, then u <= M + 1. Likewise, if 2f + 1 peers have not voted to
+notarize above view N, then no later view was notarized, and the node cast no finalize vote there.
+A false report can only raise these bounds, and a higher bound only keeps the node waiting.
 """
 
 from collections.abc import Sequence
@@ -12,11 +19,12 @@ from dataclasses import dataclass
 from consensus.encoding import INT_MAX
 from consensus.protocol.effects import FloorLogged
 from consensus.protocol.messages import VoteKind
-from consensus.protocol.validators import Validators
+from consensus.protocol.validators import Validators, faults_tolerated
+from consensus.simplex.peers import VoteReport
 
 ABSTAIN_VIEWS = 16
 """Number of views for which a node with an unknown signing floor abstains, to detect another device
-that votes with its key.
+that votes with its key. It stops abstaining earlier if the table is stuck without its vote.
 """
 
 
@@ -33,6 +41,7 @@ class SigningFloor:
 
 
 NO_SIGNING_FLOOR = SigningFloor()
+UNKNOWN_SIGNING_FLOOR = SigningFloor(view=None)
 
 
 class DoubleSignGuard:
@@ -55,42 +64,60 @@ class DoubleSignGuard:
         self._validators = validators
         self._epoch = epoch
         self._is_validator = is_validator
-        self._initial_floor = initial_floor
-        logged_view = max((record.view for record in logged if record.epoch == epoch), default=0)
-        lost_view = self._floor_view(initial_floor) if is_validator else 0
-        self.floor = lost_view if not logged_view else max(logged_view, lost_view or 0)
+        logged_views = [record.view for record in logged if record.epoch == epoch]
+        self._initial_floor = UNKNOWN_SIGNING_FLOOR if logged_views == [0] else initial_floor
+        self._logged_view = max(logged_views, default=0)
+        self._records: list[FloorLogged] = []
+        self.floor: int | None = self._logged_view
         """This node must not vote in any view up to this one. None while the view is unknown."""
-        is_new = lost_view is not None and lost_view > logged_view
-        self.new_records = (
-            (FloorLogged(epoch=epoch, view=lost_view),) if is_new and lost_view else ()
-        )
-        """Floor records that the caller must add to the journal for the next start."""
+        if self._initial_floor.view is None:
+            self.floor = None if is_validator else 0
+            if not logged_views:
+                self._records.append(FloorLogged(epoch=epoch, view=0))
+        elif is_validator and epoch <= initial_floor.epoch:
+            lost_view = self._initial_floor.view if epoch == initial_floor.epoch else INT_MAX
+            if lost_view > self._logged_view:
+                self._raise_floor(lost_view)
         self.is_waiting_for_peers = True
         """True until enough peers have reported their views for this node to vote safely."""
         self.disabled_reason = ""
         """The reason why this node stopped voting (its key is in use elsewhere), or ""."""
-        # any lost vote of this node is in this view or an earlier one
-        self._last_lost_view = INT_MAX
+        # The bounds from the recovery check: before this node started, it cast no vote above the
+        # first view, and no block was notarized above the second.
+        self._last_lost_view = self._last_notarized_view = INT_MAX
+        # the highest view of each kind of vote by this key that the journal lacks
+        self._unknown_views = dict.fromkeys(VoteKind, 0)
+        self._nullify_floor = INT_MAX  # above this view, nullify votes are safe despite the floor
 
-    def _floor_view(self, floor: SigningFloor) -> int | None:
-        """Return the last view of this epoch in which this node may have cast a now lost vote.
+    def _raise_floor(self, view: int) -> None:
+        self.floor = self._logged_view = max(view, self._logged_view)
+        self._records.append(FloorLogged(epoch=self._epoch, view=self.floor))
 
-        Return None if that view is unknown.
+    def pop_records(self) -> list[FloorLogged]:
+        """Return and clear the records that the caller must add to the journal."""
+        records, self._records = self._records, []
+        return records
+
+    def floor_for_next_epoch(self, seal_view: int) -> SigningFloor:
+        """Return the signing floor for the next epoch, given the view of this epoch's seal.
+
+        If the seal may have been final before this node lost its votes, the node may also have
+        voted in later epochs. Their validators can be others, so it must check again.
         """
-        if floor.view is None:
-            return None
-        if self._epoch < floor.epoch:
+        if not self._is_validator or self._epoch < self._initial_floor.epoch:
+            return self._initial_floor
+        is_seal_new = seal_view > min(self.last_unrecorded_view, self._last_notarized_view)
+        return NO_SIGNING_FLOOR if is_seal_new else UNKNOWN_SIGNING_FLOOR
+
+    @property
+    def last_unrecorded_view(self) -> int:
+        """The last view in which this key may have cast a vote that the journal lacks.
+
+        It is 0 if there is no such vote, and `INT_MAX` if this node cannot tell.
+        """
+        if self.floor is None or self.disabled_reason or not self._is_validator:
             return INT_MAX
-        return floor.view if self._epoch == floor.epoch else 0
-
-    def floor_for_next_epoch(self) -> SigningFloor:
-        """Return the signing floor (the last view barred from voting) for the next epoch.
-
-        The result includes a floor that was determined during this epoch.
-        """
-        if self._initial_floor.view is None and self.floor:
-            return SigningFloor(self._epoch, self.floor)
-        return self._initial_floor
+        return min(self.floor, self._last_lost_view)
 
     @property
     def may_have_signed(self) -> bool:
@@ -102,61 +129,89 @@ class DoubleSignGuard:
         """True if there is no sign that this key signed anything that the journal lacks."""
         return self.floor == 0 and not self.is_waiting_for_peers and not self.disabled_reason
 
-    def may_vote(self, view: int) -> bool:
-        """Return True if this node can vote in `view` without risk of equivocation."""
-        floor = self.floor
-        is_enabled = (
-            self._is_validator and not self.disabled_reason and not self.is_waiting_for_peers
-        )
-        return is_enabled and floor is not None and view > floor
+    def may_vote(self, view: int, kind: VoteKind = VoteKind.NOTARIZE) -> bool:
+        """Return True if this node can cast a vote of this kind in `view` without equivocating."""
+        if self.floor is None or self.disabled_reason or self.is_waiting_for_peers:
+            return False
+        is_safe_nullify = kind is VoteKind.NULLIFY and view > self._nullify_floor
+        return self._is_validator and (view > self.floor or is_safe_nullify)
 
     def update(
-        self, unknown_votes: Sequence[tuple[VoteKind, int]], peer_views: Sequence[int], view: int
+        self,
+        unknown_votes: Sequence[tuple[VoteKind, int]],
+        reports: Sequence[VoteReport],
+        view: int,
+        *,
+        is_stuck: bool,
     ) -> bool:
         """Update the signing floor (the last view barred from voting) from peers' responses.
 
-        Why the floor is safe: let u be the last view in which this node voted. Then q validators
-        entered u through certificates of view u - 1. At least n - 2f - 1 of them are honest, are
-        not this node, and are still in u - 1 or later. Any 2f + 1 responding peers include one of
-        them. So if M is a locally certified view that none of these peers exceeds, then M >= u - 1
-        and M + 2 > u. For the same reason, a vote two views above all reported views is new rather
-        than lost, which indicates another device. Only responses to this node's requests count,
-        because other messages may have been sent before the last vote arrived.
-
         Args:
-            unknown_votes: The kind and view of votes by this key that the journal lacks.
-            peer_views: The view that each responding peer reported.
-            view: This node's current view.
+            unknown_votes: The kind and view of newly seen votes by this key that the journal lacks.
+            reports: One report from each other validator that has responded to a request of this
+                run. Other messages may have been sent before this node's last vote was cast.
+            view: This node's current view, which certificates have proven.
+            is_stuck: True if the current view has gone on for long without a certificate.
 
         Returns:
-            True if a restriction on voting was lifted.
+            True if this node may now cast a vote in `view` that it could not cast before.
         """
-        f, floor = self._validators.f, self.floor
         if not self._is_validator:
             return False
-        if self.is_waiting_for_peers and f and floor is not None:
-            # Either the data is an old copy or another device has the key. Abstaining shows which.
-            self.floor = None if any(vote_view > floor for _, vote_view in unknown_votes) else floor
-        if self._last_lost_view == INT_MAX and len(peer_views) > 2 * f:
-            self._last_lost_view = max(peer_views) + 1
-        self._detect_duplicate_key(unknown_votes)
-        responders = sum(peer_view <= view for peer_view in peer_views)
+        could_vote = [self.may_vote(view, kind) for kind in VoteKind]
         if self.is_waiting_for_peers:
+            responders = sum(report.view <= view for report in reports)
             self.is_waiting_for_peers = responders < self._validators.q - 1
-            return not self.is_waiting_for_peers
-        # With f = 0 every certificate needs this node, so the table cannot advance while it
-        # abstains.
-        if self.floor is not None or not f or responders <= 2 * f:
-            return False
-        self.floor = max((view + 1, *(vote_view for _, vote_view in unknown_votes))) + ABSTAIN_VIEWS
-        return True
+        self._bound_lost_votes(reports)
+        self._check_unknown_votes(unknown_votes)
+        if self.floor is None and self._last_lost_view <= view + 1 and not self.disabled_reason:
+            self._raise_floor(view + 1 + ABSTAIN_VIEWS)
+        if is_stuck and self.floor and self._last_lost_view <= view + 1:
+            self._stop_abstaining(self.floor)
+        return could_vote != [self.may_vote(view, kind) for kind in VoteKind]
 
-    def _detect_duplicate_key(self, unknown_votes: Sequence[tuple[VoteKind, int]]) -> None:
-        past = self._last_lost_view if self.floor is None else min(self._last_lost_view, self.floor)
+    def _bound_lost_votes(self, reports: Sequence[VoteReport]) -> None:
+        """Compute the bounds of the recovery check from the lowest reports that suffice."""
+        needed = recovery_reports_needed(self._validators.n)
+        if len(reports) >= needed:
+            # A peer that has lost votes itself reports their bound as its `notarize_view`.
+            last_view = sorted(map(max, reports))[needed - 1]
+            self._last_lost_view = min(last_view + 1, self._last_lost_view)
+            self._last_notarized_view = sorted(reports)[needed - 1].notarize_view
+
+    def _check_unknown_votes(self, unknown_votes: Sequence[tuple[VoteKind, int]]) -> None:
+        """Start the recovery check if votes may be lost, and stop voting if they cannot be.
+
+        A peer can replay a lost vote at any time, so only its view shows that it is not one.
+        """
         for kind, view in unknown_votes:
-            if view > past and not self.disabled_reason:
+            self._unknown_views[kind] = max(view, self._unknown_views[kind])
+        for kind, view in self._unknown_views.items():
+            if view > self._last_lost_view and not self.disabled_reason:
                 self.disabled_reason = (
                     f"a {kind.name} vote in view {view} is signed with this node's key, "
-                    "but this node did not cast it: another device uses the key, or this "
-                    "data directory is an old copy"
+                    "but this node did not cast it: another device uses the key"
                 )
+            elif self.floor is not None and view > self.floor:
+                self.floor = None
+
+    def _stop_abstaining(self, floor: int) -> None:
+        """Allow every vote that is safe, because the table cannot pass the floor without them.
+
+        A nullify vote conflicts only with a finalize vote. With f = 0, the peers are trusted to
+        have sent back any such vote. Otherwise only the recovery check can rule it out.
+        """
+        self.floor = min(floor, self._last_lost_view)
+        finalize_view = self._unknown_views[VoteKind.FINALIZE]
+        notarized_view = self._last_notarized_view if self._validators.f else 0
+        self._nullify_floor = max(finalize_view, notarized_view)
+
+
+def recovery_reports_needed(validator_count: int) -> int:
+    """Return how many other validators must respond to the recovery check.
+
+    With f = 0 all of them must, so that one cheater of three cannot hide a view. A sole validator
+    has nobody to ask, and never completes the check.
+    """
+    f = faults_tolerated(validator_count)
+    return 2 * f + 1 if f else max(validator_count - 1, 1)

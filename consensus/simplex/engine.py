@@ -20,7 +20,6 @@ from consensus.protocol.effects import (
     Committed,
     Effect,
     FinalLogged,
-    FloorLogged,
     Halt,
     LogRecord,
     Now,
@@ -137,7 +136,12 @@ class Engine:
         self._chain = Chain(app, base or genesis(chain_id), load_block)
         self._views = Views(self._vote_verifier, me, self._chain.final)
         self._dissemination = Dissemination(
-            self._vote_verifier, me, self._chain, self._views, max(peer_count, validators.n)
+            self._vote_verifier,
+            me,
+            self._chain,
+            self._views,
+            max(peer_count, validators.n),
+            sign_guard=self.sign_guard,
         )
         self.timing = self._dissemination.timing
         self._backoff = ViewBackoff(self._views, validators.f)
@@ -154,7 +158,7 @@ class Engine:
         self._unsettled: int | None = None  # the view whose certificate this node is requesting
         # the block to fetch, and whether it is final
         self._missing: tuple[BlockHash, bool] | None = None
-        self._records: list[LogRecord] = [*self.sign_guard.new_records]
+        self._records: list[LogRecord] = [*self.sign_guard.pop_records()]
         self._certificates: list[QuorumCertificate] = []  # persisted together with the next record
         self._effects: list[Effect] = []
         self.sealed: QuorumCertificate | None = None
@@ -353,7 +357,7 @@ class Engine:
             self._validators,
             active=self.is_active,
             fetching=self._missing[0] if self._missing is not None else b"",
-            own_index=self.me if self.sign_guard.may_vote(self.view) else None,
+            own_index=self.me if self.sign_guard.may_vote(self.view, NULLIFY) else None,
         )
 
     def add_followers(self, peer_count: int) -> None:
@@ -427,12 +431,10 @@ class Engine:
         if guard.journal_is_complete and not unknown_votes:
             return False  # the common case
         self._views.unknown_own_votes = []
-        floor = guard.floor
-        reported = [peer.reported_view for _, peer in self._dissemination.peers.others]
-        peer_views = [view for view in reported if view is not None]
-        is_unblocked = guard.update(unknown_votes, peer_views, self._views.view)
-        if guard.floor is not None and guard.floor != floor:
-            self._records.append(FloorLogged(epoch=self._vote_verifier.epoch, view=guard.floor))
+        reports = [peer.report for _, peer in self._dissemination.peers.others if peer.report]
+        is_stuck = self._dissemination.retries_exhausted
+        is_unblocked = guard.update(unknown_votes, reports, self._views.view, is_stuck=is_stuck)
+        self._records += guard.pop_records()
         return is_unblocked
 
     def _process_certificates(self) -> None:
@@ -749,7 +751,7 @@ class Engine:
         view = self._views.view
         view_state = self._views.get(view)
         self._rules_ms = None
-        if not self.sign_guard.may_vote(view) or (
+        if not self.sign_guard.may_vote(view, NULLIFY) or (
             view_state is not None
             and (view_state.nullify is not None or view_state.finalize is not None)
         ):
@@ -811,7 +813,7 @@ class Engine:
             view_state.proposal is not None or self._views.has_f_plus_one_nullifies()
         ):
             return False
-        may_vote = view_state.nullify is None and self.sign_guard.may_vote(view)
+        may_vote = view_state.nullify is None and self.sign_guard.may_vote(view, NULLIFY)
         return may_vote or not self._dissemination.retries_exhausted
 
     def _timeout_ms(self, view_state: ViewState | None) -> int | None:
@@ -857,7 +859,7 @@ class Engine:
         assert kind is not FINALIZE or (
             view_state.notarization is not None and view_state.notarization.digest == block_digest
         ), "I3: a finalize vote needs the notarization"
-        assert self.sign_guard.may_vote(view), f"a vote in view {view} could be an equivocation"
+        assert self.sign_guard.may_vote(view, kind), f"a vote in view {view} could equivocate"
         assert self._chain.final.view < view <= self._views.view, f"I5: vote in view {view}"
         payload = self._vote_verifier.payload(kind, view, block_digest)
         kid = self._validators.kids[self.me]

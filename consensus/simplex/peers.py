@@ -4,6 +4,8 @@ Only messages from a peer's own link update its entry, and they are not verified
 misreports its progress harms only itself, because it may then miss certificates.
 """
 
+from typing import NamedTuple
+
 from consensus.protocol.messages import VoteKind
 from consensus.protocol.validators import ValidatorIndex
 
@@ -12,16 +14,24 @@ SILENT_ROUNDS_MAX = 3
 _FINALIZE = VoteKind.FINALIZE
 
 
+class VoteReport(NamedTuple):
+    """How far a validator claims to have voted, from its `Status` response (PROTOCOL 9.2)."""
+
+    notarize_view: int
+    view: int
+
+
 class Peer:
     """The progress of one peer, inferred from the messages that it sent."""
 
     __slots__ = (
+        "claims_lost_votes",
         "final_view",
         "is_linked",
         "is_present",
         "is_unresponsive",
         "next_catch_up_ms",
-        "reported_view",
+        "report",
         "sent_status",
         "silent_rounds",
         "view",
@@ -37,8 +47,10 @@ class Peer:
         self.final_view = 0
         self.votes_echoed = True  # its own votes were sent back to it on the current link
         self.sent_status = False  # it has sent a Status since this node started
-        # The view in its newest response to a Status request that this node sent since starting.
-        self.reported_view: int | None = None
+        # Its lowest response to a Status request that this node sent since starting. Each response
+        # bounds the votes from before that start, and the lowest does so most tightly.
+        self.report: VoteReport | None = None
+        self.claims_lost_votes = False  # its newest Status had lost votes above its view
         self.is_unresponsive = False  # it missed its last turn as leader and has sent nothing since
         self.next_catch_up_ms = 0  # earliest time at which to send it catch-up certificates again
 

@@ -49,6 +49,7 @@ class EngineProgress:
         open: The notarized views above the finalized one, lowest first.
         fetching: The hash of a certified block that this node lacks, or empty.
         behind: The validators that were last seen below the finalized view.
+        restored: The validators that claim to have lost votes. Each speaks only for itself.
         own_index: This node's validator index, or None if it may not vote in the current view.
     """
 
@@ -59,6 +60,7 @@ class EngineProgress:
     open: tuple[ViewProgress, ...]
     fetching: bytes
     behind: tuple[ValidatorIndex, ...]
+    restored: tuple[ValidatorIndex, ...] = ()
     own_index: ValidatorIndex | None
 
 
@@ -87,6 +89,7 @@ def engine_progress(
             for index, peer in peers.others
             if index < validators.n and peer.final_view < views.final.view
         ),
+        restored=tuple(index for index, peer in peers.others if peer.claims_lost_votes),
     )
 
 

@@ -133,7 +133,7 @@ class Disk:
                     pass  # The most common record is matched first, for speed.
                 case FinalLogged():
                     self._certificates[record.hash] = record.certificate
-                case VoteLogged() | FloorLogged():
+                case VoteLogged() | FloorLogged() if record.view:
                     self.is_copy = False
                     if (record.epoch, record.view) > self.watermark:
                         self.watermark = (record.epoch, record.view + RESERVED_VIEWS)

@@ -771,6 +771,11 @@ class Membership:
         return self._cached_next_validators()[2]
 
     @property
+    def lacks_validators(self) -> bool:
+        """True if the table has ended because too few validators stayed, not by their decision."""
+        return self.has_ended and not self._must_end
+
+    @property
     def is_ending(self) -> bool:
         """True if the next seal is terminal: a majority wants that, or too few validators stay."""
         return self._must_end or not self._cached_next_validators()[1]

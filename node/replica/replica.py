@@ -337,6 +337,7 @@ class Replica:
             halted=self.engine.halted,
             disabled_reason=self.engine.sign_guard.disabled_reason,
             floor=self.engine.sign_guard.floor,
+            lacks_key=self.player in final.membership.validator_slots and not self.is_validator,
             progress=self.engine.progress(),
             state_sync=(sync.height, sync.leaf_count) if sync is not None else None,
             rolls=self._epoch.rolls_waiting(),
@@ -633,7 +634,7 @@ class Replica:
             )
         )
         self._transfer.server.on_sealed(number, epoch_change, seal, encode_snapshot(state))
-        self._signing_floor = previous.engine.sign_guard.floor_for_next_epoch()
+        self._signing_floor = previous.engine.sign_guard.floor_for_next_epoch(state.position.view)
         self._epoch = self._create_epoch(seal, open_epoch(state, seal))
         self.engine = self._epoch.engine
         self.budget.set_validators(state.membership.validator_slots)

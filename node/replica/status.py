@@ -18,6 +18,7 @@ class ReplicaStatus:
         disabled_reason: The reason why this node has stopped voting, or "".
         floor: The view up to which this node must not vote, or None while it is still determining
             that from its peers.
+        lacks_key: True if this node is a validator but does not have its key for this epoch.
         progress: The progress of the consensus engine.
         state_sync: During state sync, the target height and the number of leaves downloaded. The
             height is 0 until a target is proven final.
@@ -31,6 +32,7 @@ class ReplicaStatus:
     halted: str
     disabled_reason: str
     floor: int | None
+    lacks_key: bool = False
     progress: EngineProgress
     state_sync: tuple[int, int] | None = None
     rolls: tuple[RollWaiting, ...]

@@ -36,11 +36,11 @@ from node.group.table_rules import change_params, changed_settings
 from node.replica.genesis import ADDRESSES_MAX
 from node.runtime.control import Control
 from node.runtime.events import NextGameChanged
-from node.runtime.reporting import absent_validators, diagnose
+from node.runtime.reporting import absent_validators, diagnose_table
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, params_of
-from node.views.diagnosis import Cause
+from node.views.diagnosis import TOO_FEW_VALIDATORS, Cause
 from node.views.next_game import NextGameView, next_game_text
 
 log = logging.getLogger(__name__)
@@ -54,7 +54,6 @@ It is also how long a table with a connected quorum must be stuck before `contin
 """
 HANDOVER_SECONDS = 0.3
 """How long the old links stay open after the new table has been sent over them."""
-_STALLS = frozenset({Cause.VOTES, Cause.SHARES, Cause.DEALINGS, Cause.NO_SIGNING_FLOOR})
 GAME_IS_LIVE = "this game is still running: end the game for everyone first"
 
 
@@ -75,7 +74,8 @@ class NextGameService:
         self._checking = trio.Lock()
         self._progress = ""
         self._summary: Summary | None = None
-        self._rolls = 0
+        self._height = self._rolls = 0
+        self._stall_text = ""
         self._stalled_since = self._sampled_at = -math.inf
         self._joins_running_game = False
 
@@ -234,9 +234,13 @@ class NextGameService:
         runtime, now = self._runtime, trio.current_time()
         if now - self._sampled_at < REPEAT_MS / 1000:
             return
+        diagnosis, height = diagnose_table(runtime), runtime.replica.final.height
         has_rolled = runtime.progress[1] != self._rolls
-        self._sampled_at, self._rolls = now, runtime.progress[1]
-        if has_rolled or not (absent_validators(runtime)[0] or diagnose(runtime).cause in _STALLS):
+        # A busy table lacks some votes at almost any moment, but it gets them.
+        has_voted = diagnosis.stall is Cause.VOTES and height != self._height
+        self._sampled_at, self._height, self._rolls = now, height, runtime.progress[1]
+        self._stall_text = diagnosis.player
+        if has_rolled or has_voted or not (absent_validators(runtime)[0] or diagnosis.stall):
             self._stalled_since = now
 
     def _step(self) -> None:
@@ -297,6 +301,7 @@ class NextGameService:
         _, absent = absent_validators(runtime)
         view = NextGameView(
             is_possible=True,
+            reason=self._reason(),
             absent=absent,
             offer="" if offer is None else offer.terms.id,
             terms="" if offer is None else self._terms_text(offer),
@@ -310,6 +315,12 @@ class NextGameService:
         if runtime.offers or not (offer or self._is_stalled_for_long):
             return view
         return replace(view, text=next_game_text(view))
+
+    def _reason(self) -> str:
+        membership = self._runtime.replica.final.membership
+        if membership.has_ended:
+            return TOO_FEW_VALIDATORS if membership.lacks_validators else ""
+        return self._stall_text if self._is_stalled_for_long else ""
 
     def _terms_text(self, offer: Offer) -> str:
         """Describe how the terms differ from those of `continue`, or return ""."""

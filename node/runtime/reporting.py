@@ -211,12 +211,17 @@ def _member_dicts(runtime: ProtocolRuntime) -> list[dict[str, object]]:
     return [member_to_dict(membership, slot) for slot in range(len(membership.members))]
 
 
-def diagnose(runtime: ProtocolRuntime) -> Diagnosis:
+def diagnose_table(runtime: ProtocolRuntime) -> Diagnosis:
     """Return an explanation of what the table is waiting for."""
     peers = runtime.mesh.statistics()
     status = runtime.replica.status(lambda slot: slot < len(peers) and peers[slot].up)
     known = peers[: len(status.names)]
-    diagnosis = explain(status, [slot for slot, peer in enumerate(known) if peer.keeps_stalling])
+    return explain(status, [slot for slot, peer in enumerate(known) if peer.keeps_stalling])
+
+
+def diagnose(runtime: ProtocolRuntime) -> Diagnosis:
+    """Return `diagnose_table`, with advice on other versions and on going on at another table."""
+    diagnosis = diagnose_table(runtime)
     if runtime.offer_text:
         return replace(diagnosis, player=runtime.offer_text.removesuffix("."))
     if notice := _version_text(runtime):

@@ -363,8 +363,9 @@ class Store:
     def newest_vote(self) -> tuple[int, int]:
         """Return the epoch and view of the highest stored vote or signing floor, or (0, 0)."""
         order = "ORDER BY epoch DESC, view DESC LIMIT 1"
+        known = f"WHERE view > 0 {order}"
         with self._reading(), self._read_transaction():
-            records = (self._first(_VOTES, order, ()), self._first(_FLOORS, order, ()))
+            records = (self._first(_VOTES, order, ()), self._first(_FLOORS, known, ()))
         return newest_vote([record for record in records if record is not None])
 
     def roll(self, session: int, number: int) -> RollLogged | None:

@@ -175,12 +175,12 @@ def _inode(path: Path) -> int:
 
 
 def newest_vote(records: Sequence[LogRecord]) -> tuple[int, int]:
-    """Return the epoch and view of the highest vote or signing floor in `records`, or (0, 0)."""
+    """Return the epoch and view of the highest vote or known floor in `records`, or (0, 0)."""
     return max(
         (
             (record.epoch, record.view)
             for record in records
-            if isinstance(record, VoteLogged | FloorLogged)
+            if isinstance(record, VoteLogged | FloorLogged) and record.view
         ),
         default=(0, 0),
     )

@@ -8,11 +8,11 @@ import enum
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from consensus.encoding import INT_MAX
 from consensus.evidence import OffenceKind
 from consensus.protocol.effects import VoteLogged
 from consensus.protocol.messages import VoteKind
-from consensus.protocol.validators import ValidatorIndex, faults_tolerated
+from consensus.protocol.validators import ValidatorIndex
+from consensus.simplex.double_sign_guard import recovery_reports_needed
 from consensus.simplex.progress import EngineProgress, ViewProgress
 from node.game.session import Phase
 from node.game.state import GameState
@@ -22,6 +22,7 @@ from node.views.wording import join_names, plural
 
 CLOCK_SKEW_MS_MIN = 60_000
 """Smallest clock skew that is reported to the user. Consensus tolerates any skew (PROTOCOL 8)."""
+TOO_FEW_VALIDATORS = "the game is over because too few voting players are left to keep it fair"
 
 
 class Cause(enum.Enum):
@@ -41,6 +42,9 @@ class Cause(enum.Enum):
     PLAYERS = "players"
 
 
+_STALLS = frozenset({Cause.VOTES, Cause.SHARES, Cause.DEALINGS})
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Diagnosis:
     """Explanation of what a table is waiting for.
@@ -51,6 +55,8 @@ class Diagnosis:
         player: The message for a player.
         developer: The message for a developer, with views, heights and votes.
         offenders: The members that are proven Byzantine but are still validators.
+        stall: What the table needs from other computers now: `VOTES`, `SHARES`, `DEALINGS` or None.
+            Unlike `cause`, it ignores problems of this node that do not hold up the table.
     """
 
     cause: Cause
@@ -58,6 +64,7 @@ class Diagnosis:
     player: str
     developer: str
     offenders: tuple[int, ...] = ()
+    stall: Cause | None = None
 
 
 def vote_text(muted: str, floor: int | None, validators: int) -> str:
@@ -71,22 +78,15 @@ def vote_text(muted: str, floor: int | None, validators: int) -> str:
     if muted:
         return (
             "this node has stopped voting to avoid signing twice: another device is "
-            "using its key, or its data directory is an old copy; stop one of them and "
-            "keep the directory that was used last"
+            "using its key; stop one of them and keep the directory that was used last"
         )
     if floor is not None:
         return ""
-    if faults_tolerated(validators) == 0:
-        return (
-            "this node has lost the record of its votes, and a table with fewer than "
-            "four voting players needs all of them: restore the latest data directory, "
-            "or open a new table"
-        )
-    return (
-        "this node has lost the record of its votes, or its data directory is a copy, so "
-        "it is checking with the other players before it votes again: wait for them to "
-        "connect, or stop it if another device is using its key"
-    )
+    lost = "this node has lost the record of its votes, or its data directory is a copy"
+    if validators == 1:
+        return f"{lost}, and no other node votes here: use the latest data directory, or continue"
+    peers = plural(recovery_reports_needed(validators), "other voting node")
+    return f"{lost}, so it cannot vote until it has checked with {peers} whose data is intact"
 
 
 def clock_text(lead_ms: int) -> str:
@@ -124,10 +124,11 @@ def explain(status: ReplicaStatus, stalling: Sequence[int] = ()) -> Diagnosis:
     `stalling` holds the slots of the members whose links keep stalling.
     """
     if status.final.membership.has_ended:
+        advice = f"{TOO_FEW_VALIDATORS}: type `continue` to play on at a new table"
         return Diagnosis(
             cause=Cause.ENDED,
             slots=(),
-            player="the game is over",
+            player=advice if status.final.membership.lacks_validators else "the game is over",
             developer=f"the table ended with the terminal seal at height {status.final.height}",
         )
     waiting = (
@@ -140,14 +141,17 @@ def explain(status: ReplicaStatus, stalling: Sequence[int] = ()) -> Diagnosis:
         or _paused(status)
         or _waiting_for_player(status)
     )
-    return _with_offenders(
-        status,
+    diagnosis = (
         _halted(status)
         or _voting_disabled(status)
         or _no_signing_floor(status)
         or _broken_path(status, stalling, waiting)
-        or waiting,
+        or waiting
     )
+    # The dice come first, because they can be stuck while blocks are still being finalized.
+    stall = _missing_shares(status) or _missing_dealings(status) or waiting
+    is_stall = waiting.cause is not Cause.BEHIND and stall.cause in _STALLS
+    return _with_offenders(status, replace(diagnosis, stall=stall.cause if is_stall else None))
 
 
 def diagnosis_to_dict(diagnosis: Diagnosis) -> dict[str, object]:
@@ -254,7 +258,7 @@ def _no_signing_floor(status: ReplicaStatus) -> Diagnosis | None:
         slots=(),
         player=vote_text(status.disabled_reason, status.floor, n),
         developer=(
-            f"no signing floor: need Status from {2 * faults_tolerated(n) + 1} peers in "
+            f"no signing floor: need Status from {recovery_reports_needed(n)} intact peers in "
             f"views up to {status.progress.view}, the highest view proven locally"
         ),
     )
@@ -344,19 +348,27 @@ def _missing_votes(status: ReplicaStatus) -> Diagnosis | None:
             f"waiting for {_names(status, missing)}: {progress.q} of {n} nodes must vote "
             f"and {n - len(silent)} "
             f"{'has' if n - len(silent) == 1 else 'have'}{_disconnected_note(status, missing)}"
-            f"{_signing_floor_note(status)}"
+            f"{_lost_votes_note(status, missing)}"
         ),
         developer=_votes_text(status, view, missing),
     )
 
 
-def _signing_floor_note(status: ReplicaStatus) -> str:
-    """Return a message suffix if possibly lost votes bar this node from this view, else ""."""
-    floor = status.floor or 0
-    if status.progress.view > floor:
+def _lost_votes_note(status: ReplicaStatus, missing: Sequence[int]) -> str:
+    """Return a message suffix if a restore explains why votes are missing, else "".
+
+    A peer's claim is shown only about that peer, and only if its vote is missing anyway.
+    """
+    if status.lacks_key:
+        return "; this node's data directory is too old to have its current voting key"
+    if status.progress.view <= (status.floor or 0) and status.progress.own_index is None:
+        return "; this node has lost the record of its votes and cannot vote safely in this round"
+    slots = enumerate(status.validator_slots)
+    restored = [slot for i, slot in slots if i in status.progress.restored and slot in missing]
+    if not restored:
         return ""
-    when = "in a later epoch" if floor == INT_MAX else f"from view {floor + 1} on"
-    return f"; this node has lost the record of its votes and will vote again {when}"
+    verb = "reports" if len(restored) == 1 else "report"
+    return f"; {_names(status, restored)} {verb} a restored or copied data directory"
 
 
 def _stuck_view(progress: EngineProgress, n: int) -> ViewProgress:

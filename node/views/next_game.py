@@ -20,6 +20,7 @@ class NextGameView:
 
     Attributes:
         is_possible: The table has ended or is stalled, so `continue` and `new game` are accepted.
+        reason: Why the table is stuck, or has ended without a decision to, as a clause, or "".
         absent: The validators to which this node has no link.
         offer: The id of the terms with the most support, or "" if nobody has proposed any.
         terms: A description of these terms, or "" if rules and stacks stay the same.
@@ -37,6 +38,7 @@ class NextGameView:
     """
 
     is_possible: bool = False
+    reason: str = ""
     absent: tuple[str, ...] = ()
     offer: str = ""
     terms: str = ""

@@ -1,10 +1,12 @@
-"""A whole game night by clicks alone, with three app processes and three phones.
+"""Game nights by clicks alone, with app processes and phones.
 
-Nothing here depends on the dice. Apart from the clicks, the test only starts and kills processes,
-carries the host's link to the other devices, and runs `bitcraps standings` for comparison.
+Nothing here depends on the dice. Apart from the clicks, the tests only start and kill processes,
+copy data directories, carry the host's link to the other devices, and run commands that only
+read.
 """
 
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -65,6 +67,14 @@ class Room:
     def computer(self, name: str) -> Player:
         self.apps[name] = self._stack.enter_context(running_app(self._root / name, has_key=False))
         return self._open(name, self.apps[name].link, LAPTOP)
+
+    def restore(self, name: str) -> Player:
+        """Start a computer whose app is stopped, from a copy of its data directory."""
+        app = self.apps[name]
+        original = app.data_dir.rename(app.data_dir.with_suffix(".original"))
+        shutil.copytree(original, app.data_dir, ignore=shutil.ignore_patterns("*.sock"))
+        app.start()
+        return self._open(name, app.link, LAPTOP)
 
     def phone(self, name: str, link: str) -> Player:
         return self._open(name, re.sub(r"//[^:]+", "//127.0.0.1", link, count=1), PHONE)
@@ -202,4 +212,70 @@ def test_three_computers_and_three_phones_play_a_game_night(room: Room) -> None:
     for player in remaining:
         bet(player, "pass")
         expect(player.page.locator("#rail .stack strong")).to_have_text("995")
+    assert room.errors == []
+
+
+def status_why(app: App) -> str:
+    command = [sys.executable, "-P", "-m", "node", "status", "--why", f"--data={app.data_dir}"]
+    output = subprocess.check_output(command, text=True, timeout=TIMEOUT_SECONDS)
+    return " ".join(output.split())
+
+
+def start_game(room: Room, *names: str) -> list[Player]:
+    host, *others = players = [room.computer(name) for name in names]
+    link = create_table(host)
+    for player in others:
+        join_from_computer(player, link)
+    host.sees(f"{len(names)} players are here")
+    host.press("Start now")
+    for player in players:
+        bet(player, "pass")
+    return players
+
+
+def chain_of(app: App) -> str:
+    return str(app.wait_for_view(lambda view: view.get("chain"))["chain"])
+
+
+@pytest.mark.long
+def test_table_with_two_restored_computers_says_why_and_continues_with_those_who_agree(
+    room: Room,
+) -> None:
+    anna, ben, *stopped = start_game(room, "Anna", "Ben", "Carla", "Dev")
+    old_chain = chain_of(room.apps["Anna"])
+    for player in stopped:
+        player.page.close()
+        room.apps[player.name].kill()
+    carla, _dev = (room.restore(player.name) for player in stopped)
+    room.apps["Anna"].wait_for_view(lambda view: view.get("offline") == [])
+    anna.page.keyboard.press("Escape")
+    anna.page.locator('[data-bet="field"]:visible').click()
+    for player, reason in (
+        (anna, "report a restored or copied data directory"),
+        (carla, "cannot vote until it has checked with 3 other voting nodes"),
+    ):
+        player.page.get_by_text(reason).locator("visible=true").first.wait_for(timeout=90_000)
+        why = status_why(room.apps[player.name])
+        assert reason in why
+        assert "type `continue`" in why
+    for player in (anna, ben, carla):
+        player.press("Continue at a new table")
+    anna.press("Start without Dev")
+    for player in (anna, ben, carla):
+        room.apps[player.name].wait_for_view(lambda view: view.get("chain", old_chain) != old_chain)
+        bet(player, "pass")
+    play_one_roll([anna, ben, carla])
+    assert chain_of(room.apps["Dev"]) == old_chain
+    assert room.errors == []
+
+
+@pytest.mark.long
+def test_last_computer_says_why_the_game_is_over_and_can_continue(room: Room) -> None:
+    anna, _ben = start_game(room, "Anna", "Ben")
+    assert not room.apps["Ben"].call("leave", {}).get("error")
+    anna.sees("too few voting players are left")
+    assert "too few voting players are left to keep it fair: type" in status_why(room.apps["Anna"])
+    room.apps["Ben"].wait_for_stage("home")
+    anna.press("Keep stacks and continue")
+    bet(anna, "field")
     assert room.errors == []

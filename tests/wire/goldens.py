@@ -353,7 +353,9 @@ def frames() -> list[Golden]:
         example.vote(2, VoteKind.NOTARIZE, VIEW, example.block),
     )
     final = example.certificate(VoteKind.FINALIZE, VIEW, Digest(example.block))
-    status = Status(1, EPOCH, VIEW, HEIGHT, VIEW - 2, digest("golden", b"parent"), 1_799, 1_798)
+    status = Status(
+        1, EPOCH, VIEW, HEIGHT, VIEW - 2, digest("golden", b"parent"), 1_799, 1_798, VIEW - 1
+    )
     path = tuple(digest("golden", bytes((i,))) for i in range(3))
     _, reveal = example.reveal(1)
     messages: dict[FrameType, msgspec.Struct | bytes] = {

@@ -140,9 +140,15 @@ class EngineHarness(ValidatorKeys):
             self.engine.sign_guard.is_waiting_for_peers = False
         self.effects = self.advance()
 
-    def receive_status_response(self, sender: ValidatorIndex, view: int) -> None:
-        """Deliver a peer's response to the engine's startup STATUS request, reporting `view`."""
-        status = Status(0, 0, view, 0, 0, bytes(32), self.now.wall_ms, self.startup_request_ms)
+    def receive_status_response(
+        self, sender: ValidatorIndex, view: int, notarize_view: int | None = None
+    ) -> None:
+        """Deliver a peer's response to the engine's startup STATUS request, reporting `view`.
+
+        By default, the peer has not voted to notarize in that view.
+        """
+        times = self.now.wall_ms, self.startup_request_ms
+        status = Status(0, 0, view, 0, 0, bytes(32), *times, notarize_view or view - 1)
         self.receive(sender, FrameType.STATUS, status)
 
     @property

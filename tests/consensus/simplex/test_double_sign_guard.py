@@ -1,11 +1,20 @@
 """Tests of double-signing protection in one consensus engine (PROTOCOL 9.2)."""
 
+from collections.abc import Sequence
+
 import pytest
 
 from consensus.crypto.signing import parse_envelope
+from consensus.encoding import INT_MAX
 from consensus.protocol.effects import FloorLogged, Persist, Send
 from consensus.protocol.messages import FrameType, Status, parse_frame
-from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS
+from consensus.simplex.double_sign_guard import (
+    ABSTAIN_VIEWS,
+    NO_SIGNING_FLOOR,
+    UNKNOWN_SIGNING_FLOOR,
+    DoubleSignGuard,
+)
+from consensus.simplex.peers import VoteReport
 from consensus.simplex.votes import FINALIZE, NOTARIZE, NULLIFY
 from tests.consensus.simplex.harness import EngineHarness
 
@@ -103,17 +112,21 @@ def test_peer_is_sent_its_own_votes_before_the_first_status_response() -> None:
 
 
 @pytest.mark.parametrize("received_as", ["vote", "certificate"])
-def test_vote_with_own_key_that_is_missing_from_journal_disables_voting(received_as: str) -> None:
+def test_new_vote_with_own_key_that_is_missing_from_journal_disables_voting(
+    received_as: str,
+) -> None:
     harness = EngineHarness(n=4)
+    for other in harness.others:
+        harness.receive_status_response(other, 1)
     if received_as == "vote":
-        harness.receive_vote(harness.me, NULLIFY, 1, sender=harness.others[0])
+        harness.receive_vote(harness.me, NULLIFY, 3, sender=harness.others[0])
     else:
         harness.receive_certificate(
-            harness.sign_certificate((harness.me, *harness.others[:2]), NULLIFY, 1)
+            harness.sign_certificate((harness.me, *harness.others[:2]), NULLIFY, 3)
         )
     harness.advance()
     assert (
-        "NULLIFY vote in view 1 is signed with this node's key"
+        "NULLIFY vote in view 3 is signed with this node's key"
         in harness.engine.sign_guard.disabled_reason
     )
     harness.add_action()
@@ -162,7 +175,7 @@ def test_recovering_validator_learns_its_first_safe_view_from_2f_plus_1_peers() 
     assert FloorLogged(epoch=0, view=8 + ABSTAIN_VIEWS) in records
     harness.add_action()
     for view in range(7, 9 + ABSTAIN_VIEWS):
-        harness.advance(120_000)
+        harness.advance(1_000)
         assert harness.sent_votes() == []
         harness.receive_certificate(harness.sign_certificate(harness.others, NULLIFY, view))
     harness.advance(120_000)
@@ -201,16 +214,147 @@ def test_own_vote_above_views_reported_by_2f_plus_1_peers_disables_voting(
     assert bool(harness.engine.sign_guard.disabled_reason) == is_disabled
 
 
-@pytest.mark.parametrize("n", [1, 2, 3])
-def test_validator_that_may_have_lost_votes_never_votes_if_no_fault_is_tolerated(n: int) -> None:
-    harness = EngineHarness(n=n)
+def test_sole_validator_that_may_have_lost_votes_never_votes() -> None:
+    harness = EngineHarness(n=1)
     restart_with_lost_journal(harness)
-    for other in harness.others:
-        harness.receive_status_response(other, 1)
     harness.add_action()
     harness.advance(120_000)
     assert harness.engine.sign_guard.floor is None
     assert harness.sent_votes() == []
+
+
+@pytest.mark.parametrize("n", [2, 3, 4, 5])
+def test_recovered_validator_only_nullifies_views_with_possible_lost_votes_if_stuck(n: int) -> None:
+    harness = EngineHarness(n=n)
+    restart_with_lost_journal(harness)
+    for other in harness.others[:3]:
+        harness.receive_status_response(other, 1)
+    harness.add_action()
+    harness.advance(1_000)
+    assert harness.sent_votes() == [], "it first watches for another device with its key"
+    for view in (1, 2):
+        harness.advance(60_000)
+        assert set(harness.sent_votes()) == {(NULLIFY, view)}
+        harness.receive_certificate(harness.make_certificate(NULLIFY, view))
+    assert harness.engine.sign_guard.may_vote(3, FINALIZE)
+
+
+@pytest.mark.parametrize(("n", "has_own_finalize"), [(5, False), (3, True)])
+def test_recovered_validator_does_not_nullify_a_view_that_it_may_have_finalized(
+    n: int, has_own_finalize: bool
+) -> None:
+    harness = EngineHarness(n=n)
+    restart_with_lost_journal(harness)
+    if has_own_finalize:
+        block = harness.make_block(1)
+        harness.receive_vote(harness.me, FINALIZE, 1, block.hash, sender=harness.others[0])
+    for other in harness.others[:3]:
+        harness.receive_status_response(other, 1, notarize_view=1)
+    harness.add_action()
+    harness.advance(120_000)
+    assert harness.engine.sign_guard.floor == 2
+    assert harness.sent_votes() == []
+
+
+def test_status_reports_the_last_view_in_which_the_sender_may_have_notarized() -> None:
+    harness = EngineHarness(n=4)
+
+    def reported() -> int:
+        harness.receive(harness.others[0], FrameType.STATUS, make_status(1, ask=1))
+        messages = [parse_frame(e.frame)[1] for e in harness.advance() if isinstance(e, Send)]
+        return next(m.notarize_view for m in messages if isinstance(m, Status) and not m.ask)
+
+    assert reported() == 0
+    harness.receive_proposal(harness.make_block(1))
+    harness.advance()
+    assert reported() == 1
+    restart_with_lost_journal(harness)
+    assert reported() == INT_MAX
+    for other in harness.others:
+        harness.receive_status_response(other, 1)
+    harness.advance()
+    assert reported() == 2
+
+
+def test_recovering_validator_asks_a_peer_that_enters_the_epoch_after_its_request() -> None:
+    harness = EngineHarness(n=4)
+    restart_with_lost_journal(harness)
+    peer = harness.others[0]
+
+    def is_asked_back() -> bool:
+        harness.receive(peer, FrameType.STATUS, make_status(1, ask=1))
+        messages = [parse_frame(e.frame)[1] for e in harness.advance() if isinstance(e, Send)]
+        return any(isinstance(message, Status) and message.ask for message in messages)
+
+    assert is_asked_back()
+    harness.receive_status_response(peer, 1, notarize_view=INT_MAX)
+    assert not is_asked_back(), "two restored nodes would ask each other forever"
+
+
+@pytest.mark.parametrize("n", [3, 4])
+def test_lost_vote_that_is_replayed_after_the_startup_check_only_pauses_voting(n: int) -> None:
+    harness = EngineHarness(n=n)
+    for other in harness.others:
+        harness.receive_status_response(other, 1)
+    for _ in range(2):
+        harness.receive_vote(harness.me, NULLIFY, 2, sender=harness.others[0])
+        harness.advance()
+        assert harness.engine.sign_guard.may_vote(3 + ABSTAIN_VIEWS)
+        assert not harness.engine.sign_guard.may_vote(2)
+
+
+def restored_guard(n: int, epoch: int = 0, logged: Sequence[FloorLogged] = ()) -> DoubleSignGuard:
+    """Return the guard of a validator whose data directory is a copy."""
+    validators = EngineHarness(n=n).validators
+    return DoubleSignGuard(
+        validators, epoch, is_validator=True, initial_floor=UNKNOWN_SIGNING_FLOOR, logged=logged
+    )
+
+
+@pytest.mark.parametrize("false_view", [0, 1, 499, 500, 501, INT_MAX])
+def test_false_reports_neither_lower_the_floor_nor_block_enough_honest_ones(
+    false_view: int,
+) -> None:
+    """One honest validator has seen the lost votes, and two are far behind."""
+    guard = restored_guard(7)
+    reports = [VoteReport(false_view, false_view)] * 2 + [VoteReport(0, 1)] * 2
+    guard.update([], reports, 500, is_stuck=True)
+    assert guard.floor is None
+    guard.update([], [*reports, VoteReport(500, 500)], 500, is_stuck=True)
+    assert not any(guard.may_vote(500, kind) for kind in (NOTARIZE, NULLIFY, FINALIZE))
+    assert not guard.may_vote(501)
+    guard = restored_guard(8)
+    guard.update([], [*reports[:2], *[VoteReport(500, 500)] * 5], 500, is_stuck=True)
+    assert guard.floor == 501
+
+
+def test_peer_that_has_lost_votes_itself_does_not_count_in_the_recovery_check() -> None:
+    guard = restored_guard(4)
+    guard.update([], [VoteReport(0, 1), VoteReport(0, 1), VoteReport(INT_MAX, 1)], 1, is_stuck=True)
+    assert not guard.is_waiting_for_peers
+    assert guard.floor is None
+
+
+def test_floor_from_an_earlier_restore_does_not_replace_an_unknown_floor() -> None:
+    guard = restored_guard(4, logged=[FloorLogged(epoch=0, view=20)])
+    guard.update([], [VoteReport(499, 500)] * 2, 500, is_stuck=False)
+    assert not guard.may_vote(500)
+    guard.update([], [VoteReport(499, 500)] * 3, 500, is_stuck=False)
+    assert guard.pop_records() == [FloorLogged(epoch=0, view=501 + ABSTAIN_VIEWS)]
+
+
+def test_floor_stays_unknown_in_next_epoch_if_the_seal_may_predate_the_restore() -> None:
+    guard = restored_guard(4)
+    assert guard.floor_for_next_epoch(seal_view=900) == UNKNOWN_SIGNING_FLOOR
+    guard.update([], [VoteReport(9, 10)] * 3, 10, is_stuck=False)
+    assert guard.floor_for_next_epoch(seal_view=9) == UNKNOWN_SIGNING_FLOOR
+    assert guard.floor_for_next_epoch(seal_view=10) == NO_SIGNING_FLOOR
+
+
+def test_unknown_floor_is_restored_from_the_journal() -> None:
+    harness = EngineHarness(n=4)
+    harness.start_engine(records=restored_guard(4).pop_records())
+    assert harness.engine.sign_guard.floor is None
 
 
 def test_stored_ban_on_voting_in_old_views_is_enforced_after_restart() -> None:

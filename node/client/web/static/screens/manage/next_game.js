@@ -19,6 +19,7 @@ const consent = (body) => () => post("next-game", body);
 const goldButton = (onclick, label, caption = "") =>
   h("button.primary", { onclick }, h("strong", label), caption && h("span", caption));
 const statusLine = (text) => h("p.consent", { role: "status" }, text);
+const reasonLine = (text) => text && h("p.reason", `${text[0].toUpperCase()}${text.slice(1)}.`);
 const isConnectedMember = () =>
   game?.isMember && !game.isRemoved && !game.connectionError && !game.isInOtherTab;
 
@@ -66,8 +67,9 @@ function proposal() {
 /** Return the Play again control for the results of the current game, or null if there is none. */
 export function playAgain(_state) {
   if (!isConnectedMember() || !game.hasEnded) return null;
-  const { offer } = game.view.next_game;
-  if (!isOwner) return h("div.play-again", offer ? proposal() : statusLine(NEXT.forGuests));
+  const { offer, reason } = game.view.next_game;
+  const why = reasonLine(reason);
+  if (!isOwner) return h("div.play-again", why, offer ? proposal() : statusLine(NEXT.forGuests));
   const [label, caption] = NEXT.playAgain;
   const choices = offer
     ? goldButton(consent({ offer }), label)
@@ -75,7 +77,7 @@ export function playAgain(_state) {
         goldButton(consent({ action: "new" }), label, caption),
         h("button.secondary", { onclick: consent({}) }, NEXT.keepStacks),
       ];
-  return h("div.play-again", progress() ?? [proposal(), choices]);
+  return h("div.play-again", why, progress() ?? [proposal(), choices]);
 }
 
 function computers() {
@@ -112,6 +114,7 @@ function stalledSheet() {
     fill(title, { name }),
     computers(),
     h("p", fill(why, { needed: online.length + shortfall, count })),
+    isOwner && !shortfall && reasonLine(next.reason),
   ];
   if (!isOwner)
     return [...intro, statusLine(fill(STALLED.forGuests, { name: formatList(online) }))];

@@ -1,0 +1,188 @@
+"""A table goes on after a validator is restored, or says why it cannot (PROTOCOL 9.2)."""
+
+import pytest
+
+from consensus.crypto.signing import parse_envelope
+from consensus.protocol.messages import FrameType, VoteKind, parse_vote
+from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.model.distributions import DurationDistribution
+from netsim.model.host import Disk
+from netsim.model.network_model import Links
+from node.game.craps.bets import CrapsBet
+from node.game.operations import CreateSession, PlaceBet, Sit
+from node.replica.membership import SetVote
+from node.views.diagnosis import Cause, explain
+
+pytestmark = pytest.mark.slow
+
+LAN = Links(latency=DurationDistribution("uniform(1ms,4ms)"), stream=True)
+BET = PlaceBet(0, CrapsBet.FIELD, 0, 5)
+RECOVERY_MS_MAX = 15_000
+
+
+def wait(table: CrapsCluster, ms: int) -> None:
+    table.network.run(table.network.now_ms + ms)
+
+
+def idle_table(n: int) -> CrapsCluster:
+    table = CrapsCluster(n, seed=1, links=LAN)
+    table.play(1, limit_ms=60_000)
+    wait(table, 1_000)
+    return table
+
+
+def backup_of(table: CrapsCluster, index: int) -> Disk:
+    disk = table.network.hosts[index].disk
+    backup = disk.copy(len(disk.records))
+    backup.is_copy = True
+    return backup
+
+
+def restore(table: CrapsCluster, index: int, backup: Disk) -> None:
+    """Start a host that is down from a backup."""
+    table.network.hosts[index].disk = backup
+    table.invariants.replace_disk(index, backup.records)
+    table.network.boot(index)
+
+
+def assert_everyone_can_bet(table: CrapsCluster, hosts: range) -> None:
+    before = table.replicas[0].final.game.seqs()
+    for host in hosts:
+        table.submit(host, BET)
+    wait(table, RECOVERY_MS_MAX)
+    after = table.replicas[0].final.game.seqs()
+    assert all(after[host] > before[host] and not table.replicas[host].pending for host in hosts)
+
+
+@pytest.mark.parametrize("has_pending_bet", [False, True])
+@pytest.mark.parametrize("n", [2, 3, 4])
+def test_everyone_can_bet_within_seconds_of_a_restore(n: int, has_pending_bet: bool) -> None:
+    table = idle_table(n)
+    backup = backup_of(table, 1)
+    table.play(2, limit_ms=60_000)
+    wait(table, 1_000)
+    table.network.crash(1)
+    if has_pending_bet:
+        table.submit(0, BET)
+    wait(table, 100_000)
+    restore(table, 1, backup)
+    assert_everyone_can_bet(table, range(n))
+
+
+@pytest.mark.parametrize("n", [2, 3])
+def test_small_table_recovers_from_a_lost_store_with_an_intact_watermark(n: int) -> None:
+    table = idle_table(n)
+    table.network.crash(1)
+    empty = Disk()
+    empty.watermark = table.network.hosts[1].disk.watermark
+    restore(table, 1, empty)
+    wait(table, 500)  # It cannot bet before it has fetched its seat.
+    assert_everyone_can_bet(table, range(n))
+
+
+def test_restored_validator_and_a_silent_one_do_not_stop_an_idle_table_of_five() -> None:
+    table = idle_table(5)
+    table.network.should_drop = lambda sender, _receiver, _data: sender == 4
+    table.network.crash(1)
+    restore(table, 1, backup_of(table, 1))
+    wait(table, 100)
+    assert_everyone_can_bet(table, range(4))
+
+
+def test_cheater_that_falls_silent_after_the_recovery_check_does_not_stop_a_table_of_four() -> None:
+    table = idle_table(4)
+    table.network.should_drop = lambda sender, _receiver, data: (
+        sender == 3 and data[0] != FrameType.STATUS
+    )
+    table.network.crash(1)
+    restore(table, 1, backup_of(table, 1))
+    wait(table, 100)
+    assert_everyone_can_bet(table, range(3))
+
+
+def test_restored_validator_checks_again_in_an_epoch_that_only_it_had_entered() -> None:
+    """Only host 2 received the votes that finalized the seal, and it then voted in epoch 1."""
+    table = CrapsCluster(5, seed=1, links=LAN)
+    for operation in (CreateSession(1), Sit(0)):
+        table.submit_and_wait(0, operation)
+    wait(table, 1_000)
+    backup, replicas = backup_of(table, 2), table.replicas
+
+    def hides_finality(_sender: int, receiver: int, data: bytes) -> bool:
+        if data[0] == FrameType.VOTE and receiver != 2:
+            return parse_vote(parse_envelope(data[1:]).payload).kind == VoteKind.FINALIZE
+        return data[0] == FrameType.CERTIFICATE
+
+    table.network.should_drop = hides_finality
+    table.submit(4, SetVote(0))
+    while not replicas[2].final.membership.epoch:
+        wait(table, 1)
+    # Without drafts and proposals, no later block can finalize the seal.
+    blocks = (FrameType.DRAFT, FrameType.PROPOSAL)
+    table.network.should_drop = lambda a, b, data: (
+        data[0] in blocks or (a == 2 and data[0] != FrameType.STATUS) or hides_finality(a, b, data)
+    )
+    table.submit(2, Sit(0))
+    wait(table, 1_000)
+    assert replicas[2].engine._views.has_own_votes()
+    table.network.crash(2)
+    table.network.should_drop = lambda a, b, data: (
+        data[0] in blocks or (data[0] == FrameType.VOTE and hides_finality(a, 0, data))
+    )
+    restore(table, 2, backup)
+    wait(table, 1_000)
+    assert replicas[2].final.membership.epoch == 0
+    assert replicas[2].engine.sign_guard.floor
+    table.network.should_drop = None
+    while not replicas[2].final.membership.epoch:
+        wait(table, 1)
+    assert not replicas[2].engine.sign_guard.may_vote(1)
+    table.network.crash(2)
+    table.network.boot(2)
+    wait(table, 1_000)
+    assert replicas[2].engine.sign_guard.floor, "a restart must not skip the check"
+
+
+def test_two_restored_validators_of_four_stop_the_table_and_every_node_says_why() -> None:
+    table = idle_table(4)
+    for host in (2, 3):
+        table.network.crash(host)
+    for host in (2, 3):
+        restore(table, host, backup_of(table, host))
+    wait(table, 1_000)
+    table.submit(0, BET)
+    wait(table, 20_000)
+    intact, restored = (explain(table.replicas[host].status()) for host in (0, 2))
+    assert intact.stall is restored.stall is Cause.VOTES
+    assert set(intact.slots) == {2, 3}
+    assert intact.player.endswith(" report a restored or copied data directory")
+    assert restored.player.endswith("checked with 3 other voting nodes whose data is intact")
+
+
+def test_restored_validator_that_waits_for_a_peer_is_no_stall_while_nobody_needs_it() -> None:
+    table = idle_table(4)
+    table.network.crash(1)
+    table.network.should_drop = lambda sender, receiver, _data: (sender, receiver) == (3, 1)
+    restore(table, 1, backup_of(table, 1))
+    wait(table, 5_000)
+    diagnosis = explain(table.replicas[1].status())
+    assert (diagnosis.cause, diagnosis.stall) == (Cause.NO_SIGNING_FLOOR, None)
+
+
+def test_view_that_a_restored_validator_may_have_finalized_waits_for_the_absent_one() -> None:
+    table = idle_table(5)
+    while table.replicas[0].final.membership.validator_slots[
+        table.validators.leader(table.replicas[0].engine.view)
+    ] in (1, 4):
+        table.submit_and_wait(0, SetVote(1))
+    for host in (1, 4):
+        table.network.crash(host)
+    table.submit(0, BET)
+    wait(table, 1_000)
+    restore(table, 1, backup_of(table, 1))
+    wait(table, 20_000)
+    diagnosis = explain(table.replicas[1].status())
+    assert diagnosis.stall is Cause.VOTES
+    assert diagnosis.player.endswith("cannot vote safely in this round")
+    table.network.boot(4)
+    assert_everyone_can_bet(table, range(5))
