@@ -18,6 +18,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit, TakeDown
 from node.game.params import GameParams
 from node.game.receipts import GAME_CODES, Receipt, ReceiptCode
+from node.replica import outbox
 from node.replica.effects import PeerId, Submission
 from node.replica.mempool import sign_action
 from node.replica.outbox import PREVIEWED_MAX
@@ -67,6 +68,18 @@ def test_local_validation_considers_unconfirmed_operations_only_while_they_are_f
     assert [answer.receipt.code for answer in table.answers[0]] == [0] * 21 + [
         ReceiptCode.NOT_ENOUGH_CHIPS
     ]
+
+
+def test_operations_beyond_the_queue_limit_are_refused_and_later_ones_succeed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(outbox, "QUEUED_MAX", 20)
+    table = seated_cluster()
+    table.submit(0, *[BET] * 22)
+    table.settle()
+    table.submit_and_wait(0, BET)
+    codes = [answer.receipt.code for answer in table.answers[0]]
+    assert codes == [ReceiptCode.BLOCK_FULL] * 2 + [ReceiptCode.DONE] * 21
 
 
 def test_operations_beyond_the_per_block_limit_are_split_into_actions_and_all_succeed() -> None:
