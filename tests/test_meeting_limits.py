@@ -22,15 +22,17 @@ from consensus.protocol.messages import (
 from consensus.protocol.timing import DELTA_MS_MAX, TIMER_MS_MAX
 from consensus.protocol.validators import VALIDATORS_MAX, bitmap, faults_tolerated, quorum
 from consensus.simplex.block_sync import BLOCKS_BYTES_MAX
+from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS
 from consensus.simplex.engine import CLOCK_LEAD_MS_MAX, NOTARIZATION_TIMEOUT_DELTAS
 from consensus.vss.dealing import BATCH, OUTER_PATH_LENGTH
 from node.game.params import GameParams
 from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.network.mesh import OUTBOX_BYTES_MAX
 from node.network.peer import INBOX_BYTES_MAX
+from node.replica.absence import SILENT_BLOCKS_MAX
 from node.replica.action_relay import RESEND_BYTES_MAX
 from node.replica.execution import _JUSTIFICATION_BYTES, MEMBER_OPERATIONS_MAX
-from node.replica.membership import EPOCH_MS_MIN, MISSED_TURN_INTERVAL_MS, TABLE_VALIDATORS_MAX
+from node.replica.membership import EPOCH_MS_MIN, TABLE_VALIDATORS_MAX
 from node.replica.mempool import OPERATIONS_PER_ACTION_MAX, OPERATIONS_PER_BLOCK_MAX
 from node.replica.state_sync import CHUNK_BYTES, EPOCH_CHANGES_BYTES_MAX
 from transport import link
@@ -102,7 +104,10 @@ PAIRS = {
     "betting timer tolerates a fast clock": (TABLE_TIMER_MS_MIN, PARAMS.betting_max_ms),
     "absence timer tolerates a fast clock": (TABLE_TIMER_MS_MIN, PARAMS.absent_ms),
     "minimum epoch length tolerates a fast clock": (TABLE_TIMER_MS_MIN, EPOCH_MS_MIN),
-    "missed-turn interval tolerates a fast clock": (TABLE_TIMER_MS_MIN, MISSED_TURN_INTERVAL_MS),
+    "restored validator votes again before it counts as silent": (
+        ABSTAIN_VIEWS + 2,
+        SILENT_BLOCKS_MAX,
+    ),
     "node's automatic operations fit in the player's burst allowance": (
         2 * MEMBER_OPERATIONS_MAX * OPERATION_COST_MS,
         BURST_ALLOWANCE_MS,

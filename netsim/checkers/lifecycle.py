@@ -9,6 +9,8 @@ from typing import Any
 from netsim.checkers.invariants import InvariantViolationError
 
 ADMIT, SET_VOTE, REMOVE, END_GAME, SET_LOCKED = 20, 22, 23, 24, 25
+REPORT_ABSENT, RENEW_EPOCH = 27, 28
+VALIDATOR_OPERATIONS = (ADMIT, REMOVE, END_GAME, SET_LOCKED, REPORT_ABSENT, RENEW_EPOCH)
 APPROVAL_MS = 5 * 60_000
 VALIDATORS_MIN = 2
 
@@ -40,13 +42,14 @@ class LifecycleChecker:
                 f"lifecycle: epoch {epoch} has only the validators {list(validators)}"
             )
         self._epoch, self._validators = epoch, validators
+        self._validators_min = min(VALIDATORS_MIN, len(validators))
 
     def on_operation(self, player: int, operation: Sequence[Any], time_ms: int) -> int | None:
         """Record a successful operation. Return the slot of the member that it removes, if any."""
         tag = operation[0]
         if player in self._removed:
             raise InvariantViolationError(f"lifecycle: the removed player {player} acted")
-        if tag in {ADMIT, REMOVE, END_GAME, SET_LOCKED} and player not in self._validators:
+        if tag in VALIDATOR_OPERATIONS and player not in self._validators:
             raise InvariantViolationError(f"lifecycle: follower {player} made operation {tag}")
         if tag == ADMIT and self._is_locked:
             raise InvariantViolationError("lifecycle: a locked table accepted an approval")

@@ -163,8 +163,8 @@ def _member_text(member: Mapping[str, object]) -> str:
         notes.append("browser guest")
     elif not member["votes"]:
         notes.append("waiting to vote" if member["wants_vote"] else "not voting")
-    if member["votes"] and member["missed"]:
-        notes.append(f"missed {member['missed']} turns")
+    if member["votes"] and member["inactive"]:
+        notes.append("reported absent")
     return f"{member['name']} ({', '.join(notes)})" if notes else str(member["name"])
 
 

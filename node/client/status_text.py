@@ -72,7 +72,7 @@ def leave_text(reply: LeaveReply, *, override: str) -> str:
             f"The others could then only wait, or `continue` in a new game. {override}"
         )
     if reply.ended:
-        return "The game is over."
+        return "The game is over, and anyone who stays can `continue` at a new table."
     if reply.handed_over:
         return "You have left the table, and it no longer needs your computer."
     return "Too few players responded, so the table may wait for you until the others `continue`."

@@ -122,7 +122,7 @@ def fault_tolerance_text(members: int, tolerated: int, validators: int | None = 
 
 
 def member_notices(view: TableView) -> list[str]:
-    """Return notices about players who do not vote, cheated, missed turns or want to join."""
+    """Return notices about players who do not vote, cheated, are absent or want to join."""
     warnings = view.no_vote_text, view.clock_text, view.version_text
     texts = [as_sentence(text) for text in warnings if text]
     texts += filter(None, (view.offer_text, view.welcome_text))
@@ -144,9 +144,9 @@ def member_notices(view: TableView) -> list[str]:
         if player.cheated
     ]
     texts += [
-        f"{player.name} missed {player.missed} turns in a row."
+        f"The table has lost contact with {player.name}'s node."
         for player in view.players
-        if player.votes and player.missed > 1
+        if player.votes and player.inactive
     ]
     texts += [join_request_text(request, view.buy_in) for request in view.join_requests]
     return [*texts, *table_notices(view)]

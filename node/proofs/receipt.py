@@ -32,7 +32,7 @@ from node.game.rules import BetKey, GameRules
 from node.proofs.replay import RefutedError
 from node.replica.epoch_change import Leaf, MemberLeaves
 from node.replica.genesis import Descriptor
-from node.replica.membership import Admit, EndGame, Member, Remove, SetLocked, SetVote
+from node.replica.membership import Admit, EndGame, Member, Remove, ReportAbsent, SetLocked, SetVote
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.state import ActionReceipts
 from node.system import PYTHON_COMMAND
@@ -256,6 +256,9 @@ def operation_text(operation: AnyOperation, rules: GameRules, names: Mapping[int
             return "lock the table" if locked else "unlock the table"
         case SetVote(vote):
             return "become a validator" if vote else "stop being a validator"
+        case ReportAbsent(slots):
+            absent = ", ".join(f"player {slot}" for slot in slots)
+            return f"report {absent or 'nobody'} as absent"
         case Remove():
             return f"approve removing {target}"
         case EndGame():

@@ -37,6 +37,8 @@ from node.replica.membership import (
     Membership,
     NextKeys,
     Remove,
+    RenewEpoch,
+    ReportAbsent,
     SetLocked,
     SetVote,
     majority,
@@ -339,9 +341,6 @@ class _Transition:
         self.membership = parent_state.membership.fork()
         self.closed = dict(parent_state.closed)
         self.beacon.bind(parent)
-        leader = self._validators.leader
-        skipped_leaders = [*map(leader, range(parent_state.position.view + 1, view))]
-        self.membership.count_turns(skipped_leaders, leader(view), time_ms)
         self.game.begin_block(self.height, time_ms, can_close=False)
         self._stage = 0
         self._rolls: list[RollResult] = []
@@ -472,7 +471,7 @@ class _Transition:
                 return self._admit(player, operation)
             case Remove():
                 return self._remove(player, operation)
-            case NextKeys() | SetVote() | EndGame() | SetLocked():
+            case NextKeys() | SetVote() | EndGame() | SetLocked() | ReportAbsent() | RenewEpoch():
                 return self.membership.apply(player, operation, self.time_ms)
             case _:
                 raise AssertionError(f"{operation} is not a membership operation")

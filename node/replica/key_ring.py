@@ -77,6 +77,11 @@ class KeyRing:
         self._add(record, is_new=True)
         return record
 
+    def has_next_keys(self, member: Member) -> bool:
+        """Return True if the member has registered new keys, and this node has not lost them."""
+        key = member.next_consensus_key
+        return key != member.consensus_key and self.find(key) is not None
+
     def next_rotation_step(self, member: Member, epoch: int) -> NextKeys | RequestEntropy | None:
         """Return the next step toward registering this member's keys for the coming `epoch`.
 
@@ -88,7 +93,7 @@ class KeyRing:
             append to the action. None if the member does not want to vote, has registered its keys,
             or is still waiting for entropy.
         """
-        if not member.wants_vote or member.next_consensus_key != member.consensus_key:
+        if not member.wants_vote or self.has_next_keys(member):
             return None
         record = self._records.get(epoch)
         if record is None:

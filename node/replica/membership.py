@@ -34,13 +34,6 @@ TABLE_VALIDATORS_MAX = 64
 """Maximum number of validators. With 80, the proofs of f false dealings would not fit into one
 block, and the roll could not be settled.
 """
-MISSED_TURNS_MAX = 3
-"""Consecutive missed turns as leader, proven by nullifications, that make a validator inactive."""
-MISSED_TURN_INTERVAL_MS = 60_000
-"""Minimum block time between two missed turns that both count. An unresponsive leader's views are
-skipped immediately. Without this interval, a few lost messages could remove honest validators
-within seconds, which would raise the proportion of Byzantine ones.
-"""
 EPOCH_MS_MIN = 20_000
 """Minimum duration, in block time, of an epoch with bets. It is long enough to deal secrets and
 roll several times. Without it, a member that kept switching its vote on and off could end every
@@ -58,8 +51,8 @@ APPROVAL_MS = 5 * 60_000
 nobody ends the game hours later with an approval that the others have forgotten.
 """
 VALIDATORS_MIN = 2
-"""A table that started with at least this many validators ends rather than continue with fewer,
-because a sole validator could choose the dice and forge every later block.
+"""A table that has ever had this many validators ends rather than continue with fewer, because a
+sole validator could choose the dice and forge every later block.
 """
 JOIN_BYTES_MAX = 1024
 NAME_BYTES_MAX = 96
@@ -83,8 +76,9 @@ class _RateLimit(NamedTuple):
 
 
 MEMBER_VOTE_REQUESTS = _RateLimit(burst=6, interval_ms=60 * 60_000)
-"""How often one member may ask to become a validator. Each request can cause two epochs, and each
-epoch makes every later proof longer. Six are enough for a game night on a bad connection.
+"""How often one member may ask to become a validator, or for a new epoch. Each request can cause
+two epochs, and each epoch makes every later proof longer. Six are enough for a game night on a bad
+connection.
 """
 TABLE_VOTE_REQUESTS = _RateLimit(burst=TABLE_VALIDATORS_MAX, interval_ms=10 * 60_000)
 """How often all members together may ask again, so that taking turns does not evade the limit.
@@ -94,6 +88,7 @@ Every validator can return at once after an outage, and six members cannot use t
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
 Slot = Annotated[int, msgspec.Meta(ge=0, lt=PLAYERS_MAX)]
 OptionalSlot = Annotated[tuple[Slot, ...], msgspec.Meta(max_length=1)]
+ValidatorSlots = Annotated[tuple[Slot, ...], msgspec.Meta(max_length=TABLE_VALIDATORS_MAX)]
 
 
 class Admit(Record, frozen=True, tag=20):
@@ -152,10 +147,32 @@ class SetLocked(Record, frozen=True, tag=25):
     locked: Bit
 
 
+class ReportAbsent(Record, frozen=True, tag=27):
+    """Operation by which a validator names all the validators that it has lost contact with.
+
+    It replaces the sender's earlier report, so an empty one withdraws it. Only the f lowest slots
+    that belong to other validators count.
+    """
+
+    slots: ValidatorSlots
+
+
+class RenewEpoch(Record, frozen=True, tag=28):
+    """Operation by which a validator ends `epoch`, even if the validator set stays the same.
+
+    A restored validator needs a new epoch to deal again, or to vote with new keys. The operation
+    changes nothing in any other epoch, or if a new epoch is already due.
+    """
+
+    epoch: Uint
+
+
 Motion: TypeAlias = Remove | EndGame
 """An operation that takes effect once enough validators have submitted it."""
-MemberOperation: TypeAlias = Admit | NextKeys | SetVote | Remove | EndGame | SetLocked
-MEMBER_OPERATIONS = (Admit, NextKeys, SetVote, Remove, EndGame, SetLocked)
+MemberOperation: TypeAlias = (
+    Admit | NextKeys | SetVote | Remove | EndGame | SetLocked | ReportAbsent | RenewEpoch
+)
+MEMBER_OPERATIONS = (Admit, NextKeys, SetVote, Remove, EndGame, SetLocked, ReportAbsent, RenewEpoch)
 
 
 class Member(Record, frozen=True):
@@ -171,8 +188,9 @@ class Member(Record, frozen=True):
         previous_key: The consensus key with which the member voted in the previous epoch, or empty.
             It is kept so that offences from that epoch can still be proven.
         wants_vote: 1 if the member wants to be a validator.
-        missed_turns: The number of consecutive missed turns as leader.
-        last_missed_ms: The block time of the last missed turn that counted.
+        reported_absent: The slots in this validator's current `ReportAbsent`, in ascending order.
+        dropped: 1 if the member was inactive when it left the validator set, and has not asked for
+            its vote since.
         offence: The `OffenceKind` of a conviction, or 0. A convicted member never votes again.
         removed: 1 if the validators have removed the member. Its operations are then refused.
         guest: 1 if the member has no node. A guest never votes, because a phone that went offline
@@ -190,8 +208,8 @@ class Member(Record, frozen=True):
     next_dealing_key: Bytes32
     previous_key: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
     wants_vote: Bit = 1
-    missed_turns: Uint = 0
-    last_missed_ms: Uint = 0
+    reported_absent: ValidatorSlots = ()
+    dropped: Bit = 0
     offence: Annotated[int, msgspec.Meta(ge=0, le=OffenceKind.FALSE_DEALING.value)] = 0
     removed: Bit = 0
     guest: Bit = 0
@@ -249,7 +267,8 @@ class _EpochLeaf(Record, frozen=True):
 
     `start_ms` is the block time at which the epoch started. `vote_owed_ms` is the state of
     `TABLE_VOTE_REQUESTS`. `validators_min` is the size below which the table ends. `must_end` is 1
-    once a majority has approved `EndGame`, and `ended` is 1 after the terminal seal.
+    once a majority has approved `EndGame`, and `ended` is 1 after the terminal seal. `must_renew`
+    is 1 once a validator has asked for a new epoch.
     """
 
     epoch: Uint
@@ -262,6 +281,7 @@ class _EpochLeaf(Record, frozen=True):
     locked: Bit = 0
     must_end: Bit = 0
     ended: Bit = 0
+    must_renew: Bit = 0
 
 
 class Membership:
@@ -272,6 +292,7 @@ class Membership:
 
     __slots__ = (
         "_must_end",
+        "_must_renew",
         "_next_cache",
         "_root",
         "_slots_by_key_id",
@@ -298,6 +319,7 @@ class Membership:
         self.join_requests = epoch_leaf.join_requests
         self._vote_owed_ms = epoch_leaf.vote_owed_ms
         self._validators_min, self._must_end = epoch_leaf.validators_min, bool(epoch_leaf.must_end)
+        self._must_renew = bool(epoch_leaf.must_renew)
         self.approvals = epoch_leaf.approvals
         """The approvals of open motions, oldest first. Some may have expired."""
         self.is_locked = bool(epoch_leaf.locked)
@@ -339,6 +361,7 @@ class Membership:
         clone._vote_owed_ms, clone._validators_min = self._vote_owed_ms, self._validators_min
         clone.approvals, clone.is_locked = self.approvals, self.is_locked
         clone._must_end, clone.has_ended = self._must_end, self.has_ended
+        clone._must_renew = self._must_renew
         clone._root, clone._next_cache, clone._slots_by_key_id = (
             self._root,
             self._next_cache,
@@ -351,7 +374,7 @@ class Membership:
         epoch_leaf = _EpochLeaf(
             self.epoch, self.start_ms, self.validator_slots, self.join_requests, self._vote_owed_ms,
             self._validators_min, self.approvals, int(self.is_locked), int(self._must_end),
-            int(self.has_ended),
+            int(self.has_ended), int(self._must_renew),
         )  # fmt: skip
         return (*map(encode, self.members), encode(epoch_leaf))
 
@@ -396,7 +419,10 @@ class Membership:
     # Membership operations.
 
     def apply(
-        self, slot: int, operation: NextKeys | SetVote | EndGame | SetLocked, time_ms: int
+        self,
+        slot: int,
+        operation: NextKeys | SetVote | EndGame | SetLocked | ReportAbsent | RenewEpoch,
+        time_ms: int,
     ) -> Receipt:
         """Apply a membership operation by the member in `slot` at block time `time_ms`.
 
@@ -415,8 +441,13 @@ class Membership:
             case SetVote(vote):
                 self._replace(slot, msgspec.structs.replace(member, wants_vote=vote))
                 return DONE
-            case EndGame() | SetLocked() if not self.may_approve(slot):
+            case _ if not self.may_approve(slot):
                 return Receipt(ReceiptCode.NOT_A_VALIDATOR)
+            case ReportAbsent(slots):
+                self._report_absent(slot, slots)
+                return DONE
+            case RenewEpoch(epoch):
+                return self._renew_epoch(slot, epoch, time_ms)
             case EndGame():
                 self.approve_motion(slot, operation, time_ms)
                 return DONE
@@ -429,28 +460,45 @@ class Membership:
 
     def _request_vote(self, slot: int, time_ms: int) -> Receipt:
         """Make a follower a candidate for the next validator set, if the rate limits allow it."""
-        if (wait_ms := self.vote_request_ms(slot) - time_ms) > 0:
-            return Receipt(ReceiptCode.VOTE_REQUESTED_TOO_OFTEN, (-(-wait_ms // 60_000),))
+        if refusal := self._request_refusal(slot, time_ms):
+            return refusal
         member = self.members[slot]
         if member.vote_owed_ms:
             self._vote_owed_ms = TABLE_VOTE_REQUESTS.charge(self._vote_owed_ms, time_ms)
         owed_ms = MEMBER_VOTE_REQUESTS.charge(member.vote_owed_ms, time_ms)
-        # The request shows that the member is back online.
-        member = msgspec.structs.replace(member, missed_turns=0, last_missed_ms=0)
-        self._replace(slot, msgspec.structs.replace(member, wants_vote=1, vote_owed_ms=owed_ms))
+        self._replace(
+            slot, msgspec.structs.replace(member, wants_vote=1, dropped=0, vote_owed_ms=owed_ms)
+        )
         return DONE
 
-    def vote_request_ms(self, slot: int) -> int:
-        """Return the earliest block time at which a follower may ask to become a validator.
+    def _renew_epoch(self, slot: int, epoch: int, time_ms: int) -> Receipt:
+        """Make a new epoch due at a validator's request, if its rate limit allows that."""
+        if epoch != self.epoch or self._must_renew:
+            return DONE
+        if refusal := self._request_refusal(slot, time_ms):
+            return refusal
+        member = self.members[slot]
+        owed_ms = MEMBER_VOTE_REQUESTS.charge(member.vote_owed_ms, time_ms)
+        self._replace(slot, msgspec.structs.replace(member, vote_owed_ms=owed_ms))
+        self._must_renew = True
+        return DONE
 
-        A member's first request is always allowed, so other members cannot lock a newcomer out.
+    def _request_refusal(self, slot: int, time_ms: int) -> Receipt | None:
+        if (wait_ms := self.vote_request_ms(slot) - time_ms) > 0:
+            return Receipt(ReceiptCode.VOTE_REQUESTED_TOO_OFTEN, (-(-wait_ms // 60_000),))
+        return None
+
+    def vote_request_ms(self, slot: int) -> int:
+        """Return the earliest block time of a follower's vote request or a validator's renewal.
+
+        Other members can use up the table's limit. It therefore applies neither to a member's first
+        request nor to a renewal, so that they can neither lock a newcomer out nor stop the dice.
         """
         owed_ms = self.members[slot].vote_owed_ms
-        if not owed_ms:
-            return 0
-        return max(
-            MEMBER_VOTE_REQUESTS.free_ms(owed_ms), TABLE_VOTE_REQUESTS.free_ms(self._vote_owed_ms)
-        )
+        member_ms = MEMBER_VOTE_REQUESTS.free_ms(owed_ms) if owed_ms else 0
+        if not owed_ms or slot in self.validator_slots:
+            return member_ms
+        return max(member_ms, TABLE_VOTE_REQUESTS.free_ms(self._vote_owed_ms))
 
     def _register_keys(self, slot: int, member: Member, keys: NextKeys) -> Receipt:
         if keys.epoch != self.epoch + 1:
@@ -659,35 +707,28 @@ class Membership:
             self.members = (*self.members[:slot], member, *self.members[slot + 1 :])
             self._root = None
 
-    # Missed turns and convictions.
+    # Absences and convictions.
 
-    def count_turns(self, skipped_leaders: Sequence[int], leader: int | None, time_ms: int) -> None:
-        """Update the validators' missed-turn counters for one block.
+    def _report_absent(self, slot: int, slots: Sequence[int]) -> None:
+        """Store the part of a member's report that counts, which is nothing for a follower.
 
-        Turns missed within `MISSED_TURN_INTERVAL_MS` of a counted one belong to the same absence
-        and are ignored.
-
-        Args:
-            skipped_leaders: The validator indices of the leaders whose views the block skipped.
-            leader: The validator index of the block's leader, whose counter is reset.
-            time_ms: The block time.
+        A validator that is in contact with a quorum cannot have lost more than f others.
         """
-        for index in skipped_leaders:
-            slot = self.validator_slots[index]
-            member = self.members[slot]
-            if time_ms >= member.last_missed_ms + MISSED_TURN_INTERVAL_MS:
-                count = member.missed_turns + 1
-                updated = msgspec.structs.replace(
-                    member, missed_turns=count, last_missed_ms=time_ms
-                )
-                self._replace(slot, updated)
-        if leader is not None:
-            slot = self.validator_slots[leader]
-            if self.members[slot].missed_turns:
-                updated_leader = msgspec.structs.replace(
-                    self.members[slot], missed_turns=0, last_missed_ms=0
-                )
-                self._replace(slot, updated_leader)
+        validators = self.validator_slots
+        limit = faults_tolerated(len(validators)) if slot in validators else 0
+        absent = sorted(other for other in validators if other in slots and other != slot)
+        member = self.members[slot]
+        self._replace(slot, msgspec.structs.replace(member, reported_absent=tuple(absent[:limit])))
+
+    def is_inactive(self, slot: int) -> bool:
+        """Return True if a quorum reports the validator as absent, or it was dropped for that.
+
+        A dropped member stays a follower until it asks to vote again.
+        """
+        if slot not in self.validator_slots:
+            return bool(self.members[slot].dropped)
+        reports = sum(slot in self.members[other].reported_absent for other in self.validator_slots)
+        return reports >= quorum(len(self.validator_slots))
 
     def convict(self, slot: int, kind: OffenceKind) -> str | None:
         """Permanently record a member's offence. Return an error if it is already convicted."""
@@ -754,21 +795,14 @@ class Membership:
         is_blocked = spare < 0 and len(remaining) < len(self.validator_slots)
         return active if is_blocked or faults_tolerated(len(active)) > max(spare, 0) else remaining
 
-    def is_inactive(self, slot: int) -> bool:
-        """Return True if the member has missed too many turns as leader.
-
-        Once removed for inactivity, a member stays a follower until it asks to vote again.
-        """
-        return self.members[slot].missed_turns >= MISSED_TURNS_MAX
-
     def _is_barred(self, slot: int) -> bool:
         member = self.members[slot]
         return bool(member.offence or member.removed)
 
     @property
-    def next_set_differs(self) -> bool:
-        """True if the next validator set differs from the current one."""
-        return self._cached_next_validators()[2]
+    def needs_new_epoch(self) -> bool:
+        """True if the next validator set differs from this one, or a validator asked to renew."""
+        return self._must_renew or self._cached_next_validators()[2]
 
     @property
     def lacks_validators(self) -> bool:
@@ -788,13 +822,14 @@ class Membership:
         """
         if self.is_ending:
             return True
-        return self.next_set_differs and not (in_play and time_ms < self.start_ms + EPOCH_MS_MIN)
+        return self.needs_new_epoch and not (in_play and time_ms < self.start_ms + EPOCH_MS_MIN)
 
     def seal(self, time_ms: int) -> None:
-        """Start the next epoch: install its validators and keys, and reset their missed turns.
+        """Start the next epoch: install its validators and keys.
 
-        Approvals by members that are no longer validators are discarded. A terminal seal keeps the
-        validators, so that it is proven like any other seal, and discards all approvals.
+        Approvals and reports by members that are no longer validators are discarded, and so are
+        reports about them. A terminal seal keeps the validators, so that it is proven like any
+        other seal, and discards all approvals.
         """
         previous_slots = self.validator_slots
         self.has_ended = self.is_ending
@@ -807,8 +842,7 @@ class Membership:
                     previous_key=member.consensus_key if slot in previous_slots else b"",
                     consensus_key=member.next_consensus_key,
                     dealing_key=member.next_dealing_key,
-                    missed_turns=0 if slot in next_slots else member.missed_turns,
-                    last_missed_ms=0,
+                    dropped=int(slot not in next_slots and self.is_inactive(slot)),
                 )
             )
         self.members = tuple(members)
@@ -817,6 +851,10 @@ class Membership:
         self.validator_slots = tuple(
             sorted(next_slots, key=lambda slot: members[slot].consensus_key)
         )
+        self._validators_min = max(self._validators_min, min(VALIDATORS_MIN, len(next_slots)))
+        self._must_renew = False
+        for slot in previous_slots:
+            self._report_absent(slot, members[slot].reported_absent)
         requests = [
             JoinRequest(request.member, tuple(filter(self.may_approve, request.approvers)))
             for request in self.join_requests
@@ -866,7 +904,7 @@ def member_to_dict(membership: Membership, slot: int) -> dict[str, object]:
         "guest": bool(member.guest),
         "votes": slot in membership.validator_slots,
         "wants_vote": bool(member.wants_vote),
-        "missed": member.missed_turns,
+        "inactive": membership.is_inactive(slot),
         "cheated": bool(member.offence),
         "offence": offence_text(member),
         "left": bool(member.removed),

@@ -9,6 +9,7 @@
 - `ActionRelay` rebroadcasts pending actions.
 - `EarlyDice` reports the dice of a roll before it is settled.
 - `TableTimers` submits operations when game timers expire.
+- `AbsenceWatch` reports the validators that this node has lost contact with.
 
 The runtime performs the effects with sockets and a disk, and the simulator with an event queue.
 Both use only this module's interface. Each input produces at most one `Persist` effect, which
@@ -64,6 +65,7 @@ from consensus.simplex.engine import genesis
 from consensus.vss.keys import BoxKey, DiceKey
 from node.game.params import GameParams
 from node.game.receipts import BlockResult
+from node.replica.absence import AbsenceWatch
 from node.replica.action_relay import ActionRelay
 from node.replica.early_dice import EarlyDice
 from node.replica.early_proposal import order_effects
@@ -72,7 +74,7 @@ from node.replica.epoch import Epoch, LocalNode
 from node.replica.epoch_change import build_epoch_change
 from node.replica.inbound import MessageProcessor, Parse
 from node.replica.key_ring import EpochKeys, KeyRing
-from node.replica.membership import Member, Membership, SetVote
+from node.replica.membership import Member, Membership, RenewEpoch, SetVote
 from node.replica.mempool import Action, AnyOperation, Mempool
 from node.replica.outbox import Outbox
 from node.replica.peer_budget import PeerBudget, Stopwatch
@@ -184,6 +186,7 @@ class Replica:
         self.budget.set_validators(self.final.membership.validator_slots)
         self._relay = ActionRelay(self._mempool)
         self._timers = TableTimers()
+        self._absence = AbsenceWatch()
         self.early_dice = EarlyDice()
         """The dice that this node has reconstructed for rolls that are not settled yet."""
         self._transfer = StateTransfer(self._chain_context, recovered)
@@ -256,6 +259,7 @@ class Replica:
 
     def _process_frames(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> None:
         for sender, data in self.budget.schedule(batch, now.mono_ms):
+            self._absence.on_frame(sender)
             decoded = self.processor.decode(data)
             if isinstance(decoded, str):
                 fault: str | None = decoded
@@ -305,6 +309,7 @@ class Replica:
             **self._epoch.timers(),
             "action retransmission": self._relay.deadline_ms,
             "game timer": self._timers.deadline_ms,
+            "absence report": self._absence.deadline_ms,
         }
         if self._transfer.is_syncing:  # The other components are paused.
             timers = {}
@@ -480,23 +485,7 @@ class Replica:
 
         These components are paused during state sync.
         """
-        validator_slot, final = (
-            self._epoch.slot if self._epoch.is_validator else None,
-            self._epoch.execution.final,
-        )
-        operation = self._timers.due_operation(final, validator_slot, self.engine.timing, now)
-        if (
-            validator_slot is None
-            and operation is None
-            and not self.engine.sign_guard.disabled_reason
-        ):
-            operation = self._timers.request_vote_back(
-                final.membership, self.player, self.engine.timing, now
-            )
-        if isinstance(operation, SetVote) and SetVote in map(type, self._outbox.pending):
-            operation = None  # One is enough, and this one must not undo the player's own.
-        if operation is not None:
-            self._outbox.submit_internal(operation)
+        self._submit_automatic_operations(now)
         has_more = True
         while has_more:
             tip = self.engine.tip
@@ -515,7 +504,12 @@ class Replica:
         self._effects += self._relay.rebroadcast(
             tip_state, self.engine.timing.delta_ms, now, has_pending=has_pending
         )
-        return earliest(self._epoch.deadline_ms, self._relay.deadline_ms, self._timers.deadline_ms)
+        return earliest(
+            self._epoch.deadline_ms,
+            self._relay.deadline_ms,
+            self._timers.deadline_ms,
+            self._absence.deadline_ms,
+        )
 
     def _with_records(self, effects: list[ReplicaEffect], now: Now) -> list[ReplicaEffect]:
         """Add a disk write to `effects` if one is due, and otherwise defer the new records."""
@@ -604,6 +598,7 @@ class Replica:
             self._transfer.server.on_committed(encode(block.header), block.certificate)
         self._effects.append(BlockExecuted(block.height, result))
         self._timers.schedule_check(now)
+        self._absence.on_finalized(now.mono_ms)
         self._epoch.update_members(state.membership)
         if sealed:
             self._enter_epoch(BlockHash(block.hash), state, now)
@@ -656,6 +651,45 @@ class Replica:
     @property
     def _tip(self) -> ChainState:
         return self._epoch.execution.state_of(self.engine.tip.hash)
+
+    def _submit_automatic_operations(self, now: Now) -> None:
+        """Queue the operations that this node submits without its player."""
+        final, is_disabled = self.final, bool(self.engine.sign_guard.disabled_reason)
+        validator_slot = self.player if self.is_validator else None
+        reporter = None if is_disabled else validator_slot
+        for operation in (
+            self._timers.due_operation(final, validator_slot, self.engine.timing, now),
+            self._absence.due_report(final.membership, reporter, self.linked, now.mono_ms),
+            None if is_disabled else self._recovery_operation(now),
+        ):
+            # One of each kind is enough, and a `SetVote` must not undo the player's own.
+            if operation is not None and type(operation) not in map(type, self.pending):
+                self._outbox.submit_internal(operation)
+
+    def _recovery_operation(self, now: Now) -> SetVote | RenewEpoch | None:
+        """Return the next step toward voting and dealing again, if one is due (PROTOCOL 13.2)."""
+        final, player, guard = self.final, self.player, self.engine.sign_guard
+        membership = final.membership
+        if player is None or membership.has_ended or not membership.members[player].wants_vote:
+            return None
+        request: SetVote | RenewEpoch | None
+        if player not in membership.validator_slots:
+            request = SetVote(1) if membership.is_inactive(player) else None
+        elif not self.is_validator:  # It has lost this epoch's keys.
+            has_keys = self._keys.has_next_keys(membership.members[player])
+            request = RenewEpoch(membership.epoch) if has_keys else None
+        elif not guard.floor or final.beacon.can_close() or not final.game.has_bets():
+            return None
+        elif guard.may_vote(self.engine.view):
+            request = RenewEpoch(membership.epoch)
+        else:
+            # A new epoch would cut short the views in which this node watches for another device
+            # with its key. Those views need blocks, and a table without dice makes none.
+            return SetVote(1)
+        if request is None or (isinstance(request, RenewEpoch) and membership.needs_new_epoch):
+            return None
+        allowed_ms = membership.vote_request_ms(player)
+        return request if self._timers.may_request(allowed_ms, self.engine.timing, now) else None
 
     def _sign(self, now: Now) -> None:
         """Sign the queued operations as one action, unless an earlier action is still in flight."""

@@ -107,7 +107,7 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
             self.game, self.beacon, self.membership, self.time_ms
         )
         due = self.game.due(can_close=self.beacon.can_close() and not is_change_due)
-        if self.is_sealed or self.closed or not self.membership.next_set_differs:
+        if self.is_sealed or self.closed or not self.membership.needs_new_epoch:
             return due
         change_ms = self.membership.start_ms + EPOCH_MS_MIN
         return due if due is not None and due[0] <= change_ms else (change_ms, NO_SESSION)

@@ -1,4 +1,4 @@
-"""Submit the operations that fire expired game timers (PROTOCOL 12.4).
+"""Fire expired game timers, and pace a node's automatic requests (PROTOCOL 12.4, 13.2).
 
 Validators take turns, so that one tick per timer is normally enough.
 """
@@ -6,26 +6,26 @@ Validators take turns, so that one tick per timer is normally enough.
 from consensus.protocol.effects import Now
 from consensus.protocol.timing import Timing, earliest
 from node.game.operations import Tick
-from node.replica.membership import Membership, SetVote
+from node.replica.membership import SetVote
 from node.replica.mempool import AnyOperation
 from node.replica.state import NO_SESSION, ChainState
 
 SCAN_INTERVAL_MS = 50
 """The game timers are scanned within this time after a block, and at most once per interval."""
-VOTE_RETRY_MS = 60_000
-"""Interval between automatic requests to vote again. One can be refused, because the leader's clock
-differs or another member has used up the table's rate limit first.
+REQUEST_RETRY_MS = 2_000
+"""Minimum interval between automatic requests for a vote or a new epoch. One that waited for its
+rate limit can still be refused, because the leader's clock differs.
 """
 
 
 class TableTimers:
-    """Decides when this node submits a tick, ends an epoch or asks to become a validator again."""
+    """Decides when this node submits a tick, ends an epoch or makes a rate-limited request."""
 
     def __init__(self) -> None:
         """Start with no operation submitted and no timer known."""
         # the last operation and the final height at that time
         self._submitted: tuple[int, AnyOperation] | None = None
-        self._next_vote_request_ms = 0
+        self._next_request_ms = 0
         # The next timer is cached per final state, because most steps do not change that state.
         self._final: ChainState | None = None
         self._due: tuple[int, int] | None = None
@@ -75,28 +75,14 @@ class TableTimers:
         self._submitted = (final.height, operation)
         return operation
 
-    def request_vote_back(
-        self, membership: Membership, player: int | None, timing: Timing, now: Now
-    ) -> AnyOperation | None:
-        """Return a request to become a validator again if `player` was removed for inactivity.
+    def may_request(self, allowed_ms: int, timing: Timing, now: Now) -> bool:
+        """Return True if a request that is allowed from block time `allowed_ms` on is due now.
 
-        The request waits until the rate limit allows it. Call this after `due_operation`.
+        Either way, `deadline_ms` covers the next attempt. Call this after `due_operation`.
         """
-        if (
-            player is None
-            or membership.has_ended
-            or not membership.is_inactive(player)
-            or not membership.members[player].wants_vote
-            or player in membership.validator_slots
-        ):
-            return None
-        wait_ms = max(
-            membership.vote_request_ms(player) - timing.table_clock(now),
-            self._next_vote_request_ms - now.mono_ms,
-        )
-        if wait_ms > 0:
-            self.deadline_ms = earliest(self.deadline_ms, now.mono_ms + wait_ms)
-            return None
-        self._next_vote_request_ms = now.mono_ms + VOTE_RETRY_MS
-        self.deadline_ms = earliest(self.deadline_ms, self._next_vote_request_ms)
-        return SetVote(1)
+        wait_ms = max(allowed_ms - timing.table_clock(now), self._next_request_ms - now.mono_ms)
+        is_due = wait_ms <= 0
+        if is_due:
+            wait_ms, self._next_request_ms = REQUEST_RETRY_MS, now.mono_ms + REQUEST_RETRY_MS
+        self.deadline_ms = earliest(self.deadline_ms, now.mono_ms + wait_ms)
+        return is_due

@@ -16,7 +16,7 @@ from node.replica.effects import SubmissionResult
 from node.replica.membership import Membership, SetVote
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
-from node.replica.table_timers import VOTE_RETRY_MS
+from node.replica.table_timers import REQUEST_RETRY_MS
 
 log = logging.getLogger(__name__)
 
@@ -75,7 +75,8 @@ class Departure:
                 log.warning("keeping the vote, because the table needs it")
                 return
             if not await self._try_submit(SetVote(int(votes))):
-                await trio.sleep(VOTE_RETRY_MS / 1000)
+                wait_ms = self._membership.vote_request_ms(me) - self._replica().final.time_ms
+                await trio.sleep(max(wait_ms, REQUEST_RETRY_MS) / 1000)
 
     def would_stall_on(self) -> tuple[str, ...]:
         """Return the names of the offline validators that would block the table after leaving.

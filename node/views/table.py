@@ -47,7 +47,7 @@ class PlayerView:
     Attributes:
         rack: The chips in the player's stack, not counting bets.
         sits_out: This player is passed over as shooter (PROTOCOL 12.4).
-        missed: The number of consecutive turns that the player's node has missed.
+        inactive: A quorum reports the player's node as absent, or it lost its vote for that.
         offence: A description of the proven offence, if `cheated` is set.
         left: The validators have removed the player, or restored the seat on another device.
         replaces: The index of the guest whose seat this player has taken over, if any.
@@ -67,7 +67,7 @@ class PlayerView:
     bets: tuple[BetView, ...] = ()
     votes: bool = True
     wants_vote: bool = True
-    missed: int = 0
+    inactive: bool = False
     cheated: bool = False
     offence: str = ""
     left: bool = False
@@ -552,7 +552,7 @@ def _with_vote(player: PlayerView, slot: int, membership: Membership) -> PlayerV
         player,
         votes=slot in membership.validator_slots,
         wants_vote=bool(member.wants_vote),
-        missed=member.missed_turns,
+        inactive=membership.is_inactive(slot),
         cheated=bool(member.offence),
         offence=offence_text(member),
         left=bool(member.removed),

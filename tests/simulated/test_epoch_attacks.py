@@ -20,7 +20,6 @@ from node.replica.effects import PeerId
 from node.replica.membership import (
     EPOCH_MS_MIN,
     MEMBER_VOTE_REQUESTS,
-    MISSED_TURN_INTERVAL_MS,
     SetVote,
 )
 
@@ -181,10 +180,7 @@ def test_member_at_its_vote_limit_causes_no_more_epochs_and_still_returns_after_
     for vote in (0, 1) * burst:
         table.change_vote(4, vote)
     network.crash(4)
-    while 4 in table.validator_slots:
-        network.run(network.now_ms + MISSED_TURN_INTERVAL_MS)
-        for _ in range(5):
-            table.submit_and_wait(0, SetVote(1))
+    table.run_until(lambda: 4 not in table.validator_slots)
     network.boot(4)
     network.run(network.now_ms + 10_000)
     assert table.submit_and_wait(4, SetVote(1)).code == ReceiptCode.VOTE_REQUESTED_TOO_OFTEN

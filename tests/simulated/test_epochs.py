@@ -5,7 +5,8 @@ import pytest
 from consensus.protocol.effects import EpochKeysErased, EpochKeysLogged
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.network_model import Links
-from node.replica.membership import EPOCH_MS_MIN, MISSED_TURN_INTERVAL_MS, SetVote
+from node.replica.absence import ABSENT_MS
+from node.replica.membership import EPOCH_MS_MIN, SetVote
 from tests.cases import long_cases
 
 
@@ -92,11 +93,9 @@ def test_offline_validator_is_removed_and_rejoins_automatically_after_restart() 
     table.network.crash(4)
     crash_ms = table.network.now_ms
     while 4 in table.validator_slots:
-        table.network.run(table.network.now_ms + MISSED_TURN_INTERVAL_MS // 2)
+        table.network.run(table.network.now_ms + ABSENT_MS // 4)
         table.play(len(table.rolls) + 1, limit_ms=300_000)
-    assert (
-        2 * MISSED_TURN_INTERVAL_MS < table.network.now_ms - crash_ms < 4 * MISSED_TURN_INTERVAL_MS
-    )
+    assert ABSENT_MS < table.network.now_ms - crash_ms < 2 * ABSENT_MS
     assert table.validator_slots == [0, 1, 2, 3]
     table.network.boot(4)
     table.network.run(table.network.now_ms + 2 * EPOCH_MS_MIN)
@@ -115,5 +114,5 @@ def test_validator_offline_for_30_seconds_stays_in_validator_set() -> None:
     while table.network.now_ms < until_ms:
         table.play(len(table.rolls) + 1, limit_ms=300_000)
     assert table.validator_slots == list(range(7))
-    assert all(table.replicas[0].final.membership.members[slot].missed_turns for slot in (5, 6))
+    assert not any(member.reported_absent for member in table.replicas[0].final.membership.members)
     table.settle()

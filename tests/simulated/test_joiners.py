@@ -94,9 +94,12 @@ def test_attacker_gains_nothing_by_registering_another_members_next_keys_first()
     initial_membership = table.replicas[1].final.membership
     assert initial_membership.members[3].next_consensus_key == intercepted[0].consensus_key
     network.should_drop = None
+    network.crash(3)  # Its unmodified node would replace the keys that it cannot use.
     play_more_rolls(table)
     table.change_vote(2, 0)
     play_more_rolls(table)
+    network.boot(3)
+    table.run_until(lambda: table.replicas[3].final.membership.epoch == 1)
     next_membership = table.replicas[0].final.membership
     assert next_membership.members[0].consensus_key == initial_membership.members[0].consensus_key
     assert table.replicas[0].is_validator

@@ -7,7 +7,8 @@ import pytest
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.params import GameParams, JoinRule
 from node.game.receipts import DONE
-from node.replica.membership import EPOCH_MS_MIN, MISSED_TURN_INTERVAL_MS, MISSED_TURNS_MAX, SetVote
+from node.replica.absence import ABSENT_MS
+from node.replica.membership import EPOCH_MS_MIN, SetVote
 
 ROLL_MS = 30_000
 """Time limit for one roll, including an epoch change and a restart."""
@@ -93,10 +94,10 @@ def test_table_grows_from_1_to_16_validators_and_shrinks_to_4_during_play(
     driver.check_ledger()
     assert table.network.counts.crashes > 10
     table.network.crash(6)
-    while table.replicas[0].final.membership.members[6].missed_turns < MISSED_TURNS_MAX:
+    while not table.replicas[0].final.membership.is_inactive(6):
         assert 6 in table.validator_slots
         # Idle time is cheap to simulate.
-        table.network.run(table.network.now_ms + MISSED_TURN_INTERVAL_MS)
+        table.network.run(table.network.now_ms + ABSENT_MS // 2)
         driver.roll()
     assert 6 in table.validator_slots, (
         "removing the offline validator would not improve fault tolerance"

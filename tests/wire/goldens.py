@@ -91,7 +91,16 @@ from node.proofs.receipt import OperationPart
 from node.proofs.verifier import Bundle, GamePart, RollPart
 from node.replica.epoch_change import EpochChange, Leaf, MemberLeaves, Tail
 from node.replica.genesis import Descriptor, Join, lobby_id_of
-from node.replica.membership import Admit, EndGame, NextKeys, Remove, SetLocked, SetVote
+from node.replica.membership import (
+    Admit,
+    EndGame,
+    NextKeys,
+    Remove,
+    RenewEpoch,
+    ReportAbsent,
+    SetLocked,
+    SetVote,
+)
 from node.replica.mempool import ActionBody
 from node.replica.state import ActionReceipts, StateRoots
 from node.storage.table_file import Accept, sign_join
@@ -338,6 +347,8 @@ OPERATIONS = (
     Remove(3),
     EndGame(),
     SetLocked(1),
+    ReportAbsent((2, 5)),
+    RenewEpoch(7),
 )
 
 

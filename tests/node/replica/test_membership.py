@@ -26,15 +26,16 @@ from node.replica.membership import (
     APPROVALS_PER_VALIDATOR,
     EPOCH_MS_MIN,
     MEMBER_VOTE_REQUESTS,
-    MISSED_TURN_INTERVAL_MS,
-    MISSED_TURNS_MAX,
     REQUESTS_PER_VALIDATOR,
+    TABLE_VALIDATORS_MAX,
     TABLE_VOTE_REQUESTS,
     EndGame,
     Member,
     Membership,
     NextKeys,
     Remove,
+    RenewEpoch,
+    ReportAbsent,
     SetLocked,
     SetVote,
     verify_join_request,
@@ -76,10 +77,9 @@ def make_membership(n: int, *, followers: int = 0) -> Membership:
 
 
 def make_inactive(membership: Membership, *slots: int) -> None:
-    """Record enough missed turns as leader to make these validators inactive."""
-    for turn in range(MISSED_TURNS_MAX):
-        missed = [membership.validator_slots.index(slot) for slot in slots]
-        membership.count_turns(missed, None, NOW_MS + turn * MISSED_TURN_INTERVAL_MS)
+    """Let every validator report these slots as absent."""
+    for reporter in membership.validator_slots:
+        assert membership.apply(reporter, ReportAbsent(slots), NOW_MS) == DONE
 
 
 def test_validators_are_sorted_by_key_and_members_keep_their_member_numbers() -> None:
@@ -182,30 +182,82 @@ def test_inactive_validators_are_removed_only_if_that_improves_fault_tolerance(
         assert 0 in membership.next_validators()
 
 
-def test_leading_a_block_resets_a_validators_missed_turn_count() -> None:
-    membership = make_membership(5)
-    index = membership.validator_slots.index(0)
-    now_ms = NOW_MS
-    for _ in range(5):
-        for _ in range(MISSED_TURNS_MAX - 1):
-            membership.count_turns([index], None, now_ms)
-            now_ms += MISSED_TURN_INTERVAL_MS
-        membership.count_turns([], index, now_ms)
-        assert membership.root() == make_membership(5).root()
+def test_validator_is_inactive_only_while_a_quorum_reports_it() -> None:
+    membership = make_membership(7, followers=1)
+    assert membership.apply(7, ReportAbsent((0,)), NOW_MS).code == ReceiptCode.NOT_A_VALIDATOR
+    for reporter in (0, 1, 1, 2, 3, 4):  # Neither its own report nor a repeated one counts.
+        assert membership.apply(reporter, ReportAbsent((0, 0)), NOW_MS) == DONE
+    assert not membership.is_inactive(0)
+    membership.apply(5, ReportAbsent((0,)), NOW_MS)
+    assert membership.is_inactive(0)
+    membership.apply(1, ReportAbsent((6,)), NOW_MS)
+    assert not membership.is_inactive(0)
+
+
+def test_report_keeps_only_the_f_lowest_slots_of_other_validators() -> None:
+    membership = make_membership(7, followers=1)
+    membership.apply(1, ReportAbsent((1_000, 7, 6, 4, 1, 3)), NOW_MS)
+    assert membership.members[1].reported_absent == (3, 4)
+    three_validators = make_membership(3)
+    make_inactive(three_validators, 2)
+    assert three_validators.root() == make_membership(3).root()
+
+
+def test_epoch_change_keeps_only_the_reports_among_remaining_validators() -> None:
+    membership = make_membership(10)
+    for reporter in (0, 1):
+        membership.apply(reporter, ReportAbsent((2, 3)), NOW_MS)
+    for vote in (0, 1):
+        for slot in (1, 2):
+            membership.apply(slot, SetVote(vote), NOW_MS)
+        membership.seal(NOW_MS)
+    assert len(membership.validator_slots) == 10
+    assert [member.reported_absent for member in membership.members[:2]] == [(3,), ()]
+
+
+def test_inactive_validator_that_stays_in_the_set_is_still_inactive_in_the_next_epoch() -> None:
+    membership = make_membership(4)
+    make_inactive(membership, 3)
+    membership.apply(0, RenewEpoch(0), NOW_MS)
+    membership.seal(NOW_MS)
+    assert (len(membership.validator_slots), membership.is_inactive(3)) == (4, True)
+    membership.apply(0, ReportAbsent(()), NOW_MS)
+    assert not membership.is_inactive(3)
+
+
+def test_renewal_ends_only_the_named_epoch_and_keeps_the_validators() -> None:
+    membership = make_membership(4, followers=1)
+    assert membership.apply(4, RenewEpoch(0), NOW_MS).code == ReceiptCode.NOT_A_VALIDATOR
+    assert membership.apply(0, RenewEpoch(0), NOW_MS) == DONE
+    root = membership.root()
+    assert (membership.apply(1, RenewEpoch(0), NOW_MS), membership.root()) == (DONE, root)
+    membership = Membership.from_leaves(membership.leaves()).fork()
+    assert is_changing(membership)
+    assert not membership.is_change_due(EPOCH_MS_MIN - 1, in_play=True)
+    membership.seal(NOW_MS)
+    assert sorted(membership.validator_slots) == [0, 1, 2, 3]
+    assert membership.apply(1, RenewEpoch(0), NOW_MS) == DONE
     assert not is_changing(membership)
 
 
-def test_turns_missed_within_one_minute_count_as_one_missed_turn() -> None:
-    membership = make_membership(5)
-    index = membership.validator_slots.index(0)
-    for turn in range(1, MISSED_TURNS_MAX + 1):
-        assert not is_changing(membership)
-        for after_ms in (0, 1, MISSED_TURN_INTERVAL_MS - 1):
-            membership.count_turns(
-                [index, index], None, NOW_MS + turn * MISSED_TURN_INTERVAL_MS + after_ms
-            )
-            assert membership.members[0].missed_turns == turn
+def test_validator_can_renew_the_epoch_only_a_few_times_and_then_once_per_interval() -> None:
+    membership, (burst, interval_ms) = make_membership(4), MEMBER_VOTE_REQUESTS
+    for epoch in range(burst):
+        assert membership.apply(0, RenewEpoch(epoch), NOW_MS) == DONE
+        membership.seal(NOW_MS)
+    refusal = Receipt(ReceiptCode.VOTE_REQUESTED_TOO_OFTEN, (60,))
+    assert membership.apply(0, RenewEpoch(burst), NOW_MS) == refusal
+    assert not is_changing(membership)
+    assert membership.apply(0, RenewEpoch(burst), NOW_MS + interval_ms) == DONE
     assert is_changing(membership)
+
+
+def test_candidate_waits_at_the_validator_limit_until_a_validator_leaves() -> None:
+    membership = make_membership(TABLE_VALIDATORS_MAX, followers=1)
+    assert membership.apply(TABLE_VALIDATORS_MAX, SetVote(1), NOW_MS) == DONE
+    assert not is_changing(membership)
+    membership.apply(0, SetVote(0), NOW_MS)
+    assert membership.next_validators() == tuple(range(1, TABLE_VALIDATORS_MAX + 1))
 
 
 def test_convicted_validator_is_removed_permanently_even_if_fault_tolerance_drops() -> None:
@@ -368,12 +420,9 @@ def test_validator_change_waits_for_the_minimum_epoch_length_while_bets_are_in_p
 def test_inactive_validator_is_dropped_if_a_departure_would_leave_it_blocking_the_quorum() -> None:
     membership = make_membership(4)
     make_inactive(membership, 3)
-    assert not membership.next_set_differs
+    assert not membership.needs_new_epoch
     assert membership.apply(0, SetVote(0), NOW_MS) == DONE
     assert membership.next_validators() == (1, 2)
-    three_validators = make_membership(3)
-    make_inactive(three_validators, 2)
-    assert not three_validators.next_set_differs
 
 
 def test_only_one_candidate_is_added_if_one_of_sixteen_validators_remains() -> None:
@@ -386,7 +435,7 @@ def test_only_one_candidate_is_added_if_one_of_sixteen_validators_remains() -> N
     assert membership.is_ending
 
 
-def test_stepping_down_and_back_up_does_not_reset_a_validators_missed_turns() -> None:
+def test_stepping_down_and_back_up_does_not_clear_the_reports_about_a_validator() -> None:
     membership = make_membership(5)
     make_inactive(membership, 0)
     assert membership.apply(0, SetVote(1), NOW_MS) == DONE
@@ -417,13 +466,44 @@ def test_table_ends_at_once_if_fewer_than_two_founding_validators_would_remain()
     assert restored.admission_refusal() == Receipt(ReceiptCode.GAME_OVER)
 
 
-def test_table_founded_by_one_validator_continues_with_one() -> None:
-    membership = make_membership(1, followers=1)
-    for slot, vote in ((1, 1), (0, 0)):
-        assert membership.apply(slot, SetVote(vote), NOW_MS) == DONE
+def test_table_that_has_only_had_one_validator_continues_with_one() -> None:
+    membership = make_membership(1)
+    assert membership.apply(0, RenewEpoch(0), NOW_MS) == DONE
+    membership.seal(NOW_MS)
+    assert (membership.has_ended, membership.is_ending) == (False, False)
+    assert membership.apply(0, SetVote(0), NOW_MS) == DONE
+    assert membership.is_ending
+
+
+@pytest.mark.parametrize(
+    "losses",
+    [
+        ("leaves",),
+        ("convicted",),
+        ("leaves", "convicted"),
+        ("absent", "leaves", "leaves"),
+        ("absent", "removed", "convicted"),
+        ("absent", "absent", "removed", "leaves", "leaves", "convicted"),
+    ],
+)
+def test_table_that_grew_from_one_validator_ends_instead_of_returning_to_one(
+    losses: tuple[str, ...],
+) -> None:
+    membership = make_membership(1, followers=len(losses))
+    for slot in range(1, len(losses) + 1):
+        membership.apply(slot, SetVote(1), NOW_MS)
         membership.seal(NOW_MS)
-    assert (membership.has_ended, membership.validator_slots) == (False, (1,))
-    assert membership.apply(1, SetVote(0), NOW_MS) == DONE
+    membership = Membership.from_leaves(membership.leaves())
+    make_inactive(membership, *range(losses.count("absent")))
+    for slot, loss in enumerate(losses):
+        assert not membership.is_ending
+        if loss == "leaves":
+            membership.apply(slot, SetVote(0), NOW_MS)
+        elif loss == "convicted":
+            membership.convict(slot, OffenceKind.TWO_FINALIZE)
+        elif loss == "removed":
+            for approver in membership.validator_slots:
+                membership.approve_motion(approver, Remove(slot), NOW_MS)
     assert membership.is_ending
 
 
@@ -537,15 +617,18 @@ def test_member_can_regain_its_vote_only_a_few_times_and_then_once_per_interval(
 
 
 def test_members_who_take_turns_share_one_limit_that_does_not_stop_a_newcomer() -> None:
-    membership, (burst, interval_ms) = make_membership(1, followers=17), TABLE_VOTE_REQUESTS
+    membership, (burst, interval_ms) = make_membership(2, followers=17), TABLE_VOTE_REQUESTS
     for _ in range(MEMBER_VOTE_REQUESTS.burst):
-        for slot in range(1, 17):
+        for slot in range(2, 18):
             toggle_vote(membership, slot)
         membership = Membership.from_leaves(membership.leaves()).fork()
     assert membership.epoch == 2 * (16 + burst)
-    assert toggle_vote(membership, 17) == DONE
-    assert toggle_vote(membership, 17).code == ReceiptCode.VOTE_REQUESTED_TOO_OFTEN
-    assert toggle_vote(membership, 17, NOW_MS + interval_ms) == DONE
+    assert toggle_vote(membership, 18) == DONE
+    assert toggle_vote(membership, 18).code == ReceiptCode.VOTE_REQUESTED_TOO_OFTEN
+    for _ in range(2):  # Nor does it stop a validator that needs a new epoch to deal.
+        assert membership.apply(0, RenewEpoch(membership.epoch), NOW_MS) == DONE
+        membership.seal(NOW_MS)
+    assert toggle_vote(membership, 18, NOW_MS + interval_ms) == DONE
 
 
 def test_repeated_request_of_a_candidate_or_validator_does_not_count_toward_the_limit() -> None:

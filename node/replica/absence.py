@@ -1,0 +1,85 @@
+"""Decide which validators this node reports as absent (PROTOCOL 13.2).
+
+A report rests only on what this node observes about the peer itself: its link and its frames. The
+outcome of a view is no evidence, because other validators can make any view fail.
+"""
+
+from collections.abc import Container
+
+from consensus.protocol.timing import earliest
+from consensus.protocol.validators import faults_tolerated
+from node.replica.membership import Membership, ReportAbsent
+
+ABSENT_MS = 120_000
+"""How long a validator must be out of contact before it is reported. With a few seconds, a poor
+connection could drop honest validators, which would raise the proportion of Byzantine ones.
+"""
+SILENT_BLOCKS_MAX = 32
+"""Final blocks without any frame from a linked validator, after which it is out of contact. Time
+alone shows nothing, because an idle table is quiet. A restored validator abstains for fewer views.
+"""
+RECENT_BLOCK_MS = 1_000
+"""A validator is added to a report only within this time after a block became final. Reports about
+different absences could otherwise pile up at a stalled table, and take effect together much later.
+"""
+
+
+class AbsenceWatch:
+    """Tracks which validators are out of contact, and keeps this node's report up to date."""
+
+    def __init__(self) -> None:
+        """Start without a final block or an absence."""
+        self._block_count = 0
+        self._recent_until_ms = 0
+        self._heard_at: dict[int, int] = {}  # slot -> `_block_count` at its newest frame
+        self._due_ms: dict[int, int] = {}  # slot that is out of contact -> when to report it
+        self.deadline_ms: int | None = None
+        """Monotonic time at which `due_report` must be called again, or None."""
+
+    def on_frame(self, peer: int) -> None:
+        """Record that a frame has arrived from the member in slot `peer`."""
+        self._heard_at[peer] = self._block_count
+
+    def on_finalized(self, now_ms: int) -> None:
+        """Record that a block has become final. Call `due_report` soon afterwards."""
+        self._block_count += 1
+        self._recent_until_ms = now_ms + RECENT_BLOCK_MS
+
+    def due_report(
+        self, membership: Membership, me: int | None, linked: Container[int], now_ms: int
+    ) -> ReportAbsent | None:
+        """Return the report to submit, or None while the one in the final state is right.
+
+        Args:
+            membership: The membership in the final state.
+            me: This node's slot, or None if it does not vote.
+            linked: The slots to which this node has a link.
+            now_ms: The monotonic time.
+        """
+        self.deadline_ms = None
+        if me is None or not membership.may_approve(me):
+            self._due_ms = {}
+            return None
+        oldest = self._block_count - SILENT_BLOCKS_MAX
+        silent = [
+            slot
+            for slot in membership.validator_slots
+            if slot != me and (slot not in linked or self._heard_at.get(slot, 0) < oldest)
+        ]
+        reported = membership.members[me].reported_absent
+        kept = [slot for slot in reported if slot in silent]
+        # A node that has no contact with a quorum may be the absent one itself.
+        if len(silent) > faults_tolerated(len(membership.validator_slots)):
+            silent = []
+        self._due_ms = {slot: self._due_ms.get(slot, now_ms + ABSENT_MS) for slot in silent}
+        added = []
+        for slot, due_ms in self._due_ms.items():
+            if due_ms > now_ms:
+                self.deadline_ms = earliest(self.deadline_ms, due_ms)
+            elif slot not in reported:
+                added.append(slot)
+        if not added and len(kept) == len(reported):
+            return None
+        if now_ms >= self._recent_until_ms:
+            added = []  # At an idle table, the unchanged report causes the block that is needed.
+        return ReportAbsent(tuple(sorted(kept + added)))
