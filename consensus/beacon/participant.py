@@ -353,7 +353,7 @@ class Beacon:
         fault: str | None = None
         match message:
             case DealMessage():
-                fault = self._receive_deal(self._state, message)
+                fault = self._receive_deal(self._state, sender, message)
             case Envelope() if frame_type is FrameType.ACK:
                 fault = self._receive_ack(message)
             case Envelope() if frame_type is FrameType.REVEAL:
@@ -369,12 +369,16 @@ class Beacon:
         if fault is not None:
             self._effects.append(PeerFault(sender, fault))
 
-    def _receive_deal(self, state: BeaconState, message: DealMessage) -> str | None:
+    def _receive_deal(
+        self, state: BeaconState, sender: ValidatorIndex, message: DealMessage
+    ) -> str | None:
         header = read_deal(message.deal)
         if isinstance(header, str):
             return header
         if header.epoch != self._context.epoch:
             return None
+        if not self._is_from_dealer(sender, header):
+            return f"the sender of a dealing is not its dealer {header.dealer}"
         key = (header.dealer, header.batch)
         held = self._find_shares(key)
         if held is not None and held.deal == message.deal:
@@ -398,6 +402,14 @@ class Beacon:
         self._store_shares(shares, message.deal)
         self._send_ack(header)
         return None
+
+    def _is_from_dealer(self, sender: ValidatorIndex, header: DealHeader) -> bool:
+        """Return True if `sender` is the dealer itself, as the sender of a DEAL must be.
+
+        Deal headers are public. Anyone could replay one, and have each holder flood its dealer with
+        acks.
+        """
+        return sender == header.dealer
 
     def _record_deal(self, deal: bytes) -> bool:
         """Record a batch of secrets' verified header. Return True if an earlier one conflicts."""

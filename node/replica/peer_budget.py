@@ -109,7 +109,7 @@ class PeerBudget:
         # Fair queuing of non-validators: each one's finish tag, and the virtual time.
         self._used_us: dict[int, int] = {}
         self._turn_us = 0
-        self._served_ms: dict[int, int] = {}  # non-validator -> time of its last handled frame
+        self._served_ms: dict[int, int] = {}  # peer -> time of its last handled frame
         self.set_validators(())
         self.total_us = 0
         """Total estimated cost of all work so far, for all peers."""
@@ -142,17 +142,23 @@ class PeerBudget:
         self.total_us += len(frame) * MALFORMED_KIB_US >> 10
 
     def charge_send(self, peer: int, frame: bytes, now_ms: int) -> None:
-        """Charge a peer for a frame sent only to it.
+        """Record the cost of a frame sent only to `peer`, which pays for it if it is a response.
 
-        A validator also pays for catch-up that it did not request. A non-validator pays only for
-        responses, or else members that are offline would use up the shared budget.
+        Nothing is a response while the peer's frames are postponed. Its debt therefore never
+        exceeds the work of one step, whatever other peers or this node's timers cause.
         """
         work_us = MESSAGE_US + (len(frame) * KIB_US >> 10)
         self.total_us += work_us
+        if not self._is_responding(peer, now_ms):
+            return
         if peer in self._validators:
             self._spent_until_us[peer] += work_us * self._cost_multiplier
-        elif self._served_ms.get(peer) == now_ms:
+        else:
             self._charge_follower(peer, work_us, now_ms)
+
+    def _is_responding(self, peer: int, now_ms: int) -> bool:
+        """Return True if the current step has handled a frame from `peer`."""
+        return self._served_ms.get(peer) == now_ms
 
     def set_validators(self, slots: Sequence[int]) -> None:
         """Give each validator its own budget, sized so that f of them get a third of the time."""
@@ -174,6 +180,7 @@ class PeerBudget:
                 self._postpone(peer, frame)
                 continue
             before_us, since_ns = self.total_us, self._stopwatch.read_ns()
+            self._served_ms[peer] = now_ms
             yield peer, frame
             self.total_us += MESSAGE_US + (len(frame) * KIB_US >> 10)
             estimate_us = self.total_us - before_us
@@ -193,7 +200,6 @@ class PeerBudget:
         start_us = max(self._used_us.get(peer, 0), self._turn_us - FOLLOWER_CREDIT_US)
         self._turn_us = max(self._turn_us, start_us)
         self._used_us[peer] = start_us + work_us
-        self._served_ms[peer] = now_ms
 
     def _postpone(self, peer: int, frame: bytes) -> None:
         """Queue a frame. A sync request replaces the peer's earlier one of the same type.

@@ -65,6 +65,15 @@ def test_retransmitted_secret_sharing_is_acked_again_with_the_same_bytes() -> No
     assert len(table.nodes[0].disk) == 1
 
 
+def test_secret_sharing_replayed_by_another_peer_is_reported_and_not_acked() -> None:
+    table = BeaconTable(4, needs_secrets=False)
+    table.deliver_dealing(make_dealing(4, 1), 0)
+    table.sent.clear()
+    table.deliver_dealing(make_dealing(4, 1), 0, sender=2)
+    assert table.sent == []
+    assert table.peer_faults(0) == [(2, "the sender of a dealing is not its dealer 1")]
+
+
 def test_secret_sharings_beyond_a_dealers_next_two_batches_are_not_stored() -> None:
     table = BeaconTable(4, needs_secrets=False)
     for batch in (0, 1, 2, 3, 1_000):
@@ -86,8 +95,8 @@ def test_badly_signed_secret_sharing_is_reported_and_one_of_another_epoch_is_ign
         (wrong_kind, dealing),
         (wrong_chain, dealing),
     ):
-        table.deliver_dealing(sent_dealing, 0, sender=2, deal=deal)
-    assert [peer for peer, _ in table.peer_faults(0)] == [2] * 3
+        table.deliver_dealing(sent_dealing, 0, deal=deal)
+    assert table.peer_faults(0) == [(1, "the dealer's signature is invalid")] * 3
     assert (table.nodes[0].disk, table.sent) == ([], [])
 
 
@@ -100,10 +109,10 @@ def test_undecryptable_or_wrong_shares_are_reported_and_not_acked() -> None:
     assert wrong_key is not None
     assert wrong_shares is not None
     for message in (wrong_key, wrong_shares):
-        table.deliver(0, 3, frame(FrameType.DEAL, message))
-    assert [peer for peer, _ in table.peer_faults(0)] == [3, 3]
+        table.deliver(0, 1, frame(FrameType.DEAL, message))
+    assert [peer for peer, _ in table.peer_faults(0)] == [1, 1]
     assert (table.nodes[0].disk, table.sent) == ([], [])
-    # An invalid DEAL message from another peer does not block the dealer's valid one.
+    # An invalid DEAL message does not block a later valid one.
     table.deliver_dealing(make_dealing(4, 1), 0)
     assert len(table.sent) == 1
 

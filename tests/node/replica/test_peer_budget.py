@@ -6,7 +6,7 @@ from collections import Counter
 from consensus.crypto.signing import verify
 from consensus.protocol.messages import FrameType
 from node.replica.effects import PeerId
-from node.replica.peer_budget import BLOCK_US, PeerBudget, Stopwatch
+from node.replica.peer_budget import BLOCK_US, POSTPONED_FRAMES_MAX, PeerBudget, Stopwatch
 
 VALIDATOR, HONEST = PeerId(1), PeerId(4)
 FLOODERS = [PeerId(slot) for slot in range(5, 21)]
@@ -79,6 +79,35 @@ def test_catch_up_sent_to_offline_members_does_not_use_the_shared_budget() -> No
         node.budget.charge_send(peer, ACTION, node.now_ms)
     node.step([(HONEST, ACTION)])
     assert node.handled[HONEST] == 1
+
+
+def test_validator_is_not_charged_for_frames_that_it_did_not_request() -> None:
+    node = Node()
+    node.step([(VALIDATOR, ACTION)])
+    for _ in range(10_000):
+        node.budget.charge_send(VALIDATOR, ACTION, node.now_ms)
+    node.step([(VALIDATOR, ACTION)])
+    assert node.handled[VALIDATOR] == 2
+
+
+def test_responses_are_charged_to_the_validator_that_requested_them() -> None:
+    node = Node()
+    node.step([(VALIDATOR, ACTION)])
+    node.budget.charge_send(VALIDATOR, bytes(20 << 20), node.now_ms - 1)
+    node.step([(VALIDATOR, ACTION)])
+    assert list(node.budget.postponed) == [VALIDATOR]
+
+
+def test_frames_beyond_the_postponement_limit_are_dropped_and_later_ones_are_handled() -> None:
+    node = Node()
+    node.step([(VALIDATOR, ACTION)] * 10_000)
+    assert len(node.budget.postponed[VALIDATOR]) == POSTPONED_FRAMES_MAX
+    for _ in range(100):
+        node.step([])
+    assert not node.budget.postponed
+    handled = node.handled[VALIDATOR]
+    node.step([(VALIDATOR, ACTION)])
+    assert node.handled[VALIDATOR] == handled + 1 < 10_000
 
 
 def test_responses_are_charged_to_the_shared_budget() -> None:
