@@ -280,6 +280,8 @@ class Anchor(Record, frozen=True):
     `hash` identifies that block. It is all zeros if more epoch changes must be requested first, or
     if the sender serves no state. `final` proves that the block is final. It is empty if the block
     is the seal of the last epoch change in `steps`.
+
+    An anchor for epoch 0 without content also answers a `GetState` that the sender cannot serve.
     """
 
     epoch: Uint

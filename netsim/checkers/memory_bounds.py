@@ -69,7 +69,7 @@ def _measure_replica(replica: Replica, host_count: int) -> Measurements:
             max(map(len, replica.budget.postponed.values()), default=0),
             256,
         ),
-        ("state sync peers", len(replica._transfer.peers), host_count),
+        ("linked peers", len(replica.linked), host_count),
         ("served snapshots", len(replica._transfer.server._served), STATES_SERVED),
         ("retained chain states", len(epoch.execution._states), 2 * open_views + 2),
         *_measure_engine(engine, validator_count, open_views),

@@ -184,6 +184,10 @@ class CatchUpRun:
         start_ms, start_s, frames = network.now_ms, time.process_time(), network.counts.frames
         rebased = len(table.state_synced)
         start_node()
+        # State sync asks the oldest link first, so make that the one to the corrupting peer.
+        for peer in (0, DROPPED, TOGGLING):
+            network.link_down(host, peer)
+            network.link_up(host, peer)
         while table.replicas[host].final.height < self.height:
             network.run(network.now_ms + 10)
             if network.now_ms - start_ms > TIMEOUT_MS:

@@ -189,11 +189,11 @@ class Replica:
         self._absence = AbsenceWatch()
         self.early_dice = EarlyDice()
         """The dice that this node has reconstructed for rolls that are not settled yet."""
-        self._transfer = StateTransfer(self._chain_context, recovered)
-        self.snapshot_height = state.height
-        """The height of the newest snapshot, from which a restart executes the blocks again."""
         self.linked: dict[int, None] = {}
         """The slots of the peers to which this node has a link, oldest link first."""
+        self._transfer = StateTransfer(self._chain_context, recovered, self.linked)
+        self.snapshot_height = state.height
+        """The height of the newest snapshot, from which a restart executes the blocks again."""
         # For each peer in another epoch: the lower of the two epochs, and when to answer it again.
         self._next_catch_up_ms: dict[int, tuple[int, int]] = {}
         self._records: list[LogRecord] = []
@@ -231,14 +231,15 @@ class Replica:
     def start(self, now: Now) -> list[ReplicaEffect]:
         """Start the replica, or resume it after a restart, and return the initial effects."""
         self._epoch.start(now, self.linked)
-        self._collect(self._transfer.resume(self._trusted_epoch(), now), now)
+        self._collect(self._transfer.resume(self._trusted_epoch()), now)
         self._effects += self._relay.send_pending(None, self._tip)
         return self._step(now)
 
     def peer_up(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
         """Handle a newly connected peer by sending it the messages that it may have missed."""
-        self.linked[peer] = self._transfer.peers[peer] = None
+        self.linked[peer] = None
         self._next_catch_up_ms.pop(peer, None)
+        self._transfer.peer_up(peer)
         self._epoch.peer_up(peer, now)
         self._effects += self._relay.send_pending(peer, self._tip)
         return self._step(now)
@@ -344,7 +345,7 @@ class Replica:
             floor=self.engine.sign_guard.floor,
             lacks_key=self.player in final.membership.validator_slots and not self.is_validator,
             progress=self.engine.progress(),
-            state_sync=(sync.height, sync.leaf_count) if sync is not None else None,
+            state_sync=(sync.height, sync.leaf_count) if sync and sync.is_syncing else None,
             rolls=self._epoch.rolls_waiting(),
             final=final,
             accused=self._epoch.accused(),
@@ -389,12 +390,13 @@ class Replica:
             for slot in self.final.membership.validator_slots
             if slot == self.player or reported.get(slot, final_view + 1) <= final_view
         ]
-        return self._transfer.sync is None and len(level) >= self.validators.q
+        return not self._transfer.is_syncing and len(level) >= self.validators.q
 
     @property
     def is_quiet(self) -> bool:
         """True if the replica is idle and a restart would execute only a few blocks again."""
-        is_busy = self.engine.is_active or self.final.closed or self.pending or self._transfer.sync
+        is_syncing = self._transfer.is_syncing
+        is_busy = self.engine.is_active or self.final.closed or self.pending or is_syncing
         return not is_busy and self.final.height < self.snapshot_height + QUIET_BLOCKS
 
     def pop_replayed(self) -> list[BlockResult]:
@@ -421,9 +423,9 @@ class Replica:
         if self._transfer.sync is not None or frame_type in _STATE_SYNC_FRAME_TYPES:
             match message:
                 case GetAnchor() | GetState():
-                    for response in self._transfer.serve(sender, message, self._epoch.number):
-                        self.budget.charge_state(response.frame)
-                        self._effects.append(response)
+                    response = self._transfer.serve(message, self._epoch.number)
+                    self.budget.charge_state(response)
+                    self._effects.append(Send(sender, response))
                     return None
                 case Anchor() | StateChunk():
                     return self._transfer.on_response(sender, message, self.final.height)
@@ -437,8 +439,8 @@ class Replica:
             if isinstance(message, Status):
                 # a STATUS can adjust the table clock, and thus the deadline
                 self.deadline_ms = None
-                if self._transfer.should_start(message.final_height, self.final.height, now):
-                    self._transfer.begin(self._trusted_epoch(), now)
+                if self._transfer.should_start(message.final_height, self.final.height):
+                    self._transfer.begin(self._trusted_epoch())
             if message.epoch != self._epoch.number:
                 self._handle_other_epoch(sender, message.epoch, now)
                 return None

@@ -2,13 +2,18 @@
 
 Every response is verified. Each epoch's validators certify the next validator set, a quorum
 finalized the anchor block, and its header commits to every leaf of the state. One honest peer is
-therefore enough, chunks from any peer can be combined, and a faulty or unresponsive peer costs at
-most a timeout. The node executes and displays nothing from the snapshot until all of it is
-verified. Verified responses are stored, so a restarted node resumes the download.
+therefore enough, and chunks from any peer can be combined. The node executes and displays nothing
+from the snapshot until all of it is verified. Verified responses are stored, so a restarted node
+resumes the download.
+
+The download runs in rounds. In a round, each linked peer gets one turn to serve the rest of the
+snapshot, or else one of its own. A turn has a fixed length, so a faulty or slow peer costs one turn
+however it times its responses. Consensus is paused only for a snapshot that is proven to be far
+ahead, and runs again between rounds.
 """
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from consensus.crypto.merkle import EMPTY_ROOT, MerkleTree, verify_proof
@@ -42,6 +47,7 @@ from consensus.protocol.messages import (
     frame,
     parse_frame,
 )
+from consensus.protocol.timing import TIMER_MS_MAX
 from consensus.simplex.chain import Block, parse_block
 from node.game.session import seats_root_of
 from node.game.snapshot import GameLeaves
@@ -67,13 +73,19 @@ SNAPSHOTS_SERVED = 2
 """Number of recent snapshots served, so that a peer can finish downloading the older one after a
 new one is taken.
 """
-RESPONSE_TIMEOUT_MS = 5_000
-"""Time to wait for a peer's response before asking the next peer."""
-SYNC_TIMEOUT_MS = 60_000
-"""Time without a useful response after which the node falls back to block sync."""
+FIRST_TURN_MS = 5_000
+"""Length of a peer's turn in the first round. It doubles with each round up to `TIMER_MS_MAX`, for
+the sake of slow links. It is also the shortest break between two rounds.
+"""
+BREAK_DIVISOR = 4
+"""The break after a round lasts at least a quarter of the round. Block sync thus gets a fifth of
+the time, however many peers use up their turns.
+"""
 
 CHAIN, MEMBERS, ACCOUNTS, SESSIONS, BEACON, SEATS = range(6)
 _NO_BLOCK, _NO_PEER = bytes(32), -1
+_NOT_SERVED = Anchor(0, (), _NO_BLOCK, b"")
+"""The response to a request for leaves that a node does not serve."""
 
 
 def snapshot_to_trees(snapshot: Snapshot) -> list[tuple[bytes, ...]]:
@@ -220,27 +232,26 @@ class StateServer:
         while len(self._served) > SNAPSHOTS_SERVED:
             del self._served[next(iter(self._served))]
 
-    def anchor(self, request: GetAnchor, epoch: int) -> Anchor | None:
+    def anchor(self, request: GetAnchor, epoch: int) -> Anchor:
         """Return the epoch change proofs from the requested epoch on, and the newest snapshot.
 
         If the proofs do not fit into one response, the anchor contains the first ones and no
-        snapshot. Return None if this node cannot serve the request.
+        snapshot. A node that has nothing to offer says so with an empty anchor, so that the
+        requester need not wait.
         """
         epoch_changes: list[bytes] = []
         size = 0
         for number in range(request.epoch, epoch):
             epoch_change = self._epoch_changes.get(number)
-            if epoch_change is None:
-                return None  # this node has no proof for that epoch
+            if epoch_change is None or len(epoch_changes) == STEPS_PER_ANCHOR_MAX:
+                break
             size += len(epoch_change)
-            if epoch_changes and (
-                size > EPOCH_CHANGES_BYTES_MAX or len(epoch_changes) == STEPS_PER_ANCHOR_MAX
-            ):
-                return Anchor(request.epoch, tuple(epoch_changes), _NO_BLOCK, b"")
+            if epoch_changes and size > EPOCH_CHANGES_BYTES_MAX:
+                break
             epoch_changes.append(epoch_change)
         newest = next(reversed(self._served.values()), None)
-        if newest is None or request.epoch > epoch:
-            return None
+        if newest is None or request.epoch + len(epoch_changes) != epoch:
+            return Anchor(request.epoch, tuple(epoch_changes), _NO_BLOCK, b"")
         return Anchor(request.epoch, tuple(epoch_changes), newest.hash, newest.finality_proof)
 
     def chunk(self, request: GetState) -> StateChunk | None:
@@ -262,38 +273,40 @@ class StateSync:
     """One attempt to download the state of a final block far ahead of this node's chain."""
 
     def __init__(
-        self, context: ChainContext, trusted: TrustedEpoch, peers: Mapping[int, None], now_ms: int
+        self, context: ChainContext, trusted: TrustedEpoch, linked: Collection[int]
     ) -> None:
         """Start state sync from `trusted`, this node's newest final block and validator set.
 
-        `peers` contains the peers to ask. The caller may add to it later.
+        `linked` contains the peers that have a link. The caller keeps it up to date.
         """
         self._chain_context = context
         self._trusted = trusted
         self.base = trusted.height
-        """The height of this node's final block, which does not change during the download."""
-        self._peers = peers
-        self._peer = _NO_PEER
-        self._requested_ms: int | None = None
-        self._progress_ms = now_ms
-        self._failed_attempts = 0
+        """The height of this node's final block. The caller keeps it up to date."""
+        self._linked = linked
+        self._peer = _NO_PEER  # the peer whose turn it is
+        self._is_downloading = False  # that peer is asked for the target, not for an anchor
+        self._is_waiting = False  # that peer owes a response
+        self._source = _NO_PEER  # the peer that had the latest turn
+        self._asked: dict[int, None] = {}  # the peers that have had their turn in this round
+        self._turn_ms = FIRST_TURN_MS
+        self._round_start_ms = 0
+        self.deadline_ms: int | None = None
+        """Monotonic time at which the current turn or break ends, or None during neither."""
+        self.is_syncing = False
+        """True from the start of a download to the end of the round. Consensus is then paused."""
+        self.has_given_up = False
+        """True once the last round has ended without a snapshot that is worth downloading."""
         self._seals: list[SealLogged] = []
         self._seal: FinalHeader | None = None  # from the last verified epoch change
         self._anchors: list[Anchor] = []  # the verified epoch changes, one per anchor
         self._parts = 0
         self._new_records: list[LogRecord] = []
         self._target: _Target | None = None
-        self._roots: tuple[bytes, ...] = ()
         self._trees: list[list[bytes]] = []
         self._pending_trees: deque[int] = deque()
-        self._now_ms = now_ms
         self.block: Block | None = None
         """The target block. It is set once the whole state has been downloaded."""
-
-    @property
-    def is_syncing(self) -> bool:
-        """True once a target block is proven final. Block execution is paused from then on."""
-        return self._target is not None
 
     @property
     def height(self) -> int:
@@ -321,7 +334,7 @@ class StateSync:
                 case Anchor():
                     is_accepted = not self._apply_anchor(message)
                 case StateChunk():
-                    is_accepted = not self.on_chunk(_NO_PEER, message) and self._parts > parts
+                    is_accepted = not self._on_chunk(message) and self._parts > parts
                 case _:
                     is_accepted = False
             if not is_accepted:
@@ -338,73 +351,106 @@ class StateSync:
         self._new_records.append(FetchedLogged(part=self._parts, message=message))
         self._parts += 1
 
-    def has_timed_out(self, now_ms: int) -> bool:
-        """Return True if the peers have been asked but none has helped within the timeout."""
-        return self._peer != _NO_PEER and now_ms - self._progress_ms >= SYNC_TIMEOUT_MS
-
-    @property
-    def deadline_ms(self) -> int:
-        """Monotonic time at which `next_request` must be called."""
-        return 0 if self._requested_ms is None else self._requested_ms + RESPONSE_TIMEOUT_MS
-
     def next_request(self, now_ms: int) -> tuple[int, bytes] | None:
-        """Return the peer and frame of the request to send now, or None if none is due."""
-        self._now_ms = now_ms
-        if not self._peers or now_ms < self.deadline_ms:
-            return None
+        """Return the peer and frame of the request to send now, or None if none is due.
+
+        Call this after each response, after each change of a link, and at `deadline_ms`.
+        """
+        is_due = self.deadline_ms is not None and now_ms >= self.deadline_ms
         if self._peer == _NO_PEER:
-            self._progress_ms = now_ms
-        if self._requested_ms is not None or self._peer not in self._peers:
-            self._switch_peer()
-        self._requested_ms = now_ms
+            if is_due:
+                self._end_break()
+        elif is_due or self._peer not in self._linked:
+            self._end_turn()
+        if self._peer == _NO_PEER and not self.has_given_up:
+            self._start_turn_or_break(now_ms)
+        if self._peer == _NO_PEER or self._is_waiting:
+            return None
+        self._is_waiting = True
         return self._peer, self._request()
 
+    def on_peer_up(self, peer: int) -> None:
+        """Repeat the open request if it was sent on a link that a new one has replaced."""
+        if peer == self._peer:
+            self._is_waiting = False
+
     def _request(self) -> bytes:
-        if self._target is None:
+        if self._target is None or not self._is_downloading:
             return frame(FrameType.GET_ANCHOR, GetAnchor(self._trusted.epoch))
         if not self._pending_trees:
             return frame(FrameType.GET_BLOCKS, GetBlocks(self._target.hash, 1, 0))
         tree = self._pending_trees[0]
         return frame(FrameType.GET_STATE, GetState(self._target.hash, tree, len(self._trees[tree])))
 
-    def _switch_peer(self) -> None:
-        """Switch to the next peer, and drop the target after two fruitless passes over all peers.
+    def _start_turn_or_break(self, now_ms: int) -> None:
+        """Give the turn to a peer that has had none in this round, or else start the break.
 
-        By then the snapshot is probably no longer served.
+        A peer that links during the break is still served. Reconnecting earns no second turn.
         """
-        peers = list(self._peers)
-        index = peers.index(self._peer) + 1 if self._peer in peers else 0
-        self._peer = peers[index % len(peers)]
-        self._failed_attempts += 1
-        if self._failed_attempts > 2 * len(peers) and self._target is not None:
-            self._failed_attempts = 0
-            self._target = None
-            self._new_records = [FetchEnded()]
+        peer = next((peer for peer in self._linked if peer not in self._asked), None)
+        if peer is not None:
+            if not self._asked:
+                self._round_start_ms = now_ms
+            self._asked[peer] = None
+            self._peer = self._source = peer
+            self.deadline_ms = now_ms + self._turn_ms
+            # A peer that lacks leaves says so, but one that lacks only the block stays silent.
+            self._is_downloading = bool(self._pending_trees) and self._is_far_ahead(self.height)
+            self.is_syncing |= self._is_downloading
+        elif self._asked and self.deadline_ms is None:
+            self.is_syncing = False
+            round_ms = now_ms - self._round_start_ms
+            self.deadline_ms = now_ms + max(FIRST_TURN_MS, round_ms // BREAK_DIVISOR)
 
-    def _record_progress(self) -> None:
-        self._progress_ms = self._now_ms
-        self._failed_attempts = 0
-        self._requested_ms = None
+    def _end_turn(self) -> None:
+        self._peer, self.deadline_ms = _NO_PEER, None
+        self._is_downloading = self._is_waiting = False
 
-    # Response handlers. Each returns an error message or "". Unexpected responses are ignored.
+    def _end_break(self) -> None:
+        """Begin the next round, unless even the longest turns have brought no useful target."""
+        self.has_given_up = self._turn_ms == TIMER_MS_MAX and not self._is_far_ahead(self.height)
+        self._asked, self.deadline_ms = {}, None
+        self._turn_ms = min(2 * self._turn_ms, TIMER_MS_MAX)
 
-    def on_anchor(self, sender: int, anchor: Anchor, height: int) -> str:
+    def _is_far_ahead(self, height: int) -> bool:
+        return height >= self.base + SYNC_LAG_BLOCKS // 2
+
+    def on_response(self, sender: int, message: Anchor | StateChunk | Blocks) -> str:
+        """Process a response, and return an error message or "". Ignore an unexpected one.
+
+        An invalid response ends its sender's turn. Chunks count only from the peer that had the
+        latest turn, or another peer could make each of them obsolete by sending its first leaf.
+        They also count during the break, because on a slow link they may outlast the turn.
+        """
+        match message:
+            case Anchor():
+                fault = self._on_anchor(sender, message)
+            case StateChunk():
+                fault = self._on_chunk(message) if sender == self._source else ""
+            case Blocks():
+                fault = self._on_blocks(message)
+        if fault and sender == self._peer:
+            self._end_turn()
+        return fault
+
+    def _on_anchor(self, sender: int, anchor: Anchor) -> str:
         """Verify a peer's offer of a snapshot, and make the snapshot's block the download target.
 
-        `height` is that of this node's final block. The anchor's block is used only if it is far
-        above that.
+        The block is used only if it is far above `base`. Otherwise the peer's turn ends.
         """
-        if self._target is not None or sender != self._peer:
+        if sender != self._peer:
+            return ""
+        if self._is_downloading:
+            if anchor == _NOT_SERVED:
+                self._is_downloading = self._is_waiting = False
             return ""
         if anchor.epoch != self._trusted.epoch:
             return ""
-        self.base = height
         fault = self._apply_anchor(anchor)
-        if not fault and (anchor.steps or self.is_syncing):
-            self._record_progress()
-        else:
-            self._switch_peer()
-            self._requested_ms = None if fault else self._requested_ms
+        has_more_steps = bool(anchor.steps) and anchor.hash == _NO_BLOCK
+        self._is_waiting = False
+        if not (self._is_downloading or has_more_steps):
+            self._end_turn()
         return fault
 
     def _apply_anchor(self, anchor: Anchor) -> str:
@@ -429,9 +475,18 @@ class StateSync:
             if anchor.hash == _NO_BLOCK:
                 return ""
             proof = decode_as(anchor.final, FinalHeader) if anchor.final else None
+            if proof is not None and self._is_outdated(decode_as(proof.header, Header)):
+                return ""
         except DecodeError as error:
             return f"malformed anchor: {error}"
         return self._set_target(anchor.hash, proof, anchor.final)
+
+    def _is_outdated(self, header: Header) -> bool:
+        """Return True if a snapshot is not above the trusted block, and so cannot be verified.
+
+        That is no fault. The peer may be behind, or another peer's false height started the sync.
+        """
+        return header.height <= self._trusted.height
 
     def _set_target(
         self, anchor_hash: bytes, proof: FinalHeader | None, encoded_proof: bytes
@@ -446,20 +501,23 @@ class StateSync:
             return ""  # the anchor is the seal from which this node's epoch started
         if anchor_hash != block_hash(proof.header):
             return "anchor hash does not match its finality proof"
-        if header.height >= self.base + SYNC_LAG_BLOCKS // 2:
-            self._target = _Target(anchor_hash, header, proof)
-            self._roots = ()
-            self._trees = [[] for _ in range(SEATS)]
-            self._pending_trees = deque(range(SEATS))
-            self._parts = 0
-            for anchor in (
-                *self._anchors,
-                Anchor(self._trusted.epoch, (), anchor_hash, encoded_proof),
-            ):
-                self._log_response(frame(FrameType.ANCHOR, anchor))
+        if not self._is_far_ahead(header.height):
+            return ""
+        self.is_syncing = self._is_downloading = True
+        if self._target is not None:
+            if self._target.hash == anchor_hash:
+                return ""
+            # Even an older snapshot replaces the target, which may be served by no honest peer.
+            self._new_records = [FetchEnded()]
+        self._target = _Target(anchor_hash, header, proof)
+        self._trees = [[] for _ in range(SEATS)]
+        self._pending_trees = deque(range(SEATS))
+        self._parts = 0
+        for anchor in (*self._anchors, Anchor(self._trusted.epoch, (), anchor_hash, encoded_proof)):
+            self._log_response(frame(FrameType.ANCHOR, anchor))
         return ""
 
-    def on_chunk(self, sender: int, chunk: StateChunk) -> str:
+    def _on_chunk(self, chunk: StateChunk) -> str:
         """Verify a downloaded chunk against the target block's state root, and store its leaves."""
         target = self._target
         if target is None or chunk.hash != target.hash or not self._pending_trees:
@@ -467,11 +525,7 @@ class StateSync:
         tree = self._pending_trees[0]
         if (chunk.tree, chunk.first) != (tree, len(self._trees[tree])):
             return ""
-        fault = self._validate_chunk(chunk, target.header)
-        if fault:
-            if sender == self._peer:
-                self._switch_peer()
-                self._requested_ms = None
+        if fault := self._validate_chunk(chunk, target.header):
             return fault
         self._trees[tree] += chunk.leaves
         if len(self._trees[tree]) == chunk.count:
@@ -479,13 +533,13 @@ class StateSync:
             if tree == SESSIONS:
                 self._add_seats()
         self._log_response(frame(FrameType.STATE_CHUNK, chunk))
-        self._record_progress()
+        if self._is_downloading:
+            self._is_waiting = False
         return ""
 
     def _validate_chunk(self, chunk: StateChunk, header: Header) -> str:
         if StateRoots(*chunk.roots).root() != header.state_root:
             return f"chunk does not match the state root of block {header.height}"
-        self._roots = chunk.roots
         if chunk.tree == CHAIN:
             is_leaf = len(chunk.leaves) == chunk.count == 1 and not chunk.first
             if not is_leaf or chain_digest(chunk.leaves[0]) != chunk.roots[CHAIN]:
@@ -511,7 +565,7 @@ class StateSync:
             if leaf:
                 self._pending_trees.append(SEATS + slot)
 
-    def on_blocks(self, sender: int, response: Blocks) -> str:
+    def _on_blocks(self, response: Blocks) -> str:
         """Verify and keep the target block, which is the last item to be downloaded."""
         target = self._target
         if (
@@ -519,6 +573,7 @@ class StateSync:
             or self._pending_trees
             or response.hash != target.hash
             or not response.blocks
+            or not response.blocks[0][1]  # a late response to a request for headers by block sync
         ):
             return ""
         try:
@@ -527,8 +582,6 @@ class StateSync:
             return f"malformed block: {error}"
         if block.hash != target.hash:
             return "block does not match the requested hash"
-        if sender == self._peer:
-            self._record_progress()
         self.block = block
         return ""
 
@@ -548,7 +601,8 @@ class StateSync:
         )
         return (
             FetchEnded(),
-            *self._seals,
+            # A later turn may have proven epoch changes beyond the target.
+            *(seal for seal in self._seals if seal.height <= target.header.height),
             block.to_record(),
             FinalLogged(
                 height=target.header.height,
@@ -563,20 +617,23 @@ class StateSync:
 class StateTransfer:
     """Serves snapshots to lagging peers, and runs state sync when this node is far behind.
 
-    While it downloads a state that is proven final, the node executes no blocks and casts no votes.
+    While `is_syncing` is True, the node executes no blocks and casts no votes.
     """
 
-    def __init__(self, context: ChainContext, recovered: Recovered) -> None:
-        """Load the snapshots to serve and any interrupted download from the journal."""
+    def __init__(
+        self, context: ChainContext, recovered: Recovered, linked: Collection[int]
+    ) -> None:
+        """Load the snapshots to serve and any interrupted download from the journal.
+
+        `linked` contains the peers that have a link. The caller keeps it up to date.
+        """
         self._chain_context = context
         self._fetched = recovered.fetched
         self.server = StateServer(recovered)
         self.sync: StateSync | None = None
-        self.peers: dict[int, None] = {}
-        """Every peer to which this node has had a link, as an ordered set."""
+        self._linked = linked
         self.is_complete = False
         """True once the downloaded state is in the journal. The replica must then be recreated."""
-        self._not_before_ms = 0  # earliest time for another state sync attempt
 
     @property
     def is_syncing(self) -> bool:
@@ -586,75 +643,70 @@ class StateTransfer:
     @property
     def deadline_ms(self) -> int | None:
         """Monotonic time at which `advance` must be called, or None."""
-        if self.sync is None or self.is_complete or not self.peers:
-            return None
-        return self.sync.deadline_ms
+        return None if self.sync is None or self.is_complete else self.sync.deadline_ms
 
-    def resume(self, trusted: TrustedEpoch, now: Now) -> list[ReplicaEffect]:
+    def resume(self, trusted: TrustedEpoch) -> list[ReplicaEffect]:
         """Resume a download that a restart interrupted, if its target is still far ahead."""
         fetched, self._fetched = self._fetched, ()
         if not fetched:
             return []
-        sync = StateSync(self._chain_context, trusted, self.peers, now.mono_ms)
+        sync = StateSync(self._chain_context, trusted, self._linked)
         if not sync.resume(fetched):
             return [Persist((FetchEnded(),))]
         self.sync = sync
         return []
 
-    def should_start(self, peer_height: int, height: int, now: Now) -> bool:
+    def should_start(self, peer_height: int, height: int) -> bool:
         """Return True if a peer's claimed height is far enough above `height` to start a sync."""
-        is_far = peer_height >= height + SYNC_LAG_BLOCKS
-        return is_far and self.sync is None and now.mono_ms >= self._not_before_ms
+        return self.sync is None and peer_height >= height + SYNC_LAG_BLOCKS
 
-    def begin(self, trusted: TrustedEpoch, now: Now) -> None:
+    def begin(self, trusted: TrustedEpoch) -> None:
         """Start state sync from this node's newest final block, described by `trusted`."""
-        self.sync = StateSync(self._chain_context, trusted, self.peers, now.mono_ms)
+        self.sync = StateSync(self._chain_context, trusted, self._linked)
+
+    def peer_up(self, peer: int) -> None:
+        """Handle a new link to `peer`. Call `advance` afterwards."""
+        if self.sync is not None:
+            self.sync.on_peer_up(peer)
 
     def advance(self, height: int, now: Now) -> list[ReplicaEffect]:
-        """Send the next request, or end state sync because it has completed or timed out.
+        """Send the next request, or end state sync because it has completed or given up.
 
         `height` is that of this node's final block.
         """
         sync = self.sync
         if sync is None:
             return []
+        assert height == sync.base or not sync.is_syncing, "a block was finalized during state sync"
+        sync.base = height
         records, effects = sync.pop_records(), list[ReplicaEffect]()
         if sync.block is not None:
-            assert height == sync.base, "a block was finalized during state sync"
             records += sync.records()
             effects.append(StateSyncCompleted(sync.block.header.height))
             self.is_complete = True
-        elif sync.has_timed_out(now.mono_ms):
-            self.sync, self._not_before_ms = None, now.mono_ms + SYNC_TIMEOUT_MS
-            records.append(FetchEnded())
         elif (request := sync.next_request(now.mono_ms)) is not None:
             effects.append(Send(PeerId(request[0]), request[1]))
+        elif sync.has_given_up:
+            self.sync = None
+            records.append(FetchEnded())
         return [Persist(tuple(records)), *effects] if records else effects
 
     def on_response(
         self, sender: int, message: Anchor | StateChunk | Blocks, height: int
     ) -> str | None:
-        """Process a peer's state sync response. Return an error message, or None."""
+        """Process a peer's state sync response. Return an error message, or None.
+
+        `height` is that of this node's final block.
+        """
         if self.sync is None:
             return None
-        match message:
-            case Anchor():
-                return self.sync.on_anchor(sender, message, height) or None
-            case StateChunk():
-                return self.sync.on_chunk(sender, message) or None
-            case Blocks():
-                return self.sync.on_blocks(sender, message) or None
+        self.sync.base = height
+        return self.sync.on_response(sender, message) or None
 
-    def serve(self, peer: PeerId, request: GetAnchor | GetState, epoch: int) -> list[Send[PeerId]]:
-        """Return the response to a state sync request, if this node can serve it.
-
-        `epoch` is this node's current epoch.
-        """
-        match request:
-            case GetAnchor():
-                if (anchor := self.server.anchor(request, epoch)) is not None:
-                    return [Send(peer, frame(FrameType.ANCHOR, anchor))]
-            case GetState():
-                if (chunk := self.server.chunk(request)) is not None:
-                    return [Send(peer, frame(FrameType.STATE_CHUNK, chunk))]
-        return []
+    def serve(self, request: GetAnchor | GetState, epoch: int) -> bytes:
+        """Return the response to a state sync request. `epoch` is this node's current epoch."""
+        if isinstance(request, GetAnchor):
+            return frame(FrameType.ANCHOR, self.server.anchor(request, epoch))
+        if (chunk := self.server.chunk(request)) is None:
+            return frame(FrameType.ANCHOR, _NOT_SERVED)
+        return frame(FrameType.STATE_CHUNK, chunk)

@@ -20,8 +20,8 @@ class ReplicaStatus:
             that from its peers.
         lacks_key: True if this node is a validator but does not have its key for this epoch.
         progress: The progress of the consensus engine.
-        state_sync: During state sync, the target height and the number of leaves downloaded. The
-            height is 0 until a target is proven final.
+        state_sync: While state sync pauses consensus, the target height and the number of leaves
+            downloaded.
         rolls: The closed rolls whose secrets this node has not yet reconstructed.
         final: The state after the newest final block.
         accused: The offences for which this node has evidence that is not in a final block, by

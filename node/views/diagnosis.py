@@ -281,7 +281,7 @@ def _broken_path(
 
 
 def _behind(status: ReplicaStatus) -> Diagnosis | None:
-    if status.state_sync is not None and status.state_sync[0]:
+    if status.state_sync is not None:
         height, leaves = status.state_sync
         return Diagnosis(
             cause=Cause.BEHIND,

@@ -270,9 +270,6 @@ REASONS: Mapping[str, str] = {
     (
         "node/replica/membership.py Membership.validate_applicant: len(self.members) >= PLAYERS_MAX"
     ): ("the ledger has the same limit and is checked first"),
-    ("node/replica/state_sync.py StateTransfer.should_start: now.mono_ms >= self._not_before_ms"): (
-        "it only delays a request, and the response must carry a proof anyway"
-    ),
     "node/game/session.py GameSession.has_shooter: self.dice < len(self.seats)": (
         "if any player has a bet, some seat holds the dice"
     ),

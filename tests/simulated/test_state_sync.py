@@ -1,6 +1,6 @@
 """State sync: a lagging node downloads a verified state despite faulty peers (PROTOCOL 10)."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
 import msgspec
@@ -15,6 +15,7 @@ from consensus.protocol.effects import (
     Now,
     Persist,
     Recovered,
+    SealLogged,
     Send,
     SnapshotLogged,
 )
@@ -27,17 +28,19 @@ from consensus.protocol.messages import (
     GetState,
     Header,
     StateChunk,
+    Status,
     frame,
     parse_frame,
 )
+from consensus.protocol.timing import TIMER_MS_MAX
 from consensus.simplex.chain import genesis
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.host import Disk
 from node.game.receipts import DONE
 from node.replica import replica as replica_module, state_sync
 from node.replica.effects import PeerId
-from node.replica.membership import EndGame, SetVote
-from node.replica.state_sync import ACCOUNTS, SYNC_TIMEOUT_MS, StateServer, StateSync, StateTransfer
+from node.replica.membership import EndGame
+from node.replica.state_sync import ACCOUNTS, FIRST_TURN_MS, StateServer, StateSync, StateTransfer
 from node.views.diagnosis import Cause, explain
 
 LAG_BLOCKS = 24
@@ -96,20 +99,23 @@ class SyncSource:
 
     def __init__(self) -> None:
         self.table = CrapsCluster(4, seed=8, newcomers=0)
-        assert self.table.submit_and_wait(1, SetVote(0)) == DONE
+        self.table.change_vote(1, 0)
+        (self.first_sealed_state,) = (
+            served._state for served in self.table.replicas[0]._transfer.server._served.values()
+        )
         self.table.play(1, limit_ms=300_000)
-        assert self.table.submit_and_wait(1, SetVote(1)) == DONE
+        self.table.change_vote(1, 1)
         play_blocks(self.table, 2 * LAG_BLOCKS)
         self.server = self.table.replicas[0]._transfer.server
         self.epoch = self.table.replicas[0].final.membership.epoch
 
-    def new_sync(self) -> StateSync:
-        """Return a new state sync that starts at genesis and has peers 7 and 8."""
+    def new_sync(self, linked: Sequence[int] = (7, 8)) -> StateSync:
+        """Return a new state sync that starts at genesis and has links to these peers."""
         context = self.table.context
         base = genesis(context.chain_id)
         validators = self.table.invariants._validator_sets[0]
         trusted = TrustedEpoch(context.chain_id, 0, validators, 0, base.hash)
-        return StateSync(context, trusted, {7: None, 8: None}, 0)
+        return StateSync(context, trusted, linked)
 
     def respond(self, data: bytes) -> "Reply":
         """Return an honest peer's response to a request frame."""
@@ -133,15 +139,32 @@ class SyncSource:
 
 def deliver(sync: StateSync, peer: int, message: Anchor | StateChunk | Blocks | None) -> str:
     """Pass a response to `sync` and return its error message, or "" if there is none."""
-    match message:
-        case Anchor():
-            return sync.on_anchor(peer, message, 0)
-        case StateChunk():
-            return sync.on_chunk(peer, message)
-        case Blocks():
-            return sync.on_blocks(peer, message)
-        case None:
-            return ""
+    return "" if message is None else sync.on_response(peer, message)
+
+
+def download(
+    source: SyncSource, sync: StateSync, delays_ms: Mapping[int, int], limit_ms: int
+) -> list[tuple[int, int]]:
+    """Run `sync` until it ends or `limit_ms`, and return the time and peer of each request.
+
+    A peer sends each response after its delay. A peer without a delay never responds.
+    """
+    now_ms, requests, in_flight = 0, [], list[tuple[int, int, Reply]]()
+    while sync.block is None and now_ms <= limit_ms:
+        if (request := sync.next_request(now_ms)) is not None:
+            peer, data = request
+            requests.append((now_ms, peer))
+            if peer in delays_ms:
+                in_flight.append((now_ms + delays_ms[peer], peer, source.respond(data)))
+                in_flight.sort(key=lambda entry: entry[0])
+        if sync.deadline_ms is None:
+            break
+        if in_flight and in_flight[0][0] < sync.deadline_ms:
+            now_ms, peer, response = in_flight.pop(0)
+            assert deliver(sync, peer, response) == ""
+        else:
+            now_ms = sync.deadline_ms
+    return requests
 
 
 @pytest.fixture(scope="module")
@@ -189,17 +212,15 @@ def test_corrupted_chunk_is_rejected_and_next_peer_is_tried_immediately(
             if forged is not None:
                 corrupted_count += 1
                 assert deliver(sync, peer, forged)
-                assert sync.deadline_ms == 0
                 continue
         assert deliver(sync, peer, response) == ""
-    assert corrupted_count
+    assert corrupted_count == 1
 
 
 def test_state_sync_target_with_corrupted_epoch_change_proof_is_rejected(
     source: SyncSource,
 ) -> None:
     anchor = source.server.anchor(GetAnchor(0), source.epoch)
-    assert anchor is not None
     assert anchor.steps
     for offset in range(0, len(anchor.steps[0]), 7):
         sync = source.new_sync()
@@ -256,10 +277,11 @@ def test_state_sync_rejects_wrong_block_and_does_not_resume_from_corrupted_chunk
 def test_only_one_state_sync_runs_and_block_sync_continues_until_its_target_is_verified(
     source: SyncSource,
 ) -> None:
-    transfer, now = StateTransfer(source.table.context, Recovered()), Now(1, 1)
-    assert transfer.should_start(LAG_BLOCKS, 0, now)
-    transfer.begin(source.new_sync()._trusted, now)
-    assert not transfer.should_start(LAG_BLOCKS, 0, now)
+    transfer = StateTransfer(source.table.context, Recovered(), ())
+    assert not transfer.should_start(LAG_BLOCKS - 1, 0)
+    assert transfer.should_start(LAG_BLOCKS, 0)
+    transfer.begin(source.new_sync()._trusted)
+    assert not transfer.should_start(LAG_BLOCKS, 0)
     assert not transfer.is_syncing
 
 
@@ -267,19 +289,21 @@ def test_restarted_node_offers_same_state_sync_target_and_none_for_a_future_epoc
     source: SyncSource,
 ) -> None:
     anchor = source.server.anchor(GetAnchor(0), source.epoch)
-    assert anchor is not None
     assert anchor.final, "the newest state should be a snapshot after the last seal"
     restarted = StateServer(Recovered.of(source.table.network.hosts[0].disk.records))
     assert restarted.anchor(GetAnchor(0), source.epoch) == anchor
-    assert restarted.anchor(GetAnchor(source.epoch + 1), source.epoch) is None
+    empty = Anchor(source.epoch + 1, (), bytes(32), b"")
+    assert restarted.anchor(GetAnchor(source.epoch + 1), source.epoch) == empty
 
 
-def test_state_sync_timeout_does_not_start_before_first_request(source: SyncSource) -> None:
-    sync = source.new_sync()
-    assert not sync.has_timed_out(10 * SYNC_TIMEOUT_MS)
-    assert sync.next_request(10 * SYNC_TIMEOUT_MS) is not None
-    assert not sync.has_timed_out(11 * SYNC_TIMEOUT_MS - 1)
-    assert sync.has_timed_out(11 * SYNC_TIMEOUT_MS)
+def test_state_sync_without_links_waits_and_asks_the_first_peer_at_once(source: SyncSource) -> None:
+    linked: list[int] = []
+    sync = source.new_sync(linked)
+    assert sync.next_request(0) is None
+    assert sync.deadline_ms is None
+    linked.append(7)
+    assert source.next_response(sync, 10 * TIMER_MS_MAX)[0] == 7
+    assert sync.deadline_ms == 10 * TIMER_MS_MAX + FIRST_TURN_MS
 
 
 def test_unsolicited_state_sync_responses_are_ignored(source: SyncSource) -> None:
@@ -297,16 +321,144 @@ def test_unsolicited_state_sync_responses_are_ignored(source: SyncSource) -> Non
     assert sync.block is not None
 
 
-def test_state_sync_alternates_peers_and_times_out_if_none_responds(source: SyncSource) -> None:
-    sync, now_ms = source.new_sync(), 0
-    requested_peers = []
-    while not sync.has_timed_out(now_ms):
-        request = sync.next_request(now_ms)
-        if request is not None:
-            requested_peers.append(request[0])
-        now_ms = max(now_ms + 1, sync.deadline_ms)
-    assert requested_peers[:4] == [7, 8, 7, 8]
-    assert now_ms >= state_sync.SYNC_TIMEOUT_MS
+def test_state_sync_alternates_peers_with_growing_turns_and_gives_up_if_none_responds(
+    source: SyncSource,
+) -> None:
+    sync = source.new_sync()
+    requests = download(source, sync, {}, 3_600_000)
+    assert [peer for _, peer in requests] == [7, 8] * 5
+    assert [ms // 1_000 for ms, _ in requests] == [0, 5, 15, 25, 40, 60, 90, 130, 190, 250]
+    assert sync.has_given_up
+
+
+def test_peer_that_answers_each_request_slowly_loses_its_turn(source: SyncSource) -> None:
+    sync = source.new_sync()
+    requests = download(source, sync, {7: FIRST_TURN_MS // 3, 8: 1}, 2 * FIRST_TURN_MS)
+    assert sync.block is not None
+    assert (FIRST_TURN_MS, 8) in requests
+
+
+@pytest.mark.parametrize("round_trip_ms", [3_000, 20_000])
+def test_state_sync_completes_over_a_slow_link_to_a_single_peer(
+    source: SyncSource, round_trip_ms: int
+) -> None:
+    sync = source.new_sync([7])
+    download(source, sync, {7: round_trip_ms}, 30 * round_trip_ms)
+    assert sync.block is not None
+
+
+def test_turn_ends_when_its_link_closes_and_reconnecting_earns_no_second_turn(
+    source: SyncSource,
+) -> None:
+    linked = [7, 8]
+    sync = source.new_sync(linked)
+    assert deliver(sync, *source.next_response(sync)) == ""
+    linked.remove(7)
+    assert source.next_response(sync, 1)[0] == 8
+    linked[:] = [7]
+    sync.on_peer_up(7)
+    assert sync.next_request(2) is None
+    assert not sync.is_syncing
+    assert source.next_response(sync, 2 + FIRST_TURN_MS)[0] == 7
+
+
+def test_request_is_repeated_on_a_new_link_without_extending_the_turn(source: SyncSource) -> None:
+    sync = source.new_sync()
+    request = sync.next_request(0)
+    sync.on_peer_up(8)
+    assert sync.next_request(1) is None
+    sync.on_peer_up(7)
+    assert sync.next_request(2) == request
+    assert sync.deadline_ms == FIRST_TURN_MS
+
+
+def test_chunk_from_a_peer_that_is_not_having_its_turn_is_ignored(source: SyncSource) -> None:
+    sync = source.new_sync()
+    assert deliver(sync, *source.next_response(sync)) == ""
+    _, chunk = source.next_response(sync)
+    assert deliver(sync, 8, chunk) == ""
+    assert sync.leaf_count == 0
+    assert deliver(sync, 7, chunk) == ""
+    assert sync.leaf_count == 1
+
+
+def test_peer_that_no_longer_serves_the_snapshot_is_asked_for_its_own_at_once(
+    source: SyncSource,
+) -> None:
+    sync = source.new_sync()
+    assert deliver(sync, *source.next_response(sync)) == ""
+    _, request = sync.next_request(0) or pytest.fail("no request")
+    message = parse_frame(request)[1]
+    assert isinstance(message, GetState)
+    refusal = parse_frame(StateTransfer(source.table.context, Recovered(), ()).serve(message, 0))[1]
+    assert isinstance(refusal, Anchor)
+    assert deliver(sync, 7, refusal) == ""
+    assert sync.next_request(0) == (7, frame(FrameType.GET_ANCHOR, GetAnchor(source.epoch)))
+
+
+def test_epoch_changes_beyond_the_downloaded_state_are_not_stored(source: SyncSource) -> None:
+    """Peer 7 offers the first seal. Peer 8 proves the second one, and offers nothing."""
+    records = source.table.network.hosts[0].disk.records
+    first, second = (record for record in records if isinstance(record, SealLogged))
+    server = StateServer()
+    server.on_sealed(0, first.step, first.hash, source.first_sealed_state)
+    linked = [7, 8]
+    sync = source.new_sync(linked)
+    sync.base = -LAG_BLOCKS  # The first seal is only a few blocks high.
+    assert sync.next_request(0) is not None
+    assert deliver(sync, 7, server.anchor(GetAnchor(0), 1)) == ""
+    linked[:] = [8]
+    for anchor in (Anchor(0, (), bytes(32), b""), Anchor(1, (second.step,), bytes(32), b"")):
+        assert sync.next_request(0) is not None
+        assert deliver(sync, 8, anchor) == ""
+    linked[:] = [9]
+    while sync.block is None:
+        _, data = sync.next_request(0) or pytest.fail("no request")
+        request = parse_frame(data)[1]
+        response = server.chunk(request) if isinstance(request, GetState) else source.respond(data)
+        assert deliver(sync, 9, response) == ""
+    assert [record.epoch for record in sync.records() if isinstance(record, SealLogged)] == [0]
+
+
+def test_late_response_with_only_the_targets_header_is_no_fault(source: SyncSource) -> None:
+    sync = source.new_sync()
+    peer, response = source.next_response(sync)
+    while not isinstance(response, Blocks):
+        assert deliver(sync, peer, response) == ""
+        peer, response = source.next_response(sync)
+    assert deliver(sync, 8, Blocks(response.hash, ((response.blocks[0][0], b""),), ())) == ""
+    assert sync.block is None
+
+
+@pytest.mark.parametrize("limit", ["STEPS_PER_ANCHOR_MAX", "EPOCH_CHANGES_BYTES_MAX"])
+def test_epoch_changes_beyond_the_limit_of_one_anchor_are_fetched_in_the_same_turn(
+    source: SyncSource, limit: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(state_sync, limit, 1)
+    assert len(source.server.anchor(GetAnchor(0), source.epoch).steps) == 1 < source.epoch
+    sync = source.new_sync()
+    requests = download(source, sync, {7: 1}, FIRST_TURN_MS - 1)
+    assert sync.block is not None
+    assert {peer for _, peer in requests} == {7}
+
+
+@pytest.mark.slow
+def test_false_height_causes_no_blame_no_pause_and_few_requests() -> None:
+    """The invariants raise an error if an honest node blames another."""
+    table = CrapsCluster(4, seed=1)
+    play_blocks(table, SNAPSHOT_INTERVAL + 1)
+    network, replica = table.network, table.replicas[0]
+    network.run(network.now_ms + 1_000)
+    for _ in range(100):
+        network.transmit(3, 0, frame(FrameType.STATUS, Status(0, 0, 1, 10**6, 0, bytes(32), 1, 0)))
+        network.run(network.now_ms + FIRST_TURN_MS // 50 - 10)
+        assert replica.is_caught_up
+        assert replica.status().state_sync is None
+    assert replica.processor.received[FrameType.ANCHOR] == 2 * 3
+    network.crash(3)
+    table.play(len(table.rolls) + 1, limit_ms=60_000)
+    network.run(network.now_ms + 5 * TIMER_MS_MAX)
+    assert replica._transfer.sync is None
 
 
 def test_state_leaf_larger_than_chunk_limit_is_sent_in_its_own_chunk(
@@ -392,7 +544,7 @@ def test_state_sync_resumes_after_each_crash_without_requesting_stored_leaves(
 
 
 @pytest.mark.slow
-def test_node_neither_finalizes_blocks_nor_votes_during_state_sync(
+def test_node_pauses_consensus_for_state_sync_and_resumes_it_if_no_peer_serves_the_state(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     lagging = LaggingHost(12, monkeypatch)
@@ -403,28 +555,54 @@ def test_node_neither_finalizes_blocks_nor_votes_during_state_sync(
     lagging.effects.clear()
     height = table.replicas[0].final.height
     base = table.replicas[3].final.height
-    servers = [replica._transfer.server for replica in table.replicas[:3]]
-    original_methods = [server.chunk for server in servers]
-    for server in servers:
-        monkeypatch.setattr(server, "chunk", lambda _request: None)
-    for _ in range(10):
+    table.network.should_drop = lambda _from, _to, data: data[0] == FrameType.GET_STATE
+    for _ in range(7):  # until shortly before the third peer's turn ends
         lagging.advance_time(2_000)
     assert table.replicas[3]._transfer.is_syncing
     assert not [effect for effect in lagging.effects if isinstance(effect, Committed)]
     sent = {effect.frame[0] for effect in lagging.effects if isinstance(effect, Send)}
     assert sent
     assert FrameType.VOTE not in sent
-    for server, chunk in zip(servers, original_methods, strict=True):
-        monkeypatch.setattr(server, "chunk", chunk)
     diagnosis = explain(table.replicas[3].status())
     assert diagnosis.cause is Cause.BEHIND
     assert "downloading the current state" in diagnosis.player
-    while not table.state_synced:
-        assert table.replicas[3].final.height == base
-        lagging.advance_time(20)
+    assert table.replicas[3].final.height == base
     assert table.replicas[0].final.height > height, "the other nodes should have made progress"
-    table.play(len(table.rolls) + 2, limit_ms=900_000)
+    lagging.advance_time(FIRST_TURN_MS)
+    assert table.replicas[3].final.height > height, "block sync should have taken over"
     table.settle()
+    assert table.state_synced == []
+
+
+@pytest.mark.slow
+def test_validator_catches_up_although_one_peer_serves_its_own_snapshot_slowly(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Host 0 offers a snapshot that the others no longer serve, and sends a leaf every 4 s."""
+    lagging = LaggingHost(15, monkeypatch)
+    table, network = lagging.table, lagging.table.network
+    old_server = StateServer(Recovered.of(network.hosts[0].disk.records))
+    play_blocks(table, 3 * SNAPSHOT_INTERVAL)
+
+    def delay_response(sender: int, receiver: int, data: bytes) -> bool:
+        match parse_frame(data)[1]:
+            case GetAnchor() as request if receiver == 0:
+                network.transmit(0, sender, frame(FrameType.ANCHOR, old_server.anchor(request, 0)))
+            case GetState() as request if receiver == 0:
+                chunk = old_server.chunk(request)
+                assert chunk is not None
+                network.transmit(0, sender, frame(FrameType.STATE_CHUNK, chunk), 4_000_000)
+            case _:
+                return False
+        return True
+
+    network.should_drop = delay_response
+    network.boot(3)
+    network.run(network.now_ms + FIRST_TURN_MS - 100)
+    assert table.replicas[3]._transfer.is_syncing
+    network.run(network.now_ms + 2_000)
+    assert table.state_synced == [3]
+    assert table.replicas[3].final.height == table.replicas[0].final.height
 
 
 @pytest.mark.slow
