@@ -41,7 +41,7 @@ On a slow link a dealing takes long to arrive, and published shares would enlarg
 RETRY_DELTAS = 4
 """First retransmission interval, in one-way delays. It covers a round trip and a disk sync."""
 RETRY_MS_MAX = 60_000
-"""Maximum retransmission interval, so a peer that reconnects waits at most this long."""
+"""Maximum retransmission interval. A new link restarts the backoff."""
 
 
 class Backoff:
@@ -58,6 +58,15 @@ class Backoff:
         """Schedule the next retransmission and increase the interval."""
         self.due_ms = now.mono_ms + self._interval_ms
         self._interval_ms = min(self._interval_ms * 8 // 5 + 1, RETRY_MS_MAX)
+
+    def restart(self, now: Now, delta_ms: int) -> None:
+        """Return to the first interval, because a new link may have ended an outage.
+
+        The next retransmission is never delayed. Nor is it moved to less than one interval from
+        now, so a peer that keeps reconnecting cannot raise the rate beyond the initial one.
+        """
+        self._interval_ms = RETRY_DELTAS * delta_ms
+        self.due_ms = min(self.due_ms, now.mono_ms + self._interval_ms)
 
 
 @dataclass(slots=True)
@@ -167,9 +176,16 @@ class Dealer:
         assert self._pending is not None, "no dealing is in progress"
         self._pending.acks[holder] = signature
 
-    def on_peer_up(self, peer: ValidatorIndex, sends: list[Effect]) -> None:
-        """Resend a reconnected peer its shares or the certificate of the batch being dealt."""
+    def on_peer_up(
+        self, peer: ValidatorIndex, now: Now, delta_ms: int, sends: list[Effect]
+    ) -> None:
+        """Resend a reconnected peer its shares or the certificate of the batch being dealt.
+
+        The backoff restarts too, because the peer ignores the message if it has yet to catch up.
+        """
         if self._pending is not None:
+            self._pending.share_timer.restart(now, delta_ms)
+            self._pending.gossip_timer.restart(now, delta_ms)
             self._send_to(self._pending, peer, sends)
 
     def advance(self, now: Now, records: list[LogRecord], sends: list[Effect]) -> None:

@@ -255,11 +255,12 @@ class Beacon:
             self._dealer.on_finalized(self._state, now, self.delta_ms, needed=self._dealings_needed)
             self._store_own_shares()
 
-    def peer_up(self, peer: ValidatorIndex, _now: Now) -> None:
-        """Resend a reconnected peer the pending secret shares and the revealed shares."""
+    def peer_up(self, peer: ValidatorIndex, now: Now) -> None:
+        """Resend a reconnected peer the pending and the revealed shares, and restart backoffs."""
         self.changes += 1
-        self._dealer.on_peer_up(peer, self._effects)
+        self._dealer.on_peer_up(peer, now, self.delta_ms, self._effects)
         for in_progress in self._rolls.values():
+            in_progress.request_timer.restart(now, self.delta_ms)
             if in_progress.reveal:
                 self._effects.append(Send(peer, frame(FrameType.REVEAL, in_progress.reveal)))
 

@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from consensus.beacon.block_items import SETTLE_KIND, DealCertificate
-from consensus.beacon.dealer import ACK_TIMEOUT_DELTAS, RETRY_MS_MAX
+from consensus.beacon.dealer import ACK_TIMEOUT_DELTAS, RETRY_DELTAS, RETRY_MS_MAX
 from consensus.beacon.participant import BeaconState, SettledRoll, recompute_seed
 from consensus.beacon.state import DealerInventory
 from consensus.crypto.signing import Domain, sign_envelope
@@ -324,6 +324,27 @@ def test_reconnected_validator_is_sent_its_secret_shares_immediately() -> None:
     assert [(recipient, sender, data[0]) for recipient, sender, data in table.sent] == [
         (3, 0, FrameType.DEAL)
     ]
+
+
+@pytest.mark.parametrize(
+    "frame_type", [FrameType.DEAL, FrameType.SYSTEM_ITEMS, FrameType.GET_REVEAL]
+)
+def test_new_link_restarts_the_backoff_but_flapping_cannot_exceed_the_initial_rate(
+    frame_type: FrameType,
+) -> None:
+    lost = FrameType.REVEAL if frame_type is FrameType.GET_REVEAL else frame_type
+    table = BeaconTable(4, frame_filter=lambda _to, _sender, data: (data,) * (data[0] != lost))
+    if frame_type is FrameType.GET_REVEAL:
+        table.deal_secrets()
+        table.add_block(close=True)
+    table.run(3 * RETRY_MS_MAX)
+    table.sent.clear()
+    beacon = table.nodes[0].beacon
+    for _ in range(3 * RETRY_DELTAS):
+        beacon.peer_up(ValidatorIndex(3), table.now)
+        table.perform_effects(0)
+        table.run(beacon.delta_ms)
+    assert [(to, sender, data[0]) for to, sender, data in table.sent].count((1, 0, frame_type)) == 3
 
 
 # Restarts.
