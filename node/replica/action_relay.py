@@ -2,6 +2,7 @@
 
 from consensus.protocol.effects import Now, Send
 from consensus.protocol.messages import FrameType, frame
+from consensus.protocol.timing import Timing
 from node.replica.effects import PeerId
 from node.replica.mempool import Mempool
 from node.replica.state import ChainState
@@ -25,34 +26,48 @@ class ActionRelay:
         self.deadline_ms: int | None = None
         """Monotonic time of the next rebroadcast, or None if no action is pending."""
 
-    def send_pending(self, peer: PeerId | None, tip: ChainState) -> list[Send[PeerId]]:
-        """Return messages that send `peer` the pending actions not yet executed in state `tip`.
+    def send_pending(
+        self, peer: PeerId | None, tip: ChainState, clock_ms: int
+    ) -> list[Send[PeerId]]:
+        """Return messages that send `peer` each player's next action after state `tip`.
 
+        The actions are chosen as for a block at table time `clock_ms`. A player thus cannot have
+        this node repeat actions that no block may include, or crowd out another player's action.
         If `peer` is None, the messages are broadcast.
         """
-        envelopes = self._mempool.envelopes_after(tip.game.seqs(), RESEND_BYTES_MAX)
-        return [Send(peer, frame(FrameType.ACTION, envelope)) for envelope in envelopes]
+        accounts, seqs = tip.game.accounts, tip.game.seqs()
+        actions = self._mempool.next_actions(
+            seqs,
+            tip.height + 1,
+            RESEND_BYTES_MAX,
+            is_eligible=lambda player: accounts[player].free_ms <= clock_ms,
+        )
+        return [
+            Send(peer, frame(FrameType.ACTION, action.envelope))
+            for action in actions
+            if action.seq == seqs[action.player] + 1
+        ]
 
     def rebroadcast(
-        self, tip: ChainState, delta_ms: int, now: Now, *, has_pending: bool
+        self, tip: ChainState, timing: Timing, now: Now, *, has_pending: bool
     ) -> list[Send[PeerId]]:
         """Return the rebroadcast that is due, if any, and schedule the next one.
 
         Args:
             tip: The state after the newest block.
-            delta_ms: The delay estimate Δ̂.
+            timing: The delay estimate and the table clock.
             now: The current time.
-            has_pending: True if the next block could include a pending action. False cancels the
-                timer and resets the backoff.
+            has_pending: True if some player's next action is pending. False cancels the timer and
+                resets the backoff.
         """
         if not has_pending:
             self.deadline_ms, self._doublings = None, 0
             return []
         sends: list[Send[PeerId]] = []
         if self.deadline_ms is not None and now.mono_ms >= self.deadline_ms:
-            sends = self.send_pending(None, tip)
+            sends = self.send_pending(None, tip, timing.table_clock(now))
             self._doublings = min(self._doublings + 1, RESEND_DOUBLINGS_MAX)
             self.deadline_ms = None
         if self.deadline_ms is None:
-            self.deadline_ms = now.mono_ms + (RESEND_DELTAS * delta_ms << self._doublings)
+            self.deadline_ms = now.mono_ms + (RESEND_DELTAS * timing.delta_ms << self._doublings)
         return sends

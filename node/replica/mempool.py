@@ -4,7 +4,7 @@ Each action is decoded and its signature verified once, whether it arrives by go
 block. All limits are per player, so one player's flood cannot displace another player's actions.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Annotated, Protocol, TypeAlias
 
 import msgspec
@@ -276,20 +276,6 @@ class Mempool:
                     seq += 1
         included = [player for player, actions in selected.items() if actions]
         return [action for player in rotation(included, height) for action in selected[player]]
-
-    def envelopes_after(self, seqs: Sequence[int], bytes_max: int) -> Iterator[bytes]:
-        """Yield up to `bytes_max` bytes of signed actions with sequence numbers after `seqs`.
-
-        Every player's next action comes first, so that a player with many actions cannot crowd out
-        the others.
-        """
-        players = sorted(player for player in self._pending if player < len(seqs))
-        for ahead in range(1, ACTIONS_AHEAD_MAX + 1):
-            for player in players:
-                action = self._pending[player].get(seqs[player] + ahead)
-                if action is not None and len(action.envelope) <= bytes_max:
-                    bytes_max -= len(action.envelope)
-                    yield action.envelope
 
 
 def rotation(players: Iterable[int], height: int) -> Sequence[int]:

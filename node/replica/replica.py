@@ -232,7 +232,7 @@ class Replica:
         """Start the replica, or resume it after a restart, and return the initial effects."""
         self._epoch.start(now, self.linked)
         self._collect(self._transfer.resume(self._trusted_epoch()), now)
-        self._effects += self._relay.send_pending(None, self._tip)
+        self._send_pending(None, now)
         return self._step(now)
 
     def peer_up(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
@@ -241,7 +241,7 @@ class Replica:
         self._next_catch_up_ms.pop(peer, None)
         self._transfer.peer_up(peer)
         self._epoch.peer_up(peer, now)
-        self._effects += self._relay.send_pending(peer, self._tip)
+        self._send_pending(peer, now)
         return self._step(now)
 
     def peer_down(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
@@ -502,9 +502,10 @@ class Replica:
         if execution.final.closed and self._epoch.beacon is not None:
             self._effects += self.early_dice.reveal(execution.final, self._epoch.beacon)
         tip_state = execution.state_of(self.engine.tip.hash)
-        has_pending = execution.has_actions(tip_state)
+        # A delayed action counts, or the batching delay would keep canceling the rebroadcast.
+        has_pending = execution.has_actions(tip_state) or execution.eligible_ms() is not None
         self._effects += self._relay.rebroadcast(
-            tip_state, self.engine.timing.delta_ms, now, has_pending=has_pending
+            tip_state, self.engine.timing, now, has_pending=has_pending
         )
         return earliest(
             self._epoch.deadline_ms,
@@ -639,7 +640,7 @@ class Replica:
         self._epoch.start(now, self.linked)
         if state.membership.has_ended:
             self._effects += self._outbox.refuse_all()
-        self._effects += self._relay.send_pending(None, self._tip)
+        self._send_pending(None, now)
 
     def _trusted_epoch(self) -> TrustedEpoch:
         """Return the newest final block and its validator set, the trust root for state sync."""
@@ -692,6 +693,10 @@ class Replica:
             return None
         allowed_ms = membership.vote_request_ms(player)
         return request if self._timers.may_request(allowed_ms, self.engine.timing, now) else None
+
+    def _send_pending(self, peer: PeerId | None, now: Now) -> None:
+        clock_ms = self.engine.timing.table_clock(now)
+        self._effects += self._relay.send_pending(peer, self._tip, clock_ms)
 
     def _sign(self, now: Now) -> None:
         """Sign the queued operations as one action, unless an earlier action is still in flight."""

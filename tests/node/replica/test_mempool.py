@@ -191,15 +191,10 @@ def test_next_actions_respects_block_limits_but_returns_at_least_one_action() ->
     assert len(pool.next_actions([0] * 4, 1, 10, is_eligible=always_eligible)) == 1
 
 
-def test_unexecuted_actions_are_offered_for_retransmission_up_to_a_byte_limit() -> None:
+def test_earliest_inclusion_follows_the_rate_limit_of_players_with_a_next_action() -> None:
     pool, _ = make_pool()
-    sent = [action(0, seq) for seq in (1, 2, 3)]
-    for sent_action in sent:
-        admit(pool, sent_action.envelope)
-    assert list(pool.envelopes_after([1, 0, 0, 0], 1 << 20)) == [
-        sent_action.envelope for sent_action in sent[1:]
-    ]
-    assert list(pool.envelopes_after([0] * 4, len(sent[0].envelope))) == [sent[0].envelope]
+    for seq in (1, 2, 3):
+        admit(pool, action(0, seq).envelope)
     assert pool.earliest_inclusion_ms([Account(0, seq=2, owed_ms=BURST_ALLOWANCE_MS + 7)]) == 7
     assert pool.earliest_inclusion_ms([Account(0, seq=3)]) is None
 
@@ -224,15 +219,6 @@ def test_player_with_many_actions_leaves_room_in_each_block_for_other_players() 
         ]
     eligible_only = pool.next_actions([0] * 4, 0, 1 << 20, is_eligible=lambda player: player == 1)
     assert [(entry.player, entry.seq) for entry in eligible_only] == [(1, 1), (1, 2), (1, 3)]
-
-
-def test_player_with_many_actions_does_not_block_retransmission_for_other_players() -> None:
-    pool, _ = make_pool()
-    for seq in range(1, 9):
-        admit(pool, action(0, seq, operations=3_000).envelope)
-    other_action = action(3, 1)
-    admit(pool, other_action.envelope)
-    assert other_action.envelope in pool.envelopes_after([0] * 4, 20_000)
 
 
 def test_action_of_a_member_whose_admission_is_not_final_is_verified_but_not_stored() -> None:
