@@ -13,10 +13,8 @@ from consensus.crypto.signing import key_id
 from node.group.report import StandingsReport, build_report
 from node.group.summary import summarize
 from node.network.channel import PathRank
-from node.replica.effects import PeerId
 from node.replica.membership import member_to_dict
 from node.runtime.game_report import GameReport, build_game_report
-from node.runtime.peer_limits import GOSSIP_PER_SECOND
 from node.runtime.readmission import known_entry
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import RuntimeStatistics
@@ -308,8 +306,6 @@ def _player_sessions(runtime: ProtocolRuntime) -> tuple[PlayerSession, ...]:
                 frames_received=links[slot].counters.frames_received,
                 frames_sent=links[slot].counters.frames_sent,
                 bans=links[slot].counters.bans,
-                actions_per_second_max=GOSSIP_PER_SECOND,
-                actions_left=runtime.peer_limits.actions_left(PeerId(slot)),
             ),
         )
         for slot in range(min(len(final.membership.members), len(links)))

@@ -497,7 +497,7 @@ class ProtocolRuntime:
         effects: list[ReplicaEffect] = []
         if self.mesh.changes:
             effects += self._handle_link_changes(now)
-        if frames := self.peer_limits.drop_excess_gossip(self.mesh.take(BATCH_FRAMES_MAX), now):
+        if frames := self.mesh.take(BATCH_FRAMES_MAX):
             if self._is_traced:
                 trace_inputs(frames, ())
             effects += replica.receive(frames, now)

@@ -51,10 +51,7 @@ class ReplicatedPlayer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlayerLink:
-    """Statistics of this node's link to a player's node, since this node started.
-
-    `actions_left` is the number of actions that the peer can still send before it is rate limited.
-    """
+    """Statistics of this node's link to a player's node, since this node started."""
 
     is_local: bool
     connected: bool
@@ -62,8 +59,6 @@ class PlayerLink:
     frames_received: int
     frames_sent: int
     bans: int
-    actions_per_second_max: int
-    actions_left: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

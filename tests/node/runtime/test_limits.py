@@ -23,7 +23,7 @@ from node.replica.effects import PeerId
 from node.replica.peer_budget import Stopwatch
 from node.replica.rate_limit import TokenBucket
 from node.replica.replica import Replica
-from node.runtime import control, peer_limits
+from node.runtime import control
 from node.runtime.personal_limits import (
     COOLING_OFF_MS,
     DAY_MS,
@@ -112,22 +112,14 @@ async def test_client_over_its_rate_limit_gets_an_error_with_the_limit_and_retry
 
 
 @pytest.mark.slow
-async def test_gossip_over_the_rate_limit_is_dropped_and_counted_as_a_peer_fault(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(peer_limits, "GOSSIP_PER_SECOND", 1)
-    monkeypatch.setattr(peer_limits, "GOSSIP_BURST", 3)
-    action, vote = bytes((FrameType.ACTION, 0)), bytes((FrameType.VOTE, 0))
-    machines = [
-        ScriptedReplica(),
-        ScriptedReplica(peer_up=[[Send(FIRST_PEER, action)] * 5 + [Send(FIRST_PEER, vote)] * 5]),
-    ]
+async def test_peer_that_forwards_many_actions_is_not_blamed() -> None:
+    action = bytes((FrameType.ACTION, 0))
+    machines = [ScriptedReplica(), ScriptedReplica(peer_up=[[Send(FIRST_PEER, action)] * 6_000])]
     async with running_table(machines) as runtimes:
         await wait_until_idle()
         received = [frame for (batch,) in machines[0].calls_of("receive") for _, frame in batch]
-        assert received == [action] * 3 + [vote] * 5
-        faults = collect_statistics(runtimes[0]).peer_faults
-        assert faults == {"more than 1 actions per second": 2}
+        assert received == [action] * 6_000
+        assert collect_statistics(runtimes[0]).peer_faults == {}
 
 
 # Personal limits.
