@@ -1,17 +1,20 @@
 """Per-peer work budgets keep a table running during a request flood (PROTOCOL 8)."""
 
-from itertools import pairwise
+from itertools import pairwise, product
 from pathlib import Path
 
 import pytest
 import trio
 
-from consensus.protocol.messages import FrameType
+from consensus.protocol.messages import DealMessage, FrameType, frame
+from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
 from netsim.stress.flood import FloodRun, measure_message_flood
 from netsim.tiers.core import CoreTierRun
 from node.errors import OperatorError
+from node.game.operations import CreateSession
+from node.replica import peer_budget
 
 UNTIL_MS = 2_500
 FLOOD_SECONDS = 5
@@ -56,6 +59,31 @@ def test_table_keeps_its_block_rate_during_and_after_a_flood_by_followers() -> N
     before, during, _, after = (end - start for start, end in pairwise(heights))
     assert 2 * during >= before > 10, heights
     assert after >= 0.8 * before, heights
+
+
+@pytest.mark.slow
+def test_cheaters_that_replay_a_validators_deal_header_do_not_mute_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Messages cost a hundred times as much during the flood, so that a small one is enough."""
+    victim, honest, cheaters = 0, range(1, 5), (5, 6)
+    table = CrapsCluster(7, seed=1, damaged=cheaters)
+    table.play(1, limit_ms=60_000)
+    network, beacon = table.network, table.replicas[1]._epoch.beacon
+    network.run(network.now_ms + 1_000)
+    assert beacon is not None
+    replay = frame(FrameType.DEAL, DealMessage(beacon._deals[victim, 0], bytes(32), b""))
+    network.should_drop = lambda sender, _to, data: sender in cheaters and data != replay
+    with monkeypatch.context() as patch:
+        patch.setattr(peer_budget, "MESSAGE_US", 100 * peer_budget.MESSAGE_US)
+        for _ in range(150):
+            for cheater, holder in product(cheaters, honest):
+                network.transmit(cheater, holder, replay)
+            network.run(network.now_ms + 40)
+    start_ms = network.now_ms
+    table.submit(1, CreateSession(1))
+    table.run_until(lambda: not table.replicas[1].pending)
+    assert network.now_ms - start_ms < 2_000
 
 
 @pytest.mark.process
