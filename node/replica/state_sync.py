@@ -36,6 +36,7 @@ from consensus.protocol.messages import (
     LEAVES_PER_CHUNK_MAX,
     STEPS_PER_ANCHOR_MAX,
     Anchor,
+    BlockFlag,
     Blocks,
     FrameType,
     GetAnchor,
@@ -422,12 +423,14 @@ class StateSync:
         latest turn, or another peer could make each of them obsolete by sending its first leaf.
         They also count during the break, because on a slow link they may outlast the turn.
         """
+        if self.block is not None:
+            return ""
         match message:
             case Anchor():
                 fault = self._on_anchor(sender, message)
             case StateChunk():
                 fault = self._on_chunk(message) if sender == self._source else ""
-            case Blocks():
+            case _:
                 fault = self._on_blocks(message)
         if fault and sender == self._peer:
             self._end_turn()
@@ -440,16 +443,16 @@ class StateSync:
         """
         if sender != self._peer:
             return ""
-        if self._is_downloading:
-            if anchor == _NOT_SERVED:
-                self._is_downloading = self._is_waiting = False
+        if self._is_downloading and anchor == _NOT_SERVED:
+            self._is_downloading = self._is_waiting = False
             return ""
-        if anchor.epoch != self._trusted.epoch:
+        is_expected = not self._is_downloading and anchor.epoch == self._trusted.epoch
+        if not is_expected:
             return ""
         fault = self._apply_anchor(anchor)
-        has_more_steps = bool(anchor.steps) and anchor.hash == _NO_BLOCK
+        needs_more_steps = bool(anchor.steps) and anchor.hash == _NO_BLOCK
         self._is_waiting = False
-        if not (self._is_downloading or has_more_steps):
+        if not needs_more_steps and not self._is_downloading:
             self._end_turn()
         return fault
 
@@ -495,6 +498,8 @@ class StateSync:
             header = check_final(self._trusted, proof, self._chain_context.verify)
             if isinstance(header, str):
                 return f"anchor has an invalid finality proof: {header}"
+            if header.flags == BlockFlag.SEAL:
+                return "anchor offers a seal without its epoch change proof"
         elif self._seal is not None:
             header, proof = decode_as(self._seal.header, Header), self._seal
         else:

@@ -29,6 +29,7 @@ from consensus.protocol.messages import (
     Header,
     StateChunk,
     Status,
+    block_hash,
     frame,
     parse_frame,
 )
@@ -39,6 +40,7 @@ from netsim.model.host import Disk
 from node.game.receipts import DONE
 from node.replica import replica as replica_module, state_sync
 from node.replica.effects import PeerId
+from node.replica.epoch_change import EpochChange
 from node.replica.membership import EndGame
 from node.replica.state_sync import ACCOUNTS, FIRST_TURN_MS, StateServer, StateSync, StateTransfer
 from node.views.diagnosis import Cause, explain
@@ -124,9 +126,9 @@ class SyncSource:
                 return self.server.anchor(request, self.epoch)
             case GetState() as request:
                 return self.server.chunk(request)
-            case GetBlocks(block_hash):
-                block = self.table.network.hosts[0].disk.block(block_hash)
-                return None if block is None else Blocks(block_hash, (block[:2],), ())
+            case GetBlocks(requested):
+                block = self.table.network.hosts[0].disk.block(requested)
+                return None if block is None else Blocks(requested, (block[:2],), ())
             case other:
                 raise AssertionError(f"unexpected request {other}")
 
@@ -418,6 +420,27 @@ def test_epoch_changes_beyond_the_downloaded_state_are_not_stored(source: SyncSo
         response = server.chunk(request) if isinstance(request, GetState) else source.respond(data)
         assert deliver(sync, 9, response) == ""
     assert [record.epoch for record in sync.records() if isinstance(record, SealLogged)] == [0]
+
+
+def test_seal_offered_without_its_epoch_change_proof_is_rejected(source: SyncSource) -> None:
+    sync = source.new_sync()
+    step = source.server.anchor(GetAnchor(0), source.epoch).steps[0]
+    seal = decode_as(step, EpochChange).seal(sync._trusted)
+    assert sync.next_request(0) is not None
+    fault = deliver(sync, 7, Anchor(0, (), block_hash(seal.header), encode(seal)))
+    assert fault == "anchor offers a seal without its epoch change proof"
+
+
+def test_responses_that_follow_the_last_one_in_its_batch_do_not_change_the_target(
+    source: SyncSource,
+) -> None:
+    sync = source.new_sync()
+    download(source, sync, {7: 1}, FIRST_TURN_MS)
+    records = sync.records()
+    older = next(iter(source.server._served.values()))
+    assert deliver(sync, 7, Anchor(0, (), bytes(32), b"")) == ""
+    assert deliver(sync, 7, Anchor(source.epoch, (), older.hash, older.finality_proof)) == ""
+    assert sync.records() == records
 
 
 def test_late_response_with_only_the_targets_header_is_no_fault(source: SyncSource) -> None:
