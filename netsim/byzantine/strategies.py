@@ -27,9 +27,11 @@ from netsim.byzantine.provable_attacks import (
     FalseDealer,
 )
 from netsim.byzantine.request_flood import RequestFlooder
+from netsim.byzantine.scripted import Scripted
 from netsim.byzantine.twins import view_of
 from netsim.cluster.counter_cluster import AdversaryContext
 from netsim.model.host import SimulatedNode
+from netsim.scenario.schema import SCRIPTED
 from node.game.operations import PlaceBet, Roll, Sit, TakeDown
 from node.game.players import Account
 from node.replica.effects import PeerId
@@ -438,6 +440,7 @@ STRATEGIES: Mapping[str, type[Any]] = {
     "fast-clock-leader": FastClockLeader,
     "coalition": Coalition,
     "twins": Twins,
+    SCRIPTED: Scripted,
 }
 """The built-in strategies by name. The first line of each docstring describes the strategy."""
 

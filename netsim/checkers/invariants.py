@@ -171,6 +171,15 @@ class Invariants:
         """Return the host of the leader of `view` in a known epoch."""
         return self._hosts[epoch][self._validator_sets[epoch].leader(view)]
 
+    def last_led_view(self, epoch: int, host: int) -> int:
+        """Return the view of the newest final block that a host proposed in `epoch`, or 0."""
+        for _, header in reversed(self._chain):
+            if header.epoch < epoch:
+                break
+            if header.epoch == epoch and self._hosts[epoch][header.proposer] == host:
+                return header.view
+        return 0
+
     def hash_at(self, height: int) -> bytes:
         """Return the hash of the finalized block at `height`."""
         return self._chain[height - 1][0]

@@ -15,7 +15,7 @@ RULES = {
     "I5": "An honest node votes only in views after its last finalized view.",
     "I6": "An honest node sends a vote only after storing it durably.",
     "I7": "An honest node stores its finalized blocks and own actions before its next vote.",
-    "L": "After healing, the table makes progress within the scenario's time limit.",
+    "L": "After healing, rolls settle and every honest player's actions become final in time.",
     "agreement": "All nodes hold the same block and state at each height.",
     "attribution": "Evidence convicts provable offenders; after a fork, more than f of them.",
     "restart": "A node that was killed responds again after its restart.",
@@ -23,7 +23,7 @@ RULES = {
     "blame": "No honest node is accused or convicted of a fault.",
     "ledger": "Every node's results and balances match the independent ledger.",
     "bounded": "Queues and memory stay within their limits for any input.",
-    "budget": "A node spends only a bounded share of its time on requests of non-validators.",
+    "budget": "Non-validators get a bounded share of a node's time, and nobody mutes a validator.",
     "cash-out": "Closing stacks count bets at their fair value, and never exceed the settled ones.",
     "plugin": "A plug-in raises no exception and returns valid values.",
     "lifecycle": "A table admits, removes and ends only as its validators have decided.",
@@ -48,6 +48,7 @@ RULES = {
     "rate-limit": "A player whose operations were all rejected must wait before acting again.",
     "payout": "Every bet pays what the independent reference model computes.",
     "raised": "No input makes a node raise an exception.",
+    "recovery": "On a LAN without cheaters, a linked quorum serves every player within 15 seconds.",
     "reveal": "No honest node reveals shares before the close of betting is final.",
     "bit-rot": "A flipped bit on disk is either detected or has no effect on the data read.",
     "spent-twice": "No player action is executed twice, regardless of its sequence number.",
@@ -56,6 +57,7 @@ RULES = {
     "validity": "Every bet was signed by its owner and legal when it was made.",
     "double-vote": "A node that is killed at any write never signs two conflicting votes.",
     "verify": "Every data directory passes `bitcraps verify`.",
+    "vote": "A connected honest validator keeps its vote, unless it gives it up or is removed.",
     "window": "Betting stays open for the required time, unless a quorum is faulty or restarts.",
 }
 """Descriptions by name. The name is the first word of a violation's message."""

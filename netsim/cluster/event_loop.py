@@ -431,9 +431,14 @@ class Network:
         elif frame_type == _CERTIFICATE:
             counts.certificates += frames
 
-    def transmit(self, index: int, peer: int, data: bytes, delay_us: int = 0) -> None:
-        """Send one frame on one link after `delay_us`. Adversaries may call this directly."""
-        if self.should_drop is not None and self.should_drop(index, peer, data):
+    def transmit(
+        self, index: int, peer: int, data: bytes, delay_us: int = 0, *, may_drop: bool = True
+    ) -> None:
+        """Send one frame on one link after `delay_us`. Adversaries may call this directly.
+
+        If `may_drop` is False, `should_drop` is not consulted.
+        """
+        if may_drop and self.should_drop is not None and self.should_drop(index, peer, data):
             return
         outbox = self._outboxes.get((index, peer)) if self._outboxes else None
         if outbox is not None:

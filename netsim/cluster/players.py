@@ -76,6 +76,10 @@ class Behavior:
         return ()
 
 
+class Spectator(Behavior):
+    """Never acts, so its node has to keep up with the table without any work of its own."""
+
+
 class RandomPlayer(Behavior):
     """Sits down, places a random mix of all bets, and rolls when it has the dice."""
 
@@ -198,7 +202,11 @@ class PacedPlayer(BetsOnlyPlayer):
         return (Roll(0),) if is_shooter else ()
 
 
-BEHAVIORS: Mapping[str, type[Behavior]] = {"random": RandomPlayer, "bets-only": BetsOnlyPlayer}
+BEHAVIORS: Mapping[str, type[Behavior]] = {
+    "random": RandomPlayer,
+    "bets-only": BetsOnlyPlayer,
+    "spectator": Spectator,
+}
 """The built-in player behaviors by name. The first line of each docstring describes one."""
 
 

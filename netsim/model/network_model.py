@@ -154,6 +154,10 @@ class NetworkModel:
         self.links = links or self._default_links
         self._update_fast_path()
 
+    def set_topology(self, topology: Topology) -> None:
+        """Replace the topology. Healing does not undo this."""
+        self.topology, self._is_full_mesh = topology, isinstance(topology, FullMesh)
+
     def set_rates(self, nodes: Iterable[int], rates: Rates | None) -> None:
         """Set the bandwidth limits of `nodes`. None restores the initial limits."""
         for node in nodes:
@@ -194,6 +198,16 @@ class NetworkModel:
         """Silently drop payloads larger than `mtu` bytes on the given links until `until_us`."""
         self._black_holes.update(dict.fromkeys(pairs, (mtu, until_us)))
         self._update_fast_path()
+
+    def prolong(self, now_us: int, by_us: int) -> None:
+        """Postpone the end of every active clog, latency spike and MTU black hole."""
+        for pair, until_us in self._clogs.items():
+            if until_us > now_us:
+                self._clogs[pair] = until_us + by_us
+        for faults in (self._spikes, self._black_holes):
+            for pair, (value, until_us) in faults.items():
+                if until_us > now_us:
+                    faults[pair] = value, until_us + by_us
 
     def describe_faults(self, now_us: int) -> str:
         """Describe the links that are cut, clogged or MTU black holes.

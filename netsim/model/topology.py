@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
 from netsim.model.distributions import US_PER_MS, US_PER_S
+from netsim.model.network_model import Topology
 
 FIBER_KM_PER_MS = 200
 ROUTE_STRETCH = 1.4
@@ -60,6 +61,20 @@ def _cable_us(a: tuple[float, float], b: tuple[float, float]) -> int:
     )
     km = 2 * EARTH_RADIUS_KM * math.asin(math.sqrt(haversine))
     return round(km * ROUTE_STRETCH / FIBER_KM_PER_MS * US_PER_MS) + 2 * LAST_MILE_US
+
+
+class DistantNodes:
+    """Another topology, in which all links of some nodes have an additional delay."""
+
+    def __init__(self, base: Topology, nodes: Sequence[int], delay_us: int) -> None:
+        """Add `delay_us` to every route of `base` that starts or ends at one of `nodes`."""
+        self._base, self._nodes, self._delay_us = base, nodes, delay_us
+
+    def route(self, now_us: int, a: int, b: int) -> tuple[int, int]:
+        """Return the delay in microseconds and the number of hops from `a` to `b`."""
+        delay_us, hops = self._base.route(now_us, a, b)
+        is_distant = a in self._nodes or b in self._nodes
+        return delay_us + is_distant * self._delay_us, hops
 
 
 class Room:

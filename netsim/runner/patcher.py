@@ -7,7 +7,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from netsim.scenario.schema import LimitsSection
 from node.game.craps.rules import rules_for
+from node.replica import absence, membership, replica, state, state_sync
 
 Plant = Callable[["Patcher"], None]
 
@@ -28,6 +30,17 @@ class Patcher:
         )
         self._originals.append((owner, name, owner.__dict__[name]))
         self._set(owner, name, value)
+
+    def scale_limits(self, limits: LimitsSection) -> None:
+        """Replace the protocol's constants with those that a scenario's `[limits]` section sets."""
+        if limits.snapshot_blocks:
+            self.patch(replica, "SNAPSHOT_BLOCKS", limits.snapshot_blocks)
+            self.patch(state_sync, "SYNC_LAG_BLOCKS", 2 * limits.snapshot_blocks)
+        if limits.absence.ms:
+            self.patch(absence, "ABSENT_MS", limits.absence.ms)
+        if limits.epoch.ms:
+            self.patch(membership, "EPOCH_MS_MIN", limits.epoch.ms)
+            self.patch(state, "EPOCH_MS_MIN", limits.epoch.ms)
 
     def undo(self) -> None:
         """Restore all replaced attributes."""

@@ -89,14 +89,15 @@ def _registered_name(class_name: str) -> str:
 
 @contextmanager
 def activate_plugins(scenario: Scenario, text: str = "", source: str = "") -> Iterator[Registry]:
-    """Execute a scenario's plug-ins and yield the registry. Their patches are undone on exit.
+    """Execute a scenario's plug-ins, apply its `[limits]`, and yield the registry.
 
-    See `attach_plugins` for the arguments and errors.
+    All patches are undone on exit. See `attach_plugins` for the arguments and errors.
     """
     if scenario.plugins and scenario.tier == "process":
         raise PluginError("plug-ins need tier core or node")
     registry, patcher = Registry(), Patcher()
     try:
+        patcher.scale_limits(scenario.limits)
         for plugin in scenario.plugins:
             _load(plugin, registry, patcher)
         for path, reason in registry.validate(scenario):

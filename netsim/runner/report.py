@@ -171,6 +171,10 @@ def _describe_parameters(fault: s.AnyFault) -> str:
             return f"drops frames above {mtu} bytes: {direction}"
         case s.LatencySpike(delay=delay):
             return f"{delay} extra latency"
+        case s.Distance(delay=extra):
+            return f"{extra} extra latency from now on"
+        case s.FrameCheat(frames=frames, peers=peers):
+            return f"frames: {frames}; peers: {peers}"
         case s.Throttle():
             return f"{fault.up:,} up, {fault.down:,} down B/s"
         case s.DegradedLinks():

@@ -13,6 +13,7 @@ from netsim.model.distributions import Duration, DurationDistribution
 from netsim.runner.simulate import make_token, simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import (
+    Cheat,
     ExpectSection,
     LinkSection,
     Scenario,
@@ -186,6 +187,19 @@ def _fewer_nodes(scenario: Scenario) -> Iterator[Scenario]:
         yield replace(scenario, nodes=replace(scenario.nodes, count=count, table_size=count))
 
 
+def _narrower_cheats(scenario: Scenario) -> Iterator[Scenario]:
+    """Yield variants in which one cheat applies to half as many peers or kinds of frame."""
+    for index, fault in enumerate(scenario.fault):
+        for key in ("frames", "peers") if isinstance(fault, Cheat) else ():
+            items = getattr(fault, key, ())
+            if isinstance(items, tuple) and (middle := len(items) // 2):
+                for half in (items[:middle], items[middle:]):
+                    narrower = replace(fault, **{key: half})
+                    yield _with_faults(
+                        scenario, (*scenario.fault[:index], narrower, *scenario.fault[index + 1 :])
+                    )
+
+
 def _simpler_network(scenario: Scenario) -> Iterator[Scenario]:
     """Yield variants with one link or clock setting replaced by a benign value."""
     link = scenario.link
@@ -225,6 +239,7 @@ _SIMPLIFICATIONS = (
     _fewer_tables,
     _fewer_byzantine_nodes,
     _fewer_nodes,
+    _narrower_cheats,
     _simpler_network,
     _shorter_durations,
 )

@@ -7,6 +7,7 @@ depend on the draws for another.
 import random
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
+from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -22,6 +23,7 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.MisdirectedWrite, s.NewMember, s.Partition, s.Pause, s.Reset, s.Restore, s.BitRot, s.SlowHost,
     s.LatencySpike, s.Throttle, s.VersionChange, s.DegradedLinks, s.Wipe, s.FollowerFlood,
     s.Removal, s.GameEnd, s.DegradedRelay, s.RelayDown, s.RelayDisconnect, s.FaultyLeader,
+    s.Distance, s.HonestRestore, s.OmitFrames, s.DelayFrames, s.ReplayFrames, s.Lie, s.RefuseLinks,
 )  # fmt: skip
 """Order in which a swarm decides whether to omit each kind of fault.
 
@@ -37,6 +39,8 @@ _SWARM_SEED_LABELS: Mapping[type[s.Fault], str] = {
 Adding one of these kinds to a scenario does not change what a seed draws for the other kinds.
 """
 
+Item = TypeVar("Item")
+
 
 def resolve(scenario: s.Scenario, seed: int) -> s.Scenario:
     """Return the scenario with all random choices made for `seed`.
@@ -50,19 +54,31 @@ def resolve(scenario: s.Scenario, seed: int) -> s.Scenario:
         rng = random.Random(f"damage {seed} {table}")
         adversaries = _choose_byzantine(scenario, table, rng)
         byzantine += adversaries
-        pool = _choose_faulty_hosts(scenario, [entry.nodes[0] for entry in adversaries], rng)
+        attackers = [entry.nodes[0] for entry in adversaries]
+        pool = _choose_faulty_hosts(scenario, attackers, rng)
+        honest = [node for node in range(scenario.table_size) if node not in attackers]
         for index, fault in enumerate(scenario.fault):
             if fault.tables and table not in fault.tables:
                 continue
             fault_rng = random.Random(f"fault {seed} {table} {index}")
+            candidates: Sequence[int] = range(scenario.table_size)
+            if fault.counts_as_faulty:
+                candidates = pool
+            elif fault.spares_byzantine:
+                candidates = honest
             faults += _resolve_repetitions(
-                scenario, replace(fault, tables=(table,)), fault_rng, pool
+                scenario, replace(fault, tables=(table,)), fault_rng, candidates
             )
     # Drop the parts of a shifting partition or a swizzled clog that would start after the end.
     faults = [fault for fault in faults if fault.at.first_us <= scenario.duration.us]
     faults.sort(key=lambda fault: (fault.at.first_us, fault.tables))
+    liveness = scenario.liveness
+    if liveness.cheaters == "random":
+        cheaters = random.Random(f"cheaters {seed}").choice(("continue", "silent"))
+        liveness = replace(liveness, cheaters=cheaters)
     return replace(
         scenario,
+        liveness=liveness,
         fault=tuple(faults[: s.FAULTS_MAX]),
         byzantine=tuple(byzantine),
         swarm=s.SwarmSection(),
@@ -82,7 +98,12 @@ def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
     }
     omitted = {kind for kind in kinds if rngs.get(kind, rng).random() < swarm.omit_fault}
     faults = tuple(fault for fault in scenario.fault if type(fault) not in omitted)
-    return replace(scenario, fault=faults, link=_draw_link_settings(scenario.link, swarm, rng))
+    scenario = replace(scenario, fault=faults, link=_draw_link_settings(scenario.link, swarm, rng))
+    if rng.random() < swarm.omit_byzantine:
+        liveness = replace(scenario.liveness, down=rng.choice((0, scenario.f)))
+        faults = tuple(fault for fault in faults if not isinstance(fault, s.Cheat))
+        scenario = replace(scenario, fault=faults, byzantine=(), liveness=liveness)
+    return scenario
 
 
 def _draw_link_settings(
@@ -139,32 +160,30 @@ def _choose_faulty_hosts(
 
 
 def _resolve_repetitions(
-    scenario: s.Scenario, fault: s.AnyFault, rng: random.Random, pool: Sequence[int]
+    scenario: s.Scenario, fault: s.AnyFault, rng: random.Random, candidates: Sequence[int]
 ) -> Iterator[s.AnyFault]:
-    """Yield each repetition of a fault, with its random choices made."""
+    """Yield each repetition of a fault, with a random node or peers drawn from `candidates`."""
     end_us = scenario.heals_at.us
     until_us = min(fault.until.us if fault.until is not None else end_us, end_us)
     at_us = fault.at.draw(rng)
     while at_us <= until_us:
-        yield from _resolve_occurrence(scenario, fault, at_us, rng, pool)
+        yield from _resolve_occurrence(scenario, fault, at_us, rng, candidates)
         if fault.every is None:
             return
         at_us += max(fault.every.draw(rng), 1_000)
 
 
 def _resolve_occurrence(
-    scenario: s.Scenario, fault: s.AnyFault, at_us: int, rng: random.Random, pool: Sequence[int]
+    scenario: s.Scenario,
+    fault: s.AnyFault,
+    at_us: int,
+    rng: random.Random,
+    candidates: Sequence[int],
 ) -> Iterator[s.AnyFault]:
     at_us -= at_us % 1_000
-    length_us = min(max(fault.duration.draw(rng), 0), DURATION_US_MAX)
-    length_us -= length_us % 1_000
-    resolved = replace(
-        fault,
-        at=Window(at_us, at_us),
-        duration=DurationDistribution(str(Duration(length_us))),
-        every=None,
-        until=None,
-    )
+    duration = _draw_constant(fault.duration, rng)
+    length_us = duration.mean_us
+    resolved = replace(fault, at=Window(at_us, at_us), duration=duration, every=None, until=None)
     n = scenario.table_size
     if isinstance(resolved, s.Partition):
         yield from _resolve_partition(resolved, n, at_us, length_us, rng)
@@ -173,7 +192,6 @@ def _resolve_occurrence(
     if nodes == "all":
         resolved = msgspec.structs.replace(resolved, nodes=tuple(range(n)))
     elif nodes == "random":
-        candidates = pool if resolved.counts_as_faulty else range(n)
         if not candidates:
             return
         resolved = msgspec.structs.replace(resolved, nodes=(rng.choice(candidates),))
@@ -182,7 +200,28 @@ def _resolve_occurrence(
     if isinstance(resolved, s.Clog) and resolved.swizzle:
         yield from _resolve_swizzle(resolved, n, at_us, length_us, rng)
         return
+    if isinstance(resolved, s.Cheat) and resolved.peers in {"one", "some"}:
+        resolved = replace(resolved, peers=_draw_items(resolved.peers, candidates, rng))
+    if isinstance(resolved, s.FrameCheat) and resolved.frames in {"one", "some"}:
+        resolved = replace(resolved, frames=_draw_items(resolved.frames, s.FRAME_KINDS, rng))
+    if isinstance(resolved, s.Distance | s.DelayFrames):
+        resolved = replace(resolved, delay=_draw_constant(resolved.delay, rng))
+    if isinstance(resolved, s.HonestRestore):
+        resolved = replace(resolved, age=_draw_constant(resolved.age, rng))
     yield resolved
+
+
+def _draw_constant(distribution: DurationDistribution, rng: random.Random) -> DurationDistribution:
+    """Draw a duration in whole milliseconds, and return the distribution that always yields it."""
+    length_us = min(max(distribution.draw(rng), 0), DURATION_US_MAX)
+    return DurationDistribution(str(Duration(length_us - length_us % 1_000)))
+
+
+def _draw_items(amount: object, items: Sequence[Item], rng: random.Random) -> tuple[Item, ...]:
+    """Draw one of `items` if `amount` is "one", and otherwise a subset of any size but zero."""
+    count = 1 if amount == "one" else rng.randint(1, max(len(items), 1))
+    chosen = rng.sample(items, min(count, len(items)))
+    return tuple(item for item in items if item in chosen)
 
 
 def _resolve_partition(

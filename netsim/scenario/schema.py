@@ -14,6 +14,7 @@ from typing import Annotated, Any, ClassVar, Literal, TypeAlias
 
 import msgspec
 
+from consensus.protocol.messages import ENVELOPE_TYPES, RECORD_TYPES, FrameType, VoteKind
 from netsim.model.distributions import (
     US_PER_S,
     ClockJump,
@@ -55,6 +56,15 @@ PROCESS_NODES_MAX = 16
 PROCESS_DURATION_US_MAX = 2 * 3_600 * US_PER_S
 """Limit on the duration of a process-tier scenario, which runs in real time."""
 Verdict: TypeAlias = Literal["ok", "violated", "unknown"]
+FaultyCount: TypeAlias = Literal["f", "f+1", "max(f,1)"]
+SCRIPTED = "scripted"
+"""The Byzantine strategy that carries out a scenario's `Cheat` faults."""
+FRAME_KINDS = tuple(
+    kind.name.lower().replace("_", "-")
+    for kind in (*VoteKind, *sorted({*ENVELOPE_TYPES, *RECORD_TYPES}))
+    if kind is not FrameType.VOTE and kind is not FrameType.DRAFT
+)
+"""The kinds of frame that a cheat can select. A draft counts as a proposal."""
 
 
 class ScenarioError(Exception):
@@ -72,7 +82,8 @@ class NodesSection(_Section, frozen=True):
         count: Total number of nodes at all tables.
         table_size: Nodes per table. 0 puts all nodes at one table.
         faulty: Limit on hosts per table that are Byzantine or have a disk that loses data. `f` is
-            the number that the protocol tolerates: fewer than a third of the table.
+            the number that the protocol tolerates: fewer than a third of the table. `max(f,1)` also
+            allows one at a table of two or three.
         newcomers: Additional hosts per table, for `join` faults or a `follower-flood`.
         cpu: Processing time for each input.
         write: Latency of each disk write.
@@ -81,7 +92,7 @@ class NodesSection(_Section, frozen=True):
 
     count: Annotated[int, msgspec.Meta(ge=1, le=NODES_MAX)] = 4
     table_size: Annotated[int, msgspec.Meta(ge=0, le=TABLE_MAX)] = 0
-    faulty: Literal["f", "f+1"] | Count = "f"
+    faulty: FaultyCount | Count = "f"
     newcomers: Annotated[int, msgspec.Meta(ge=0, le=8)] = 0
     cpu: Duration = Duration(0)
     write: Duration = Duration(0)
@@ -207,6 +218,21 @@ class WorkloadSection(_Section, frozen=True):
     roll_every: Duration = Duration(0)
 
 
+class LimitsSection(_Section, frozen=True):
+    """The `[limits]` section: smaller protocol limits, so that a short core-tier run exceeds them.
+
+    Attributes:
+        snapshot_blocks: Blocks between two snapshots. A node that is twice as far behind starts
+            state sync. 0 keeps the real limit.
+        absence: The time after which a validator counts as absent. Zero keeps the real limit.
+        epoch: The minimum duration of an epoch with bets. Zero keeps the real limit.
+    """
+
+    snapshot_blocks: Count = 0
+    absence: Duration = Duration(0)
+    epoch: Duration = Duration(0)
+
+
 class Fault(_Section, tag_field="kind", frozen=True):
     """A `[[fault]]` entry: one fault, which may repeat. Its `kind` determines its other keys.
 
@@ -230,6 +256,8 @@ class Fault(_Section, tag_field="kind", frozen=True):
     """True if this fault can make a host lose votes that it signed, so the host counts as
     faulty.
     """
+    spares_byzantine: ClassVar[bool] = False
+    """True if the seed draws the fault's nodes or peers only from hosts that are not Byzantine."""
 
 
 class DegradedLinks(Fault, tag="degraded-links", frozen=True):
@@ -316,6 +344,18 @@ class LatencySpike(Fault, tag="latency-spike", frozen=True):
 
     nodes: Nodes = "random"
     delay: Duration = Duration(500_000)
+
+
+class Distance(Fault, tag="distance", frozen=True):
+    """Some nodes are far away for the rest of the run. Neither `for` nor healing ends this fault.
+
+    Attributes:
+        delay: The additional one-way delay of their links, drawn once.
+    """
+
+    nodes: Nodes = "random"
+    delay: DurationDistribution = DurationDistribution("150ms")
+    spares_byzantine: ClassVar[bool] = True
 
 
 class Throttle(Fault, tag="throttle", frozen=True):
@@ -488,6 +528,20 @@ class Restore(Fault, tag="restore", frozen=True):
     counts_as_faulty: ClassVar[bool] = True
 
 
+class HonestRestore(Fault, tag="honest-restore", frozen=True):
+    """A host is restored from a backup, but keeps its player and does not count as faulty.
+
+    The node detects that its data directory is a copy, so any number of nodes may be restored.
+
+    Attributes:
+        age: The age of the backup, drawn once.
+    """
+
+    nodes: Nodes = "random"
+    age: DurationDistribution = DurationDistribution("3s")
+    spares_byzantine: ClassVar[bool] = True
+
+
 class VersionChange(Fault, tag="version", frozen=True):
     """Version skew: nodes run a simulated newer or older protocol version for a while.
 
@@ -553,11 +607,76 @@ class FollowerFlood(Fault, tag="follower-flood", frozen=True):
     """All newcomers are admitted as non-validators, and flood every node with block requests."""
 
 
+class Cheat(Fault, frozen=True):
+    """Base class of the faults that all Byzantine hosts with the strategy `scripted` commit.
+
+    Attributes:
+        peers: The honest nodes that the cheaters treat in this way. `"one"` and `"some"` are drawn
+            for each repetition.
+    """
+
+    peers: tuple[Node, ...] | Literal["all", "one", "some"] = "all"
+    spares_byzantine: ClassVar[bool] = True
+
+
+class FrameCheat(Cheat, frozen=True):
+    """Base class of the cheats that apply to some kinds of frame.
+
+    Attributes:
+        frames: The [kinds of frame](#kinds-of-frame). `"one"` and `"some"` are drawn for each
+            repetition.
+    """
+
+    frames: tuple[str, ...] | Literal["all", "one", "some"] = "all"
+
+
+class OmitFrames(FrameCheat, tag="omit", frozen=True):
+    """The `scripted` cheaters drop frames on their own links, which stay open.
+
+    Attributes:
+        direction: Whether they drop the frames that they receive (`in`) or send (`out`).
+    """
+
+    direction: Literal["in", "out", "both"] = "out"
+
+
+class DelayFrames(FrameCheat, tag="delay", frozen=True):
+    """The `scripted` cheaters send frames late, and serve only one block or leaf per response.
+
+    Attributes:
+        delay: How long they hold each frame back, drawn once.
+    """
+
+    delay: DurationDistribution = DurationDistribution("50ms")
+
+
+class ReplayFrames(FrameCheat, tag="replay", frozen=True):
+    """The `scripted` cheaters repeat the newest frames that they received from honest nodes.
+
+    Attributes:
+        per_s: How many frames each cheater sends to each of the peers per second.
+    """
+
+    per_s: Annotated[int, msgspec.Meta(ge=1, le=10_000)] = 20
+
+
+class Lie(FrameCheat, tag="lie", frozen=True):
+    """The `scripted` cheaters falsify one unsigned number per frame, such as a height or a clock.
+
+    They also keep sending their status unasked.
+    """
+
+
+class RefuseLinks(Cheat, tag="refuse-links", frozen=True):
+    """The `scripted` cheaters close their links, and open them again when the fault ends."""
+
+
 AnyFault: TypeAlias = (
     DegradedLinks | Partition | Clog | BlackHole | Reset | LatencySpike | Throttle | Crash | Pause
     | SlowHost | ClockStep | DiskFull | LyingDisk | BitRot | MisdirectedWrite | Wipe | Restore
     | VersionChange | NewMember | Departure | Removal | GameEnd | FollowerFlood | DegradedRelay
-    | RelayDown | RelayDisconnect | FaultyLeader
+    | RelayDown | RelayDisconnect | FaultyLeader | Distance | HonestRestore | OmitFrames
+    | DelayFrames | ReplayFrames | Lie | RefuseLinks
 )  # fmt: skip
 
 
@@ -573,7 +692,7 @@ class Byzantine(_Section, frozen=True):
 
     strategy: str | Annotated[tuple[str, ...], msgspec.Meta(min_length=1)]
     nodes: tuple[Node, ...] = ()
-    count: Literal["f", "f+1"] | Annotated[int, msgspec.Meta(ge=0, le=TABLE_MAX)] = 1
+    count: FaultyCount | Annotated[int, msgspec.Meta(ge=0, le=TABLE_MAX)] = 1
     tables: tuple[Annotated[int, msgspec.Meta(ge=0)], ...] = ()
 
 
@@ -610,12 +729,19 @@ class LivenessSection(_Section, frozen=True):
         within: Time allowed after healing to complete the rolls and become idle.
         rolls: Number of rolls required after healing.
         down: Number of hosts per table that crash at healing time and never restart.
+        cheaters: What the `scripted` cheaters do after healing. They `continue` the cheats of that
+            moment, or fall `silent` with their links open. The seed draws a `random` choice.
+        hold: If set, the schedule of the faults and of healing pauses while views pass in which a
+            connected honest validator gets no block finalized. The table is healed at once when
+            one pause has lasted this long, or for 120 views. Core tier only.
     """
 
     at: Duration | None = None
     within: Duration = Duration(400_000_000)
     rolls: Count = 1
     down: Literal["f"] | Count = 0
+    cheaters: Literal["continue", "silent", "random"] = "continue"
+    hold: Duration = Duration(0)
 
 
 class SwarmSection(_Section, frozen=True):
@@ -623,6 +749,8 @@ class SwarmSection(_Section, frozen=True):
 
     Attributes:
         omit_fault: Probability that a seed omits all faults of one kind.
+        omit_byzantine: Probability that a seed has no Byzantine hosts. In half of those seeds, f
+            hosts stay down after healing.
         loss: The range from which `loss` under `[link]` is drawn.
         duplication: The range from which `duplication` under `[link]` is drawn.
         replay: The range from which `replay` under `[link]` is drawn.
@@ -633,6 +761,7 @@ class SwarmSection(_Section, frozen=True):
     """
 
     omit_fault: Probability = 0.0
+    omit_byzantine: Probability = 0.0
     loss: Range = (0.0, 0.0)
     duplication: Range = (0.0, 0.0)
     replay: Range = (0.0, 0.0)
@@ -693,6 +822,7 @@ class Scenario(_Section, frozen=True):
     link: LinkSection = LinkSection()
     relays: RelaysSection = RelaysSection()
     workload: WorkloadSection = WorkloadSection()
+    limits: LimitsSection = LimitsSection()
     operation: tuple[ScriptedOperation, ...] = ()
     fault: tuple[AnyFault, ...] = ()
     byzantine: tuple[Byzantine, ...] = ()
@@ -721,8 +851,9 @@ class Scenario(_Section, frozen=True):
         return self.resolve_count(self.nodes.faulty)
 
     def resolve_count(self, count: int | str) -> int:
-        """Convert a count that may be the string "f" or "f+1" to an integer."""
-        return {"f": self.f, "f+1": self.f + 1}[count] if isinstance(count, str) else count
+        """Convert a count that may be a `FaultyCount`, such as "f+1", to an integer."""
+        counts = {"f": self.f, "f+1": self.f + 1, "max(f,1)": max(self.f, 1)}
+        return counts[count] if isinstance(count, str) else count
 
     @property
     def heals_at(self) -> Duration:
@@ -968,6 +1099,10 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield "$.clocks.drift_ppm", "clock drift needs tier core"
     if scenario.nodes.message_costs:
         yield "$.nodes.message_costs", "message_costs needs tier core"
+    if scenario.limits != LimitsSection():
+        yield "$.limits", "limits need tier core"
+    if scenario.liveness.hold.us:
+        yield "$.liveness.hold", "hold needs tier core"
     if scenario.workload.bank != WorkloadSection().bank:
         yield "$.workload.bank", "bank needs tier core"
     if scenario.workload.kind == "bets-only":
@@ -1027,6 +1162,8 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
                 yield f"{path}.nodes", _describe_missing_node(node, table_size)
         if isinstance(fault, BlackHole) and any(node >= table_size for node in fault.peers):
             yield f"{path}.peers", _describe_missing_node(max(fault.peers), table_size)
+        if isinstance(fault, Cheat):
+            yield from _validate_cheat(scenario, fault, path)
         if isinstance(fault, Partition):
             listed = [node for group in fault.groups for node in group]
             if any(node >= table_size for node in listed):
@@ -1045,6 +1182,18 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
             "$.nodes.newcomers",
             f"{joins} joins need as many newcomers, not {scenario.nodes.newcomers}",
         )
+
+
+def _validate_cheat(scenario: Scenario, cheat: Cheat, path: str) -> Iterator[tuple[str, str]]:
+    if not any(entry.strategy == SCRIPTED for entry in scenario.byzantine):
+        yield f"{path}.kind", f"this fault needs a [[byzantine]] entry with strategy {SCRIPTED}"
+    hosts = scenario.table_size + scenario.nodes.newcomers
+    if isinstance(cheat.peers, tuple) and max(cheat.peers, default=0) >= hosts:
+        yield f"{path}.peers", _describe_missing_node(max(cheat.peers), hosts)
+    if isinstance(cheat, FrameCheat) and isinstance(cheat.frames, tuple):
+        for kind in cheat.frames:
+            if kind not in FRAME_KINDS:
+                yield f"{path}.frames", f"{kind!r} is not one of {', '.join(FRAME_KINDS)}"
 
 
 def _count_expected_faults(scenario: Scenario, fault: Fault) -> int:

@@ -1,12 +1,12 @@
 """The core tier: replicas without I/O, driven by a discrete-event simulation.
 
 `CoreTierRun` builds one table and decides when its run is over. It delegates the workload to
-`core_players`, fault injection to `core_faults`, per-effect checks to `core_observer`, and
-reporting to `core_results`.
+`core_players`, fault injection to `core_faults`, per-effect checks to `core_observer`, the
+checks of progress to `core_liveness`, and reporting to `core_results`.
 """
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import msgspec
@@ -16,6 +16,7 @@ from consensus.encoding import Digest, decode_as, digest
 from consensus.protocol.effects import CertificateLogged, FinalLogged
 from consensus.protocol.messages import Certificate, FrameType
 from consensus.protocol.validators import ValidatorIndex
+from netsim.byzantine.scripted import CheatDriver
 from netsim.byzantine.strategies import adversary_factory
 from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.custom import TICK_MS, InvariantMonitor, TableView
@@ -30,6 +31,7 @@ from netsim.model.topology import Cities, Room
 from netsim.model.trace import Trace
 from netsim.scenario import schema as s
 from netsim.tiers.core_faults import FaultInjector
+from netsim.tiers.core_liveness import LivenessMonitor
 from netsim.tiers.core_observer import EffectObserver
 from netsim.tiers.core_players import PlayerDriver
 from netsim.tiers.core_results import ResultReporter
@@ -39,6 +41,7 @@ from netsim.tiers.outcome import TableResult, Violation, rule_of
 from netsim.tiers.registry import Registry
 from node.game.params import GameParams, JoinRule
 from node.recording.recorder import EntryValues
+from node.replica.effects import BlockExecuted
 from node.replica.replica import Replica
 
 POLL_MS = 250
@@ -102,8 +105,8 @@ class CoreTierRun:
             for node in s.listed_nodes(fault)
         ]
         self.faulty = sorted({*self._strategies, *damaged})
-        self._stay_down: tuple[int, ...] = ()
         self._room: Room | None = None
+        self._healed_ms: int | None = None
         self._rolls_at_heal = self._height_at_heal = 0
         self._are_players_stopped = False
         self._faults_at_heal = ""
@@ -126,7 +129,12 @@ class CoreTierRun:
         )
         self._evidence = EvidenceMonitor(cluster, sorted(self._strategies), self.faulty)
         self._players = PlayerDriver(scenario, cluster, self.faulty, self._make_rng, registry)
-        self._injector = FaultInjector(scenario, cluster, self._players, self._make_rng)
+        scripted = [node for node, name in self._strategies.items() if name == s.SCRIPTED]
+        self._cheats = cheats = CheatDriver(cluster, scripted, self._make_rng("cheats"))
+        self._injector = FaultInjector(scenario, cluster, self._players, cheats, self._make_rng)
+        self._liveness = LivenessMonitor(
+            scenario, cluster, self._injector, cheats, faulty=self.faulty, heal=self._heal
+        )
         strategy_names = sorted({str(entry.strategy) for entry in entries})
         self._reporter = ResultReporter(table, cluster, self._ledger, strategy_names)
         cluster.on_replayed = self._observer.post_block
@@ -208,6 +216,8 @@ class CoreTierRun:
         def observe_all(host: int, effect: object) -> None:
             observe(host, effect)
             self._observer.observe(host, effect)
+            if type(effect) is BlockExecuted:
+                self._liveness.on_block(host, effect.height)
             if self._strategies:
                 self._evidence.observe(host, effect)
             if has_invariants and host not in self.faulty:
@@ -248,7 +258,7 @@ class CoreTierRun:
             self.schedule_operation(operation)
         for fault in self._faults:
             self.schedule_fault(fault)
-        self.network.at(self.scenario.heals_at.ms, self._heal)
+        self._injector.at(self.scenario.heals_at.ms, self._heal)
         self._observer.schedule_bounds_check()
 
     def _begin(self) -> None:
@@ -256,6 +266,7 @@ class CoreTierRun:
             self._players.add_player(slot)
         self._monitor.start()
         self.cluster.begin()
+        self._liveness.start()
         self.network.at(TICK_MS, self._tick)
 
     def _tick(self) -> None:
@@ -287,39 +298,52 @@ class CoreTierRun:
 
     # Healing and liveness.
 
-    def _heal(self) -> None:
+    def _heal(self, first_down: Sequence[int] = ()) -> None:
+        """End all faults. The hosts that stay down are the first of `first_down`, if given."""
         scenario, network = self.scenario, self.network
+        self._healed_ms = network.now_ms
         self._rolls_at_heal = len(self.cluster.rolls)
         self._height_at_heal = self._ledger.height
         healthy = [slot for slot in range(scenario.table_size) if slot not in self.faulty]
         down_count = min(scenario.resolve_count(scenario.liveness.down), len(healthy))
-        self._stay_down = down = tuple(self._rng.sample(healthy, down_count))
+        down = tuple(self._rng.sample(healthy, down_count))
+        down = tuple([slot for slot in first_down if slot in healthy][:down_count]) or down
         self.trace.note(network.now_ms, -1, "heal", f"down {down}" if down else "")
         if active_faults := network.model.describe_faults(network.now_ms * US_PER_MS):
             self._faults_at_heal = f"; healed at {network.now_ms} ms: {active_faults}"
         self._injector.heal(down)
+        self._liveness.on_healed()
 
     def _step(self, until_ms: int) -> None:
         scenario = self.scenario
         self.network.run(until_ms)
-        if until_ms < scenario.duration.ms:
+        healed_ms = self._healed_ms
+        if healed_ms is None or until_ms < healed_ms + scenario.duration.ms - scenario.heals_at.ms:
             return
+        if self._liveness.has_lost_quorum:
+            self.trace.count("no_quorum")
+            self._reporter.record_final_counters()
+            self.is_done = True
+            return
+        waiting = self._liveness.waiting_players()
         rolls = len(self.cluster.rolls) - self._rolls_at_heal
+        rolls_needed = scenario.liveness.rolls if scenario.workload.kind == "play" else 0
         if not self._are_players_stopped:
-            rolls_needed = scenario.liveness.rolls if scenario.workload.kind == "play" else 0
-            if rolls >= rolls_needed or self._has_ended():
+            if (rolls >= rolls_needed and not waiting) or self._has_ended():
                 self._are_players_stopped = True
                 self._players.stop()
+                self._cheats.stop_acting()
         elif self._is_idle():
             self._check_final_state()
             self.is_done = True
-        deadline_ms = scenario.heals_at.ms + scenario.liveness.within.ms
+        deadline_ms = healed_ms + scenario.liveness.within.ms
         if not self.is_done and until_ms >= deadline_ms:
-            problem = (
-                "the table is still not idle"
-                if self._are_players_stopped
-                else f"only {rolls} of {scenario.liveness.rolls} rolls"
-            )
+            if self._are_players_stopped:
+                problem = "the table is still not idle"
+            elif rolls < rolls_needed:
+                problem = f"only {rolls} of {scenario.liveness.rolls} rolls"
+            else:
+                problem = f"no action of the players {waiting} has become final"
             status = f"{self._reporter.describe_nodes()}{self._faults_at_heal}"
             raise InvariantViolationError(f"L {problem} {deadline_ms} ms after the start: {status}")
 
@@ -336,7 +360,7 @@ class CoreTierRun:
         replicas = [
             self.cluster.replicas[slot]
             for slot in self._running_honest_hosts()
-            if slot not in self._stay_down
+            if slot not in self._injector.stay_down
         ]
         have_same_state = all(replica.final.root == replicas[0].final.root for replica in replicas)
         return have_same_state and not any(
@@ -353,7 +377,7 @@ class CoreTierRun:
                 slot, self.cluster.replicas[slot].engine.evidence
             )
         if len(self.faulty) <= self.scenario.f:
-            reference = next(slot for slot in running if slot not in self._stay_down)
+            reference = next(slot for slot in running if slot not in self._injector.stay_down)
             since = self._height_at_heal if self._faults else 0
             for name, count in self._evidence.check_convictions(
                 reference, running, since=since

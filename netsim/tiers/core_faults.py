@@ -2,15 +2,19 @@
 
 import random
 from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import permutations
 
 from consensus.crypto.signing import key_id
 from netsim.byzantine.follower_flood import start_follower_flood
+from netsim.byzantine.scripted import CheatDriver
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.network_faults import black_hole_links
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk
 from netsim.model.network_model import Links, Rates, pairs_between, pairs_of
+from netsim.model.topology import DistantNodes
 from netsim.scenario import schema as s
 from netsim.tiers.core_lifecycle import LifecycleDriver
 from netsim.tiers.core_players import PlayerDriver
@@ -21,16 +25,27 @@ ADMISSION_POLL_MS = 250
 """Interval at which the injector checks whether a joining member has been admitted."""
 REBOOT_MS = 500
 """Delay before a host restarts after a disk fault has ended in a power cut."""
+_OUTAGES = (
+    s.Crash, s.Partition, s.HonestRestore, s.NewMember, s.Departure, s.Removal, s.GameEnd,
+)  # fmt: skip
+"""The faults that leave every running host and every working link as fast as before."""
 
 
 class FaultInjector:
-    """Starts and ends the scheduled faults of one core-tier table."""
+    """Starts and ends the scheduled faults of one core-tier table.
+
+    Attributes:
+        stay_down: The hosts that crashed when the table was healed, and never restart.
+        distant: The hosts of the `distance` faults so far.
+        restored: The hosts of the `honest-restore` faults so far.
+    """
 
     def __init__(
         self,
         scenario: s.Scenario,
         cluster: CrapsCluster,
         players: PlayerDriver,
+        cheats: CheatDriver,
         make_rng: Callable[[str], random.Random],
     ) -> None:
         """Create an injector with no faults scheduled.
@@ -39,6 +54,7 @@ class FaultInjector:
             scenario: The resolved scenario.
             cluster: The table's replicas and network.
             players: Gains a player when a member joins, and loses one when a member leaves.
+            cheats: Carries out the faults that the `scripted` cheaters commit.
             make_rng: Returns the seeded random generator for a label.
         """
         self._scenario = scenario
@@ -48,11 +64,56 @@ class FaultInjector:
         self._players = players
         self._lifecycle = LifecycleDriver(scenario, cluster, players)
         self._make_rng = make_rng
-        self._stay_down: Sequence[int] = ()
+        self._cheats = cheats
+        self.stay_down: Sequence[int] = ()
+        self.distant: list[int] = []
+        self.restored: list[int] = []
+        self._backups: dict[tuple[s.HonestRestore, int], Disk] = {}
+        self._held_ms = 0
+        self._is_canceled = False
+        self._degraded_until_ms = 0
+
+    @property
+    def is_degraded(self) -> bool:
+        """True while a fault may slow down or disturb the running hosts and the working links.
+
+        Nothing tells a node that such a fault has ended, so its retries may stay backed off for as
+        long again. That time counts too.
+        """
+        return bool(self.distant) or self._network.now_ms < self._degraded_until_ms
 
     def schedule(self, fault: s.AnyFault) -> None:
         """Schedule a fault whose random choices are made. It must start in the future."""
-        self._network.first_at(fault.at.first_us // US_PER_MS, lambda: self._inject(fault))
+        at_ms = fault.at.first_us // US_PER_MS
+        if isinstance(fault, s.HonestRestore):
+            backup_ms = max(at_ms - fault.age.mean_us // US_PER_MS, 0)
+            back_up = partial(self._back_up, fault)
+            self._network.first_at(backup_ms, partial(self._fire, backup_ms, back_up))
+        self._network.first_at(at_ms, partial(self._fire, at_ms, lambda: self._inject(fault)))
+
+    def at(self, when_ms: int, callback: Callable[[], None]) -> None:
+        """Add a callback to the schedule, which `hold` postpones and `cancel` drops."""
+        self._network.at(when_ms, partial(self._fire, when_ms - self._held_ms, callback))
+
+    def hold(self, duration_ms: int) -> None:
+        """Pause the schedule, so that the network faults, crashes and cheats stay as they are."""
+        now_ms = self._network.now_ms
+        self._held_ms += duration_ms
+        self._trace.count("held_ms", duration_ms)
+        self._network.model.prolong(now_ms * US_PER_MS, duration_ms * US_PER_MS)
+        if self._degraded_until_ms > now_ms:
+            self._degraded_until_ms += 2 * duration_ms
+
+    def cancel(self) -> None:
+        """Drop the rest of the schedule. The caller must then call `heal`."""
+        self._is_canceled = True
+
+    def _fire(self, scheduled_ms: int, callback: Callable[[], None]) -> None:
+        due_ms = scheduled_ms + self._held_ms
+        if due_ms > self._network.now_ms:
+            self._network.at(due_ms, partial(self._fire, scheduled_ms, callback))
+        elif not self._is_canceled:
+            callback()
 
     def heal(self, stay_down: Sequence[int]) -> None:
         """Heal the network, restore all hosts, and restart the hosts that have crashed.
@@ -61,12 +122,13 @@ class FaultInjector:
             stay_down: Hosts that crash now instead, and never restart.
         """
         network = self._network
-        self._stay_down = stay_down
+        self.stay_down = stay_down
         for a, b in network.model.heal():
             if (a, b) not in network.model.blocked:
                 network.link_up(a, b)
                 network.link_up(b, a)
         network.version_skews.clear()
+        self._cheats.heal(is_silent=self._scenario.liveness.cheaters == "silent")
         for index, host in enumerate(network.hosts):
             host.crash_after = None
             host.frozen_until_ms = 0
@@ -78,6 +140,11 @@ class FaultInjector:
                 self._crash_if_up(index, "permanently")
             elif host.node is None and index < len(self._cluster.replicas):
                 self._restart(index)
+        if self._is_canceled and self._degraded_until_ms > network.now_ms:
+            # Real links do not outlast a held fault, so the recovery bound applies to new ones.
+            self._degraded_until_ms = 0
+            for a, b in permutations(range(len(network.hosts)), 2):
+                network.link_up(a, b)
 
     def _inject(self, fault: s.AnyFault) -> None:
         network, now_ms = self._network, self._network.now_ms
@@ -85,6 +152,8 @@ class FaultInjector:
         nodes = s.listed_nodes(fault)
         host = nodes[0] if len(nodes) == 1 else -1
         self._trace.note(now_ms, host, "fault", describe_fault(fault))
+        if not isinstance(fault, _OUTAGES):
+            self._degraded_until_ms = max(self._degraded_until_ms, 2 * end_ms - now_ms)
         match fault:
             case s.DegradedLinks():
                 self._degrade_links(fault, end_ms)
@@ -92,7 +161,7 @@ class FaultInjector:
                 pairs = pairs_between(fault.groups, one_way=fault.oneway)
                 network.cut_links(pairs)
                 self._trace.count("partitions")
-                network.at(end_ms, lambda: network.heal_links(pairs))
+                self.at(end_ms, lambda: network.heal_links(pairs))
             case s.Clog():
                 outbound, inbound = fault.direction != "in", fault.direction != "out"
                 pairs = pairs_of(nodes, len(network.hosts), outgoing=outbound, incoming=inbound)
@@ -105,7 +174,16 @@ class FaultInjector:
                 network.model.spike(pairs, fault.delay.us, end_ms * US_PER_MS)
             case s.Throttle():
                 network.model.set_rates(nodes, Rates(fault.up, fault.down))
-                network.at(end_ms, lambda: network.model.set_rates(nodes, None))
+                self.at(end_ms, lambda: network.model.set_rates(nodes, None))
+            case s.Distance(delay=delay):
+                self.distant += nodes
+                topology = DistantNodes(network.model.topology, nodes, delay.mean_us)
+                network.model.set_topology(topology)
+            case s.ReplayFrames():  # It is never held, because a long flood is slow to simulate.
+                self._cheats.replay(fault, end_ms)
+            case s.Cheat():
+                self._cheats.start(fault)
+                self.at(end_ms, lambda: self._cheats.stop(fault))
             case s.Departure() | s.Removal() | s.GameEnd():
                 self._lifecycle.inject(fault, end_ms - now_ms)
             case s.NewMember() | s.FollowerFlood():
@@ -127,7 +205,7 @@ class FaultInjector:
                 stream=self._scenario.link.stream,
             )
         )
-        self._network.at(end_ms, lambda: model.set_links(None))
+        self.at(end_ms, lambda: model.set_links(None))
 
     # Host faults.
 
@@ -138,7 +216,7 @@ class FaultInjector:
             case s.Crash(effects=effects):
                 if host.node is not None:
                     host.crash_after = max(effects, 0)
-                    network.at(end_ms, lambda: self._restart(node))
+                    self.at(end_ms, lambda: self._restart(node))
             case s.Pause():
                 host.frozen_until_ms = max(host.frozen_until_ms, end_ms)
                 self._trace.count("pauses")
@@ -171,6 +249,9 @@ class FaultInjector:
                 had_lost_watermark = host.disk.is_copy
                 self._replace_disk(node, self._make_backup(node, age.ms), end_ms)
                 host.disk.is_copy = had_lost_watermark or not snapshot
+            case s.HonestRestore():
+                self.restored.append(node)
+                self._replace_disk(node, self._backups[fault, node], end_ms)
             case _:
                 raise AssertionError(f"{fault} is not a host fault")
 
@@ -181,7 +262,7 @@ class FaultInjector:
     def _restart(self, node: int) -> None:
         host = self._network.hosts[node]
         host.crash_after = None
-        if host.node is None and node not in self._stay_down:
+        if host.node is None and node not in self.stay_down:
             self._trace.count("restarts")
             self._network.boot(node)
 
@@ -237,11 +318,16 @@ class FaultInjector:
         self._crash_if_up(node, "power cut after a misdirected write")
         disk.cancel_misdirection()
         self._restart(node)
-        if not self._network.is_up(node) and node not in self._stay_down:
+        if not self._network.is_up(node) and node not in self.stay_down:
             self._trace.count("quarantines")
             self._trace.count("records_lost", disk.quarantine())
             self._cluster.invariants.replace_disk(node, disk.records)
             self._restart_after(node, REBOOT_MS)
+
+    def _back_up(self, fault: s.HonestRestore) -> None:
+        for node in s.listed_nodes(fault):
+            disk = self._network.hosts[node].disk
+            self._backups[fault, node] = disk.copy(len(disk.records))
 
     def _make_backup(self, node: int, age_ms: int) -> Disk:
         """Return a copy of a host's disk as it was about `age_ms` ago.
@@ -259,7 +345,7 @@ class FaultInjector:
         disk.restore(backup)
         self._cluster.invariants.replace_disk(node, disk.records)
         self._trace.count("records_lost", records_before - len(disk.records))
-        self._network.at(end_ms, lambda: self._restart(node))
+        self.at(end_ms, lambda: self._restart(node))
 
     # Membership changes.
 

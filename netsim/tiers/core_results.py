@@ -92,9 +92,11 @@ class ResultReporter:
 
 def _describe_replica(replica: Replica) -> str:
     final = replica.final
+    notarized = replica.engine.tip.height - final.height
     return (
         f"height {final.height} epoch {final.membership.epoch} view {replica.engine.view}"
         f"{' active' if replica.engine.is_active else ''}"
         f"{f' {len(replica.pending)} pending' if replica.pending else ''}"
+        f"{f' {notarized} not final' if notarized else ''}"
         f"{f' rolls {sorted(final.closed)} unsettled' if final.closed else ''}"
     )

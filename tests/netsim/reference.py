@@ -171,13 +171,17 @@ def _faults() -> Iterator[str]:
             yield " ".join(notes)
         if own := [field for field in fields if field not in common]:
             yield key_table(kind, own)
+    yield "### Kinds of frame"
+    names = ", ".join(f"`{name}`" for name in s.FRAME_KINDS)
+    yield _wrap(f"The key `frames` accepts {names}. The first three are votes.")
 
 
 def _tiers_of(tag: str) -> Iterator[str]:
     """Yield the tiers in which the simulator accepts some scenario with this kind of fault."""
     for tier in typing.get_args(s.Tier):
         text = f'name = "x"\ntier = "{tier}"\n[[fault]]\nkind = "{tag}"\nat = "1s"\n'
-        for prerequisite in ("", "[relays]\ncount = 1", "[nodes]\nnewcomers = 1"):
+        cheater = '[[byzantine]]\nstrategy = "scripted"'
+        for prerequisite in ("", "[relays]\ncount = 1", "[nodes]\nnewcomers = 1", cheater):
             with suppress(s.ScenarioError):
                 s.parse_scenario(text + prerequisite)
                 yield tier

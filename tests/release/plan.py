@@ -42,6 +42,7 @@ SWEEPS = {
     "swarm": Seeds(400, 2.2),
     "disk-and-version-faults": Seeds(2_500, 0.6),
     "wipes": Seeds(2_200, 0.6),
+    "omission": Seeds(1_000, 1.2),
     "departures": Seeds(300, 1.0),
     "twins": Seeds(300, 1.0),
     "coalition-over-limit": Seeds(100, 0.04),

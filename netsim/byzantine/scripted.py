@@ -1,0 +1,213 @@
+"""Cheaters that change their behavior during a run, as a scenario's `Cheat` faults prescribe.
+
+Each cheater runs an honest replica, and all of them follow one script. They sign nothing that could
+convict them. They only drop, delay and replay frames, falsify unsigned numbers, and close links.
+"""
+
+import random
+from collections.abc import Sequence
+from functools import partial
+
+from msgspec.structs import asdict, replace
+
+from consensus.crypto.signing import parse_envelope
+from consensus.encoding import INT_MAX, Record, decode_as
+from consensus.protocol.messages import (
+    Blocks,
+    DealMessage,
+    FrameType,
+    StateChunk,
+    VoteKind,
+    frame,
+    parse_frame,
+    parse_vote,
+)
+from netsim.byzantine.consensus_attacks import HonestStrategy
+from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.model.distributions import US_PER_MS, Window
+from netsim.scenario import schema as s
+from node.replica.membership import SetVote
+
+TICK_MS = 50
+"""Interval at which the cheaters act and replay frames. It is shorter than any view timeout."""
+STATUS_MS = 2_000
+"""Interval at which a liar sends its status unasked."""
+
+_SILENCE = s.OmitFrames(at=Window(0, 0), direction="both")
+
+
+class Scripted(HonestStrategy):
+    """Commits the `omit`, `delay`, `replay`, `lie` and `refuse-links` faults of the scenario."""
+
+
+class CheatDriver:
+    """Applies the active cheats to all frames on the links of one table's `scripted` hosts."""
+
+    def __init__(self, cluster: CrapsCluster, hosts: Sequence[int], rng: random.Random) -> None:
+        """Take control of the links of `hosts`, which behave until a cheat starts."""
+        self.hosts = hosts
+        self.is_suspended = False
+        """While this is True, the cheaters behave like honest nodes."""
+        self._cluster, self._network, self._rng = cluster, cluster.network, rng
+        self._active: list[s.Cheat] = []
+        self._is_healed, self._is_acting = False, True
+        self._received: dict[str, bytes] = {}  # the newest frame of each kind from an honest node
+        self._refused: list[tuple[int, int]] = []  # the closed links, as (cheater, peer)
+        if hosts:
+            self._network.should_drop = self._intercept
+            self._network.at(TICK_MS, self._tick)
+
+    def start(self, cheat: s.Cheat) -> None:
+        """Start a cheat, in addition to those that are active."""
+        self._network.trace.count("cheats")
+        self._active.append(cheat)
+
+    def stop(self, cheat: s.Cheat) -> None:
+        """End a cheat, unless the table has been healed."""
+        if not self._is_healed:
+            self._active.remove(cheat)
+
+    def heal(self, *, is_silent: bool) -> None:
+        """Keep the active cheats for the rest of the run, or replace them with silence."""
+        self._is_healed = True
+        if is_silent:
+            self._active = [_SILENCE]
+
+    def stop_acting(self) -> None:
+        """Stop submitting actions, so that the table can become idle."""
+        self._is_acting = False
+
+    def replay(self, cheat: s.ReplayFrames, end_ms: int) -> None:
+        """Repeat the newest received frames of the cheat's kinds until the time `end_ms`."""
+        network = self._network
+        network.trace.count("cheats")
+        frames = [
+            _without_shares(data) for kind, data in self._received.items() if _selects(cheat, kind)
+        ]
+
+        def send_burst() -> None:
+            for cheater, peer in self._links(cheat):
+                for _ in range(-(-cheat.per_s * TICK_MS // 1_000)):
+                    network.transmit(cheater, peer, self._rng.choice(frames), may_drop=False)
+            if network.now_ms + TICK_MS < end_ms:
+                network.at(network.now_ms + TICK_MS, send_burst)
+
+        if frames:
+            send_burst()
+
+    def _links(self, cheat: s.Cheat) -> list[tuple[int, int]]:
+        """Return the links to which a cheat applies, as (running cheater, honest peer)."""
+        peers = [peer for peer in self._cluster.honest if _targets(cheat, peer)]
+        return [(host, peer) for host in self.hosts if self._network.is_up(host) for peer in peers]
+
+    def _intercept(self, sender: int, receiver: int, data: bytes) -> bool:
+        """Return True if a frame is dropped, or replaced by a late or false one."""
+        is_outgoing = sender in self.hosts
+        if is_outgoing == (receiver in self.hosts) or self.is_suspended:
+            return False
+        kind, peer = kind_of(data), receiver if is_outgoing else sender
+        if not is_outgoing:
+            self._received[kind] = data
+        is_false, delay_ms = False, 0
+        for cheat in self._active:
+            if not _targets(cheat, peer):
+                continue
+            if not isinstance(cheat, s.FrameCheat):
+                return True  # The link is refused.
+            match cheat if _selects(cheat, kind) else None:
+                case s.OmitFrames(direction=direction):
+                    if direction != ("in" if is_outgoing else "out"):
+                        return True
+                case s.DelayFrames(delay=delay) if is_outgoing:
+                    delay_ms = delay.mean_us // US_PER_MS
+                case s.Lie() if is_outgoing:
+                    is_false = True
+                case _:
+                    pass
+        changed = _first_item(data) if delay_ms else data
+        changed = self._falsify(changed) if is_false else changed
+        if changed is data and not delay_ms:
+            return False
+        send = partial(self._network.transmit, sender, receiver, changed, may_drop=False)
+        self._network.at(self._network.now_ms + delay_ms, send)
+        return True
+
+    def _falsify(self, data: bytes) -> bytes:
+        """Return the frame with one of its unsigned numbers changed, if it has any."""
+        frame_type, message = parse_frame(data)
+        if not isinstance(message, Record) or frame_type is FrameType.CERTIFICATE:
+            return data
+        numbers = [item for item in asdict(message).items() if isinstance(item[1], int)]
+        if not numbers:
+            return data
+        name, value = self._rng.choice(numbers)
+        lie = self._rng.choice((0, max(value - 1, 0), value + 1, value + 1_000_000, INT_MAX))
+        return frame(frame_type, replace(message, **{name: lie}))
+
+    def _tick(self) -> None:
+        network = self._network
+        network.at(network.now_ms + TICK_MS, self._tick)
+        active = () if self.is_suspended else self._active
+        self._refuse_links([cheat for cheat in active if isinstance(cheat, s.RefuseLinks)])
+        if network.now_ms % STATUS_MS == 0:
+            for cheat in active:
+                for link in self._links(cheat) if isinstance(cheat, s.Lie) else ():
+                    network.link_up(*link)  # Only the cheater's replica takes this for a new link.
+        if active and self._is_acting:
+            self._act()
+
+    def _refuse_links(self, cheats: Sequence[s.RefuseLinks]) -> None:
+        """Close the links that `cheats` select, and open those that they no longer select."""
+        network, refused = self._network, [link for cheat in cheats for link in self._links(cheat)]
+        for cheater, peer in refused:
+            network.link_down(cheater, peer)
+            network.link_down(peer, cheater)
+        for cheater, peer in self._refused:
+            if (cheater, peer) not in refused and network.is_linked(cheater, peer):
+                network.link_up(cheater, peer)
+                network.link_up(peer, cheater)
+        self._refused = refused
+
+    def _act(self) -> None:
+        """While an honest player waits, give each cheater an action to fill its own blocks with."""
+        cluster = self._cluster
+        running = filter(self._network.is_up, cluster.honest)
+        if any(cluster.replicas[host].pending for host in running):
+            for host in self.hosts:
+                if not cluster.replicas[host].pending:
+                    cluster.submit(host, SetVote(1))
+
+
+def kind_of(data: bytes) -> str:
+    """Return the name in `FRAME_KINDS` of a well-formed frame."""
+    if data[0] == FrameType.VOTE:
+        return VoteKind(parse_vote(parse_envelope(data[1:]).payload).kind).name.lower()
+    frame_type = FrameType.PROPOSAL if data[0] == FrameType.DRAFT else FrameType(data[0])
+    return frame_type.name.lower().replace("_", "-")
+
+
+def _targets(cheat: s.Cheat, peer: int) -> bool:
+    return isinstance(cheat.peers, str) or peer in cheat.peers
+
+
+def _selects(cheat: s.FrameCheat, kind: str) -> bool:
+    return isinstance(cheat.frames, str) or kind in cheat.frames
+
+
+def _without_shares(data: bytes) -> bytes:
+    """Remove the unsigned shares from a DEAL frame, so that its sender is charged less for it."""
+    if data[0] != FrameType.DEAL:
+        return data
+    return frame(FrameType.DEAL, replace(decode_as(data[1:], DealMessage), box=b""))
+
+
+def _first_item(data: bytes) -> bytes:
+    """Cut a response down to its first block or leaf, which still counts as progress."""
+    frame_type, message = parse_frame(data)
+    match message:
+        case Blocks(blocks=blocks):
+            return frame(frame_type, replace(message, blocks=blocks[:1]))
+        case StateChunk(leaves=leaves, paths=paths):
+            return frame(frame_type, replace(message, leaves=leaves[:1], paths=paths[:1]))
+        case _:
+            return data

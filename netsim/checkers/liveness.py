@@ -1,0 +1,165 @@
+"""Check that honest validators keep their votes, are heard, and recover quickly from an outage.
+
+The caller samples the simulated network several times per second, and passes on what it finds.
+Times are virtual milliseconds, and a host's number is its member slot. Every check raises
+`InvariantViolationError` when it fails.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import TypeAlias
+
+from netsim.checkers.invariants import InvariantViolationError, quorum_of
+from node.replica.membership import Membership
+from node.replica.replica import Replica
+
+GRACE_MS = 15_000
+GRACE_ROTATIONS = 3
+"""A validator that returns may still lose its vote for `GRACE_MS`, and for this many blocks per
+validator. A true report of its absence can be in flight, and its answer needs an honest leader.
+"""
+RECOVERY_MS = 15_000
+"""The recovery bound for a LAN without cheaters."""
+POSTPONED_MS_PER_FAULT = 500
+"""Limit on how long a node postpones one frame of an honest validator, per tolerated fault. A
+validator's share of a node's time shrinks in proportion to f (PROTOCOL 8).
+"""
+
+Links: TypeAlias = Mapping[int, Collection[int]]
+"""For each running host, the running hosts that it is linked to, including itself."""
+
+
+class VoteChecker:
+    """Checks that an honest validator keeps its vote while it is connected to the honest ones.
+
+    Connected means linked to more than half of the honest validators, counting itself. The others
+    and the cheaters are then fewer than a quorum. A validator set with more cheaters than it
+    tolerates protects nobody, except that a set of two or three must withstand one.
+    """
+
+    def __init__(self, byzantine: Collection[int]) -> None:
+        """Start with every host protected. The hosts in `byzantine` never are."""
+        self._byzantine = byzantine
+        self._validators: Sequence[int] = ()
+        self._resigned: dict[int, None] = {}  # validators that gave up their vote in this epoch
+        self._epoch = 0
+        self._graces: dict[int, tuple[int, int]] = {}  # host -> time and height at which it ends
+
+    def on_links(self, links: Links, now_ms: int, height: int) -> None:
+        """Start the grace period again for each validator that is not connected now."""
+        n = len(self._validators)
+        honest = [host for host in self._validators if host not in self._byzantine]
+        is_outnumbered = n - len(honest) > max((n - 1) // 3, 1)
+        for host in honest:
+            linked = sum(peer in links.get(host, ()) for peer in honest)
+            if is_outnumbered or 2 * linked <= len(honest):
+                self._graces[host] = now_ms + GRACE_MS, height + GRACE_ROTATIONS * n
+
+    def on_state(self, membership: Membership, now_ms: int, height: int) -> None:
+        """Check the members after a new final block. Call this at least once for each epoch."""
+        for host in self._validators:
+            if not membership.members[host].wants_vote:
+                self._resigned[host] = None
+            until_ms, until_height = self._graces.get(host, (0, 0))
+            is_in_grace = now_ms < until_ms or height < until_height
+            if is_in_grace or host in self._byzantine or host in self._resigned:
+                continue
+            if host not in membership.validator_slots:
+                raise InvariantViolationError(
+                    f"vote: the connected honest host {host} lost its vote at height {height}, "
+                    f"which leaves the validators {sorted(membership.validator_slots)}"
+                )
+            if membership.is_inactive(host):
+                raise InvariantViolationError(
+                    f"vote: the connected honest host {host} counts as absent at height {height}"
+                )
+        if membership.epoch != self._epoch:
+            self._resigned.clear()
+        self._epoch, self._validators = membership.epoch, membership.validator_slots
+
+
+def check_may_sign(host: int, replica: Replica) -> None:
+    """Check that a node whose disk has lost nothing has not stopped voting."""
+    if reason := replica.engine.sign_guard.disabled_reason:
+        raise InvariantViolationError(f"vote: the honest host {host} stopped voting: {reason}")
+
+
+class MutingChecker:
+    """Checks that no honest validator pays for work that others caused, and is ignored for it."""
+
+    def __init__(self) -> None:
+        """Start with no postponed frames."""
+        # (host, peer) -> the oldest postponed frame, and when it was first seen
+        self._oldest: dict[tuple[int, int], tuple[bytes, int]] = {}
+
+    def check(self, replicas: Mapping[int, Replica], now_ms: int) -> None:
+        """Check the frames that these running honest replicas have postponed among themselves."""
+        earlier, self._oldest = self._oldest, {}
+        for host, replica in replicas.items():
+            for peer, queue in replica.budget.postponed.items():
+                if peer not in replicas or peer not in replica.final.membership.validator_slots:
+                    continue
+                data, since_ms = earlier.get((host, peer), (b"", now_ms))
+                since_ms = since_ms if data is queue[0] else now_ms
+                self._oldest[host, peer] = queue[0], since_ms
+                if now_ms - since_ms >= POSTPONED_MS_PER_FAULT * max(replica.validators.f, 1):
+                    raise InvariantViolationError(
+                        f"budget: host {host} has ignored the honest validator {peer} for "
+                        f"{now_ms - since_ms} ms"
+                    )
+
+
+class RecoveryChecker:
+    """Checks that a node that is linked to a quorum waits for nothing longer than `RECOVERY_MS`.
+
+    A node waits for its player's next action, for the settlement of a closed roll, and for a block
+    that one of its peers has. Its time starts again whenever one of its links changes.
+    """
+
+    def __init__(self) -> None:
+        """Start with no waits."""
+        self._since_ms: dict[tuple[int, tuple[int, ...], str], int] = {}
+
+    def check(
+        self, replicas: Mapping[int, Replica], links: Links, voters: Collection[int], now_ms: int
+    ) -> list[int]:
+        """Check the waits, and return the hosts to which the bound applies now.
+
+        Args:
+            replicas: The replica of each host in `links`.
+            links: The working links. Pass none while a fault slows down the network or a host.
+            voters: The hosts that are not barred from voting after a restore.
+            now_ms: The virtual time.
+        """
+        earlier, self._since_ms = self._since_ms, {}
+        bound = []
+        for host, group in links.items():
+            newest = max((replicas[peer].final for peer in group), key=lambda final: final.height)
+            validators = newest.membership.validator_slots
+            linked = sum(slot in group and slot in voters for slot in validators)
+            if linked < quorum_of(len(validators)) or any(links[peer] != group for peer in group):
+                continue
+            bound.append(host)
+            for wait in _waits(replicas[host], newest.height):
+                key = host, tuple(group), wait
+                since_ms = self._since_ms[key] = earlier.get(key, now_ms)
+                if now_ms - since_ms > RECOVERY_MS:
+                    raise InvariantViolationError(
+                        f"recovery: host {host} has waited {now_ms - since_ms} ms for {wait}, "
+                        f"although the hosts {list(group)} are linked and include a quorum"
+                    )
+        return bound
+
+
+def final_actions(replica: Replica) -> int:
+    """Return how many actions of a node's own player are in its final chain."""
+    return 0 if replica.player is None else replica.final.game.accounts[replica.player].seq
+
+
+def _waits(replica: Replica, newest_height: int) -> list[str]:
+    final = replica.final
+    waits = [f"roll {roll} of epoch {final.membership.epoch}" for roll in final.closed]
+    if final.height < newest_height:
+        waits.append(f"block {final.height + 1}")
+    if replica.pending and not final.membership.has_ended:
+        waits.append(f"its action {final_actions(replica) + 1}")
+    return waits

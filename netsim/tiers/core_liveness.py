@@ -1,0 +1,194 @@
+"""Watch the progress of a core-tier table: run the liveness checkers, and hold harmful faults."""
+
+from collections.abc import Callable, Sequence
+
+from netsim.byzantine.scripted import CheatDriver
+from netsim.checkers.invariants import quorum_of
+from netsim.checkers.liveness import (
+    Links,
+    MutingChecker,
+    RecoveryChecker,
+    VoteChecker,
+    check_may_sign,
+    final_actions,
+)
+from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.model.distributions import US_PER_MS
+from netsim.scenario import schema as s
+from netsim.tiers.core_faults import FaultInjector
+from node.replica.replica import Replica
+
+SAMPLE_MS = 250
+"""Interval, in virtual time, at which the links and the replicas are sampled."""
+LAN_LATENCY_US_MAX = 20 * US_PER_MS
+"""Limit on the mean latency of a LAN, and on its hosts' time for one input or write."""
+HOLD_VIEWS_MAX = 120
+"""Limit on the views of one hold, which bounds the cost of a run."""
+NO_QUORUM_MS = 30_000
+"""A healed table that lacks a quorum for this long, through nobody's fault, needs Continue."""
+
+
+class LivenessMonitor:
+    """Feeds the liveness checkers of one table, and adapts its faults to what it sees."""
+
+    def __init__(
+        self,
+        scenario: s.Scenario,
+        cluster: CrapsCluster,
+        injector: FaultInjector,
+        cheats: CheatDriver,
+        *,
+        faulty: Sequence[int],
+        heal: Callable[[Sequence[int]], None],
+    ) -> None:
+        """Create the monitor. It samples nothing before `start`.
+
+        Args:
+            scenario: The resolved scenario.
+            cluster: The table's replicas and network.
+            injector: The table's faults.
+            cheats: The table's `scripted` cheaters.
+            faulty: Hosts that are Byzantine or have a faulty disk.
+            heal: Heals the table when a hold has reached its limit. It is called with the leaders
+                of the next views, whose absence delays the table most.
+        """
+        self._scenario, self._cluster, self._network = scenario, cluster, cluster.network
+        self._injector, self._cheats, self._faulty, self._heal = injector, cheats, faulty, heal
+        self._votes = VoteChecker(cluster.invariants.byzantine)
+        self._muting, self._recovery = MutingChecker(), RecoveryChecker()
+        self._has_recovery_bound = not faulty and _is_lan(scenario)
+        self._bound: Sequence[int] = range(len(self._network.hosts))
+        self._height = 0
+        self._hold: tuple[int, int] | None = None  # the time and view at which the hold began
+        self._actions_at_heal: dict[int, int] | None = None
+        self._progress_ms = 0  # when the table last had a quorum or a new block, or was healed
+
+    def start(self) -> None:
+        """Start sampling. The genesis members must have booted."""
+        self._votes.on_state(self._cluster.replicas[0].final.membership, 0, 0)
+        self._network.at(SAMPLE_MS, self._sample)
+
+    def on_block(self, host: int, height: int) -> None:
+        """Check the state of a host that has executed a block, if no other host had reached it."""
+        final = self._cluster.replicas[host].final
+        if final.height == height > self._height and host not in self._faulty:
+            self._height, self._progress_ms = height, self._network.now_ms
+            self._votes.on_state(final.membership, self._network.now_ms, height)
+
+    def on_healed(self) -> None:
+        """Note how many actions each player had finalized when the table was healed."""
+        self._progress_ms = self._network.now_ms
+        self._actions_at_heal = dict(enumerate(map(final_actions, self._cluster.replicas)))
+
+    def waiting_players(self) -> list[int]:
+        """Return the honest players that have an action pending, and none final since healing."""
+        return [
+            host
+            for host, replica in self._running_replicas().items()
+            if replica.pending
+            and final_actions(replica) <= (self._actions_at_heal or {}).get(host, 0)
+        ]
+
+    @property
+    def has_lost_quorum(self) -> bool:
+        """True if the healed table has stopped, and the protocol does not promise that it goes on.
+
+        That is so if too many validators abstain after a restore, or if the validator set has
+        shrunk and no longer tolerates the faulty hosts.
+        """
+        return self._network.now_ms - self._progress_ms >= NO_QUORUM_MS
+
+    def _running_replicas(self) -> dict[int, Replica]:
+        hosts = filter(self._network.is_up, self._cluster.honest)
+        return {host: self._cluster.replicas[host] for host in hosts}
+
+    def _sample(self) -> None:
+        now_ms, replicas, links = self._network.now_ms, self._running_replicas(), self._links()
+        self._network.at(now_ms + SAMPLE_MS, self._sample)
+        restored = self._injector.restored
+        for host, replica in replicas.items():
+            if host not in self._faulty and host not in restored:
+                check_may_sign(host, replica)
+        self._votes.on_links(links, now_ms, self._height)
+        self._muting.check({host: replicas[host] for host in links}, now_ms)
+        voters = [
+            host for host in replicas if host not in restored or not _abstains(replicas[host])
+        ]
+        if self._has_recovery_bound:
+            lan_links = {} if self._injector.is_degraded else links
+            bound = self._recovery.check(replicas, lan_links, voters, now_ms)
+            if recovered := sum(host not in self._bound for host in bound):
+                self._network.trace.count("recoveries", recovered)
+            self._bound = bound
+        if not replicas:
+            return
+        newest = max(replicas.values(), key=lambda each: (each.final.height, each.engine.view))
+        if self._actions_at_heal is not None:
+            self._check_quorum(newest.final.membership.validator_slots)
+        elif self._scenario.liveness.hold.ms:
+            self._hold_harmful_faults(newest, links, voters)
+
+    def _links(self) -> Links:
+        """Return the working links among the honest hosts that are running and not paused."""
+        network = self._network
+        hosts = [
+            host
+            for host in self._running_replicas()
+            if network.hosts[host].frozen_until_ms < network.now_ms + SAMPLE_MS
+        ]
+        if not network.model.blocked:
+            return dict.fromkeys(hosts, hosts)
+        return {host: [peer for peer in hosts if network.is_linked(host, peer)] for host in hosts}
+
+    def _check_quorum(self, validators: Sequence[int]) -> None:
+        """Make the cheaters behave while the honest validators are too few to form a quorum."""
+        injector, replicas = self._injector, self._cluster.replicas
+        abstaining = [host for host in injector.restored if _abstains(replicas[host])]
+        unable = (*self._cluster.invariants.byzantine, *injector.stay_down, *abstaining)
+        able = sum(host not in unable for host in validators)
+        cheaters = sum(host in self._cheats.hosts for host in validators)
+        quorum = quorum_of(len(validators))
+        self._cheats.is_suspended = able < quorum
+        has_excuse = abstaining or len(validators) < self._scenario.table_size
+        if able + cheaters >= quorum or not has_excuse:
+            self._progress_ms = self._network.now_ms
+
+    def _hold_harmful_faults(self, newest: Replica, links: Links, voters: Sequence[int]) -> None:
+        """Pause the schedule while a connected validator's turns pass without a final block."""
+        invariants, now_ms = self._cluster.invariants, self._network.now_ms
+        membership, view = newest.final.membership, newest.engine.view
+        n = len(membership.validator_slots)
+        is_harmful = any(
+            view - invariants.last_led_view(membership.epoch, host) > n + 2
+            for host in membership.validator_slots
+            if host in voters and host not in self._injector.distant
+            if 2 * len(links.get(host, ())) > len(links)
+        )
+        if not is_harmful:
+            self._hold = None
+            return
+        since_ms, since_view = self._hold = self._hold or (now_ms, view)
+        if (
+            now_ms - since_ms < self._scenario.liveness.hold.ms
+            and view - since_view < HOLD_VIEWS_MAX
+        ):
+            self._injector.hold(SAMPLE_MS)
+            return
+        self._injector.cancel()
+        self._heal([invariants.leader_at(membership.epoch, view + turn) for turn in range(n)])
+
+
+def _abstains(replica: Replica) -> bool:
+    """Return True if a node's signing floor is unknown, or bars it from its current view."""
+    floor = replica.engine.sign_guard.floor
+    return floor is None or floor >= replica.engine.view
+
+
+def _is_lan(scenario: s.Scenario) -> bool:
+    """Return True if a scenario's links and hosts are fast and reliable, apart from its faults."""
+    link, nodes = scenario.link, scenario.nodes
+    return (
+        scenario.topology.kind == "lan"
+        and max(link.latency.mean_us, nodes.cpu.us, nodes.write.us) <= LAN_LATENCY_US_MAX
+        and not (link.loss or link.reorder or link.corruption or link.up or link.down)
+    )
