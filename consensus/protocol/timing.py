@@ -58,6 +58,7 @@ class Timing:
         self._me = me
         # smoothed round-trip times, multiplied by _SMOOTHING
         self._round_trips: list[int | None] = [None] * validators.n
+        self._unlinked_mask = 0
         # the time of this node's proposal in the current view, and the validators yet to vote on it
         self._proposed_ms = self._awaited_mask = 0
         self._offsets = [0] * validators.n
@@ -68,7 +69,7 @@ class Timing:
         self._base_ms: int | None = None  # wall clock minus monotonic clock, since the last step
         self._floor_ms: int | None = None  # lower bound of the table clock minus monotonic clock
         self.longest_round_trip_ms = 0
-        """Upper bound of the smoothed round-trip times to all validators."""
+        """Upper bound of the smoothed round-trip times to all linked validators."""
         self.clock_lead_ms: int | None = None
         """How far the local clock is ahead of the peers' median, for display. None until a quorum
         has responded.
@@ -162,7 +163,13 @@ class Timing:
     def on_new_link(self, peer: ValidatorIndex) -> None:
         """Forget the round-trip time of a validator's previous link."""
         self._awaited_mask &= ~(1 << peer)
+        self._unlinked_mask &= ~(1 << peer)
         self._round_trips[peer] = None
+        self.delta_ms = self._estimate()
+
+    def on_link_lost(self, peer: ValidatorIndex) -> None:
+        """Leave a validator out of the estimate, because a quorum must now form without it."""
+        self._unlinked_mask |= 1 << peer
         self.delta_ms = self._estimate()
 
     def sample(self, peer: ValidatorIndex, round_trip_ms: int) -> None:
@@ -217,10 +224,10 @@ class Timing:
         trips = sorted(
             2 * DELTA_MS_DEFAULT * _SMOOTHING if trip is None else trip
             for peer, trip in enumerate(self._round_trips)
-            if peer != self._me
+            if peer != self._me and not self._unlinked_mask >> peer & 1
         )
-        if self._q < 2:
+        if self._q < 2 or not trips:
             return DELTA_MS_DEFAULT
         self.longest_round_trip_ms = trips[-1] // _SMOOTHING
-        delta_ms = trips[self._q - 2] // (2 * _SMOOTHING)
+        delta_ms = trips[: self._q - 1][-1] // (2 * _SMOOTHING)
         return min(max(delta_ms, DELTA_MS_MIN), DELTA_MS_MAX)

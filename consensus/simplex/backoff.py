@@ -5,7 +5,7 @@ limit how quickly a Byzantine validator can make a node accumulate views and blo
 final.
 """
 
-from consensus.protocol.messages import Header
+from consensus.protocol.messages import Body, Header
 from consensus.protocol.timing import backed_off
 from consensus.simplex.views import Views
 
@@ -49,6 +49,10 @@ class ViewBackoff:
         self._ignored_view = 0  # failures up to this view do not count
         self._failed_below_final = 0
         self._final_leaders: dict[int, None] = {}
+        self.empty_blocks = 0
+        """The number of empty blocks at the end of the final chain. It backs off the wait for
+        finalize votes: if that wait is too short, each empty block causes another one.
+        """
 
     def steps(self) -> int:
         """Return the number of backoff steps for the current view.
@@ -62,8 +66,9 @@ class ViewBackoff:
             failed -= view_state.view > start and view_state.nullify is None
         return max(failed, 0) + max(self._failed_below_final - self._f, 0)
 
-    def on_final(self, header: Header) -> None:
-        """Count the views that failed between the next final block and its parent."""
+    def on_final(self, header: Header, body: Body) -> None:
+        """Count the next final block, and the views that failed between it and its parent."""
+        self.empty_blocks = 0 if body.actions or body.system else self.empty_blocks + 1
         self._final_leaders[header.proposer] = None
         if len(self._final_leaders) > self._f:
             self._failed_below_final, self._final_leaders = 0, {}
@@ -75,4 +80,5 @@ class ViewBackoff:
 
     def reset(self) -> None:
         """Forget all failures before the current view, because their cause has ended."""
-        self._ignored_view, self._failed_below_final = self._views.view - 1, 0
+        self._ignored_view = self._views.view - 1
+        self._failed_below_final = self.empty_blocks = 0

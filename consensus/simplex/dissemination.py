@@ -117,8 +117,10 @@ class Dissemination:
         self._request_status(peer, now)
 
     def peer_down(self, peer: ValidatorIndex) -> None:
-        """Handle a lost link: stop waiting for blocks from that peer."""
+        """Handle a lost link: stop waiting for blocks or votes from that peer."""
         self.peers[peer].is_linked = False
+        if peer < self._validators.n:
+            self.timing.on_link_lost(peer)
         self.fetcher.on_link_changed(peer)
 
     def restart_retransmission(self, now: Now) -> None:

@@ -533,7 +533,7 @@ class Engine:
     def _commit(self, block: Block) -> None:
         """Finalize the next executed block, and log it with its certificate if it has one."""
         header = block.header
-        self._backoff.on_final(header)
+        self._backoff.on_final(header, block.body)
         view_state = self._views.get(header.view)
         finalization = view_state.finalization if view_state is not None else None
         certificate = block.certificate = finalization.data if finalization is not None else b""
@@ -775,7 +775,8 @@ class Engine:
         if self._has_work or self._is_view_open():
             start_ms, deltas = self._now.mono_ms, RETRY_DELTAS
         elif self._views.open:
-            start_ms = self._entered_ms + OPEN_TIP_DELTAS * self.timing.delta_ms
+            wait_ms = backed_off(OPEN_TIP_DELTAS * self.timing.delta_ms, self._backoff.empty_blocks)
+            start_ms = self._entered_ms + wait_ms
             deltas = RETRY_OPEN_TIP_DELTAS
             if self._views.is_tip_stuck() and self._can_extend_tip():
                 start_ms = self._now.mono_ms

@@ -99,6 +99,17 @@ def test_quick_validator_that_votes_only_for_its_own_blocks_cannot_keep_others_o
         assert [replica.pending for replica in table.replicas[:3]] == [()] * 3
 
 
+def test_table_that_needs_the_finalize_votes_of_a_distant_validator_becomes_idle() -> None:
+    table = CrapsCluster(4, seed=1, links=LAN)
+    table.network.model.spike(pairs_of([2], 4), 270_000, 10**12)
+    wait(table, 2_000)
+    withhold_finalize_votes(table, cheater=3)
+    table.submit(0, SetVote(1))
+    wait(table, 20_000)
+    assert not table.replicas[0].pending
+    assert not any(replica.engine.is_active for replica in table.replicas[:3])
+
+
 def lose_proposals(table: CrapsCluster, views: int) -> None:
     """Lose all proposals for over `views` views, until a view that host 0 does not lead."""
     table.network.should_drop = lambda _sender, _receiver, data: data[0] in BLOCK_FRAMES

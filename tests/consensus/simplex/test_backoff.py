@@ -118,6 +118,17 @@ def test_outage_before_a_new_link_is_no_sample_of_the_delay() -> None:
     assert harness.engine.timing.round_trips_ms() == (None,) * 7
 
 
+def test_estimate_covers_a_distant_validator_once_a_near_one_has_no_link() -> None:
+    harness = EngineHarness()
+    engine, estimates = harness.engine, []
+    for peer, round_trip_ms in zip(harness.others, (40, 60, 600), strict=True):
+        engine.timing.sample(peer, round_trip_ms)
+    for peer in harness.others:
+        estimates.append(engine.delta_ms)
+        engine.peer_down(peer)
+    assert [*estimates, engine.delta_ms] == [30, 300, 300, DELTA_MS]
+
+
 @pytest.mark.parametrize(("before_ms", "after_ms"), [(8_000, 40), (1_000, 760)])
 def test_quick_round_trip_replaces_only_a_much_longer_estimate(
     before_ms: int, after_ms: int
