@@ -419,7 +419,7 @@ class Network:
         self.trace.sent(self.now_ms, index, data)
         frames = 0
         for peer in range(len(self.hosts)) if to is None else (to,):
-            if peer == index or peer < 0:
+            if peer == index or not 0 <= peer < len(self.hosts):  # A member may have no host.
                 continue
             frames += 1
             self.transmit(index, peer, data, delay_us)
