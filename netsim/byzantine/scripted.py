@@ -1,7 +1,8 @@
 """Cheaters that change their behavior during a run, as a scenario's `Cheat` faults prescribe.
 
 Each cheater runs an honest replica, and all of them follow one script. They sign nothing that could
-convict them. They only drop, delay and replay frames, falsify unsigned numbers, and close links.
+convict them. They only drop, delay and replay frames, falsify unsigned numbers, close links, and
+make claims that nobody can disprove.
 """
 
 import random
@@ -26,12 +27,14 @@ from netsim.byzantine.consensus_attacks import HonestStrategy
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import US_PER_MS, Window
 from netsim.scenario import schema as s
-from node.replica.membership import SetVote
+from node.replica.membership import RenewEpoch, ReportAbsent, SetVote
 
 TICK_MS = 50
 """Interval at which the cheaters act and replay frames. It is shorter than any view timeout."""
 STATUS_MS = 2_000
-"""Interval at which a liar sends its status unasked."""
+"""Interval at which a liar sends its status unasked, and submits a false claim."""
+RENEWAL_SHARE = 0.25
+"""The share of false claims that ask for a new epoch. Most faults need an epoch that lasts."""
 
 _SILENCE = s.OmitFrames(at=Window(0, 0), direction="both")
 
@@ -151,10 +154,29 @@ class CheatDriver:
         self._refuse_links([cheat for cheat in active if isinstance(cheat, s.RefuseLinks)])
         if network.now_ms % STATUS_MS == 0:
             for cheat in active:
-                for link in self._links(cheat) if isinstance(cheat, s.Lie) else ():
-                    network.link_up(*link)  # Only the cheater's replica takes this for a new link.
+                if isinstance(cheat, s.Lie):
+                    self._lie_unasked(cheat)
         if active and self._is_acting:
             self._act()
+
+    def _lie_unasked(self, cheat: s.Lie) -> None:
+        """Send a status, and either report the cheat's peers as absent or ask for a new epoch.
+
+        A cheater's replica withdraws the false report once it is final, so the lie is repeated.
+        """
+        links = self._links(cheat)
+        for link in links:
+            self._network.link_up(*link)  # Only the cheater's replica takes this for a new link.
+        if not self._is_acting or not _selects(cheat, "action"):
+            return
+        report = ReportAbsent(tuple(sorted({peer for _, peer in links})))
+        for host in self.hosts:
+            replica = self._cluster.replicas[host]
+            if replica.is_validator and not replica.pending:
+                renewal = RenewEpoch(replica.final.membership.epoch)
+                self._cluster.submit(
+                    host, renewal if self._rng.random() < RENEWAL_SHARE else report
+                )
 
     def _refuse_links(self, cheats: Sequence[s.RefuseLinks]) -> None:
         """Close the links that `cheats` select, and open those that they no longer select."""

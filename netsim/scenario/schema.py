@@ -663,7 +663,8 @@ class ReplayFrames(FrameCheat, tag="replay", frozen=True):
 class Lie(FrameCheat, tag="lie", frozen=True):
     """The `scripted` cheaters falsify one unsigned number per frame, such as a height or a clock.
 
-    They also keep sending their status unasked.
+    They also keep sending their status unasked. If `frames` includes `action`, they report the
+    `peers` as absent, and ask for new epochs that they do not need.
     """
 
 

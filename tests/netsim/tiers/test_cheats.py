@@ -20,7 +20,6 @@ pytestmark = pytest.mark.simulation
 
 CHEATER = 3
 TABLE = f"""name = "x"
-duration = "6s"
 [workload]
 think = "500ms"
 [[operation]]
@@ -38,8 +37,8 @@ nodes = [{CHEATER}]
 class Observed:
     """A run with one fault from 1 s to 3 s, and the frames that arrive: (ms, from, to, frame)."""
 
-    def __init__(self, fault: str, rest: str = "") -> None:
-        text = f'{TABLE}{rest}\n[[fault]]\nat = "1s"\n{fault}'
+    def __init__(self, fault: str, rest: str = "", duration: str = "6s") -> None:
+        text = f'duration = "{duration}"\n{TABLE}{rest}\n[[fault]]\nat = "1s"\n{fault}'
         self.run = CoreTierRun(resolve(s.parse_scenario(text), 1), 1)
         self.frames: list[tuple[int, int, int, bytes]] = []
         self.run.network.on_receive = self._record
@@ -90,10 +89,25 @@ def test_replayed_frames_come_from_other_nodes_at_the_given_rate() -> None:
 
 @pytest.mark.slow
 def test_liar_claims_heights_that_do_not_exist() -> None:
-    seen = Observed('kind = "lie"\nframes = ["status"]\nfor = "5s"')
-    frames = [data for host in range(3) for data in seen.between(1_000, 6_000, CHEATER, host)]
+    seen = Observed('kind = "lie"\nframes = ["status"]\nfor = "29s"', duration="40s")
+    frames = [data for host in range(3) for data in seen.between(1_000, 30_000, CHEATER, host)]
     claims = [data for data in frames if data[0] == FrameType.STATUS]
     assert any(decode_as(data[1:], Status).final_height >= 1_000_000 for data in claims)
+
+
+@pytest.mark.slow
+def test_liar_reports_a_connected_validator_and_renews_the_epoch_but_takes_no_vote() -> None:
+    fault = 'kind = "lie"\nframes = ["action"]\npeers = [1]\nfor = "30s"'
+    run = Observed(fault, '[limits]\nepoch = "1s"', duration="40s").run
+    reports = set()
+    for now_ms in range(1_000, 30_000, 5):
+        run.advance(now_ms)
+        membership = run.cluster.replicas[0].final.membership
+        reports.add(membership.members[CHEATER].reported_absent)
+        if membership.epoch and (1,) in reports:
+            break
+    assert (run.violation, reports, membership.epoch) == (None, {(), (1,)}, 1)
+    assert sorted(membership.validator_slots) == [0, 1, 2, 3]
 
 
 @pytest.mark.slow
