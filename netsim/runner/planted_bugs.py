@@ -55,6 +55,7 @@ from netsim.checkers.stopping_gains import validate_gains
 from netsim.runner.patcher import Bug, Patcher, Plant
 from netsim.runner.planted_early_dice_bugs import EARLY_DICE_BUGS
 from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_BUGS, LIFECYCLE_SCENARIOS
+from netsim.runner.planted_liveness_bugs import LIVENESS_BUGS, LIVENESS_SCENARIOS
 from netsim.runner.planted_rules import EXPECTED_RULES
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
@@ -865,6 +866,7 @@ BUGS: tuple[Bug, ...] = (
         1,
     ),
     *LIFECYCLE_BUGS,
+    *LIVENESS_BUGS,
 )
 
 
@@ -875,6 +877,7 @@ def _with_byzantine(strategy: str, duration: str = "15s") -> str:
 
 _SCENARIO_TEXTS = {
     **LIFECYCLE_SCENARIOS,
+    **LIVENESS_SCENARIOS,
     "double-proposer": _with_byzantine("double-proposer"),
     "double-voter": _with_byzantine("double-voter"),
     "double-dealer": _with_byzantine("double-dealer"),

@@ -10,6 +10,7 @@ _BUGS_BY_RULE = {
     "I6": ("draft-leaks-vote", "vote-sent-early"),
     "I7": ("action-not-stored", "final-not-stored"),
     "L": (
+        "long-fetch-abandoned",
         "no-catch-up-help",
         "no-peer-budget",
         "no-retransmission",
@@ -25,7 +26,13 @@ _BUGS_BY_RULE = {
         "false-share-ignored",
         "proposal-vote-ignored",
     ),
-    "blame": ("honest-signature-rejected", "impure-execution", "shared-seat", "wrong-offender"),
+    "blame": (
+        "honest-signature-rejected",
+        "impure-execution",
+        "old-snapshot-blamed",
+        "shared-seat",
+        "wrong-offender",
+    ),
     "bounded": (
         "unbounded-actions",
         "unbounded-batches",
@@ -33,7 +40,7 @@ _BUGS_BY_RULE = {
         "unbounded-views",
         "unsigned-votes-stored",
     ),
-    "budget": ("budget-per-member",),
+    "budget": ("budget-per-member", "replay-charged-to-dealer"),
     "conservation": ("bet-on-credit", "free-chip", "overpaid-win", "rebuy-miscounted"),
     "cover": ("uncovered-bet",),
     "dice": ("absent-shooter", "loaded-dice", "secret-reused", "too-few-dealers"),
@@ -47,6 +54,7 @@ _BUGS_BY_RULE = {
     "stopping": ("contract-refunded", "earlier-block-counts", "roll-refunded", "roll-repeated"),
     "unfair": ("four-sided-dice", "pass-line-bias"),
     "validity": ("contract-bet-removed", "signature-unchecked"),
+    "vote": ("skipped-leader-dropped",),
     "window": ("early-close", "short-window"),
 }
 EXPECTED_RULES = {bug: rule for rule, bugs in _BUGS_BY_RULE.items() for bug in bugs}

@@ -1,0 +1,122 @@
+"""Planted bugs that take a vote, silence a player or stop the table. See `planted_bugs`."""
+
+# ruff: noqa: ANN401, SLF001
+# Planting a bug means patching private attributes with loosely typed functions.
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from consensus.beacon.participant import Beacon
+from consensus.simplex import engine
+from consensus.simplex.block_sync import Fetch
+from netsim.runner.patcher import Bug, Patcher
+from node.game.params import PLAYERS_MAX
+from node.replica import absence
+from node.replica.execution import _Transition
+from node.replica.membership import Membership
+from node.replica.peer_budget import PeerBudget
+from node.replica.state_sync import StateSync
+
+_MISSED_PERIODS_MAX = 4
+"""Periods of half the absence time. Missed turns in four of them span at least the whole time."""
+_FETCHED_OPEN_BLOCKS_MAX = 48
+
+
+def _skipped_leader_dropped(patcher: Patcher) -> None:
+    """Make a validator inactive if its views are skipped for the absence time, without any report.
+
+    The count must survive forks, restarts and state sync, so it takes the place of the validator's
+    `reported_absent`: one entry for each period in which it missed a turn since its last block.
+    """
+    begin_block = _Transition.__init__
+
+    def set_missed(membership: Membership, slot: int, periods: tuple[int, ...]) -> None:
+        membership._replace(slot, replace(membership.members[slot], reported_absent=periods))
+
+    def count_turns(self: _Transition, *arguments: Any) -> None:
+        begin_block(self, *arguments)
+        membership, leader = self.membership, self._validators.leader
+        period = self.time_ms // (absence.ABSENT_MS // 2) % PLAYERS_MAX
+        for view in range(self._parent_state.position.view + 1, self.view):
+            slot = membership.validator_slots[leader(view)]
+            missed = membership.members[slot].reported_absent
+            if period not in missed and len(missed) < _MISSED_PERIODS_MAX:
+                set_missed(membership, slot, (*missed, period))
+        set_missed(membership, membership.validator_slots[leader(self.view)], ())
+
+    def is_inactive(self: Membership, slot: int) -> bool:
+        member = self.members[slot]
+        return bool(member.dropped) or len(member.reported_absent) == _MISSED_PERIODS_MAX
+
+    patcher.patch(_Transition, "__init__", count_turns)
+    patcher.patch(Membership, "is_inactive", is_inactive)
+    # A seal calls this for each validator, and so starts the count again.
+    patcher.patch(Membership, "_report_absent", lambda self, slot, _: set_missed(self, slot, ()))
+    patcher.patch(absence.AbsenceWatch, "due_report", lambda *_args: None)
+
+
+def _long_fetch_abandoned(patcher: Patcher) -> None:
+    def is_dead_end(self: Fetch) -> bool:
+        return not self.final and (self.is_fork or len(self._hashes) > _FETCHED_OPEN_BLOCKS_MAX)
+
+    patcher.patch(Fetch, "is_dead_end", property(is_dead_end))
+    # With the pauses, the chain of non-final blocks would not reach the limit within a run.
+    patcher.patch(engine, "pause_ms", lambda *_args: 0)
+
+
+def _old_snapshot_blamed(patcher: Patcher) -> None:
+    patcher.patch(StateSync, "_is_outdated", lambda *_args: False)
+
+
+def _replay_charged_to_dealer(patcher: Patcher) -> None:
+    is_responding = PeerBudget._is_responding
+
+    def charge_validators_always(self: PeerBudget, peer: int, now_ms: int) -> bool:
+        return peer in self._validators or is_responding(self, peer, now_ms)
+
+    patcher.patch(Beacon, "_is_from_dealer", lambda *_args: True)
+    patcher.patch(PeerBudget, "_is_responding", charge_validators_always)
+
+
+LIVENESS_BUGS = (
+    Bug(
+        "skipped-leader-dropped",
+        "skipped views cost their leader its vote",
+        _skipped_leader_dropped,
+        "omission",
+        10,
+    ),
+    Bug(
+        "long-fetch-abandoned",
+        "a long chain of non-final blocks is not fetched",
+        _long_fetch_abandoned,
+        "omission",
+        20,
+    ),
+    Bug(
+        "old-snapshot-blamed",
+        "a peer is blamed for an older snapshot",
+        _old_snapshot_blamed,
+        "false-heights",
+        3,
+    ),
+    Bug(
+        "replay-charged-to-dealer",
+        "a dealer pays for the acks of replayed dealings",
+        _replay_charged_to_dealer,
+        "replayed-dealings",
+        3,
+    ),
+)
+
+_CHEATERS = '[[byzantine]]\nstrategy = "scripted"\ncount = "f"\n'
+LIVENESS_SCENARIOS = {
+    "false-heights": f'duration = "30s"\n[nodes]\ncount = 4\n{_CHEATERS}'
+    "[limits]\nsnapshot_blocks = 20\n"
+    '[[fault]]\nkind = "lie"\nat = "2s"\nfor = "28s"\nframes = ["status"]\n',
+    "replayed-dealings": f'duration = "6s"\n[nodes]\ncount = 7\n{_CHEATERS}'
+    '[[fault]]\nkind = "replay"\nat = "3s"\nfor = "1500ms"\npeers = "one"\nframes = ["deal"]\n'
+    "per_s = 3000\n",
+}
+"""The TOML of scenarios with only the faults that one bug needs."""
