@@ -2,7 +2,8 @@
 
 Headers are fetched backwards by hash from the certified block, until one extends a known block.
 Bodies are then fetched forwards. Every response is verified against hashes that a certificate
-proves, so one honest peer is enough. A Byzantine or unresponsive peer costs one timeout.
+proves, so one honest peer is enough. A Byzantine or unresponsive peer costs one timeout each time
+that it is asked.
 """
 
 from collections import deque
@@ -19,6 +20,7 @@ from consensus.protocol.messages import (
     Header,
     block_hash,
 )
+from consensus.protocol.timing import TIMER_MS_MAX
 from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.chain import Block, Chain, parse_block
 from consensus.simplex.peers import Peers
@@ -183,7 +185,7 @@ class Fetcher:
         self._peers = peers
         self._fetch: Fetch | None = None
         self._peer = ValidatorIndex(0)
-        self._requested_count = 0
+        self._outstanding_count = 0  # blocks of the pending request that have not arrived
         self._turn_requests = 0  # requests sent to `_peer` in a row
         self._timeouts = 0
         # abandoned targets; cleared when the finalized block changes
@@ -236,10 +238,9 @@ class Fetcher:
             self._ask(self._peers.after(self._peer))
         self._turn_requests += 1
         request = self._fetch.next_request()
-        self._requested_count = request.count
-        self.deadline_ms = now_ms + (
-            FETCH_TIMEOUT_DELTAS * delta_ms << min(self._timeouts, TIMEOUT_DOUBLINGS_MAX)
-        )
+        self._outstanding_count = request.count
+        timeout_ms = FETCH_TIMEOUT_DELTAS * delta_ms << min(self._timeouts, TIMEOUT_DOUBLINGS_MAX)
+        self.deadline_ms = now_ms + min(timeout_ms, TIMER_MS_MAX)
         return self._peer, request
 
     def on_response(self, sender: ValidatorIndex, response: Blocks, fault: str = "") -> str:
@@ -254,10 +255,12 @@ class Fetcher:
         sizes: list[int] = []
         if not fault:
             sizes, fault = fetch.on_response(response, self._can_extend)
-        # Only a complete response postpones the timeout. Otherwise a peer could supply one block at
-        # a time, and keep this node from asking anyone else.
+        # Only a completed request postpones the timeout, or a peer could supply one block at a time
+        # and keep this node from asking anyone else. Blocks from all peers add up, or a peer could
+        # make a full response look short by sending one of its blocks first.
+        self._outstanding_count -= len(sizes)
         is_complete = (
-            len(sizes) >= self._requested_count
+            self._outstanding_count <= 0
             or 2 * sum(sizes) >= BLOCKS_BYTES_MAX
             or fetch.is_connected is not was_connected
         )

@@ -304,6 +304,18 @@ def test_peer_that_was_not_asked_cannot_postpone_the_timeout_with_single_blocks(
     assert sync.next_request()[0] != silent_peer
 
 
+def test_block_from_another_peer_does_not_cost_the_asked_peer_its_turn() -> None:
+    sync = FetchHarness(make_blocks(40))
+    while sync.fetcher.deadline_ms is not None:
+        peer, request = sync.next_request()
+        assert (peer, sync.now_ms) == (2, 1_000)
+        one_block = sync.respond(GetBlocks(request.hash, 1, request.headers_only))
+        sync.fetcher.on_response(ValidatorIndex(3), one_block)
+        sync.fetcher.on_response(ValidatorIndex(peer), sync.respond(request))
+        sync.consume_blocks()
+    assert sync.chain.final.height == 40
+
+
 def test_padding_does_not_make_an_incomplete_response_count_as_complete() -> None:
     sync = FetchHarness(make_blocks(40))
     peer, request = sync.next_request()
