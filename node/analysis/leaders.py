@@ -74,9 +74,7 @@ def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator
     ]
     for leader, failed in episodes:
         start_ms, end_ms = failed[0].ms, failed[-1].ms
-        accused = {
-            other for other, turns in episodes if turns[0].ms <= end_ms and turns[-1].ms >= start_ms
-        }
+        accused = {other for other, turns in episodes if _overlaps(turns, start_ms, end_ms)}
         is_conclusive = any(turn.failure in _CONCLUSIVE for turn in failed)
         # If more leaders fail than can be Byzantine, they share some other cause.
         if not is_conclusive and len(accused) > max(faults_tolerated(len(table.validators)), 1):
@@ -99,6 +97,15 @@ def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator
                 f"({details}); another player's recording is needed to confirm it"
             )
             yield Incident(Kind.UNKNOWN, (), start_ms, end_ms, text)
+
+
+def _overlaps(failed: Sequence[_Turn], start_ms: int, end_ms: int) -> bool:
+    """Return True if an episode overlaps a period. Only its conclusive turns count, if it has any.
+
+    One of those makes an episode, so the other failures around it may be chance.
+    """
+    turns = [turn for turn in failed if turn.failure in _CONCLUSIVE] or failed
+    return turns[0].ms <= end_ms and turns[-1].ms >= start_ms
 
 
 def _is_excused(leader: int, turn: _Turn, faults: Sequence[Incident]) -> bool:
