@@ -113,7 +113,7 @@ LIFECYCLE_SCENARIOS = {
     '[[fault]]\nkind = "remove"\nat = "6s"\nnodes = [3]\n[[fault]]\nkind = "end-game"\nat = "12s"\n'
     '[expect]\ncounters = ["rebuys", "table_pauses", "locks", "removals", "endings"]\n',
     "one-of-two-leaves": 'duration = "25s"\n[nodes]\ncount = 2\n'
-    '[[fault]]\nkind = "leave"\nat = "2s"\nfor = "10s"\nreturns = true\n'
+    '[[fault]]\nkind = "leave"\nat = "5s"\nfor = "10s"\nreturns = true\n'
     '[expect]\ncounters = ["departures", "endings"]\n',
 }
 """The TOML of the short scenarios in which these bugs show."""

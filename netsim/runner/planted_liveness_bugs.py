@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from consensus.beacon.participant import Beacon
 from consensus.simplex import engine
+from consensus.simplex.backoff import ViewBackoff
 from consensus.simplex.block_sync import Fetch
 from netsim.runner.patcher import Bug, Patcher
 from node.game.params import PLAYERS_MAX
@@ -65,6 +66,16 @@ def _long_fetch_abandoned(patcher: Patcher) -> None:
     patcher.patch(engine, "pause_ms", lambda *_args: 0)
 
 
+def _backoff_ends_early(patcher: Patcher) -> None:
+    on_final = ViewBackoff.on_final
+
+    def forget_failures(self: ViewBackoff, *block: Any) -> None:
+        on_final(self, *block)
+        self._failed_below_final = 0
+
+    patcher.patch(ViewBackoff, "on_final", forget_failures)
+
+
 def _old_snapshot_blamed(patcher: Patcher) -> None:
     patcher.patch(StateSync, "_is_outdated", lambda *_args: False)
 
@@ -95,6 +106,13 @@ LIVENESS_BUGS = (
         20,
     ),
     Bug(
+        "backoff-ends-early",
+        "one final block ends the backoff of the view timeouts",
+        _backoff_ends_early,
+        "own-blocks-only",
+        5,
+    ),
+    Bug(
         "old-snapshot-blamed",
         "a peer is blamed for an older snapshot",
         _old_snapshot_blamed,
@@ -112,6 +130,12 @@ LIVENESS_BUGS = (
 
 _CHEATERS = '[[byzantine]]\nstrategy = "scripted"\ncount = "f"\n'
 LIVENESS_SCENARIOS = {
+    "own-blocks-only": 'duration = "10s"\n[nodes]\ncount = 4\n[liveness]\nwithin = "60s"\n'
+    '[link]\nlatency = "uniform(1ms,4ms)"\n[[byzantine]]\nstrategy = "scripted"\nnodes = [3]\n'
+    '[[fault]]\nkind = "distance"\nat = "0s"\nnodes = [2]\ndelay = "150ms"\n'
+    '[[fault]]\nkind = "omit"\nat = "5s"\nfor = "1m"\ndirection = "in"\npeers = [2]\n'
+    '[[fault]]\nkind = "omit"\nat = "5s"\nfor = "1m"\ndirection = "in"\n'
+    'frames = ["action", "proposal", "certificate", "system-items"]\n',
     "false-heights": f'duration = "30s"\n[nodes]\ncount = 4\n{_CHEATERS}'
     "[limits]\nsnapshot_blocks = 20\n"
     '[[fault]]\nkind = "lie"\nat = "2s"\nfor = "28s"\nframes = ["status"]\n',

@@ -10,6 +10,7 @@ _BUGS_BY_RULE = {
     "I6": ("draft-leaks-vote", "vote-sent-early"),
     "I7": ("action-not-stored", "final-not-stored"),
     "L": (
+        "backoff-ends-early",
         "long-fetch-abandoned",
         "no-catch-up-help",
         "no-peer-budget",
