@@ -154,7 +154,8 @@ def _feed(attack: Attack, sandbox: Sandbox) -> bool:
     effects += replica.handle_deadline(Now(now.mono_ms + 60_000, now.wall_ms + 60_000))
     replica.status()
     assert not [effect for effect in effects if isinstance(effect, Halt)]
-    return not any(isinstance(effect, PeerFault) for effect in effects)
+    # The recorded inputs can contain votes that node 0 cast only in the game without the attack.
+    return not any(isinstance(effect, PeerFault) and effect.peer != 0 for effect in effects)
 
 
 REPLICA_FRAMES = Target(Attack, _seeds, _feed, weight=5)

@@ -118,7 +118,7 @@ def test_wiped_node_does_not_vote_until_enough_peers_respond(table: CrapsCluster
     assert diagnosis.cause is Cause.NO_SIGNING_FLOOR
     assert "until it has checked with 3 other voting nodes" in diagnosis.player
     table.network.boot(3)
-    table.play(4, limit_ms=900_000)
+    table.play(6, limit_ms=900_000)  # enough views to pass its signing floor
     table.settle()
     assert stored_votes(table, 1)
 

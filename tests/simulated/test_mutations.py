@@ -74,7 +74,7 @@ def votes_lost_on_restart(patch: Patch) -> None:
 
 
 def ancestry_from_local_certificates_only(patch: Patch) -> None:
-    """Validate a block's ancestry only with local certificates, and never request any."""
+    """Validate a block's ancestry only with local certificates, and never ask for or get others."""
     try_notarize = Engine._try_notarize
 
     def notarize_from_local_certificates(self: Engine) -> bool:
@@ -95,6 +95,15 @@ def ancestry_from_local_certificates_only(patch: Patch) -> None:
 
     patch.setattr(Engine, "_try_notarize", notarize_from_local_certificates)
     patch.setattr(Dissemination, "_request_certificates", lambda *_args: None)
+    send_catch_up = Dissemination._send_catch_up
+
+    def send_catch_up_without_tip(self: Dissemination, to: Any) -> bool:
+        open_views, self._views.open = self._views.open, []
+        has_helped = send_catch_up(self, to)
+        self._views.open = open_views
+        return has_helped
+
+    patch.setattr(Dissemination, "_send_catch_up", send_catch_up_without_tip)
 
 
 def idle_with_unfinalized_tip(patch: Patch) -> None:

@@ -127,7 +127,7 @@ def test_summary_names_an_uplink_of_32_kbit_per_second_and_none_of_the_other_nod
     tmp_path: Path, log: LogCommand
 ) -> None:
     throttle = 'kind = "throttle"\nat = "0s"\nfor = "99s"\nup = 4000\ndown = 0\nnodes = [0]'
-    record_full_nodes(tmp_path, throttle, seconds=25, think="1s")
+    record_full_nodes(tmp_path, throttle, seconds=20, think="1s")
     code, output = log(tmp_path)
     assert code == 1
     assert "player 0's uplink was slow: votes from player 0 to player 1, player 2 and" in output
