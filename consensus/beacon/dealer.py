@@ -108,6 +108,7 @@ class Dealer:
         self._box_keys = tuple(box_keys)
         self._pending: _PendingDealing | None = None
         self._items: dict[int, bytes] = {}
+        self._dealt: dict[int, tuple[OwnDealing, bytes]] = {}  # the results of `recreate`
         for record in logged:
             if record.epoch == context.epoch:
                 self._items[record.batch] = record.item
@@ -220,17 +221,32 @@ class Dealer:
             if message is not None:
                 sends.append(Send(holder, frame(FrameType.DEAL, message)))
 
-    def _start_dealing(self, batch: int, now: Now, delta_ms: int) -> None:
+    def recreate(self, state: BeaconState) -> list[tuple[OwnDealing, bytes]]:
+        """Return this node's dealings in `state` with their signed headers, deriving each once.
+
+        Even a node that must not deal may do this, because it publishes no shares (PROTOCOL 11.2).
+        """
+        batches = [dealing.batch for dealing in state.dealings(self._me)]
+        self._dealt = {batch: self._dealt.get(batch) or self._deal(batch) for batch in batches}
+        return list(self._dealt.values())
+
+    def resend(self, state: BeaconState, holder: ValidatorIndex, sends: list[Effect]) -> None:
+        """Send a holder that has lost its shares those of this node's dealings in `state`."""
+        for dealing, envelope in self.recreate(state):
+            if message := dealing.encrypt_for(holder, self._box_keys[holder], envelope):
+                sends.append(Send(holder, frame(FrameType.DEAL, message)))
+
+    def _deal(self, batch: int) -> tuple[OwnDealing, bytes]:
         context = self._context
         dealing = self._dice_key.deal(
             context.chain_id, context.epoch, self._me, batch, context.t, self._box_keys
         )
-        envelope = sign_envelope(
-            self._signer, Domain.DEAL, context.chain_id, encode(dealing.header)
-        )
+        header = encode(dealing.header)
+        return dealing, sign_envelope(self._signer, Domain.DEAL, context.chain_id, header)
+
+    def _start_dealing(self, batch: int, now: Now, delta_ms: int) -> None:
         self._pending = _PendingDealing(
-            dealing,
-            envelope,
+            *self._deal(batch),
             now.mono_ms,
             {},
             False,

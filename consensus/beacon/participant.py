@@ -90,7 +90,7 @@ class _Held:
 
 @dataclass(frozen=True, slots=True)
 class RollWaiting:
-    """A roll that was closed at `height` and awaits shares, with the holders received so far."""
+    """A roll that was closed at `height` and awaits shares, and the holders that gave theirs."""
 
     roll: int
     height: int
@@ -104,6 +104,7 @@ class _RollInProgress:
     roll: RollReconstruction
     reveal: bytes
     request_timer: Backoff
+    lacks_shares: bool  # some share of this node is neither stored nor published
     last_response_ms: dict[tuple[ValidatorIndex, int], int] = field(default_factory=dict)
 
 
@@ -261,8 +262,7 @@ class Beacon:
         self._dealer.on_peer_up(peer, now, self.delta_ms, self._effects)
         for in_progress in self._rolls.values():
             in_progress.request_timer.restart(now, self.delta_ms)
-            if in_progress.reveal:
-                self._effects.append(Send(peer, frame(FrameType.REVEAL, in_progress.reveal)))
+            self._effects.append(Send(peer, frame(FrameType.REVEAL, in_progress.reveal)))
 
     def advance(self, now: Now) -> list[Effect]:
         """Return the effects of all inputs since the last call and of all expired timers."""
@@ -297,11 +297,9 @@ class Beacon:
         for _, in_progress in sorted(self._rolls.items()):
             roll = in_progress.roll
             if roll.item is None:
-                own = (self._me,) if in_progress.reveal else ()
-                holders = (*own, *(holder for holder in roll.revealed if holder != self._me))
-                waiting.append(
-                    RollWaiting(roll.roll.roll, roll.roll.height, tuple(sorted(holders)))
-                )
+                own = () if in_progress.lacks_shares else (self._me,)
+                holders = sorted((*own, *(h for h in roll.revealed if not roll.lacks_share(h))))
+                waiting.append(RollWaiting(roll.roll.roll, roll.roll.height, tuple(holders)))
         return tuple(waiting)
 
     def seed(self, roll: int) -> bytes | None:
@@ -354,7 +352,7 @@ class Beacon:
         fault: str | None = None
         match message:
             case DealMessage():
-                fault = self._receive_deal(self._state, sender, message)
+                fault = self._receive_deal(self._state, sender, message, now)
             case Envelope() if frame_type is FrameType.ACK:
                 fault = self._receive_ack(message)
             case Envelope() if frame_type is FrameType.REVEAL:
@@ -371,7 +369,7 @@ class Beacon:
             self._effects.append(PeerFault(sender, fault))
 
     def _receive_deal(
-        self, state: BeaconState, sender: ValidatorIndex, message: DealMessage
+        self, state: BeaconState, sender: ValidatorIndex, message: DealMessage, now: Now
     ) -> str | None:
         header = read_deal(message.deal)
         if isinstance(header, str):
@@ -387,7 +385,7 @@ class Beacon:
             return None
         # If this node holds the batch, check a second header for equivocation however late it
         # arrives.
-        if held is None and not self._is_upcoming(state, *key):
+        if held is None and not (self._is_upcoming(state, *key) or state.is_certified(*key)):
             return None
         checked = self._context.check_deal(message.deal)
         if isinstance(checked, str):
@@ -402,6 +400,11 @@ class Beacon:
             return shares
         self._store_shares(shares, message.deal)
         self._send_ack(header)
+        for number, in_progress in self._rolls.items():
+            roll = in_progress.roll
+            is_used = any(secret.root == header.root for secret in roll.secrets)
+            if is_used and in_progress.lacks_shares and roll.item is None:
+                self._rolls[number] = self._start_roll(state, roll.roll, now)
         return None
 
     def _is_from_dealer(self, sender: ValidatorIndex, header: DealHeader) -> bool:
@@ -487,13 +490,15 @@ class Beacon:
             was_blocked = in_progress.roll.is_blocked
             fault = in_progress.roll.add_reveal(holder, reveal, envelope)
             self._collect_evidence(in_progress)
+            if fault is None:
+                self._resend_lost_shares(in_progress.roll, holder)
             if in_progress.roll.is_blocked and not was_blocked:
                 in_progress.request_timer = Backoff(now, self.delta_ms)
         return fault
 
     def _receive_get_reveal(self, sender: ValidatorIndex, request: GetReveal, now: Now) -> None:
         in_progress = self._rolls.get(request.roll)
-        if in_progress is None or not in_progress.reveal or request.epoch != self._context.epoch:
+        if in_progress is None or request.epoch != self._context.epoch:
             return
         last_ms = in_progress.last_response_ms.get((sender, request.paths))
         if last_ms is not None and now.mono_ms < last_ms + self.delta_ms:
@@ -619,6 +624,10 @@ class Beacon:
 
     def _start_roll(self, state: BeaconState, pending: PendingRoll, now: Now) -> _RollInProgress:
         """Start reconstructing a roll: reveal this node's shares and process buffered reveals."""
+        own = [(self._me, each.batch) for each in pending.positions if each.dealer == self._me]
+        if not all(map(self._find_shares, own)):
+            for dealing, deal in self._dealer.recreate(state):
+                self._store_shares(dealing.shares_for(self._me), deal)
         held = [
             self._find_shares((position.dealer, position.batch)) for position in pending.positions
         ]
@@ -630,13 +639,13 @@ class Beacon:
             for part, dealing in zip(held, dealings, strict=True)
         ]
         roll = RollReconstruction(self._context, pending, dealings, parts)
-        in_progress = _RollInProgress(roll, b"", Backoff(now, self.delta_ms))
+        # Even a reveal without shares is sent, so that their dealers send them again.
+        reveal = sign_envelope(self._signer, Domain.REVEAL, self._context.chain_id, roll.payload())
+        self._effects.append(Send(None, frame(FrameType.REVEAL, reveal)))
+        lost = (dealing for part, dealing in zip(parts, dealings, strict=True) if part is None)
+        lacks_shares = any(self._me not in dealing.published.holders for dealing in lost)
+        in_progress = _RollInProgress(roll, reveal, Backoff(now, self.delta_ms), lacks_shares)
         in_progress.request_timer.due_ms += REVEAL_REQUEST_DELTAS * self.delta_ms
-        if any(part is not None for part in parts):
-            in_progress.reveal = sign_envelope(
-                self._signer, Domain.REVEAL, self._context.chain_id, roll.payload()
-            )
-            self._effects.append(Send(None, frame(FrameType.REVEAL, in_progress.reveal)))
         roll.start()
         for holder in self._context.validators.index_of_kid.values():
             early = self._early_reveals.pop((pending.roll, holder), None)
@@ -660,7 +669,13 @@ class Beacon:
         )
         for holder in self._context.validators.index_of_kid.values():
             if holder != self._me and holder not in received:
+                self._resend_lost_shares(roll, holder)
                 self._effects.append(Send(holder, request))
+
+    def _resend_lost_shares(self, roll: RollReconstruction, holder: ValidatorIndex) -> None:
+        """Deal to a holder again if its reveal lacks its share of this node's secret."""
+        if self._state is not None and roll.lacks_share(holder, self._me):
+            self._dealer.resend(self._state, holder, self._effects)
 
     def _collect_evidence(self, in_progress: _RollInProgress, *, is_settled: bool = False) -> None:
         """Build evidence for each signed reveal that the reconstructed roll proves false."""

@@ -69,6 +69,7 @@ class _Secret:
         "context",
         "dealing",
         "has_invalid_share",
+        "lacking",
         "opening",
         "outer",
         "position",
@@ -92,6 +93,7 @@ class _Secret:
         self.unproven: dict[int, bytes] = {}
         self.proven: dict[int, tuple[bytes, Path]] = {}
         self.has_invalid_share = False
+        self.lacking: dict[int, None] = {}  # the holders that revealed an empty share
         self.opening: Opening | None = None
         index = position.index
         if held is not None:
@@ -118,6 +120,7 @@ class _Secret:
         inner = path_length(n, holder)
         self.root, self.outer = path[0], path[1 + inner :]
         self.unproven.pop(holder, None)
+        self.lacking.pop(holder, None)
         self.proven.setdefault(holder, (share, path[1 : 1 + inner]))
         return True
 
@@ -137,8 +140,12 @@ class _Secret:
 
     @property
     def needs_paths(self) -> bool:
-        """True if reconstruction can continue only with shares that have Merkle paths."""
-        return self.opening is None and (self.has_invalid_share or self.root is None)
+        """True if reconstruction may need shares that have Merkle paths.
+
+        A holder that gets lost shares back can add them only in that form.
+        """
+        is_in_doubt = self.has_invalid_share or self.root is None or bool(self.lacking)
+        return self.opening is None and is_in_doubt
 
     def try_reconstruct(self) -> None:
         """Given a threshold of shares, reconstruct the secret or prove that its dealer cheated."""
@@ -223,7 +230,7 @@ class RollReconstruction:
         self.revealed: dict[int, None] = {}
         """The holders whose reveal has been received."""
         self.revealed_with_paths: dict[int, None] = {}
-        """The holders whose reveal with Merkle paths has been received."""
+        """The holders whose reveal with Merkle paths was complete or false, and so is final."""
         self._unchecked_reveals: dict[tuple[int, bool], tuple[RevealPayload, Envelope]] = {}
         self.secrets = tuple(
             SecretId(position.dealer, position.batch, position.index, dealing.root)
@@ -258,8 +265,13 @@ class RollReconstruction:
 
     @property
     def needs_paths(self) -> bool:
-        """True if some secret can be reconstructed only from shares with Merkle paths."""
+        """True if some secret may need shares with Merkle paths."""
         return any(secret.needs_paths for secret in self._secrets)
+
+    def lacks_share(self, holder: int, dealer: int | None = None) -> bool:
+        """Return True if `holder` revealed an empty, unpublished share of `dealer`, or of any."""
+        secrets = (each for each in self._secrets if dealer in {None, each.position.dealer})
+        return any(holder in secret.lacking for secret in secrets)
 
     @property
     def is_blocked(self) -> bool:
@@ -317,6 +329,8 @@ class RollReconstruction:
         for secret, share in zip(self._secrets, reveal.shares, strict=True):
             if share and holder not in secret.proven:
                 secret.unproven[holder] = share
+            elif holder not in secret.proven:
+                secret.lacking[holder] = None
         self._try_reconstruct()
         return None
 
@@ -328,15 +342,16 @@ class RollReconstruction:
         paths: Sequence[Path],
     ) -> tuple[SecretPosition, ...]:
         """Add a reveal with Merkle paths, and return the positions of its invalid shares."""
-        self.revealed_with_paths[holder] = None
         self.revealed.setdefault(holder, None)
         self._unchecked_reveals[holder, True] = (reveal, signed)
         invalid_positions = []
         for secret, share, path in zip(self._secrets, reveal.shares, paths, strict=True):
-            if not share:
-                continue
-            if not secret.add_proven_share(holder, share, path):
+            if not share and holder not in secret.proven:
+                secret.lacking[holder] = None
+            elif share and not secret.add_proven_share(holder, share, path):
                 invalid_positions.append(secret.position)
+        if invalid_positions or not self.lacks_share(holder):
+            self.revealed_with_paths[holder] = None
         self._try_reconstruct()
         return tuple(invalid_positions)
 

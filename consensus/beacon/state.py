@@ -299,6 +299,10 @@ class BeaconState:
         """Return a dealer's batches that have unused secrets or serve a pending roll."""
         return self._slots[dealer].dealings
 
+    def is_certified(self, dealer: int, batch: int) -> bool:
+        """Return True if `dealer` is a validator, and this batch is among its `dealings`."""
+        return dealer < len(self._slots) and any(d.batch == batch for d in self.dealings(dealer))
+
     def is_faulty(self, dealer: int) -> bool:
         """Return True if a settled roll proved that this dealer dealt inconsistent shares."""
         return bool(self._slots[dealer].faulty)

@@ -137,6 +137,7 @@ def explain(status: ReplicaStatus, stalling: Sequence[int] = ()) -> Diagnosis:
         or _missing_shares(status)
         or _no_quorum_connected(status)
         or _missing_dealings(status)
+        or _unsettled_roll(status)
         or _consensus_in_progress(status)
         or _paused(status)
         or _waiting_for_player(status)
@@ -417,6 +418,15 @@ def _missing_shares(status: ReplicaStatus) -> Diagnosis | None:
             f"{len(roll.holders)}, need {q}, none from {_names(status, missing)}"
         ),
     )
+
+
+def _unsettled_roll(status: ReplicaStatus) -> Diagnosis | None:
+    """Diagnose a closed roll at a node without a vote, which may not see whose shares it needs."""
+    if status.progress.own_index is not None or not status.final.closed:
+        return None
+    player = "the roll is waiting for the dice shares of the voting nodes"
+    developer = f"{len(status.final.closed)} rolls are waiting for shares"
+    return Diagnosis(cause=Cause.SHARES, slots=(), player=player, developer=developer)
 
 
 def _missing_dealings(status: ReplicaStatus) -> Diagnosis | None:

@@ -510,8 +510,10 @@ def test_node_with_incomplete_journal_deals_no_new_dice_secrets(keeps_records: b
     for _ in range(40):
         table.roll()
     frame_counts = count_frame_types([sent for sent in table.sent if sent[1] == 1])
-    assert (frame_counts["REVEAL"] > 40) == keeps_records
+    assert frame_counts["REVEAL"] > 40
     assert not frame_counts["DEAL"]
+    assert not any(proven_offences(table, node) for node in range(N))
+    assert_no_peer_faults(table)
 
 
 def test_node_restarted_with_incomplete_journal_does_not_resume_dealing_dice_secrets() -> None:

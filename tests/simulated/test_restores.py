@@ -80,6 +80,27 @@ def test_small_table_recovers_from_a_lost_store_with_an_intact_watermark(n: int)
     assert_everyone_can_bet(table, range(n))
 
 
+@pytest.mark.parametrize("n", [2, 3, 4])
+def test_closed_roll_settles_after_a_restore_that_lost_its_shares(n: int) -> None:
+    table = CrapsCluster(n, seed=1, links=LAN)
+    wait(table, 1_000)
+    backup = backup_of(table, 1)
+    table.play(1, limit_ms=60_000)
+    reveals = (FrameType.REVEAL, FrameType.REVEAL_PATHS)
+    table.network.should_drop = lambda _sender, _receiver, data: data[0] in reveals
+    while not table.replicas[0].final.closed:
+        table.play_turn(400)
+    wait(table, 1_000)
+    settled = len(table.rolls)
+    table.network.crash(1)
+    table.network.should_drop = lambda _sender, _receiver, _data: False
+    restore(table, 1, backup)
+    wait(table, RECOVERY_MS_MAX)
+    assert len(table.rolls) == settled + 1
+    assert not any(replica.final.closed for replica in table.replicas)
+    table.play(settled + 2, limit_ms=60_000)
+
+
 def test_restored_validator_and_a_silent_one_do_not_stop_an_idle_table_of_five() -> None:
     table = idle_table(5)
     table.network.should_drop = lambda sender, _receiver, _data: sender == 4
