@@ -11,6 +11,8 @@ from typing import TypeAlias
 from netsim.checkers.invariants import InvariantViolationError, quorum_of
 from node.replica.membership import Membership
 from node.replica.replica import Replica
+from node.replica.status import ReplicaStatus
+from node.views.diagnosis import explain
 
 GRACE_MS = 15_000
 GRACE_ROTATIONS = 3
@@ -83,6 +85,14 @@ def check_may_sign(host: int, replica: Replica) -> None:
         raise InvariantViolationError(f"vote: the honest host {host} stopped voting: {reason}")
 
 
+def check_stall_is_reported(host: int, status: ReplicaStatus) -> None:
+    """Check that a node of a table that cannot go on says so, which makes it offer Continue."""
+    if (diagnosis := explain(status)).stall is None:
+        raise InvariantViolationError(
+            f"L the table cannot go on, but host {host} reports no stall: {diagnosis.developer}"
+        )
+
+
 class MutingChecker:
     """Checks that no honest validator pays for work that others caused, and is ignored for it."""
 
@@ -127,7 +137,7 @@ class RecoveryChecker:
         Args:
             replicas: The replica of each host in `links`.
             links: The working links. Pass none while a fault slows down the network or a host.
-            voters: The hosts that are not barred from voting after a restore.
+            voters: The hosts that a restore keeps neither from voting nor from settling a roll.
             now_ms: The virtual time.
         """
         earlier, self._since_ms = self._since_ms, {}

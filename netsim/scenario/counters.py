@@ -35,7 +35,7 @@ COUNTERS: Mapping[str, str] = {
     "convicted_for_shares": "Offenders whose first provable offence was a false share.",
     "convicted_for_false_dealings": "Dealers who were convicted of inconsistent shares.",
     "stalls": "Tables that more than f Byzantine validators stalled.",
-    "no_quorum": "Tables that restores or a smaller validator set left without a quorum.",
+    "no_quorum": "Tables that restores or a smaller validator set left without votes or shares.",
     "held_ms": "Milliseconds for which `hold` paused the schedule of the faults.",
     "cheats": "Faults that the `scripted` cheaters began to commit.",
     "recoveries": "Times that the recovery bound applied to a node again after an outage.",

@@ -321,13 +321,14 @@ class CoreTierRun:
         if healed_ms is None or until_ms < healed_ms + scenario.duration.ms - scenario.heals_at.ms:
             return
         if self._liveness.has_lost_quorum:
+            self._liveness.check_stall_is_reported()
             self.trace.count("no_quorum")
             self._reporter.record_final_counters()
             self.is_done = True
             return
         waiting = self._liveness.waiting_players()
         rolls = len(self.cluster.rolls) - self._rolls_at_heal
-        rolls_needed = scenario.liveness.rolls if scenario.workload.kind == "play" else 0
+        rolls_needed = scenario.liveness.rolls if self._players.has_shooter else 0
         if not self._are_players_stopped:
             if (rolls >= rolls_needed and not waiting) or self._has_ended():
                 self._are_players_stopped = True

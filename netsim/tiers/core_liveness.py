@@ -1,6 +1,7 @@
 """Watch the progress of a core-tier table: run the liveness checkers, and hold harmful faults."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
 
 from netsim.byzantine.scripted import CheatDriver
 from netsim.checkers.invariants import quorum_of
@@ -10,12 +11,14 @@ from netsim.checkers.liveness import (
     RecoveryChecker,
     VoteChecker,
     check_may_sign,
+    check_stall_is_reported,
     final_actions,
 )
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
 from netsim.tiers.core_faults import FaultInjector
+from netsim.tiers.core_restores import RestoreLosses, abstains
 from node.replica.replica import Replica
 
 SAMPLE_MS = 250
@@ -25,7 +28,7 @@ LAN_LATENCY_US_MAX = 20 * US_PER_MS
 HOLD_VIEWS_MAX = 120
 """Limit on the views of one hold, which bounds the cost of a run."""
 NO_QUORUM_MS = 30_000
-"""A healed table that lacks a quorum for this long, through nobody's fault, needs Continue."""
+"""A healed table that lacks votes or shares for this long, by nobody's fault, needs Continue."""
 
 
 class LivenessMonitor:
@@ -61,7 +64,8 @@ class LivenessMonitor:
         self._height = 0
         self._hold: tuple[int, int] | None = None  # the time and view at which the hold began
         self._actions_at_heal: dict[int, int] | None = None
-        self._progress_ms = 0  # when the table last had a quorum or a new block, or was healed
+        self._progress_ms = 0  # when the table last could go on, or was healed
+        self._is_roll_lost = False
 
     def start(self) -> None:
         """Start sampling. The genesis members must have booted."""
@@ -72,7 +76,9 @@ class LivenessMonitor:
         """Check the state of a host that has executed a block, if no other host had reached it."""
         final = self._cluster.replicas[host].final
         if final.height == height > self._height and host not in self._faulty:
-            self._height, self._progress_ms = height, self._network.now_ms
+            self._height = height
+            if not self._is_roll_lost:
+                self._progress_ms = self._network.now_ms
             self._votes.on_state(final.membership, self._network.now_ms, height)
 
     def on_healed(self) -> None:
@@ -93,10 +99,17 @@ class LivenessMonitor:
     def has_lost_quorum(self) -> bool:
         """True if the healed table has stopped, and the protocol does not promise that it goes on.
 
-        That is so if too many validators abstain after a restore, or if the validator set has
-        shrunk and no longer tolerates the faulty hosts.
+        That is so if restores have cost it votes or shares that it needs and cannot get back, or if
+        the validator set has shrunk and no longer tolerates the faulty hosts.
         """
         return self._network.now_ms - self._progress_ms >= NO_QUORUM_MS
+
+    def check_stall_is_reported(self) -> None:
+        """Check that every honest member's node offers Continue, once the quorum is lost."""
+        for host, replica in self._running_replicas().items():
+            is_member = replica.player is not None and not replica.final.membership.has_left(host)
+            if is_member and host not in self._faulty:
+                check_stall_is_reported(host, replica.status(partial(_is_linked, replica)))
 
     def _running_replicas(self) -> dict[int, Replica]:
         hosts = filter(self._network.is_up, self._cluster.honest)
@@ -111,11 +124,14 @@ class LivenessMonitor:
                 check_may_sign(host, replica)
         self._votes.on_links(links, now_ms, self._height)
         self._muting.check({host: replicas[host] for host in links}, now_ms)
-        voters = [
-            host for host in replicas if host not in restored or not _abstains(replicas[host])
-        ]
         if self._has_recovery_bound:
             lan_links = {} if self._injector.is_degraded else links
+            losses = {host: self._losses(group) for host, group in lan_links.items() if restored}
+            voters = [
+                host
+                for host in lan_links
+                if not restored or not (losses[host].bars(host) or losses[host].is_roll_lost)
+            ]
             bound = self._recovery.check(replicas, lan_links, voters, now_ms)
             if recovered := sum(host not in self._bound for host in bound):
                 self._network.trace.count("recoveries", recovered)
@@ -126,7 +142,11 @@ class LivenessMonitor:
         if self._actions_at_heal is not None:
             self._check_quorum(newest.final.membership.validator_slots)
         elif self._scenario.liveness.hold.ms:
+            voters = [h for h in replicas if h not in restored or not abstains(replicas[h])]
             self._hold_harmful_faults(newest, links, voters)
+
+    def _losses(self, helpers: Collection[int]) -> RestoreLosses:
+        return RestoreLosses(self._cluster, self._injector.restored, helpers)
 
     def _links(self) -> Links:
         """Return the working links among the honest hosts that are running and not paused."""
@@ -141,16 +161,16 @@ class LivenessMonitor:
         return {host: [peer for peer in hosts if network.is_linked(host, peer)] for host in hosts}
 
     def _check_quorum(self, validators: Sequence[int]) -> None:
-        """Make the cheaters behave while the honest validators are too few to form a quorum."""
-        injector, replicas = self._injector, self._cluster.replicas
-        abstaining = [host for host in injector.restored if _abstains(replicas[host])]
-        unable = (*self._cluster.invariants.byzantine, *injector.stay_down, *abstaining)
-        able = sum(host not in unable for host in validators)
-        cheaters = sum(host in self._cheats.hosts for host in validators)
-        quorum = quorum_of(len(validators))
-        self._cheats.is_suspended = able < quorum
-        has_excuse = abstaining or len(validators) < self._scenario.table_size
-        if able + cheaters >= quorum or not has_excuse:
+        """Make the cheaters behave while the table needs them, and note if even that is in vain."""
+        quorum, stay_down = quorum_of(len(validators)), self._injector.stay_down
+        honest = [host for host in self._cluster.honest if host not in stay_down]
+        alone, helped = self._losses(honest), self._losses([*honest, *self._cheats.hosts])
+        self._cheats.is_suspended = len(alone.voters) < quorum or alone.is_roll_lost
+        self._is_roll_lost = helped.is_roll_lost
+        has_excuse = (
+            any(map(helped.bars, validators)) or len(validators) < self._scenario.table_size
+        )
+        if not (self._is_roll_lost or (has_excuse and len(helped.voters) < quorum)):
             self._progress_ms = self._network.now_ms
 
     def _hold_harmful_faults(self, newest: Replica, links: Links, voters: Sequence[int]) -> None:
@@ -178,10 +198,8 @@ class LivenessMonitor:
         self._heal([invariants.leader_at(membership.epoch, view + turn) for turn in range(n)])
 
 
-def _abstains(replica: Replica) -> bool:
-    """Return True if a node's signing floor is unknown, or bars it from its current view."""
-    floor = replica.engine.sign_guard.floor
-    return floor is None or floor >= replica.engine.view
+def _is_linked(replica: Replica, slot: int) -> bool:
+    return slot == replica.player or slot in replica.linked
 
 
 def _is_lan(scenario: s.Scenario) -> bool:

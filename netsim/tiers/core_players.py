@@ -61,6 +61,15 @@ class PlayerDriver:
             first_ms = FIRST_TURN_MS + round(slot * 1_000 / workload.bets_per_s)
             self._network.at(first_ms, lambda: self._take_turn(slot, interval_ms, None))
 
+    @property
+    def has_shooter(self) -> bool:
+        """True if some running host has a player that may roll. Faulty hosts have no players."""
+        workload = self._scenario.workload
+        running = filter(self._network.is_up, self._players)
+        return workload.kind == "play" and any(
+            workload.players[slot % len(workload.players)] != "spectator" for slot in running
+        )
+
     def set_away(self, slot: int, *, is_away: bool) -> None:
         """Stop or resume the simulated player on a host."""
         self._away[slot] = is_away

@@ -1,0 +1,102 @@
+"""Decide from the true state of all hosts what restores have cost a table for good (PROTOCOL 9.2).
+
+The liveness rules excuse these losses, and no other effect of a restore. A host's number is its
+member slot.
+"""
+
+from collections.abc import Collection
+
+from consensus.beacon.block_items import SecretPosition
+from consensus.protocol.effects import SharesLogged
+from netsim.checkers.invariants import quorum_of
+from netsim.cluster.craps_cluster import CrapsCluster
+from node.replica.replica import Replica
+
+
+class RestoreLosses:
+    """The votes and shares that a group of hosts cannot get back without the other hosts."""
+
+    def __init__(
+        self, cluster: CrapsCluster, restored: Collection[int], group: Collection[int]
+    ) -> None:
+        """Take the newest final state in `group`, whose hosts are linked and follow the rules."""
+        self._cluster, self._restored = cluster, restored
+        replicas = [cluster.replicas[host] for host in group if host < len(cluster.replicas)]
+        self._final = max((replica.final for replica in replicas), key=lambda final: final.height)
+        self._validators = self._final.membership.validator_slots
+        self._present = [host for host in self._validators if host in group]
+
+    @property
+    def voters(self) -> list[int]:
+        """The validators in the group that can vote, or can recover their vote."""
+        return [host for host in self._present if not self.bars(host)]
+
+    def bars(self, host: int) -> bool:
+        """Return True if a restored validator in the group cannot vote until others come to help.
+
+        It has lost its key, or too few others can show that a vote in its view is safe.
+        """
+        if host not in self._restored or host not in self._present or self._is_behind(host):
+            return False
+        replica, n = self._cluster.replicas[host], len(self._validators)
+        if not replica.is_validator:
+            return True
+        f = (n - 1) // 3
+        if replica.engine.sign_guard.disabled_reason:
+            # With f = 0 the recovery check trusts every report, so a false one can cause this.
+            return not f and any(h in self._cluster.invariants.byzantine for h in self._validators)
+        if not abstains(replica):
+            return False
+        others = [peer for peer in self._present if peer != host]
+        witnesses = sum(self._is_witness(peer, replica.engine.view, f) for peer in others)
+        return witnesses < (2 * f + 1 if f else max(n - 1, 1))
+
+    def _is_witness(self, host: int, view: int, f: int) -> bool:
+        """Return True if a host's report lets a restored validator vote to nullify `view`."""
+        engine = self._cluster.replicas[host].engine
+        if self._is_behind(host):
+            return True
+        if not f:
+            return engine.sign_guard.last_unrecorded_view <= view
+        has_notarized = engine.view == view and engine.me in engine.progress().current.notarize
+        return engine.sign_guard.last_unrecorded_view < view and not has_notarized
+
+    @property
+    def is_roll_lost(self) -> bool:
+        """True if a closed roll needs a share that a restored host has lost and cannot get back."""
+        pending = self._final.beacon.pending if self._restored else ()
+        return any(self._is_lost(position) for roll in pending for position in roll.positions)
+
+    def _is_lost(self, position: SecretPosition) -> bool:
+        published = self._final.beacon.dealing_at(position).published.holders
+        holders = {*self._present, *(self._validators[index] for index in published)}
+        can_resend = self._has_keys(self._validators[position.dealer])
+        lacking = [
+            host
+            for host in self._present
+            if host in self._restored and self._validators.index(host) not in published
+            if not (self._has_keys(host) and (can_resend or self._holds(host, position)))
+        ]
+        return bool(lacking) and len(holders) - len(lacking) < quorum_of(len(self._validators))
+
+    def _holds(self, host: int, position: SecretPosition) -> bool:
+        dealing = self._final.membership.epoch, position.dealer, position.batch
+        return any(
+            type(record) is SharesLogged and (record.epoch, record.dealer, record.batch) == dealing
+            for record in self._cluster.network.hosts[host].disk.records
+        )
+
+    def _has_keys(self, host: int) -> bool:
+        if host not in self._present:
+            return False
+        return self._is_behind(host) or self._cluster.replicas[host].is_validator
+
+    def _is_behind(self, host: int) -> bool:
+        """Return True if a host has yet to reach the epoch, so that nothing is lost so far."""
+        return self._cluster.replicas[host].final.membership.epoch < self._final.membership.epoch
+
+
+def abstains(replica: Replica) -> bool:
+    """Return True if a node's signing floor is unknown, or bars it from its current view."""
+    floor = replica.engine.sign_guard.floor
+    return floor is None or floor >= replica.engine.view
