@@ -16,7 +16,12 @@ from node.analysis.merge import merge, merged_events
 from node.analysis.sources import find_sources
 from node.analysis.timeline import EventFilter, TimelineEvent
 from node.recording.run_summary import Stall
-from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
+from tests.node.analysis.recordings import (
+    FAULTY_SCENARIO,
+    HEALTHY_SCENARIO,
+    LogCommand,
+    record_scenario,
+)
 
 
 @pytest.mark.slow
@@ -156,16 +161,16 @@ def test_log_explain_traces_a_bet_from_submission_to_payout(
 @pytest.mark.slow
 @pytest.mark.simulation
 def test_log_explain_attributes_the_delay_of_a_bet_to_the_phase_in_which_the_table_stalled(
-    faulty_table: Path, log: LogCommand
+    tmp_path: Path, log: LogCommand
 ) -> None:
-    node = faulty_table / "node-0"
+    # The pause must include the leader of the current view, or that view still gets a block.
+    table = record_scenario(FAULTY_SCENARIO.replace("[1, 2]", "[2, 3]"), tmp_path)
+    node = table / "node-0"
     output = log("show", node, "--kind", "receipt", "--since", "22:13:33", "--json")[1]
     height = next(
         event["block"] for event in map(json.loads, output.splitlines()) if event["block"]
     )
-    outputs = (
-        log("explain", f"{height}.{index}", faulty_table / "node-3", node)[1] for index in range(9)
-    )
+    outputs = (log("explain", f"{height}.{index}", table / "node-3", node)[1] for index in range(9))
     output = next(output for output in outputs if "player 0 submitted" in output)
     assert "as seen by player 0's node" in output
     phases = {text: float(s) for s, text in re.findall(r"([\d.]+) s  (.*)", output)}
@@ -173,7 +178,7 @@ def test_log_explain_attributes_the_delay_of_a_bet_to_the_phase_in_which_the_tab
     longest = max(list(phases)[:3], key=phases.__getitem__)
     assert 5 < phases[longest] < 10
     assert "\nduring this time: " in output
-    assert re.search(r"view \d+ \(led by player [12]\) ended without a block", longest)
+    assert re.search(r"view \d+ \(led by player [23]\) ended without a block", longest)
 
 
 @pytest.mark.slow
