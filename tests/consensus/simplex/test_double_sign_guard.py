@@ -13,10 +13,11 @@ from consensus.simplex.double_sign_guard import (
     NO_SIGNING_FLOOR,
     UNKNOWN_SIGNING_FLOOR,
     DoubleSignGuard,
+    SigningFloor,
 )
 from consensus.simplex.peers import VoteReport
 from consensus.simplex.votes import FINALIZE, NOTARIZE, NULLIFY
-from tests.consensus.simplex.harness import EngineHarness
+from tests.consensus.simplex.harness import EngineHarness, ValidatorKeys
 
 
 def make_status(view: int, ask: int = 0) -> Status:
@@ -363,3 +364,56 @@ def test_stored_ban_on_voting_in_old_views_is_enforced_after_restart() -> None:
     assert harness.engine.sign_guard.floor == 5
     assert not harness.engine.sign_guard.may_vote(5)
     assert harness.engine.sign_guard.may_vote(6)
+
+
+def guard_with(
+    floor: SigningFloor, *, n: int = 4, is_validator: bool = True, logged_view: int = 0
+) -> DoubleSignGuard:
+    """Return a guard in epoch 1 that has passed the startup check."""
+    logged = [FloorLogged(epoch=1, view=logged_view)] if logged_view else []
+    validators = ValidatorKeys(n).validators
+    guard = DoubleSignGuard(
+        validators, 1, is_validator=is_validator, initial_floor=floor, logged=logged
+    )
+    guard.is_waiting_for_peers = False
+    return guard
+
+
+def test_watermark_from_a_later_epoch_bars_this_epoch_and_is_kept_for_that_one() -> None:
+    watermark = SigningFloor(epoch=2, view=5)
+    guard = guard_with(watermark)
+    assert not guard.may_vote(10**9)
+    assert guard.floor_for_next_epoch(seal_view=3) == watermark
+
+
+def test_follower_keeps_an_unknown_floor_for_the_epoch_in_which_it_may_vote() -> None:
+    guard = guard_with(UNKNOWN_SIGNING_FLOOR, is_validator=False)
+    assert guard.floor_for_next_epoch(seal_view=3) == UNKNOWN_SIGNING_FLOOR
+
+
+def test_node_that_lacks_its_key_or_has_stopped_voting_vouches_for_no_view() -> None:
+    stopped = guard_with(NO_SIGNING_FLOOR)
+    assert stopped.last_unrecorded_view == 0
+    stopped.disabled_reason = "another device uses the key"
+    keyless = guard_with(NO_SIGNING_FLOOR, is_validator=False)
+    assert (stopped.last_unrecorded_view, keyless.last_unrecorded_view) == (INT_MAX, INT_MAX)
+
+
+def test_recovery_at_a_table_of_three_needs_both_peers_and_then_allows_a_nullify_vote() -> None:
+    guard, report = guard_with(UNKNOWN_SIGNING_FLOOR, n=3), VoteReport(notarize_view=9, view=9)
+    guard.update([], [report], 9, is_stuck=True)
+    assert not guard.may_vote(9, NULLIFY)
+    guard.update([], [report, report], 9, is_stuck=True)
+    assert (guard.may_vote(9, NULLIFY), guard.may_vote(9, NOTARIZE)) == (True, False)
+
+
+def test_stuck_node_keeps_its_floor_until_it_has_reached_the_reported_views() -> None:
+    guard = guard_with(SigningFloor(epoch=1, view=40))
+    guard.update([], [VoteReport(notarize_view=2, view=20)] * 3, 5, is_stuck=True)
+    assert (guard.floor, guard.may_vote(5, NULLIFY)) == (40, False)
+
+
+def test_recovery_check_never_lowers_the_floor_in_the_journal() -> None:
+    guard = guard_with(UNKNOWN_SIGNING_FLOOR, logged_view=100)
+    guard.update([], [VoteReport(notarize_view=4, view=5)] * 3, 5, is_stuck=False)
+    assert guard.floor == 100
