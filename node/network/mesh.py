@@ -446,6 +446,7 @@ class Mesh:
         """
         for peer in self.other_peers:
             peer.dial_schedule.reset()
+            peer.has_new_network = True
             peer.should_dial.set()
             channel = peer.channel
             if has_moved and channel is not None and channel.link.path.name == "tcp":
@@ -506,7 +507,7 @@ class Mesh:
         """Dial a peer, with backoff, whenever there is no direct link to it.
 
         The side with the smaller identity key dials at once. The other side waits before its first
-        dial. `PeerState.should_dial` ends that wait and the backoff.
+        dial. `PeerState.should_dial` ends the backoff.
         """
         dials_first = self._credentials.identity < peer.identity
         delay, links_at_last_dial = backoff.SECONDS_MIN, None
@@ -524,13 +525,14 @@ class Mesh:
             await trio.sleep(max(0.0, peer.banned_until - trio.current_time()))
             is_retry = links_at_last_dial == peer.counters.links
             if not (dials_first or is_retry or self._is_hidden_from(peer)):
-                await peer.pause_dialing(backoff.SECOND_DIAL_SECONDS)
+                await peer.let_dial_first(backoff.SECOND_DIAL_SECONDS)
                 if peer.is_direct:
                     continue
             if await self.group_links.wait_closed(peer.identity):
                 continue
             peer.unreachable_since = min(peer.unreachable_since, trio.current_time())
             peer.should_dial, links_at_last_dial = trio.Event(), peer.counters.links
+            peer.has_new_network = False
             if await self._dial_all(peer) >= backoff.SECONDS_MAX:
                 delay = backoff.SECONDS_MIN
             await peer.pause_dialing(backoff.jittered(delay))

@@ -81,6 +81,8 @@ class PeerState:
     """Cost in bytes of this peer's relay traffic since reading from it was last paused."""
     should_dial: trio.Event = field(default_factory=trio.Event)
     """Set if the peer's address or this node's network has changed since the last dial."""
+    has_new_network: bool = False
+    """True if this node has woken up or changed its network since it last dialed the peer."""
     dial_schedule: DialSchedule = field(default_factory=DialSchedule)
     banned_until: float = 0.0
     relayed: trio.Event = field(default_factory=trio.Event)
@@ -137,6 +139,17 @@ class PeerState:
         """Wait for `seconds`, or until `should_dial` is set."""
         with trio.move_on_after(seconds):
             await self.should_dial.wait()
+
+    async def let_dial_first(self, seconds: float) -> None:
+        """Give the peer `seconds` to dial this node, unless this node's network has changed.
+
+        An announcement does not end this wait. Only a link that the peer has dialed is safe from
+        being displaced by a second device with this node's key.
+        """
+        with trio.move_on_after(seconds):
+            while not self.has_new_network:
+                self.should_dial = trio.Event()
+                await self.should_dial.wait()
 
     async def wait_unlinked(self, *, direct: bool = False) -> None:
         """Wait until the peer has no link or, if `direct` is True, no direct link."""
