@@ -99,7 +99,7 @@ def test_liar_claims_heights_that_do_not_exist() -> None:
 def test_liar_reports_a_connected_validator_and_renews_the_epoch_but_takes_no_vote() -> None:
     fault = 'kind = "lie"\nframes = ["action"]\npeers = [1]\nfor = "30s"'
     run = Observed(fault, '[limits]\nepoch = "1s"', duration="40s").run
-    reports = set()
+    reports, membership = set(), run.cluster.replicas[0].final.membership
     for now_ms in range(1_000, 30_000, 5):
         run.advance(now_ms)
         membership = run.cluster.replicas[0].final.membership
