@@ -43,14 +43,14 @@ class KeyRing:
             first: The keys listed in the descriptor or in this node's join request.
             make_signer: Creates a consensus key from a seed.
             make_dice_key: Creates a dealing key from a secret.
-            logged: The key records in the journal. Of those for one epoch, the last counts.
+            logged: The key records in the journal.
         """
         self._make_signer = make_signer
         self._make_dice_key = make_dice_key
         self._keys = [first]
         self._records: dict[int, EpochKeysLogged] = {}
         self._entropy_epoch = -1  # the epoch for whose keys entropy was last requested
-        for record in {record.epoch: record for record in logged}.values():
+        for record in logged:
             self._add(record, is_new=False)
 
     def _add(self, record: EpochKeysLogged, *, is_new: bool) -> None:
@@ -76,17 +76,6 @@ class KeyRing:
         )
         self._add(record, is_new=True)
         return record
-
-    def discard_if_old(self, epoch: int) -> None:
-        """Treat the keys for the coming `epoch` as lost, unless they were generated since startup.
-
-        Keys from a backup may have signed votes that the journal lacks (PROTOCOL 9.2).
-        """
-        if (record := self._records.get(epoch)) is not None:
-            keys = self.find(self._make_signer(record.vote_seed).public_key)
-            if keys is not None and not keys.is_new:
-                self._keys.remove(keys)
-                del self._records[epoch]
 
     def has_next_keys(self, member: Member) -> bool:
         """Return True if the member has registered new keys, and this node has not lost them."""

@@ -96,10 +96,6 @@ QUIET_BLOCKS = 50
 """Within this many blocks of a snapshot, a restart takes less time than peers wait for a
 validator.
 """
-UNKNOWN_FLOOR_BLOCKS_MAX = 16
-"""Number of blocks that may become final during a recovery check before the node gives up its
-keys. Cheaters can keep the check from completing, but new keys need none (PROTOCOL 9.2).
-"""
 DEFER_MS_MAX = 50
 """Maximum time for which a deferred record waits to be written together with a vote."""
 _DEFERRABLE = frozenset({ActionLogged, CertificateLogged, FinalLogged})
@@ -173,7 +169,6 @@ class Replica:
         )
         self._seals = {seal.epoch: seal.certificate for seal in recovered.seals}
         self._signing_floor = signing_floor
-        self._unknown_floor_blocks = 0
         self._mempool = Mempool(setup.chain_id, self.budget.verify)
         base, state = self._load_base(recovered.snapshot)
         self._mempool.prune(state.game.seqs())
@@ -608,10 +603,6 @@ class Replica:
         self._timers.schedule_check(now)
         self._absence.on_finalized(now.mono_ms)
         self._epoch.update_members(state.membership)
-        guard = self.engine.sign_guard
-        # A node that still waits for its peers is only catching up.
-        is_left_out = guard.floor is None and not guard.is_waiting_for_peers
-        self._unknown_floor_blocks = self._unknown_floor_blocks + 1 if is_left_out else 0
         if sealed:
             self._enter_epoch(BlockHash(block.hash), state, now)
             return
@@ -687,12 +678,9 @@ class Replica:
         request: SetVote | RenewEpoch | None
         if player not in membership.validator_slots:
             request = SetVote(1) if membership.is_inactive(player) else None
-        elif not self.is_validator or self._unknown_floor_blocks >= UNKNOWN_FLOOR_BLOCKS_MAX:
-            # It has lost this epoch's keys, or cannot use them. Any action registers new ones.
-            if self.is_validator:
-                self._keys.discard_if_old(membership.epoch + 1)
+        elif not self.is_validator:  # It has lost this epoch's keys.
             has_keys = self._keys.has_next_keys(membership.members[player])
-            request = RenewEpoch(membership.epoch) if has_keys else SetVote(1)
+            request = RenewEpoch(membership.epoch) if has_keys else None
         elif not guard.floor or final.beacon.can_close() or not final.game.has_bets():
             return None
         elif guard.may_vote(self.engine.view):

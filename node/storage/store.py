@@ -646,9 +646,11 @@ class NodeStore(Store):
         for record in records:
             if isinstance(record, EpochKeysErased):
                 erased = True
+                db.execute("PRAGMA secure_delete = ON")  # overwrite the deleted secrets
                 for table in _EPOCH_SECRETS:
-                    self._erase(table, "epoch < ?", (record.epoch,))
-                self._erase(_EPOCH_KEYS, "epoch < ?", (record.keys,))
+                    self._delete(table, "epoch < ?", (record.epoch,))
+                self._delete(_EPOCH_KEYS, "epoch < ?", (record.keys,))
+                db.execute("PRAGMA secure_delete = OFF")
                 continue
             if isinstance(record, FetchEnded):
                 self._delete(_FETCHED, "part >= ?", (0,))
@@ -658,9 +660,6 @@ class NodeStore(Store):
                 continue
             if isinstance(record, FloorLogged):  # a higher floor replaces a lower one
                 self._delete(_FLOORS, "epoch = ? AND view < ?", (record.epoch, record.view))
-            if isinstance(record, EpochKeysLogged):  # new keys replace those from a backup
-                is_replaced = "epoch = ? AND vote_seed != ?"
-                erased |= self._erase(_EPOCH_KEYS, is_replaced, (record.epoch, record.vote_seed))
             if not self._insert(record):
                 continue
             match record:
@@ -742,15 +741,6 @@ class NodeStore(Store):
         query = f"DELETE FROM {table.name} WHERE {where} RETURNING row_hash"  # noqa: S608
         for (row_hash,) in self._writer.execute(query, values):
             self._manifest.recent[table.name].remove(row_hash)
-
-    def _erase(self, table: _Table[LogRecord], where: str, values: Values) -> bool:
-        """Delete rows that hold secrets, and overwrite them. Return True if there were any."""
-        db = self._writer
-        changes = db.total_changes
-        db.execute("PRAGMA secure_delete = ON")
-        self._delete(table, where, values)
-        db.execute("PRAGMA secure_delete = OFF")
-        return db.total_changes > changes
 
     def _cache_pending(self, recovered: Recovered) -> None:
         """Cache the non-final blocks and own actions that `append` needs to look up."""

@@ -9,7 +9,6 @@ from consensus.simplex.double_sign_guard import SigningFloor
 from consensus.vss.dealing import BATCH
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica.membership import EPOCH_MS_MIN, RenewEpoch, SetVote
-from node.replica.replica import UNKNOWN_FLOOR_BLOCKS_MAX
 from tests.simulated.test_absence import LAN, wait
 
 pytestmark = pytest.mark.slow
@@ -89,35 +88,10 @@ def test_validator_whose_backup_lacks_its_current_and_next_keys_votes_again() ->
     table.network.hosts[3].disk = backup
     table.invariants.replace_disk(3, backup.records)
     restart_from_copy(table, 3)
-    table.run_until(lambda: table.replicas[3].final.membership.epoch == 1)
-    assert not table.replicas[3].is_validator
     wait(table, 70_000)
-    assert table.replicas[3].final.membership.epoch == 2, "its player need not act"
-    assert may_vote(table, 3)
+    assert table.replicas[3].final.membership.epoch == 1
+    assert not table.replicas[3].is_validator
     table.play(2, limit_ms=60_000)
-
-
-@pytest.mark.parametrize("has_next_keys", [False, True])
-def test_restored_validator_gets_new_keys_if_a_cheater_withholds_its_reports(
-    has_next_keys: bool,
-) -> None:
-    table = CrapsCluster(4, seed=1, links=LAN)
-    wait(table, 1_000)
-    if has_next_keys:
-        register_next_keys(table, 3)
-    old_key = table.replicas[3].final.membership.members[3].next_consensus_key
-    table.network.should_drop = lambda sender, to, data: (
-        (sender, to, data[0]) == (1, 3, FrameType.STATUS)
-    )
-    restart_from_copy(table, 3)
     wait(table, EPOCH_MS_MIN)
-    first_engine = table.replicas[3].engine
-    for _ in range(UNKNOWN_FLOOR_BLOCKS_MAX + 1):
-        table.submit_and_wait(0, SetVote(1))
-    wait(table, EPOCH_MS_MIN)
-    assert first_engine.sign_guard.floor is None
-    membership = table.replicas[3].final.membership
-    assert membership.epoch == 1
-    assert membership.members[3].consensus_key != old_key
-    table.network.crash(1)  # Every quorum now needs the restored validator.
-    table.play(1, limit_ms=60_000)
+    assert table.replicas[3].final.membership.epoch == 2
+    assert may_vote(table, 3)

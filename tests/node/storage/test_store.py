@@ -139,22 +139,6 @@ def test_erased_epoch_keys_and_shares_are_wiped_from_the_file(
     assert new.vote_seed in data
 
 
-def test_new_keys_for_an_epoch_replace_and_wipe_the_old_ones(journal: NodeStore) -> None:
-    current = EpochKeysLogged(epoch=1, vote_seed=b"v" * 32, box_secret=b"b" * 32)
-    old = EpochKeysLogged(epoch=2, vote_seed=b"old vote" * 4, box_secret=b"old box " * 4)
-    new = EpochKeysLogged(epoch=2, vote_seed=b"new vote" * 4, box_secret=b"new box " * 4)
-    for record in (current, old, new, new):
-        journal.append([record])
-    data = b"".join(path.read_bytes() for path in journal.path.parent.glob(f"{journal.path.name}*"))
-    assert old.vote_seed not in data
-    assert old.box_secret not in data
-    assert new.vote_seed in data
-    journal.check()
-    journal = reopen(journal)
-    assert journal.load() == Recovered(epoch_keys=(current, new))
-    journal.close()
-
-
 FETCHED = tuple(FetchedLogged(part=part, message=b"answer%d" % part) for part in range(3))
 PROOFS = tuple(EvidenceLogged(slot=slot, proof=b"proof%d" % slot) for slot in range(2))
 
