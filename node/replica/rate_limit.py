@@ -31,7 +31,3 @@ class TokenBucket:
             return -(-missing // self.per_second)
         self._level -= count * _MILLI
         return 0
-
-    def level(self) -> int:
-        """Return the number of whole tokens available after the last call to `take`."""
-        return self._level // _MILLI
