@@ -40,7 +40,7 @@ class ViewBackoff:
     A view has failed if it has no notarization, or if this node nullified it. One final block does
     not show that the timeouts are long enough: Byzantine validators can vote quickly for their own
     blocks and leave all others to a distant validator. The count therefore starts again only when
-    blocks of f + 1 leaders are final, of whom one is honest.
+    blocks of f + 1 leaders are final. At least one of these leaders is honest.
     """
 
     def __init__(self, views: Views, f: int) -> None:

@@ -19,7 +19,7 @@ FINAL_BLOCKS_MAX = 256
 FINAL_BYTES_MAX = 16 << 20
 """Limits of the in-memory cache of finalized blocks. Older blocks are served from the store."""
 OPEN_BLOCKS_MAX = 64
-"""Maximum number of non-final blocks in memory. Blocks that this node voted for are also stored."""
+"""Maximum number of non-final blocks in memory. Every executed block is also in the journal."""
 
 LoadBlock: TypeAlias = Callable[[bytes], tuple[bytes, bytes, bytes] | None]
 """Loads the header, body and finalization of a stored block by hash.

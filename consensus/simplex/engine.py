@@ -504,8 +504,7 @@ class Engine:
             if block.header.flags == BlockFlag.SEAL:
                 self.sealed = self._views.finalization or self._views.pending_finalization
                 self.is_over = True
-                # If a tail block finalized the seal, the proof of the seal needs the tail blocks
-                # too.
+                # A node that is behind finds the seal by fetching the tail blocks.
                 self._records += [tail.to_record() for tail in path[count:] if not tail.logged]
                 return
 

@@ -40,7 +40,7 @@ class Peer:
 
     def __init__(self) -> None:
         """Start with no known progress."""
-        self.is_linked = True  # until the engine is told otherwise
+        self.is_linked = True  # assumed until `Engine.peer_down` is called
         self.is_present = False  # it is in `Peers.others`
         self.silent_rounds = 0  # calls of `Peers.expire` since its last message
         self.view = 0

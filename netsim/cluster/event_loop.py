@@ -113,7 +113,7 @@ class Network:
         self._heap: list[tuple[int, int, int, int, Callable[[], None] | None]] = []
         self._inboxes: list[dict[int, list[tuple[PeerId, bytes]]]] = [{} for _ in self.hosts]
         self._outboxes: dict[tuple[int, int], _Outbox] = {}
-        # Each link that a node was told is up, as (host, peer), and the time at which it times out.
+        # The links that `link_up` has reported, as (host, peer), and when each times out, if cut.
         self._open_links: dict[tuple[int, int], int | None] = {}
         self._sequence = 0
         self._priority_sequence = 0

@@ -97,7 +97,7 @@ class LivenessMonitor:
 
     @property
     def has_lost_quorum(self) -> bool:
-        """True if the healed table has stopped, and the protocol does not promise that it goes on.
+        """True if the healed table has stalled in a way that the protocol allows.
 
         That is so if restores have cost it votes or shares that it needs and cannot get back, or if
         the validator set has shrunk and no longer tolerates the faulty hosts.
@@ -161,7 +161,10 @@ class LivenessMonitor:
         return {host: [peer for peer in hosts if network.is_linked(host, peer)] for host in hosts}
 
     def _check_quorum(self, validators: Sequence[int]) -> None:
-        """Make the cheaters behave while the table needs them, and note if even that is in vain."""
+        """Suspend all cheating while the honest nodes lack the votes or shares to play alone.
+
+        If the table lacks them even with the cheaters' help, the time of its stall keeps running.
+        """
         quorum, stay_down = quorum_of(len(validators)), self._injector.stay_down
         honest = [host for host in self._cluster.honest if host not in stay_down]
         alone, helped = self._losses(honest), self._losses([*honest, *self._cheats.hosts])

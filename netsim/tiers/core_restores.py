@@ -1,4 +1,4 @@
-"""Decide from the true state of all hosts what restores have cost a table for good (PROTOCOL 9.2).
+"""Find the votes and dice shares that restores have made unrecoverable (PROTOCOL 9.2).
 
 The liveness rules excuse these losses, and no other effect of a restore. A host's number is its
 member slot.

@@ -228,8 +228,8 @@ async def join_table(
         seat: Whether the player votes, and uses Bluetooth and the internet.
         results: The player's results, with which the opening stacks are compared.
         on_change: Called with each state of a lobby.
-        on_wait: Called with a sentence about the approvals that a running table has given so far,
-            or about the check of unusual rules. Called with "" when that check ends.
+        on_wait: Receives a progress message: the approvals that a running table has given so far,
+            or that unusual rules are being checked. It receives "" when that check ends.
 
     Raises:
         OperatorError: The data directory is in use, or the table is unreachable or refuses.

@@ -245,7 +245,7 @@ class Replica:
         return self._step(now)
 
     def peer_down(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
-        """Handle the loss of the link to a peer, so that no component goes on waiting for it."""
+        """Handle the loss of the link to a peer, and stop waiting for its responses."""
         self.linked.pop(peer, None)
         self._epoch.peer_down(peer)
         return self._step(now)

@@ -1,4 +1,4 @@
-"""A table goes on after a validator is restored, or says why it cannot (PROTOCOL 9.2)."""
+"""After a validator is restored, play resumes or the nodes report the stall (PROTOCOL 9.2)."""
 
 import pytest
 
