@@ -341,7 +341,9 @@ class Epoch:
         self.execution.inherit(previous.execution)
         engine.timing.inherit(previous_engine.timing)
         engine.sign_guard.is_waiting_for_peers = previous_engine.sign_guard.is_waiting_for_peers
-        if self.voting_keys is previous.voting_keys:
+        # A copy of the data directory also holds the next keys from before this node started.
+        keys = self.voting_keys
+        if keys is previous.voting_keys or keys is None or not keys.is_new:
             engine.sign_guard.disabled_reason = previous_engine.sign_guard.disabled_reason
         self.evidence = previous.evidence
         self._review_evidence()

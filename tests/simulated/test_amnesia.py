@@ -28,6 +28,7 @@ from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
 from node.replica.effects import PeerId
+from node.replica.membership import SetVote
 from node.views.diagnosis import Cause, explain
 from tests.cases import long_cases
 
@@ -426,3 +427,24 @@ def test_disk_rollback_at_any_step_causes_no_conviction(
         table.settle()
         assert_no_offences(table)
     assert runs_with_dealing > 2
+
+
+@pytest.mark.slow
+def test_voting_stays_disabled_with_next_keys_that_the_other_device_may_also_have() -> None:
+    table = CrapsCluster(5, seed=13)
+    for _ in range(2):  # The first action creates the next keys, and the second registers them.
+        table.submit_and_wait(2, SetVote(1))
+    old_key = table.replicas[2].final.membership.members[2].consensus_key
+    table.network.run(table.network.now_ms + 1_000)
+    restart_with_disk(table, 2, copy.deepcopy(table.network.hosts[2].disk))
+    table.network.run(table.network.now_ms + 1_000)
+    vote_from_other_device(table, 2)
+    assert table.replicas[2].engine.sign_guard.disabled_reason
+    for _ in range(5):
+        table.submit_and_wait(0, SetVote(1))
+    table.change_vote(4, 0)
+    for _ in range(5):
+        table.submit_and_wait(0, SetVote(1))
+    assert table.replicas[2].final.membership.members[2].consensus_key != old_key
+    assert table.replicas[2].is_validator
+    assert votes_in_epoch(table, 1) == 0
