@@ -27,7 +27,7 @@ DIGEST_BYTES = 32
 ITEMS_MAX = 1 << 16
 """Maximum number of CBOR data items in one value.
 
-The largest honest value, a block of small actions, has about 5,000. The limit prevents memory
+The largest honest message, a block of small actions, has about 5,000. The limit prevents memory
 amplification: an empty array takes one byte on the wire but 64 bytes in memory.
 """
 ENCODING_CACHE_SIZE = 1_024
@@ -113,13 +113,15 @@ def decode(data: bytes) -> Value:
     return value
 
 
-def decode_as(data: bytes, schema: type[T]) -> T:
+def decode_as(data: bytes, schema: type[T], *, is_trusted: bool = False) -> T:
     """Decode `data` and validate it against `schema`, a `Record` class or a typed array.
+
+    `is_trusted` lifts `ITEMS_MAX`. Use it only for data that this node has encoded itself.
 
     Raises:
         DecodeError: `data` is not the canonical encoding of a value of that type.
     """
-    record = convert_as(_load(data), schema)
+    record = convert_as(_load(data, is_trusted=is_trusted), schema)
     if _has_optional(schema) and encode(record) != data:  # type: ignore[arg-type]  # it is hashable
         raise DecodeError("the record omits optional fields, which is not its canonical encoding")
     return record
@@ -202,8 +204,8 @@ def _is_shortest_form(data: bytes) -> bool:
     return offset == len(data)
 
 
-def _load(data: bytes) -> Any:  # noqa: ANN401  # the schema check gives the result a type
-    if len(data) > ITEMS_MAX:  # every item takes at least one byte
+def _load(data: bytes, *, is_trusted: bool = False) -> Any:  # noqa: ANN401  # any CBOR value
+    if len(data) > ITEMS_MAX and not is_trusted:  # every item takes at least one byte
         _check_items(data)
     try:
         if _is_shortest_form(data):

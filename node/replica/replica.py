@@ -209,7 +209,7 @@ class Replica:
             membership = Membership.genesis(self.setup.members, self.setup.validator_slots)
             return genesis(self.setup.chain_id).hash, genesis_state(self._chain_context, membership)
         base = BlockHash(Digest(newest.hash))
-        state = decode_snapshot(newest.state, self._chain_context)
+        state = decode_snapshot(newest.state, self._chain_context, is_trusted=True)
         return base, open_epoch(state, base) if state.is_sealed else state
 
     def _create_epoch(

@@ -173,9 +173,13 @@ def encode_snapshot(state: ChainState) -> bytes:
     )
 
 
-def decode_snapshot(data: bytes, context: ChainContext) -> ChainState:
-    """Rebuild a state from an encoded snapshot. Raises `DecodeError` if it is invalid."""
-    record = decode_as(data, Snapshot)
+def decode_snapshot(data: bytes, context: ChainContext, *, is_trusted: bool = False) -> ChainState:
+    """Rebuild a state from an encoded snapshot. Raises `DecodeError` if it is invalid.
+
+    Every seat is an item, so a valid state can exceed the decoder's limit on items. `is_trusted`
+    lifts that limit for a snapshot that this node has encoded itself.
+    """
+    record = decode_as(data, Snapshot, is_trusted=is_trusted)
     membership = Membership.from_leaves(record.membership)
     beacon_context = context.beacon_context(membership)
     return _state_without_result(

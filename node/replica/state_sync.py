@@ -139,7 +139,7 @@ class ServedState:
     def chunk(self, request: GetState) -> StateChunk | None:
         """Return the part of the state that starts at the requested leaf; None if out of range."""
         if not self._trees:
-            self._trees = snapshot_to_trees(decode_as(self._state, Snapshot))
+            self._trees = snapshot_to_trees(decode_as(self._state, Snapshot, is_trusted=True))
             others = (self._tree(number).root() for number in range(MEMBERS, SEATS))
             self._roots = (chain_digest(self._trees[CHAIN][0]), *others)
         if request.tree >= len(self._trees):
@@ -600,7 +600,7 @@ class StateSync:
         assert target is not None, "records() requires a target"
         assert block is not None, "records() requires the target block"
         state = encode(trees_to_snapshot(self._trees))
-        rebuilt = decode_snapshot(state, self._chain_context)
+        rebuilt = decode_snapshot(state, self._chain_context, is_trusted=True)
         assert rebuilt.root == target.header.state_root, (
             "the verified leaves must yield the target's state root"
         )

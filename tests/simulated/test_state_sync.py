@@ -6,7 +6,8 @@ from typing import Any, TypeAlias
 import msgspec
 import pytest
 
-from consensus.encoding import decode_as, encode
+from consensus import encoding
+from consensus.encoding import DecodeError, decode_as, encode
 from consensus.light_client import TrustedEpoch
 from consensus.protocol.effects import (
     Committed,
@@ -35,13 +36,15 @@ from consensus.protocol.messages import (
 )
 from consensus.protocol.timing import TIMER_MS_MAX
 from consensus.simplex.chain import genesis
-from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from netsim.model.host import Disk
+from node.game.operations import CreateSession, Sit
 from node.game.receipts import DONE
 from node.replica import replica as replica_module, state_sync
 from node.replica.effects import PeerId
 from node.replica.epoch_change import EpochChange
-from node.replica.membership import EndGame
+from node.replica.membership import EndGame, SetVote
+from node.replica.state import decode_snapshot
 from node.replica.state_sync import ACCOUNTS, FIRST_TURN_MS, StateServer, StateSync, StateTransfer
 from node.views.diagnosis import Cause, explain
 
@@ -94,6 +97,34 @@ def test_node_offline_for_many_blocks_syncs_the_state_of_a_table_that_has_ended(
     table.settle()
     assert table.state_synced == [3]
     assert table.replicas[3].final.membership.has_ended
+
+
+@pytest.mark.slow
+def test_state_with_more_items_than_a_message_may_have_is_served_synced_and_reloaded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Every seat is an item, so 64 players in 1,024 sessions exceed the real limit."""
+    monkeypatch.setattr(encoding, "ITEMS_MAX", 300)
+    monkeypatch.setattr(state_sync, "LEAVES_PER_CHUNK_MAX", 8)
+    table = CrapsCluster(4, seed=0)
+    table.network.crash(3)
+    for session in range(60):
+        table.submit_and_wait(session % 3, CreateSession(CRAPS))
+    for player in range(3):
+        table.submit(player, *map(Sit, range(60)))
+    for _ in range(SNAPSHOT_INTERVAL + 1):
+        table.submit_and_wait(0, SetVote(1))
+    table.network.boot(3)
+    table.settle()
+    assert table.state_synced == [3]
+    records = table.network.hosts[3].disk.records
+    snapshot = next(record for record in records if isinstance(record, SnapshotLogged))
+    with pytest.raises(DecodeError, match="more than 300 items"):
+        decode_snapshot(snapshot.state, table.context)
+    table.network.crash(0)
+    table.network.boot(0)
+    table.network.crash(1)
+    assert table.submit_and_wait(3, SetVote(1)) == DONE
 
 
 class SyncSource:
