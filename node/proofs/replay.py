@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from consensus.encoding import DecodeError, Digest, decode_as
 from consensus.light_client import (
+    PATH_MAX,
     FinalHeader,
     TrustedEpoch,
     check_ancestry,
@@ -211,7 +212,10 @@ def _next_epoch(
 
 
 def finality_of(chain: StoredChain, height: int) -> FinalHeader | None:
-    """Return an unverified proof that block `height` is final, or None if none is stored."""
+    """Return an unverified proof that block `height` is final, or None if none is stored.
+
+    A finalization counts only if it is near enough for the path to fit into a `FinalHeader`.
+    """
     target = chain.final(height)
     if target is None:
         return None
@@ -229,6 +233,8 @@ def finality_of(chain: StoredChain, height: int) -> FinalHeader | None:
         if decode_as(parent_certificate, Certificate).kind == VoteKind.FINALIZE:
             return FinalHeader(target.header, tuple(path), parent_certificate)
         path.append(child.header)
+        if len(path) == PATH_MAX:  # The last place is kept for a tail block.
+            return None
         last = child
     return FinalHeader(target.header, tuple(path), last.certificate)
 

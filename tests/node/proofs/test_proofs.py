@@ -30,6 +30,7 @@ from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from node.game.params import GameParams, encode_params
+from node.proofs import replay
 from node.proofs.audit import audit_data_dir, audit_file
 from node.proofs.replay import (
     MissingError,
@@ -208,6 +209,27 @@ def test_finality_is_provable_from_certificates_inside_child_blocks(
     for height in range(1, 40):
         nearest = min(other for other in finalized_by_child if other >= height)
         assert path_length_without_stored_certificates(chain, height) == nearest - height
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_block_too_far_below_a_finalization_has_no_proof_but_its_descendants_have(
+    played_table: SignedTable, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stored = played_table.chain
+
+    def final_with_only_notarizations(height: int) -> FinalBlock | None:
+        block = stored.final(height)
+        assert block is not None
+        body = decode_as(block.body, Body)
+        notarization = Certificate(VoteKind.NOTARIZE, 0, 1, bytes(32), b"\1", (bytes(64),))
+        body = msgspec.structs.replace(body, parent_cert=encode(notarization))
+        return block._replace(body=encode(body), certificate=b"final" if height == 6 else b"")
+
+    monkeypatch.setattr(replay, "PATH_MAX", 4)
+    chain = replace(stored, final=final_with_only_notarizations)
+    proofs = [finality_of(chain, height) for height in range(1, 7)]
+    assert [proof and len(proof.path) for proof in proofs] == [None, None, 3, 2, 1, 0]
 
 
 @pytest.mark.simulation
