@@ -8,6 +8,7 @@ from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.host import Disk
 from netsim.model.network_model import Links
+from netsim.tiers.core_restores import RestoreLosses
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
 from node.replica.membership import SetVote
@@ -207,3 +208,66 @@ def test_view_that_a_restored_validator_may_have_finalized_waits_for_the_absent_
     assert diagnosis.player.endswith("cannot vote safely in this round")
     table.network.boot(4)
     assert_everyone_can_bet(table, range(5))
+
+
+# What the simulator's liveness rules excuse.
+
+
+def restore_together(table: CrapsCluster, backups: dict[int, Disk]) -> None:
+    for host in backups:
+        table.network.crash(host)
+    for host, backup in backups.items():
+        restore(table, host, backup)
+
+
+@pytest.mark.parametrize(
+    ("n", "restored", "group", "voters"),
+    [
+        (4, [1], [0, 1, 2, 3], [0, 1, 2, 3]),
+        (4, [1], [0, 1, 2], [0, 2]),
+        (4, [1, 2], [0, 1, 2, 3], [0, 3]),
+        (5, [1, 2], [0, 1, 2, 3, 4], [0, 1, 2, 3, 4]),
+        (3, [1], [0, 1, 2], [0, 1, 2]),
+        (3, [1], [0, 1], [0]),
+        (3, [1, 2], [0, 1, 2], [0]),
+    ],
+)
+def test_restored_validator_is_excused_from_voting_only_without_enough_intact_peers(
+    n: int, restored: list[int], group: list[int], voters: list[int]
+) -> None:
+    table = idle_table(n)
+    restore_together(table, {host: backup_of(table, host) for host in restored})
+    assert RestoreLosses(table, restored, group).voters == voters
+    assert RestoreLosses(table, [], group).voters == group, "only a restore is an excuse"
+
+
+@pytest.mark.parametrize(
+    ("n", "has_shares", "group", "is_lost"),
+    [
+        (4, False, [0, 1, 2], True),
+        (4, False, [0, 1, 2, 3], False),
+        (4, True, [0, 1, 2], False),
+        (3, False, [0, 1, 2], False),
+    ],
+)
+def test_roll_is_excused_only_if_it_needs_a_lost_share_whose_dealer_is_away(
+    n: int, has_shares: bool, group: list[int], is_lost: bool
+) -> None:
+    table = CrapsCluster(n, seed=1, links=LAN)
+    wait(table, 1_000)
+    backup = backup_of(table, 1)
+    table.play(1, limit_ms=60_000)
+    assert not RestoreLosses(table, [1], group).is_roll_lost
+    reveals = (FrameType.REVEAL, FrameType.REVEAL_PATHS)
+    table.network.should_drop = lambda _sender, _receiver, data: data[0] in reveals
+    while not table.replicas[0].final.closed:
+        table.play_turn(400)
+    wait(table, 1_000)
+    for away in range(len(group), n):
+        table.network.crash(away)
+    restore_together(table, {1: backup_of(table, 1) if has_shares else backup})
+    assert RestoreLosses(table, [1], group).is_roll_lost is is_lost
+    assert not RestoreLosses(table, [], group).is_roll_lost, "only a restore is an excuse"
+    table.network.should_drop = None
+    wait(table, RECOVERY_MS_MAX)
+    assert bool(table.replicas[0].status().rolls) is is_lost

@@ -233,6 +233,26 @@ def test_roll_without_enough_shares_reports_validators_that_did_not_reveal_their
     assert diagnose(table).cause is Cause.PLAYERS
 
 
+@pytest.mark.slow
+def test_node_without_a_vote_reports_a_stall_only_while_a_closed_roll_lacks_shares() -> None:
+    table, follower = CrapsCluster(5, seed=5), 4
+    table.change_vote(follower, 0)
+    table.play(1, limit_ms=300_000)
+    table.settle()
+    assert diagnose(table, follower).stall is None
+    withheld = (FrameType.REVEAL, FrameType.REVEAL_PATHS)
+    table.network.should_drop = lambda _sender, _to, frame: frame[0] in withheld
+    while not table.replicas[follower].final.closed:
+        table.play_turn(400)
+    advance_time(table, 20_000)
+    diagnosis = diagnose(table, follower)
+    assert (diagnosis.cause, diagnosis.stall, diagnosis.slots) == (Cause.SHARES, Cause.SHARES, ())
+    assert diagnosis.player == "the roll is waiting for the dice shares of the voting nodes"
+    table.network.should_drop = None
+    table.settle()
+    assert diagnose(table, follower).stall is None
+
+
 def test_table_without_dice_secrets_reports_the_validators_that_must_deal_them() -> None:
     table = CrapsCluster(4, seed=6)
     dealing_frames = (FrameType.DEAL, FrameType.ACK)

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.checkers.liveness import GRACE_MS, GRACE_ROTATIONS, VoteChecker
+from netsim.checkers.liveness import GRACE_MS, GRACE_ROTATIONS, VoteChecker, check_stall_is_reported
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.runner.patcher import Patcher
 from netsim.scenario.resolve import resolve
@@ -15,6 +15,7 @@ from netsim.scenario.schema import parse_scenario
 from netsim.tiers.core import CoreTierRun
 from node.replica.membership import Membership
 from node.replica.peer_budget import PeerBudget
+from node.views import diagnosis
 
 pytestmark = pytest.mark.simulation
 
@@ -75,6 +76,14 @@ def test_validator_that_was_away_may_be_dropped_until_both_the_time_and_the_bloc
     watch(5, [], links).on_state(without, GRACE_MS, blocks - 1)
     with pytest.raises(InvariantViolationError, match=r"^vote: "):
         watch(5, [], links).on_state(without, GRACE_MS, blocks)
+
+
+def test_node_that_reports_no_stall_violates_the_stall_rule() -> None:
+    table = CrapsCluster(4, seed=1)
+    table.settle()
+    check_stall_is_reported(0, table.replicas[0].status(lambda slot: slot < 2))
+    with pytest.raises(InvariantViolationError, match="cannot go on, but host 0 reports no stall"):
+        check_stall_is_reported(0, table.replicas[0].status(lambda slot: slot < 3))
 
 
 def start(duration: str, text: str = "") -> CoreTierRun:
@@ -158,3 +167,10 @@ def test_only_simultaneous_restores_excuse_a_table_of_four(
     run = start("8s", f'[[fault]]\nkind = "honest-restore"\nat = "4s"\nnodes = {nodes}')
     assert finish(run) == ""
     assert run.trace.counters.get("no_quorum", 0) == no_quorum
+
+
+@pytest.mark.slow
+def test_table_that_restores_have_stopped_must_say_so(patcher: Patcher) -> None:
+    patcher.patch(diagnosis, "_STALLS", frozenset())
+    run = start("8s", '[[fault]]\nkind = "honest-restore"\nat = "4s"\nnodes = [1, 2]')
+    assert finish(run).startswith("L the table cannot go on, but host 0 reports no stall")
