@@ -8,9 +8,11 @@ import pytest
 
 from consensus.beacon.block_items import DealCertificate, Opening, Settle
 from consensus.beacon.participant import ITEMS_BYTES_MAX
+from consensus.beacon.state import PENDING_ROLLS_MAX
 from consensus.crypto.shamir import ELEMENT_BYTES
+from consensus.crypto.signing import KID_BYTES, SIGNATURE_BYTES, KeyId, build_envelope
 from consensus.encoding import DIGEST_BYTES, encode
-from consensus.light_client import HEADER_BYTES_MAX
+from consensus.light_client import HEADER_BYTES_MAX, PATH_MAX
 from consensus.protocol.messages import (
     ACTION_BYTES_MAX,
     BODY_BYTES_MAX,
@@ -18,6 +20,8 @@ from consensus.protocol.messages import (
     CERTIFIED_EVERY,
     HEADERS_PER_REQUEST_MAX,
     MESSAGE_BYTES_MAX,
+    SKIPS_MAX,
+    TREES_MAX,
 )
 from consensus.protocol.timing import DELTA_MS_MAX, TIMER_MS_MAX
 from consensus.protocol.validators import VALIDATORS_MAX, bitmap, faults_tolerated, quorum
@@ -25,17 +29,27 @@ from consensus.simplex.block_sync import BLOCKS_BYTES_MAX
 from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS
 from consensus.simplex.engine import CLOCK_LEAD_MS_MAX, NOTARIZATION_TIMEOUT_DELTAS
 from consensus.vss.dealing import BATCH, OUTER_PATH_LENGTH
-from node.game.params import GameParams
+from node.game.params import SESSIONS_MAX, GameParams
 from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.network.mesh import OUTBOX_BYTES_MAX
 from node.network.peer import INBOX_BYTES_MAX
 from node.replica.absence import SILENT_BLOCKS_MAX
 from node.replica.action_relay import RESEND_BYTES_MAX
-from node.replica.execution import _JUSTIFICATION_BYTES, MEMBER_OPERATIONS_MAX
-from node.replica.membership import EPOCH_MS_MIN, TABLE_VALIDATORS_MAX
+from node.replica.evidence_pool import EVIDENCE_BYTES_MAX
+from node.replica.execution import _JUSTIFICATION_BYTES, MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX
+from node.replica.genesis import ADDRESS_CHARS_MAX, ADDRESSES_MAX, SECRET_BYTES, Join, MemberKeys
+from node.replica.membership import (
+    EPOCH_MS_MIN,
+    JOIN_BYTES_MAX,
+    NAME_BYTES_MAX,
+    TABLE_VALIDATORS_MAX,
+)
 from node.replica.mempool import OPERATIONS_PER_ACTION_MAX, OPERATIONS_PER_BLOCK_MAX
-from node.replica.state_sync import CHUNK_BYTES, EPOCH_CHANGES_BYTES_MAX
+from node.replica.names import NAME_CHARS_MAX
+from node.replica.replica import SNAPSHOT_BLOCKS
+from node.replica.state_sync import CHUNK_BYTES, EPOCH_CHANGES_BYTES_MAX, SEATS
 from transport import link
+from transport.base import HOST_CHARS_MAX
 
 PARAMS = GameParams()
 TABLE_TIMER_MS_MIN = 5 * CLOCK_LEAD_MS_MAX
@@ -65,6 +79,16 @@ def certificate_bytes(n: int) -> int:
     return len(encode(DealCertificate(1, bytes(256), ackers, (bytes(64),) * q, ackers, grid)))
 
 
+def join_bytes() -> int:
+    """Return the size of the largest signed join request."""
+    key, addresses = bytes(32), ("a" * ADDRESS_CHARS_MAX,) * ADDRESSES_MAX
+    member = MemberKeys(
+        identity=key, consensus_key=key, dealing_key=key, nickname="a" * NAME_BYTES_MAX
+    )
+    payload = encode(Join(bytes(SECRET_BYTES), member, addresses))
+    return len(build_envelope(KeyId(bytes(KID_BYTES)), payload, bytes(SIGNATURE_BYTES)))
+
+
 PAIRS = {
     "action fits in a block with beacon items": (
         ACTION_BYTES_MAX,
@@ -80,9 +104,22 @@ PAIRS = {
         ITEMS_BYTES_MAX,
     ),
     "deal certificate fits in a block": (certificate_bytes(VALIDATORS_MAX), ITEMS_BYTES_MAX),
+    # A leader offers one certificate per dealer, one settle per pending roll, and evidence against
+    # the validators of two epochs.
+    "every item that a leader can offer fits in a block": (
+        3 * TABLE_VALIDATORS_MAX + PENDING_ROLLS_MAX,
+        SYSTEM_ITEMS_MAX,
+    ),
+    "evidence and beacon items fit in a block": (
+        EVIDENCE_BYTES_MAX + ITEMS_BYTES_MAX,
+        BODY_BYTES_MAX - _JUSTIFICATION_BYTES,
+    ),
     "table's validators fit in an epoch": (TABLE_VALIDATORS_MAX, VALIDATORS_MAX),
     "block fits in a proposal": (BODY_MAX + HEADER_BYTES_MAX + 256 + 16, MESSAGE_BYTES_MAX),
-    "items and nullifications fit in a block": (BODY_BYTES_MAX + _JUSTIFICATION_BYTES, BODY_MAX),
+    "items and nullifications fit in a block": (
+        BODY_BYTES_MAX + (SKIPS_MAX + 1) * CERTIFICATE_BYTES_MAX,
+        BODY_MAX,
+    ),
     "largest block fits in a response": (BODY_MAX + HEADER_BYTES_MAX + 64, MESSAGE_BYTES_MAX),
     "certified blocks fit in a response": (
         BLOCKS_BYTES_MAX + CERTIFIED_MAX + 4_096,
@@ -90,6 +127,12 @@ PAIRS = {
     ),
     "state chunk fits in a response": (CHUNK_BYTES + 2 * (264 << 10), MESSAGE_BYTES_MAX),
     "epoch changes fit in a response": (2 * EPOCH_CHANGES_BYTES_MAX, MESSAGE_BYTES_MAX),
+    "seat trees of all sessions can be requested": (SEATS + SESSIONS_MAX, TREES_MAX),
+    # The next snapshot replaces one that still waits for a finalization.
+    "headers after a snapshot fit in its finality proof": (SNAPSHOT_BLOCKS, PATH_MAX),
+    "host and port fit in an address": (HOST_CHARS_MAX + len("[]:65535"), ADDRESS_CHARS_MAX),
+    "name in any script fits in a member record": (4 * NAME_CHARS_MAX, NAME_BYTES_MAX),
+    "join request fits in an admission": (join_bytes(), JOIN_BYTES_MAX),
     "message fits on a link": (MESSAGE_BYTES_MAX, link.MESSAGE_BYTES_MAX),
     "message fits in an inbox": (MESSAGE_BYTES_MAX, INBOX_BYTES_MAX),
     "retransmitted actions fit in an outbox": (

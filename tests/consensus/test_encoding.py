@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consensus.encoding import (
+    _STRINGS_SKIPPED_MAX,
     DEPTH_MAX,
     INT_MAX,
     ITEMS_MAX,
@@ -155,6 +156,16 @@ def test_value_is_accepted_only_if_all_its_cbor_heads_are_minimal(
     for wrong in (data[:-1], data + b"\0") if is_shortest else (data,):
         with pytest.raises(DecodeError):
             decode(wrong)
+
+
+@pytest.mark.parametrize("count", range(_STRINGS_SKIPPED_MAX - 1, _STRINGS_SKIPPED_MAX + 2))
+def test_head_after_more_long_strings_than_the_quick_check_skips_must_be_minimal(
+    count: int,
+) -> None:
+    value: list[Value] = [*[bytes(100)] * count, 5]
+    assert decode(encode(value)) == value
+    with pytest.raises(DecodeError, match="shorter or other encoding"):
+        decode(encode(value)[:-1] + b"\x18\x05")
 
 
 def test_arrays_nested_to_the_depth_limit_are_accepted() -> None:

@@ -6,8 +6,9 @@ from itertools import pairwise
 
 import pytest
 
+from consensus.beacon import block_items, participant
 from consensus.beacon.block_items import SETTLE_KIND, DealCertificate
-from consensus.beacon.dealer import ACK_TIMEOUT_DELTAS, RETRY_DELTAS, RETRY_MS_MAX
+from consensus.beacon.dealer import ACK_GRACE_MS_MAX, ACK_TIMEOUT_DELTAS, RETRY_DELTAS, RETRY_MS_MAX
 from consensus.beacon.participant import BeaconState, SettledRoll, recompute_seed
 from consensus.beacon.state import DealerInventory
 from consensus.crypto.signing import Domain, sign_envelope
@@ -148,6 +149,19 @@ def test_used_shares_and_settled_rolls_are_removed_from_memory() -> None:
         assert len(table.nodes[i].beacon._held) + len(table.nodes[i].beacon._stored) <= 2 * 4
 
 
+def test_rolls_settle_with_more_secrets_and_certificates_than_the_caches_hold(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(block_items, "VALIDATION_CACHE_SIZE", 1)
+    table = BeaconTable(4)
+    table.deal_secrets()
+    rolled = table.roll()
+    assert rolled is not None
+    assert recompute_seed(rolled.proof) == rolled.seed
+    assert (len(table.context._certificates), len(table.context._secrets)) == (1, 1)
+    assert_no_peer_faults(table)
+
+
 def test_each_validator_receives_one_share_message_per_dealer_and_acks_it_once() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
@@ -273,6 +287,22 @@ def test_no_secret_share_is_published_on_a_slow_network_if_all_validators_are_on
     table.run(10_000)
     table.add_block()
     assert [table.state.inventory(i) for i in range(4)] == [ONE_FULL_BATCH] * 4
+
+
+def test_dealer_whose_quorum_was_long_away_waits_only_the_longest_grace_for_the_rest() -> None:
+    table = BeaconTable(4)
+    for i in (2, 3):
+        table.crash(i)
+    table.run(10 * ACK_GRACE_MS_MAX)
+    table.restart(2)
+    for i in (0, 1):
+        table.nodes[i].beacon.peer_up(ValidatorIndex(2), table.now)
+        table.perform_effects(i)
+    table.run(ACK_GRACE_MS_MAX)
+    assert (0, 0) not in sent_certificates(table)
+    table.run(100)
+    table.add_block()
+    assert table.roll() is not None
 
 
 def test_no_secret_share_is_published_before_a_quorum_has_acknowledged_its_shares() -> None:
@@ -546,6 +576,27 @@ def test_early_share_reveals_are_buffered_only_for_the_next_eight_rolls() -> Non
     # The buffered reveals were invalid. The roll still settles, and their senders are reported.
     assert table.roll(2_000) is not None
     assert {report.peer for report in table.nodes[0].fault_reports} == {1, 2, 3}
+
+
+def test_node_that_lags_by_more_rolls_than_it_buffers_requests_the_dropped_reveals(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(participant, "EARLY_ROLLS_MAX", 2)
+    table = BeaconTable(4)
+    table.deal_secrets()
+    for _ in range(4):
+        state = table.next_state()
+        table.height += 1
+        state.close(table.height)
+        table.finalize_state(state, late=(3,))
+        table.run(100)
+    table.notify_final(3)
+    late = table.nodes[3].beacon
+    assert [waiting.roll for waiting in late.waiting()] == [2, 3]
+    table.run(1_000)
+    table.add_block(3)
+    assert [settled.roll for settled in table.settled] == [0, 1, 2, 3]
+    assert_no_peer_faults(table)
 
 
 def test_node_requests_and_receives_missing_share_reveals() -> None:

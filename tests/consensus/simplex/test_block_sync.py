@@ -7,8 +7,13 @@ import pytest
 from consensus.encoding import encode
 from consensus.protocol.messages import Blocks, Certificate, FrameType, GetBlocks, VoteKind
 from consensus.protocol.validators import ValidatorIndex
-from consensus.simplex import block_sync
-from consensus.simplex.block_sync import BLOCKS_BYTES_MAX, Fetcher, serve_blocks
+from consensus.simplex import block_sync, chain as chain_module
+from consensus.simplex.block_sync import (
+    BLOCKS_BYTES_MAX,
+    TIMEOUT_DOUBLINGS_MAX,
+    Fetcher,
+    serve_blocks,
+)
 from consensus.simplex.chain import (
     FINAL_BLOCKS_MAX,
     OPEN_BLOCKS_MAX,
@@ -142,6 +147,20 @@ def test_fetch_switches_peer_and_doubles_timeout_when_peers_do_not_respond() -> 
     assert [peer for peer, _ in requests] == [2, 3, 1, 2, 3]
     gaps = [after[1] - before[1] for before, after in itertools.pairwise(requests)]
     assert gaps == [200, 400, 800, 1_600]
+
+
+def test_fetch_timeout_stops_doubling_at_its_limit_and_is_reset_by_a_response() -> None:
+    sync = FetchHarness(make_blocks(40))
+    times_ms = []
+    for _ in range(TIMEOUT_DOUBLINGS_MAX + 4):
+        sync.next_request()
+        times_ms.append(sync.now_ms)
+    gaps = [after - before for before, after in itertools.pairwise(times_ms)]
+    assert gaps[TIMEOUT_DOUBLINGS_MAX:] == [gaps[0] << TIMEOUT_DOUBLINGS_MAX] * 3
+    sync.step()
+    sync.next_request()
+    assert sync.fetcher.deadline_ms == sync.now_ms + gaps[0]
+    assert sync.finish() == list(range(1, 41))
 
 
 def test_fetch_discards_invalid_response_and_switches_peer_immediately() -> None:
@@ -404,6 +423,18 @@ def test_chain_keeps_a_bounded_number_of_blocks_in_memory() -> None:
         chain.add(parse_block(built.header_bytes, built.body_bytes))
     cached = [built for built in rivals if chain.get(built.hash) is not None]
     assert cached == rivals[-OPEN_BLOCKS_MAX:]
+
+
+@pytest.mark.parametrize("cached", [0, 3])
+def test_final_blocks_beyond_the_byte_limit_of_the_cache_are_served_from_the_store(
+    cached: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    blocks = make_blocks(10, size=1_000)
+    size = len(blocks[-1].body_bytes)
+    monkeypatch.setattr(chain_module, "FINAL_BYTES_MAX", cached * size + size // 2)
+    sync = FetchHarness(blocks)
+    assert list(sync.source._recent) == [built.hash for built in blocks[10 - cached :]]
+    assert sync.finish() == list(range(1, 11))
 
 
 def test_chain_drops_states_of_forks_when_a_block_is_finalized() -> None:

@@ -8,6 +8,7 @@ from consensus.crypto.signing import parse_envelope
 from consensus.encoding import INT_MAX
 from consensus.protocol.effects import FloorLogged, Persist, Send
 from consensus.protocol.messages import FrameType, Status, parse_frame
+from consensus.simplex.dissemination import ECHOED_VOTES_MAX
 from consensus.simplex.double_sign_guard import (
     ABSTAIN_VIEWS,
     NO_SIGNING_FLOOR,
@@ -110,6 +111,32 @@ def test_peer_is_sent_its_own_votes_before_the_first_status_response() -> None:
     harness.receive(signer, FrameType.STATUS, make_status(1, ask=1))
     later_types = [e.frame[0] for e in harness.advance() if isinstance(e, Send) and e.to == signer]
     assert FrameType.VOTE not in later_types
+
+
+def test_peer_with_more_votes_than_are_echoed_gets_the_newest_and_abstains_from_all() -> None:
+    last_view = ECHOED_VOTES_MAX + 5
+    peer, restored = EngineHarness(leads_view=1), EngineHarness()
+    for view in range(1, last_view + 1):
+        peer.receive_vote(restored.me, NULLIFY, view)
+        peer.receive_certificate(peer.make_certificate(NULLIFY, view))
+        peer.advance()
+    peer.engine.peer_up(restored.me, peer.now)
+    peer.receive(restored.me, FrameType.STATUS, make_status(1, ask=1))
+    peer.advance()
+    echoed = [data for to, data in peer.sent_frames(FrameType.VOTE) if to == restored.me]
+    newest_views = range(last_view, last_view - ECHOED_VOTES_MAX, -1)
+    assert echoed == [peer.sign_vote(restored.me, NULLIFY, view) for view in newest_views]
+
+    restored.start_engine(records=(), skip_startup_check=False)
+    for data in echoed:
+        restored.receive(peer.me, FrameType.VOTE, parse_envelope(data))
+    restored.receive_certificate(restored.make_certificate(NULLIFY, last_view))
+    for other in restored.others:
+        restored.receive_status_response(other, last_view + 1)
+    restored.advance()
+    guard = restored.engine.sign_guard
+    assert not any(guard.may_vote(view) for view in range(1, last_view + 1))
+    assert guard.may_vote(last_view + ABSTAIN_VIEWS + 3)
 
 
 @pytest.mark.parametrize("received_as", ["vote", "certificate"])

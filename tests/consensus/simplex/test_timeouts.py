@@ -23,6 +23,7 @@ from consensus.protocol.messages import (
     parse_frame,
 )
 from consensus.simplex.chain import Tip
+from consensus.simplex.dissemination import IDLE_RETRIES_MAX, RETRY_STEPS_MAX
 from tests.consensus.simplex.harness import (
     DELTA_MS,
     FINALIZE,
@@ -154,6 +155,28 @@ def test_votes_are_retransmitted_unchanged_at_growing_intervals() -> None:
     assert times[0] == 4 * DELTA_MS
     assert gaps[:4] == [200, 320, 512, 819]
     assert len(times) <= 9
+
+
+def test_node_stops_retransmitting_in_a_view_that_nobody_else_needs_and_resumes_for_work() -> None:
+    harness = EngineHarness()
+    harness.receive_proposal(harness.make_block(1))
+    harness.advance()
+    times = []
+    while harness.engine.is_active:
+        deadline_ms = harness.engine.deadline_ms
+        assert deadline_ms is not None
+        assert deadline_ms < 60_000
+        harness.advance(deadline_ms - harness.now_ms)
+        if (NOTARIZE, 1) in harness.sent_votes():
+            times.append(harness.now_ms)
+    gaps = [after - before for before, after in itertools.pairwise(times)]
+    assert len(times) == IDLE_RETRIES_MAX
+    assert gaps[RETRY_STEPS_MAX - 1] < gaps[RETRY_STEPS_MAX] == gaps[-1]
+    harness.advance(600_000)
+    assert harness.sent_votes() == []
+    harness.add_action(b"new")
+    harness.advance(4 * DELTA_MS)
+    assert (NULLIFY, 1) in harness.sent_votes()
 
 
 @pytest.mark.parametrize("is_idle", [True, False])

@@ -10,6 +10,7 @@ from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.operations import CreateSession, Ready
 from node.replica import action_relay, mempool
+from node.replica.action_relay import RESEND_DELTAS
 from node.replica.effects import PeerId
 from node.replica.mempool import ACTIONS_AHEAD_MAX, sign_action
 
@@ -62,6 +63,20 @@ def test_rate_limited_action_does_not_keep_another_from_being_resent(
     table.network.run(table.network.now_ms + 6_000)
     assert not table.replicas[FOLLOWER].pending
     assert len(table.replicas[FOLLOWER]._mempool) == 1, "the parked action should still wait"
+
+
+def test_action_that_was_lost_many_times_is_resent_within_the_longest_interval(
+    table: CrapsCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(action_relay, "RESEND_DOUBLINGS_MAX", 1)
+    network, follower = table.network, table.replicas[FOLLOWER]
+    network.should_drop = lambda _from, _to, data: data[0] == FrameType.ACTION
+    table.submit(FOLLOWER, CreateSession(1))
+    network.run(network.now_ms + 30_000)
+    assert len(follower.pending) == 1
+    network.should_drop = None
+    network.run(network.now_ms + 2 * RESEND_DELTAS * follower.engine.delta_ms + 100)
+    assert not follower.pending
 
 
 def test_only_the_next_action_of_each_player_is_sent_on_a_new_link(table: CrapsCluster) -> None:

@@ -124,3 +124,6 @@ def test_peer_is_not_charged_for_a_minute_in_which_the_node_was_suspended() -> N
     node.step([(VALIDATOR, ACTION)] * 2)
     assert node.budget.deadline_ms is not None
     assert node.budget.deadline_ms < node.now_ms + 1_000
+    for _ in range(1_000):
+        node.step([])
+    assert node.handled[VALIDATOR] == 2
