@@ -72,7 +72,9 @@ class NodeJournal(NodeStore):
             OperatorError: The store cannot be opened, or the log is corrupted or cannot be written.
         """
         self._unapplied: list[LogRecord] = []  # in the log but not yet in the store
-        super().__init__(data_dir, chain_id, owner, watermark)
+        # Recovered votes must not raise the watermark of a copy, which would make it the original.
+        is_original = watermark is not None and watermark.is_original
+        super().__init__(data_dir, chain_id, owner, watermark if is_original else None)
         try:
             self._unapplied = [
                 record
@@ -80,6 +82,7 @@ class NodeJournal(NodeStore):
                 for record in _decode_entry(entry)
             ]
             self.checkpoint()
+            self._watermark = watermark
             if watermark is not None and self.uses_wal and not has_wal(data_dir):
                 watermark.mark_as_copy()
             self._votes = {_vote_key(vote): vote.digest for vote in self.all_records(VoteLogged)}

@@ -226,6 +226,23 @@ def test_lost_write_ahead_log_makes_the_first_safe_view_for_voting_unknown(
             assert watermark.signing_floor(journal.newest_vote()).view is None
 
 
+@pytest.mark.parametrize("has_watermark", [True, False])
+def test_copy_of_a_running_node_is_still_a_copy_after_its_log_is_recovered(
+    tmp_path: Path, has_watermark: bool
+) -> None:
+    watermark = SigningWatermark(tmp_path / "node", CHAIN_ID)
+    with closing(NodeJournal(tmp_path / "node", CHAIN_ID, OWNER, watermark)) as journal:
+        journal.append(make_batch(1))
+        copy = copy_as_if_killed(journal)
+    if not has_watermark:
+        (copy / "sign.mark").unlink()
+    watermark = SigningWatermark(copy, CHAIN_ID)
+    with closing(NodeJournal(copy, CHAIN_ID, OWNER, watermark)) as journal:
+        assert watermark.signing_floor(journal.newest_vote()).view is None
+        journal.append(make_batch(2))
+        assert watermark.is_original
+
+
 def test_store_without_a_log_is_upgraded_to_a_schema_that_older_versions_refuse(
     tmp_path: Path,
 ) -> None:
