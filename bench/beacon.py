@@ -242,7 +242,9 @@ def dealing_ms(members: Members, dealers_per_roll: int, runs: int) -> dict[str, 
     assert message is not None
 
     def hold() -> None:
-        text = decrypt_box(message, header_hash(encode(dealing.header)), members.box_secrets[n - 1])
+        text = decrypt_box(
+            message, header_hash(encode(dealing.header)), n - 1, members.box_secrets[n - 1]
+        )
         assert text is not None
         assert isinstance(verify_plaintext(CHAIN, dealing.header, n - 1, n, text), HeldShares)
 

@@ -36,7 +36,7 @@ _INVALID_ENVELOPE = "not a COSE_Sign1 envelope in the BitCraps profile"
 
 
 class Domain(enum.IntEnum):
-    """Signature domain: the purpose of a signature. It equals the frame type that carries it."""
+    """Signature domain: the purpose of a signature. Up to 8, it equals a frame type."""
 
     VOTE = 1
     ACTION = 2
@@ -47,6 +47,7 @@ class Domain(enum.IntEnum):
     ACCEPT = 7
     PEER_ADDRS = 8
     LINK = 9
+    KEY_PROOF = 10
 
 
 class Signer(Protocol):

@@ -177,15 +177,19 @@ class Draft(Record, frozen=True):
     body: Annotated[bytes, msgspec.Meta(max_length=DRAFT_BYTES_MAX)]
 
 
+ASK_WITH_VOTES = 2
+"""The `ask` of a node that also needs its own recent votes, to check its journal (PROTOCOL 9.2)."""
+
+
 class Status(Record, frozen=True):
     """A peer's current view, finalized block and wall-clock time (PROTOCOL 8).
 
-    `ask` is 1 to request a `Status` in response. A response echoes the request's `wall_ms` in
+    A nonzero `ask` requests a `Status` in response. A response echoes the request's `wall_ms` in
     `echo_ms`; otherwise `echo_ms` is 0. The sender has not voted to notarize in any view above
     `notarize_view`, which is `INT_MAX` if it cannot tell (PROTOCOL 9.2).
     """
 
-    ask: Annotated[int, msgspec.Meta(ge=0, le=1)]
+    ask: Annotated[int, msgspec.Meta(ge=0, le=ASK_WITH_VOTES)]
     epoch: Uint
     view: Uint
     final_height: Uint

@@ -54,7 +54,7 @@ class Timing:
 
     def __init__(self, validators: Validators, me: ValidatorIndex) -> None:
         """Start without any measurements."""
-        self._q = validators.q
+        self._q, self._f = validators.q, validators.f
         self._me = me
         # smoothed round-trip times, multiplied by _SMOOTHING
         self._round_trips: list[int | None] = [None] * validators.n
@@ -63,9 +63,13 @@ class Timing:
         self._proposed_ms = self._awaited_mask = 0
         self._offsets = [0] * validators.n
         self._newest_answered = [-1] * validators.n
-        # send times of requests: wall-clock ms -> monotonic ms
-        self._requests: dict[int, int] = {}
+        # Send times of requests: wall-clock ms -> monotonic ms. A peer can cause requests to itself
+        # by reconnecting, so each validator has its own entry. None stands for all peers.
+        self._requests: dict[int | None, dict[int, int]] = {
+            peer: {} for peer in (None, *range(validators.n))
+        }
         self._offset_ms = 0
+        self._spread_ms = 0  # how far `latest_clock` can be ahead of `table_clock`
         self._base_ms: int | None = None  # wall clock minus monotonic clock, since the last step
         self._floor_ms: int | None = None  # lower bound of the table clock minus monotonic clock
         self.longest_round_trip_ms = 0
@@ -103,6 +107,7 @@ class Timing:
             0 if peer == self._me else self._offset_ms for peer in range(len(self._offsets))
         ]
         self._newest_answered = [-1] * len(self._offsets)
+        self._spread_ms = 0
 
     def raise_floor(self, time_ms: int, now: Now) -> None:
         """Keep the table clock at or above `time_ms` plus the monotonic time since `now`."""
@@ -110,11 +115,12 @@ class Timing:
         if self._floor_ms is None or floor_ms > self._floor_ms:
             self._floor_ms = floor_ms
 
-    def on_request_sent(self, now: Now) -> None:
-        """Record the send time of a Status request."""
-        self._requests[now.wall_ms] = now.mono_ms
-        if len(self._requests) > STATUS_REQUESTS_MAX:
-            del self._requests[next(iter(self._requests))]
+    def on_request_sent(self, peer: ValidatorIndex | None, now: Now) -> None:
+        """Record the send time of a Status request to `peer`, or to all peers if that is None."""
+        if (requests := self._requests.get(peer)) is not None:
+            requests[now.wall_ms] = now.mono_ms
+            if len(requests) > STATUS_REQUESTS_MAX:
+                del requests[next(iter(requests))]
 
     def on_response(self, peer: ValidatorIndex, echo_ms: int, wall_ms: int, now: Now) -> bool:
         """Update a peer's round-trip time and clock offset from its Status response.
@@ -128,7 +134,7 @@ class Timing:
         Returns:
             True if the response matches a request that this node sent since it started.
         """
-        sent_ms = self._requests.get(echo_ms)
+        sent_ms = self._requests[peer].get(echo_ms, self._requests[None].get(echo_ms))
         if sent_ms is None:
             return False
         if sent_ms <= self._newest_answered[peer]:
@@ -138,7 +144,8 @@ class Timing:
             return True
         self._newest_answered[peer] = sent_ms
         self._offsets[peer] = wall_ms + round_trip_ms // 2 - now.wall_ms
-        self._offset_ms = self._median()
+        self._offset_ms, highest_ms = self._honest_range()
+        self._spread_ms = highest_ms - self._offset_ms
         self.clock_lead_ms = self._lead()
         self.sample(peer, round_trip_ms)
         return True
@@ -187,16 +194,22 @@ class Timing:
         return tuple(None if trip is None else trip // _SMOOTHING for trip in self._round_trips)
 
     def table_clock(self, now: Now) -> int:
-        """Return the table time in ms: the wall clock plus the median offset, or the floor."""
+        """Return the table time in ms: the wall clock plus the agreed offset, or the floor."""
         floor_ms = 0 if self._floor_ms is None else now.mono_ms + self._floor_ms
         return max(0, floor_ms, now.wall_ms + self._offset_ms)
 
-    def _median(self) -> int:
-        """Return the lower median of the offsets between the validators' clocks and ours.
+    def latest_clock(self, now: Now) -> int:
+        """Return the latest time in ms that the table clock of an honest validator can show."""
+        return max(self.table_clock(now), now.wall_ms + self._offset_ms + self._spread_ms)
 
-        Once a quorum (including this node) has responded, only those offsets count. More than half
-        of a quorum is honest. Counting unresponsive peers as offset 0 would keep a node with a
-        wrong clock from correcting it.
+    def _honest_range(self) -> tuple[int, int]:
+        """Return the lowest and highest clock offset after discarding f at each end.
+
+        Cheaters can move either value within the honest clocks, differently at each node. But no
+        node's lowest value exceeds another's highest. With f = 0, both are the lower median.
+
+        Once a quorum (including this node) has responded, only those offsets count. Counting
+        unresponsive peers as offset 0 would keep a node with a wrong clock from correcting it.
         """
         offsets = [
             offset
@@ -204,7 +217,10 @@ class Timing:
             if peer == self._me or self._newest_answered[peer] >= 0
         ]
         ordered = sorted(offsets if len(offsets) >= self._q else self._offsets)
-        return ordered[(len(ordered) - 1) // 2]
+        if self._f:
+            return ordered[self._f], ordered[-1 - self._f]
+        median = ordered[(len(ordered) - 1) // 2]
+        return median, median
 
     def _lead(self) -> int | None:
         """Return how far the local clock is ahead of the median peer, or None without a quorum.

@@ -10,6 +10,7 @@ from itertools import filterfalse
 from consensus.encoding import Record
 from consensus.protocol.effects import Now, Send
 from consensus.protocol.messages import (
+    ASK_WITH_VOTES,
     BlockHash,
     Blocks,
     FrameType,
@@ -40,7 +41,7 @@ certificate.
 FINALIZE_VOTES_RETRANSMITTED = 16
 """Number of this node's most recent finalize votes that a retransmission includes."""
 ECHOED_VOTES_MAX = 16
-"""Number of a peer's own votes, newest first, that are sent back to it on a new link."""
+"""Number of a peer's own votes, newest first, that are sent back to it on request."""
 RELAYS_FIRST = 2
 """Number of nodes that relay certificates to a lagging peer after Δ̂/2.
 
@@ -49,7 +50,10 @@ All other nodes do so after 2 Δ̂, in case these are faulty.
 CERTIFICATE_REQUESTS_MAX = 32
 """Number of views whose certificates are requested at once, if one request was not enough."""
 STATUS_IDLE_MS = 60_000
-"""Interval at which an idle node sends a `Status` to one peer. It sends no votes or blocks."""
+"""Interval at which every node requests a `Status` from all peers, whatever else it sends.
+
+The responses show that a quiet peer is still present, and replace any that were lost.
+"""
 
 
 class Dissemination:
@@ -82,7 +86,7 @@ class Dissemination:
         self._relay_all_ms: int | None = None
         self._relay_progress = self._relay_all_progress = (0, 0)
         self._expected_progress = (0, 0)  # the progress that every peer has had time to reach
-        self._status_ms = self._round_ms = 0
+        self._round_ms = 0
         # The pending certificate requests: their timeout, peer and lowest view.
         self._request_ms, self._request_peer, self._request_view = 0, me, 0
 
@@ -95,7 +99,7 @@ class Dissemination:
 
     def start(self, now: Now) -> None:
         """Send a `Status` to all peers, and retransmit any votes restored from the journal."""
-        self._status_ms = self._round_ms = now.mono_ms + STATUS_IDLE_MS
+        self._round_ms = now.mono_ms + STATUS_IDLE_MS
         self._expected_progress = self._progress()
         if len(self.peers) == 1:
             return
@@ -109,7 +113,7 @@ class Dissemination:
         peer_state = self.peers[peer]
         peer_state.view = peer_state.final_view = 0
         self.peers.mark_present(peer_state)
-        peer_state.is_linked, peer_state.votes_echoed = True, False
+        peer_state.is_linked = True
         peer_state.next_catch_up_ms = 0
         if peer < self._validators.n:
             self.timing.on_new_link(peer)
@@ -128,9 +132,9 @@ class Dissemination:
         self._retries = self._request_ms = 0
         self._retry_ms = min(self._retry_ms, now.mono_ms + self.timing.delta_ms)
 
-    def send_status(self, peer: ValidatorIndex, now: Now) -> None:
-        """Send a `Status` that needs no response, so it displaces none of the tracked requests."""
-        self._send(peer, FrameType.STATUS, self._status(now, ask=0, echo_ms=0))
+    def status_frame(self, now: Now) -> bytes:
+        """Return a `Status` frame that neither requests a response nor is one."""
+        return frame(FrameType.STATUS, self._status(now, ask=0, echo_ms=0))
 
     def check_clock(self, now: Now) -> None:
         """Measure the peers' clocks again if the local wall clock has stepped."""
@@ -140,11 +144,8 @@ class Dissemination:
     def _echo_votes(self, peer: ValidatorIndex) -> None:
         """Send a peer its own recent votes, so it can detect lost votes or a duplicated key.
 
-        These precede the first `Status` response on a link, after which the peer may vote.
+        These precede the `Status` response, after which the peer may vote.
         """
-        if self.peers[peer].votes_echoed:
-            return
-        self.peers[peer].votes_echoed = True
         for vote in self._views.votes_of(peer, ECHOED_VOTES_MAX):
             self.sends.append(Send(peer, frame(FrameType.VOTE, vote)))
 
@@ -194,11 +195,12 @@ class Dissemination:
         if is_response:
             report = VoteReport(status.notarize_view, status.view)
             peer.report = min(report, peer.report or report)
-        if status.ask:
+        if status.ask == ASK_WITH_VOTES:
             self._echo_votes(sender)
+        if status.ask:
             response = self._status(now, ask=0, echo_ms=status.wall_ms)
             self._send(sender, FrameType.STATUS, response)
-            if self._sign_guard.floor is None and sender < self._validators.n and not peer.report:
+            if self._sign_guard.may_have_signed and sender < self._validators.n and not peer.report:
                 # The peer may have been in another epoch when this node's request arrived.
                 self._request_status(sender, now)
         peer.claims_lost_votes = status.notarize_view > status.view
@@ -287,18 +289,14 @@ class Dissemination:
         if now_ms >= self._round_ms:
             self._round_ms = now_ms + STATUS_IDLE_MS
             self.peers.expire()
-            if self._me >= self._validators.n:  # Without votes, only this shows that it is present.
-                self._request_status(None, now)
-        if now_ms >= self._status_ms:
-            self._request_status(self.peers.next_round_robin(), now)
+            self._request_status(None, now)
 
     def deadline_ms(self, *, active: bool, needs_certificate: bool) -> int | None:
         """Return the monotonic time at which to call `send_due`, or None without peers."""
         if len(self.peers) == 1:
             return None
         return earliest(
-            self._status_ms,
-            self._round_ms if self._me >= self._validators.n else None,
+            self._round_ms,
             self._retry_ms if active else None,
             self._request_ms if needs_certificate else None,
             self._relay_ms,
@@ -310,9 +308,8 @@ class Dissemination:
         """Return the times of which `deadline_ms` is the earliest, by name."""
         if len(self.peers) == 1:
             return {}
-        round_ms = self._round_ms if self._me >= self._validators.n else None
         return {
-            "status request": earliest(self._status_ms, round_ms),
+            "status request": self._round_ms,
             "vote retransmission": self._retry_ms if active else None,
             "certificate request": self._request_ms if needs_certificate else None,
             "certificate relay": earliest(self._relay_ms, self._relay_all_ms),
@@ -415,9 +412,9 @@ class Dissemination:
         return bool(frames)
 
     def _request_status(self, peer: ValidatorIndex | None, now: Now) -> None:
-        self.timing.on_request_sent(now)
-        self._status_ms = now.mono_ms + STATUS_IDLE_MS
-        self._send(peer, FrameType.STATUS, self._status(now, ask=1, echo_ms=0))
+        self.timing.on_request_sent(peer, now)
+        ask = ASK_WITH_VOTES if self._sign_guard.may_have_signed else 1
+        self._send(peer, FrameType.STATUS, self._status(now, ask=ask, echo_ms=0))
 
     def _status(self, now: Now, *, ask: int, echo_ms: int) -> Status:
         final, view = self._chain.final, self._views.view

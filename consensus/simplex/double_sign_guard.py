@@ -107,7 +107,8 @@ class DoubleSignGuard:
         if not self._is_validator or self._epoch < self._initial_floor.epoch:
             return self._initial_floor
         is_seal_new = seal_view > min(self.last_unrecorded_view, self._last_notarized_view)
-        return NO_SIGNING_FLOOR if is_seal_new else UNKNOWN_SIGNING_FLOOR
+        is_known = is_seal_new and not self.disabled_reason
+        return NO_SIGNING_FLOOR if is_known else UNKNOWN_SIGNING_FLOOR
 
     @property
     def last_unrecorded_view(self) -> int:

@@ -75,7 +75,7 @@ multiples of Δ̂. It applies only if there is no other work.
 RETRY_OPEN_TIP_DELTAS = 2
 """Shorter retransmission interval, in Δ̂, used when only finalize votes are outstanding."""
 CLOCK_LEAD_MS_MAX = 3_000
-"""A node delays its vote while the block's timestamp is more than this ahead of the table clock."""
+"""A node delays its vote while a block's time is more than this ahead of every table clock."""
 
 _VOTE = FrameType.VOTE  # most messages are votes, and Enum attribute access is slow
 
@@ -206,9 +206,9 @@ class Engine:
             self._dissemination.peer_down(peer)
             self._views.dirty = True
 
-    def send_status(self, peer: ValidatorIndex, now: Now) -> None:
-        """Send `peer` this node's `Status`, without asking for one in return."""
-        self._dissemination.send_status(peer, now)
+    def status_frame(self, now: Now) -> bytes:
+        """Return a frame with this node's `Status`, which asks for none in return."""
+        return self._dissemination.status_frame(now)
 
     def receive(
         self, sender: ValidatorIndex, frame_type: FrameType, message: Message, now: Now
@@ -651,7 +651,7 @@ class Engine:
         time_ms = block.header.time_ms
         if time_ms <= parent.time_ms:
             return f"time {time_ms} is not after its parent's {parent.time_ms}"
-        early_ms = time_ms - self.timing.table_clock(self._now) - CLOCK_LEAD_MS_MAX
+        early_ms = time_ms - self.timing.latest_clock(self._now) - CLOCK_LEAD_MS_MAX
         if early_ms > 0:
             self._early_ms = self._now.mono_ms + early_ms
             return None

@@ -35,7 +35,6 @@ class Peer:
         "sent_status",
         "silent_rounds",
         "view",
-        "votes_echoed",
     )
 
     def __init__(self) -> None:
@@ -45,7 +44,6 @@ class Peer:
         self.silent_rounds = 0  # calls of `Peers.expire` since its last message
         self.view = 0
         self.final_view = 0
-        self.votes_echoed = True  # its own votes were sent back to it on the current link
         self.sent_status = False  # it has sent a Status since this node started
         # Its lowest response to a Status request that this node sent since starting. Each response
         # bounds the votes from before that start, and the lowest does so most tightly.
@@ -73,7 +71,7 @@ class Peers(list[Peer]):
         """Create `peer_count` entries, including one for this node."""
         self._validator_count = validator_count
         self.me = me
-        self._turn = me
+        self._turn = self._follower_turn = me
         self.others: tuple[tuple[ValidatorIndex, Peer], ...] = ()
         """The index and state of the other validators and the present followers, in index order."""
         self.grow(peer_count)
@@ -118,13 +116,25 @@ class Peers(list[Peer]):
         return index if index != self.me and self[index].is_linked else self.after(index)
 
     def after(self, index: int) -> ValidatorIndex:
-        """Return the next peer in `others` after `index`, wrapping around.
+        """Return the peer to ask after `index`.
 
-        Peers without a link are passed over, unless no peer has one. If `others` is empty, any
-        other peer is returned.
+        Each round has all validators and then one follower. A follower may lack a block that some
+        honest validator must have, and each such request costs a timeout. Peers without a link are
+        passed over, unless no peer has one. If `others` is empty, any other peer is returned.
         """
         linked = [other for other, peer in self.others if peer.is_linked]
-        if candidates := linked or [other for other, _ in self.others]:
-            return next((other for other in candidates if other > index), candidates[0])
+        candidates = linked or [other for other, _ in self.others]
+        validators = [other for other in candidates if other < self._validator_count]
+        followers = candidates[len(validators) :]
+        if followers and (not validators or validators[-1] <= index < self._validator_count):
+            self._follower_turn = _next_after(self._follower_turn, followers)
+            return self._follower_turn
+        if validators:
+            return _next_after(index, validators)
         following = (index + 1) % len(self)
         return ValidatorIndex(following if following != self.me else (following + 1) % len(self))
+
+
+def _next_after(index: int, indices: list[ValidatorIndex]) -> ValidatorIndex:
+    """Return the first of the sorted `indices` above `index`, wrapping around."""
+    return next((other for other in indices if other > index), indices[0])

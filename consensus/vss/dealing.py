@@ -59,8 +59,7 @@ _COEFFICIENT_BYTES = 64
 """Twice the size of a field element, so the bias of the modular reduction is below 2**-256."""
 _PRIME = PRIME.to_bytes(ELEMENT_BYTES, "big")
 _LEAF = domain_prefix("deal/leaf")
-_BOX_NONCE = bytes(12)
-"""A constant nonce is safe, because each box key only ever encrypts one plaintext."""
+_NONCE_BYTES = 12
 
 Holder = Annotated[int, msgspec.Meta(ge=0, lt=VALIDATORS_MAX)]
 
@@ -331,7 +330,7 @@ class Dealing:
             return None
         deal_hash = header_hash(encode(self.header))
         box = ChaCha20Poly1305(key).encrypt(
-            _BOX_NONCE, self.shares_for(holder).plaintext(), deal_hash
+            _box_nonce(holder), self.shares_for(holder).plaintext(), deal_hash
         )
         return DealMessage(envelope, ephemeral, box)
 
@@ -346,7 +345,14 @@ class Dealing:
         )
 
 
-def decrypt_box(message: DealMessage, deal_hash: Digest, secret: bytes) -> bytes | None:
+def _box_nonce(holder: int) -> bytes:
+    """Return a holder's nonce. A cheater can copy another holder's key, and so share a box key."""
+    return holder.to_bytes(_NONCE_BYTES)
+
+
+def decrypt_box(
+    message: DealMessage, deal_hash: Digest, holder: int, secret: bytes
+) -> bytes | None:
     """Decrypt a holder's shares with the X25519 key `secret`. Return None if decryption fails."""
     private = X25519PrivateKey.from_private_bytes(secret)
     key = _box_key(
@@ -355,7 +361,7 @@ def decrypt_box(message: DealMessage, deal_hash: Digest, secret: bytes) -> bytes
     if key is None:
         return None
     try:
-        return ChaCha20Poly1305(key).decrypt(_BOX_NONCE, message.box, deal_hash)
+        return ChaCha20Poly1305(key).decrypt(_box_nonce(holder), message.box, deal_hash)
     except InvalidTag:
         return None
 

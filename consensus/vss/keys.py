@@ -107,7 +107,7 @@ class BoxKey:
         self, message: DealMessage, chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
         """Decrypt and verify the holder's shares in `message`, or return an error message."""
-        plaintext = decrypt_box(message, header_hash(encode(header)), self._secret)
+        plaintext = decrypt_box(message, header_hash(encode(header)), holder, self._secret)
         return (
             DECRYPTION_FAILED
             if plaintext is None

@@ -115,6 +115,7 @@ class AccountingChecker:
         self.tally = PlayCounts()
         self.lifecycle = LifecycleChecker(len(identities))
         self._pauses = PauseChecker()
+        self._resumed_ms = 0
         self._provisional_stacks: Sequence[int] = ()  # as reported for the previous block
         self._closing: Sequence[int] = ()  # the sessions that close in the current block
         self.height = self._time_ms = 0
@@ -231,11 +232,12 @@ class AccountingChecker:
         session.is_called, session.caller = True, caller
         session.idle = {p: None for p in waiting if session.last_ms[p] < session.since_ms}
 
-    def _restart_timers(self) -> None:
+    def _restart_timers(self, *, was_manual: bool) -> None:
         for session in self._sessions.values():
             session.active_ms = self._time_ms
-            if not session.is_called:
+            if not session.is_called and (was_manual or session.since_ms > self._resumed_ms):
                 session.since_ms = self._time_ms
+        self._resumed_ms = self._time_ms
 
     def _check_next_shooter(self, session: _Session, roll: RollResult, *, seven_out: bool) -> None:
         """Update who sits out, and check that the dice skip those players."""
@@ -435,15 +437,16 @@ class AccountingChecker:
     def _follow_pauses(self, player: int, tag: int, fields: Sequence[Any]) -> None:
         if tag == SET_PAUSED:
             self.tally.table_pauses += fields[0]
+            was_manual = self._pauses.is_manual
             self._pauses.on_set_paused(player, fields[0])
             if not fields[0]:
-                self._restart_timers()
+                self._restart_timers(was_manual=was_manual)
         elif tag == TICK:
             self._pauses.on_tick()
         elif self._pauses.on_player_operation():
             if tag == ROLL:  # The roll keeps its window, which has been open all along.
                 self._sessions[fields[0]].is_called = True
-            self._restart_timers()
+            self._restart_timers(was_manual=False)
 
     def _apply_membership(self, player: int, operation: Sequence[Any], removed: int | None) -> None:
         if operation[0] == ADMIT:

@@ -110,7 +110,7 @@ def _measure_engine(engine: Engine, validator_count: int, open_views: int) -> Me
         ("vote statements without signers", masks.count(0), 0),
         ("votes of one kind in one view", largest, validator_count * STATEMENTS_MAX),
         ("cached vote statements", len(view_store._statements), len(masks)),
-        ("unanswered status requests", len(engine.timing._requests), STATUS_REQUESTS_MAX),
+        ("status requests", max(map(len, engine.timing._requests.values())), STATUS_REQUESTS_MAX),
         ("abandoned fetch targets", len(fetcher._dead_ends), open_views),
     ]
     if (fetch := fetcher._fetch) is not None:

@@ -13,7 +13,7 @@ class PauseChecker:
 
     def __init__(self) -> None:
         """Start with a running table."""
-        self._is_manual = False
+        self.is_manual = False
         self._automatic_rolls = 0
         self._pausers: set[int] = set()
 
@@ -25,7 +25,7 @@ class PauseChecker:
             raise InvariantViolationError(f"pause: player {player} resumed a running table")
         if paused:
             self._pausers.add(player)
-        self._is_manual, self._automatic_rolls = bool(paused), 0
+        self.is_manual, self._automatic_rolls = bool(paused), 0
 
     def on_player_operation(self) -> bool:
         """Record another game operation than a tick. Return True if it ends an automatic pause."""
@@ -40,14 +40,14 @@ class PauseChecker:
 
     def on_roll(self, *, is_automatic: bool) -> None:
         """Record the call of a roll."""
-        if self._is_manual:
+        if self.is_manual:
             raise InvariantViolationError("pause: a roll was called while the table was paused")
         self._automatic_rolls += is_automatic
 
     def on_close(self) -> None:
         """Record the end of a block that closed betting."""
-        if not self._is_manual:
+        if not self.is_manual:
             self._pausers.clear()
 
     def _is_paused(self) -> bool:
-        return self._is_manual or self._automatic_rolls >= UNATTENDED_ROLLS
+        return self.is_manual or self._automatic_rolls >= UNATTENDED_ROLLS

@@ -16,8 +16,7 @@ HISTORY_ROLLS = 16
 OPERATION_COST_MS = 10
 """Rate-limit cost, in block time, of an operation that moves no chips, such as a refused one.
 
-It limits the disk space that a player can fill with such operations to 7 MB an hour, instead of a
-gigabyte.
+A player can thus add about 100 such operations per second to the chain, instead of thousands.
 """
 BURST_ALLOWANCE_MS = 1_000
 """Rate-limit debt allowed without a delay: 100 operations at once, more than a person can enter."""

@@ -664,13 +664,13 @@ class GameSession(msgspec.Struct, gc=False):
         """Return the block time of the automatic roll, or None if no timers are running."""
         return self.since_ms + params.betting_max_ms if self.phase == _BETTING else None
 
-    def restart_timers(self, time_ms: int) -> None:
-        """Restart the absence timers and an open betting window, at the end of a pause.
+    def restart_timers(self, time_ms: int, *, with_window: bool) -> None:
+        """Restart the absence timers and, if `with_window`, an open betting window after a pause.
 
         The window of a called roll keeps its start, which validators check (PROTOCOL 12.5).
         """
         self.active_ms = time_ms
-        if self.phase == _BETTING:
+        if with_window and self.phase == _BETTING:
             self.since_ms = time_ms
 
     def _absent_ms(self, last_ms: int, params: GameParams) -> int:

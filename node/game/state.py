@@ -597,10 +597,17 @@ class GameState(SharedState):
             self.pause = replace(self.pause, automatic_rolls=0)
 
     def _resume(self) -> None:
-        self.pause = replace(self.pause, manual=0, automatic_rolls=0, resumed_ms=self.time_ms)
+        """End a pause, and restart the timers.
+
+        Any player can cause automatic pauses with sessions of their own. These restart a window
+        only once, or that player could postpone another session's roll forever.
+        """
+        pause = self.pause
+        self.pause = replace(pause, manual=0, automatic_rolls=0, resumed_ms=self.time_ms)
         for slot, session in enumerate(self.sessions):
             if session is not None and session.layout:
-                self._writable_session(slot).restart_timers(self.time_ms)
+                with_window = bool(pause.manual) or session.since_ms > pause.resumed_ms
+                self._writable_session(slot).restart_timers(self.time_ms, with_window=with_window)
 
     def _renew_pauses(self) -> None:
         """Let every validator pause again, once each window that a pause restarted has ended.

@@ -679,11 +679,11 @@ class Mesh:
             old.link.send_probe()
             await trio.sleep(PROBE_TIMEOUT_SECONDS)
             old = peer.channel
-        if trio.current_time() < peer.banned_until:
-            log.info("link refused peer=%d reason=banned after too many faults", peer.index)
-            return
         if old is not None and old.outranks(channel):
             log.debug("link refused peer=%d reason=a better link exists", peer.index)
+            return
+        if reason := peer.refuse_new_link():
+            log.info("link refused peer=%d reason=%s", peer.index, reason)
             return
         if old is not None:
             # If the same side dialed both links, the newer one wins.

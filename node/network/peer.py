@@ -10,6 +10,7 @@ import trio
 from node.network.channel import Channel, PathRank, PeerCounters
 from node.network.dial_schedule import DialSchedule
 from node.replica.effects import PeerId
+from node.replica.rate_limit import TokenBucket
 from transport.base import Address
 
 INBOX_FRAMES_MAX = 200
@@ -20,6 +21,10 @@ STALL_MEMORY_SECONDS = 40
 
 A handshake succeeded between the two, so the peer is running. On a path that drops large packets,
 a link stalls about every 10 s, or every 15 s if only the second dialer can connect.
+"""
+NEW_LINKS_BURST = 10
+"""New links with one peer that are accepted at once. After that, one per second is. Each link makes
+this node send its status, its pending actions and other catch-up messages.
 """
 
 
@@ -85,6 +90,7 @@ class PeerState:
     """True if this node has woken up or changed its network since it last dialed the peer."""
     dial_schedule: DialSchedule = field(default_factory=DialSchedule)
     banned_until: float = 0.0
+    new_links: TokenBucket = field(default_factory=lambda: TokenBucket(1, NEW_LINKS_BURST))
     relayed: trio.Event = field(default_factory=trio.Event)
     """Set when a relayed or brokered link to this peer is established."""
     observed_addresses: tuple[Address, ...] = ()
@@ -157,3 +163,10 @@ class PeerState:
             if self.unlinked.is_set():
                 self.unlinked = trio.Event()
             await self.unlinked.wait()
+
+    def refuse_new_link(self) -> str:
+        """Count a new link to this peer, and return why it is refused, or "" if it is not."""
+        now = trio.current_time()
+        if now < self.banned_until:
+            return "banned after too many faults"
+        return "too many new links" if self.new_links.take(1, round(now * 1000)) else ""

@@ -12,7 +12,8 @@ from node.replica.membership import Membership, ReportAbsent
 
 ABSENT_MS = 120_000
 """How long a validator must be out of contact before it is reported. With a few seconds, a poor
-connection could drop honest validators, which would raise the proportion of Byzantine ones.
+connection could drop honest validators, which would raise the proportion of Byzantine ones. It is
+twice `STATUS_IDLE_MS`, so a linked validator is asked for a frame before it is reported.
 """
 SILENT_BLOCKS_MAX = 32
 """Final blocks without any frame from a linked validator, after which it is out of contact. Time
@@ -39,6 +40,7 @@ class AbsenceWatch:
     def on_frame(self, peer: int) -> None:
         """Record that a frame has arrived from the member in slot `peer`."""
         self._heard_at[peer] = self._block_count
+        self._due_ms.pop(peer, None)
 
     def on_finalized(self, now_ms: int) -> None:
         """Record that a block has become final. Call `due_report` soon afterwards."""

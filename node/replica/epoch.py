@@ -245,11 +245,6 @@ class Epoch:
         if (index := self._index.get(peer)) is not None:
             self.engine.peer_down(index)
 
-    def send_status(self, peer: int, now: Now) -> None:
-        """Send a peer this node's status, so that it answers with what this node lacks."""
-        if (index := self._index.get(peer)) is not None:
-            self.engine.send_status(index, now)
-
     def receive(self, peer: int, frame_type: FrameType, message: Message, now: Now) -> None:
         """Pass a decoded message to the engine or the beacon.
 
@@ -343,7 +338,10 @@ class Epoch:
         engine.sign_guard.is_waiting_for_peers = previous_engine.sign_guard.is_waiting_for_peers
         # A copy of the data directory also holds the next keys from before this node started.
         keys = self.voting_keys
-        if keys is previous.voting_keys or keys is None or not keys.is_new:
+        has_new_keys = keys is not previous.voting_keys and keys is not None and keys.is_new
+        # With two validators, one false report can disable a node. More validators check it again.
+        is_checked_again = previous.execution.validators.n == 2 < self.execution.validators.n
+        if not (has_new_keys or is_checked_again):
             engine.sign_guard.disabled_reason = previous_engine.sign_guard.disabled_reason
         self.evidence = previous.evidence
         self._review_evidence()

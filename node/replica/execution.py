@@ -41,6 +41,7 @@ from node.replica.membership import (
     ReportAbsent,
     SetLocked,
     SetVote,
+    has_valid_proof,
     majority,
     verify_join_request,
 )
@@ -466,7 +467,12 @@ class _Transition:
         if count >= MEMBER_OPERATIONS_MAX:
             return Receipt(ReceiptCode.TOO_MANY_OPERATIONS, (MEMBER_OPERATIONS_MAX,))
         self._member_operations[player] = count + 1
+        identity, context = self.membership.members[player].identity, self._chain_context
         match operation:
+            case NextKeys() if not has_valid_proof(
+                operation, identity, context.chain_id, context.verify
+            ):
+                return Receipt(ReceiptCode.KEYS_IN_USE)
             case Admit():
                 return self._admit(player, operation)
             case Remove():

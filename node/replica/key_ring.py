@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from consensus.crypto.signing import Signer
 from consensus.protocol.effects import EpochKeysLogged, RequestEntropy
 from consensus.vss.keys import DiceKey
-from node.replica.membership import Member, NextKeys
+from node.replica.membership import Member, NextKeys, key_proof_bytes
 
 VOTE_SEED_BYTES, BOX_SECRET_BYTES = 32, 32
 """Bytes of entropy for one epoch's consensus key and dealing key."""
@@ -47,27 +47,26 @@ class KeyRing:
         """
         self._make_signer = make_signer
         self._make_dice_key = make_dice_key
-        self._keys = [first]
-        self._records: dict[int, EpochKeysLogged] = {}
+        self._keys = {0: first}  # by the epoch for which they were generated
         self._entropy_epoch = -1  # the epoch for whose keys entropy was last requested
         for record in logged:
             self._add(record, is_new=False)
 
     def _add(self, record: EpochKeysLogged, *, is_new: bool) -> None:
-        self._records[record.epoch] = record
         signer = self._make_signer(record.vote_seed)
-        self._keys.append(EpochKeys(signer, self._make_dice_key(record.box_secret), is_new))
+        dice_key = self._make_dice_key(record.box_secret)
+        self._keys[record.epoch] = EpochKeys(signer, dice_key, is_new)
 
     def find(self, key: bytes) -> EpochKeys | None:
         """Return the private keys that belong to a public consensus key, or None."""
-        return next((keys for keys in self._keys if keys.signer.public_key == key), None)
+        return next((keys for keys in self._keys.values() if keys.signer.public_key == key), None)
 
     def generate(self, epoch: int, entropy: bytes) -> EpochKeysLogged | None:
         """Generate the keys for `epoch` from `entropy`, and return the journal record to write.
 
         Return None if the keys for that epoch already exist.
         """
-        if epoch in self._records:
+        if epoch in self._keys:
             return None
         record = EpochKeysLogged(
             epoch=epoch,
@@ -82,7 +81,9 @@ class KeyRing:
         key = member.next_consensus_key
         return key != member.consensus_key and self.find(key) is not None
 
-    def next_rotation_step(self, member: Member, epoch: int) -> NextKeys | RequestEntropy | None:
+    def next_rotation_step(
+        self, member: Member, chain_id: bytes, epoch: int
+    ) -> NextKeys | RequestEntropy | None:
         """Return the next step toward registering this member's keys for the coming `epoch`.
 
         The replica calls this only when it signs an action, so key rotation never wakes an idle
@@ -95,27 +96,28 @@ class KeyRing:
         """
         if not member.wants_vote or self.has_next_keys(member):
             return None
-        record = self._records.get(epoch)
-        if record is None:
+        keys = self._keys.get(epoch)
+        if keys is None:
             if self._entropy_epoch == epoch:
                 return None
             self._entropy_epoch = epoch
             return RequestEntropy(VOTE_SEED_BYTES + BOX_SECRET_BYTES)
-        consensus_key = self._make_signer(record.vote_seed).public_key
-        return NextKeys(epoch, consensus_key, self._make_dice_key(record.box_secret).public_key)
+        signer = keys.signer
+        proof = signer.sign(key_proof_bytes(signer.public_key, member.identity, chain_id))
+        return NextKeys(epoch, signer.public_key, keys.dice.public_key, proof)
 
     def prune(self, member: Member | None, epoch: int) -> int:
-        """Discard obsolete key records, and return the oldest epoch whose keys must be kept.
+        """Discard obsolete keys, and return the oldest epoch whose keys must be kept.
 
         A member that registers no new keys keeps voting with its old ones for any number of epochs.
         """
         if member is None:
             return 0
         keys_in_use = (member.consensus_key, member.next_consensus_key)
-        for key_epoch, record in sorted(self._records.items()):
-            if self._make_signer(record.vote_seed).public_key in keys_in_use:
+        for key_epoch in sorted(self._keys)[1:]:  # The first keys have no record.
+            if self._keys[key_epoch].signer.public_key in keys_in_use:
                 return key_epoch
             if key_epoch > epoch:
                 break
-            del self._records[key_epoch]
+            del self._keys[key_epoch]
         return epoch + 1

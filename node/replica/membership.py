@@ -13,6 +13,7 @@ import msgspec
 
 from consensus.crypto.merkle import merkle_root
 from consensus.crypto.signing import (
+    SIGNATURE_BYTES,
     Domain,
     KeyId,
     PublicKey,
@@ -20,6 +21,7 @@ from consensus.crypto.signing import (
     is_acceptable_key,
     key_id,
     parse_envelope,
+    signed_bytes,
     verify_envelope,
 )
 from consensus.encoding import Bytes32, DecodeError, Digest, Record, Uint, decode_as, encode
@@ -109,11 +111,28 @@ class Admit(Record, frozen=True, tag=20):
 
 
 class NextKeys(Record, frozen=True, tag=21):
-    """Operation that registers the sender's consensus and dealing keys for the next epoch."""
+    """Operation that registers the sender's consensus and dealing keys for the next epoch.
+
+    `proof` is the consensus key's signature of `key_proof_bytes`. Without it, another member could
+    register a copy of the key first, and so keep the sender from ever getting new keys.
+    """
 
     epoch: Uint
     consensus_key: Bytes32
     dealing_key: Bytes32
+    proof: Annotated[bytes, msgspec.Meta(min_length=SIGNATURE_BYTES, max_length=SIGNATURE_BYTES)]
+
+
+def key_proof_bytes(consensus_key: bytes, identity: bytes, chain_id: bytes) -> bytes:
+    """Return what a consensus key signs to show that it belongs to `identity` (PROTOCOL 13.4)."""
+    return signed_bytes(key_id(consensus_key), Domain.KEY_PROOF, chain_id, identity)
+
+
+def has_valid_proof(keys: NextKeys, identity: bytes, chain_id: bytes, verify: Verify) -> bool:
+    """Return True if the consensus key is valid, and has signed the proof for `identity`."""
+    message = key_proof_bytes(keys.consensus_key, identity, chain_id)
+    key = PublicKey(keys.consensus_key)
+    return is_acceptable_key(key) and verify(key, message, keys.proof)
 
 
 class SetVote(Record, frozen=True, tag=22):
@@ -427,6 +446,7 @@ class Membership:
         """Apply a membership operation by the member in `slot` at block time `time_ms`.
 
         `Admit` and `Remove` also change the game, and go through `approve` and `approve_motion`.
+        The caller checks `NextKeys` with `has_valid_proof`.
         """
         member = self.members[slot]
         match operation:
@@ -503,11 +523,7 @@ class Membership:
     def _register_keys(self, slot: int, member: Member, keys: NextKeys) -> Receipt:
         if keys.epoch != self.epoch + 1:
             return Receipt(ReceiptCode.KEYS_FOR_WRONG_EPOCH, (keys.epoch, self.epoch + 1))
-        # Join requests are public, and an applicant whose keys a member took could never join.
-        applicants = [request.member for request in self.join_requests]
-        if not is_acceptable_key(keys.consensus_key) or not self._are_keys_unused(
-            keys.consensus_key, keys.dealing_key, *applicants
-        ):
+        if not self._is_key_unused(keys.consensus_key):
             return Receipt(ReceiptCode.KEYS_IN_USE)
         self._replace(
             slot,
@@ -517,9 +533,9 @@ class Membership:
         )
         return DONE
 
-    def _are_keys_unused(self, consensus_key: bytes, dealing_key: bytes, *others: Member) -> bool:
+    def _is_key_unused(self, consensus_key: bytes) -> bool:
         kid = key_id(consensus_key)
-        for member in (*self.members, *others):
+        for member in self.members:
             member_keys = (
                 member.consensus_key,
                 member.next_consensus_key,
@@ -527,8 +543,6 @@ class Membership:
                 member.previous_key,
             )
             if any(key_id(key) == kid for key in member_keys if key):
-                return False
-            if dealing_key in (member.dealing_key, member.next_dealing_key):
                 return False
         return True
 
@@ -620,7 +634,7 @@ class Membership:
         if (
             name_key(applicant.nickname) in names
             or slot is not None
-            or not self._are_keys_unused(applicant.consensus_key, applicant.dealing_key)
+            or not self._is_key_unused(applicant.consensus_key)
         ):
             return Receipt(ReceiptCode.DUPLICATE_MEMBER)
         return None

@@ -97,7 +97,8 @@ class Mempool:
         """Create an empty mempool. Call `prune` with the final state before adding actions."""
         self._chain_id = chain_id
         self._verify = verify
-        self._pending: dict[int, dict[int, Action]] = {}  # only players with pending actions
+        # only players with pending actions; the one who has waited longest comes first
+        self._pending: dict[int, dict[int, Action]] = {}
         self._by_envelope: dict[bytes, Action] = {}
         self._final_seqs: tuple[int, ...] = ()
         self.changes = 0
@@ -182,10 +183,12 @@ class Mempool:
         """Remove finalized actions, given each player's last final sequence number."""
         self._final_seqs = tuple(final_seqs)
         for player, pending in [*self._pending.items()]:
-            for seq in [seq for seq in pending if seq <= final_seqs[player]]:
-                del self._by_envelope[pending.pop(seq).envelope]
-            if not pending:
+            if finalized := [seq for seq in pending if seq <= final_seqs[player]]:
+                for seq in finalized:
+                    del self._by_envelope[pending.pop(seq).envelope]
                 del self._pending[player]
+                if pending:
+                    self._pending[player] = pending  # The player's wait starts again.
 
     def _is_new(self, action: Action) -> bool:
         """Return True if the action's sequence number is unused and in the accepted window."""
@@ -238,8 +241,8 @@ class Mempool:
         """Select the actions for a new block, sharing its space fairly among the players.
 
         Each eligible player first gets an equal part of the block, and then any space that is left.
-        Only the first player's next action may exceed its part. The first position rotates, so a
-        large action is never excluded indefinitely.
+        Only the next action of the player who has waited longest may exceed its part. Other players
+        cannot influence that order, so they cannot keep any action out indefinitely.
 
         Args:
             seqs: Each player's last executed sequence number.
@@ -250,13 +253,10 @@ class Mempool:
         Returns:
             The actions in block order: by rotated player slot, then by sequence number.
         """
-        ready_players = [
-            player
+        selected: dict[int, list[Action]] = {
+            player: []
             for player, pending in self._pending.items()
             if player < len(seqs) and seqs[player] + 1 in pending and is_eligible(player)
-        ]
-        selected: dict[int, list[Action]] = {
-            player: [] for player in rotation(ready_players, height)
         }
         # An action costs the larger of its fractions of the byte limit and the operation limit,
         # scaled to an integer.

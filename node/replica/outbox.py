@@ -68,8 +68,9 @@ class Outbox:
                 assert isinstance(action, Action), f"invalid own action in the journal: {action}"
                 self._signed[action.seq] = action
         self._last_seq = max((self._last_seq, *self._signed))
-        # An action with this number may have been sent before a crash lost its journal record.
-        self._in_doubt_seq = self._last_seq + 1
+        # An action that a crash or a restore has lost may have this number. None stands for the
+        # number of the next action to be signed.
+        self._in_doubt_seq: int | None = None
 
     @property
     def next_seq(self) -> int:
@@ -186,6 +187,7 @@ class Outbox:
             batch.append(Submission(NO_TICKET, next_keys))
         # A node that lost its journal takes its last sequence number from the chain.
         self._last_seq = max(self._last_seq, tip.game.accounts[player].seq) + 1
+        self._in_doubt_seq = self._in_doubt_seq or self._last_seq
         operations = [submission.operation for submission in batch]
         chain_id = self._chain_context.chain_id
         action = sign_action(self._identity, chain_id, player, self._last_seq, operations)
@@ -208,7 +210,7 @@ class Outbox:
         if signed is not None and not signed.is_same(envelope):
             if seq == self._in_doubt_seq:
                 self.queued[:0] = map(Submission, tickets, signed.operations)
-                self._preview = None
+                self._preview = self._in_doubt_seq = None
                 return []
             height, receipts = 0, [Receipt(ReceiptCode.OTHER_DEVICE, (seq,))] * len(tickets)
         # Actions restored after a restart have no tickets, so they produce no results.

@@ -395,6 +395,8 @@ class Replica:
     @property
     def is_quiet(self) -> bool:
         """True if the replica is idle and a restart would execute only a few blocks again."""
+        if self.engine.sign_guard.disabled_reason:
+            return False  # A restart would forget that another device has this node's key.
         is_syncing = self._transfer.is_syncing
         is_busy = self.engine.is_active or self.final.closed or self.pending or is_syncing
         return not is_busy and self.final.height < self.snapshot_height + QUIET_BLOCKS
@@ -431,6 +433,10 @@ class Replica:
                     return self._transfer.on_response(sender, message, self.final.height)
                 case Blocks() if self._transfer.is_syncing:
                     return self._transfer.on_response(sender, message, self.final.height)
+                case Status(ask=ask) if ask and self._transfer.is_syncing:
+                    # Silence would count as absence.
+                    self._effects.append(Send(sender, self.engine.status_frame(now)))
+                    return None
                 case _ if self._transfer.is_syncing:
                     return None
                 case _:
@@ -460,7 +466,7 @@ class Replica:
             return
         self._next_catch_up_ms[peer] = lower_epoch, now.mono_ms + self.engine.delta_ms
         if epoch > self._epoch.number:
-            self._epoch.send_status(peer, now)
+            self._effects.append(Send(peer, self.engine.status_frame(now)))
         elif (seal := self._seals.get(epoch)) is not None:
             self._effects.append(Send(peer, frame(FrameType.CERTIFICATE, seal)))
 
@@ -675,12 +681,18 @@ class Replica:
         membership = final.membership
         if player is None or membership.has_ended or not membership.members[player].wants_vote:
             return None
+        if self.is_validator and guard.floor == 0:  # the common case
+            return None
+        member = membership.members[player]
+        has_next_keys = self._keys.has_next_keys(member)
+        has_lost_next_keys = member.next_consensus_key != member.consensus_key and not has_next_keys
         request: SetVote | RenewEpoch | None
         if player not in membership.validator_slots:
             request = SetVote(1) if membership.is_inactive(player) else None
         elif not self.is_validator:  # It has lost this epoch's keys.
-            has_keys = self._keys.has_next_keys(membership.members[player])
-            request = RenewEpoch(membership.epoch) if has_keys else None
+            request = RenewEpoch(membership.epoch) if has_next_keys else None
+        elif has_lost_next_keys and guard.may_vote(self.engine.view):
+            request = SetVote(1)  # Any action generates or registers other keys.
         elif not guard.floor or final.beacon.can_close() or not final.game.has_bets():
             return None
         elif guard.may_vote(self.engine.view):
@@ -704,7 +716,7 @@ class Replica:
         if player is None or not self._outbox.may_sign(player, tip):
             return
         member = self.final.membership.members[player]
-        keys = self._keys.next_rotation_step(member, self._epoch.number + 1)
+        keys = self._keys.next_rotation_step(member, self.setup.chain_id, self._epoch.number + 1)
         if isinstance(keys, RequestEntropy):
             self._effects.append(keys)
             keys = None

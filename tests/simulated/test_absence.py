@@ -200,3 +200,42 @@ def test_absence_during_a_stall_does_not_cost_the_vote_afterwards() -> None:
     table.network.should_drop = None
     table.settle()
     assert (table.replicas[0].final.membership.epoch, reports(table)) == (0, [()] * 5)
+
+
+def replace_link(table: CrapsCluster, a: int, b: int) -> None:
+    table.network.link_up(a, b)
+    table.network.link_up(b, a)
+
+
+def test_quiet_validator_is_not_reported_although_a_cheater_keeps_reconnecting() -> None:
+    """Validator 4 casts no vote in many blocks, and has no reason to send anything afterwards."""
+    table = idle_table(5)
+    table.network.should_drop = lambda sender, _to, _data: sender == 4
+    for _ in range(SILENT_BLOCKS_MAX + 2):
+        table.submit_and_wait(3, SetVote(1))
+    wait(table, 5_000)
+    table.network.should_drop = None
+    height = table.replicas[0].final.height
+    for second in range(2 * ABSENT_MS // 1_000):
+        if second % 30 == 0:
+            for host in (0, 1, 2, 4):
+                replace_link(table, 3, host)
+        wait(table, 1_000)
+    assert table.replicas[0].final.height == height, "a report would have caused a block"
+
+
+def test_new_validator_that_enters_the_epoch_first_needs_no_answer_from_a_cheater() -> None:
+    table = CrapsCluster(4, seed=1, links=LAN, newcomers=1)
+    wait(table, 1_000)
+    table.join(4)
+    wait(table, 1_000)
+    table.network.model.spike([(0, 2), (1, 2), (2, 0), (2, 1)], 10_000, 10**12)
+
+    def is_withheld(sender: int, to: int, data: bytes) -> bool:
+        return sender == 3 and (to == 2 or (to == 4 and data[0] == FrameType.STATUS))
+
+    table.network.should_drop = is_withheld
+    table.submit(4, SetVote(1))
+    table.run_until(lambda: all(replica.final.membership.epoch for replica in table.replicas))
+    wait(table, 1_000)
+    assert table.replicas[4].engine.sign_guard.journal_is_complete

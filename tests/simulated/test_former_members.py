@@ -51,3 +51,11 @@ def test_requests_rotate_only_among_validators_and_present_followers() -> None:
     peers = Peers(104, 4, ValidatorIndex(1))
     peers.mark_present(peers[50])
     assert [peers.next_round_robin() for _ in range(8)] == [2, 3, 50, 0] * 2
+
+
+def test_each_round_of_requests_has_all_validators_but_only_one_follower() -> None:
+    """Followers may all lack a block that a cheater has shown only to some validators."""
+    peers = Peers(104, 4, ValidatorIndex(1))
+    for follower in (50, 51, 52):
+        peers.mark_present(peers[follower])
+    assert [peers.next_round_robin() for _ in range(12)] == [2, 3, 50, 0, 2, 3, 51, 0, 2, 3, 52, 0]

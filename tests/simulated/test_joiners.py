@@ -68,11 +68,7 @@ def test_validator_with_unusable_share_encryption_key_blocks_no_roll_and_convict
 
 
 @pytest.mark.slow
-def test_attacker_gains_nothing_by_registering_another_members_next_keys_first() -> None:
-    """The attacker cannot sign with the copied keys.
-
-    The victim keeps voting with its old keys and registers new ones later.
-    """
+def test_attacker_cannot_register_another_members_next_keys_first() -> None:
     table = CrapsCluster(5, seed=5, damaged=[3])
     network, intercepted = table.network, list[NextKeys]()
 
@@ -91,27 +87,18 @@ def test_attacker_gains_nothing_by_registering_another_members_next_keys_first()
     table.submit(0, Sit(0))  # this action also registers player 0's next keys
     inject_action(table, 3, 3, intercepted[0])
     network.run(network.now_ms + 2_000)
-    initial_membership = table.replicas[1].final.membership
-    assert initial_membership.members[3].next_consensus_key == intercepted[0].consensus_key
+    assert table.replicas[1].final.game.seqs()[3] == 1
+    attacker = table.replicas[1].final.membership.members[3]
+    assert attacker.next_consensus_key == attacker.consensus_key
     network.should_drop = None
-    network.crash(3)  # Its unmodified node would replace the keys that it cannot use.
+    network.crash(3)  # Its unmodified node has not signed the injected action.
     play_more_rolls(table)
     table.change_vote(2, 0)
-    play_more_rolls(table)
-    network.boot(3)
-    table.run_until(lambda: table.replicas[3].final.membership.epoch == 1)
-    next_membership = table.replicas[0].final.membership
-    assert next_membership.members[0].consensus_key == initial_membership.members[0].consensus_key
+    table.run_until(lambda: table.replicas[0].final.membership.epoch == 1)
+    assert (
+        table.replicas[0].final.membership.members[0].consensus_key == intercepted[0].consensus_key
+    )
     assert table.replicas[0].is_validator
-    assert not table.replicas[3].is_validator
-    table.change_vote(2, 1)
-    play_more_rolls(table)
-    final_membership = table.replicas[0].final.membership
-    assert final_membership.members[0].consensus_key not in {
-        intercepted[0].consensus_key,
-        initial_membership.members[0].consensus_key,
-    }
-    assert not any(member.offence for member in final_membership.members)
 
 
 @pytest.mark.slow

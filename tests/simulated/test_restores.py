@@ -1,9 +1,11 @@
 """After a validator is restored, play resumes or the nodes report the stall (PROTOCOL 9.2)."""
 
+from collections.abc import Sequence
+
 import pytest
 
 from consensus.crypto.signing import parse_envelope
-from consensus.protocol.messages import FrameType, VoteKind, parse_vote
+from consensus.protocol.messages import FrameType, Status, VoteKind, frame, parse_frame, parse_vote
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.host import Disk
@@ -11,7 +13,7 @@ from netsim.model.network_model import Links
 from netsim.tiers.core_restores import RestoreLosses
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
-from node.replica.membership import SetVote
+from node.replica.membership import RenewEpoch, SetVote
 from node.views.diagnosis import Cause, explain
 
 pytestmark = pytest.mark.slow
@@ -271,3 +273,51 @@ def test_roll_is_excused_only_if_it_needs_a_lost_share_whose_dealer_is_away(
     table.network.should_drop = None
     wait(table, RECOVERY_MS_MAX)
     assert bool(table.replicas[0].status().rolls) is is_lost
+
+
+def test_false_report_about_an_old_epoch_of_two_does_not_take_the_vote_at_a_table_of_four() -> None:
+    table = CrapsCluster(2, seed=1, links=LAN, newcomers=2)
+    table.play(1, limit_ms=60_000)
+    wait(table, 1_000)
+    backup = backup_of(table, 1)
+    table.play(2, limit_ms=60_000)
+    for host in (2, 3):
+        table.join(host)
+        table.submit_and_wait(host, SetVote(1))
+        for _ in range(15):
+            table.play_turn(2_000)
+    assert table.validator_slots == [0, 1, 2, 3]
+
+    def report_view_zero(host: int, batch: Sequence[tuple[int, bytes]]) -> None:
+        for sender, data in batch:
+            _, request = parse_frame(data)
+            if (sender, host) == (1, 0) and isinstance(request, Status) and request.epoch == 0:
+                lie = Status(0, 0, 0, 0, 0, request.final_hash, request.wall_ms, request.wall_ms, 0)
+                table.network.transmit(0, 1, frame(FrameType.STATUS, lie), may_drop=False)
+
+    table.network.crash(1)
+    table.network.on_receive = report_view_zero
+    restore(table, 1, backup)
+    for _ in range(40):
+        table.play_turn(2_000)
+    engine = table.replicas[1].engine
+    assert engine.sign_guard.may_vote(engine.view)
+
+
+@pytest.mark.parametrize("n", [2, 3])
+def test_restored_validator_replaces_the_next_keys_that_it_has_lost(n: int) -> None:
+    """Its player only watches. An epoch with the lost keys would stop the table."""
+    table = CrapsCluster(n, seed=1, links=LAN)
+    wait(table, 1_000)
+    backup = backup_of(table, 1)
+    for _ in range(2):
+        table.submit_and_wait(1, SetVote(1))
+    lost_key = table.replicas[1].final.membership.members[1].next_consensus_key
+    table.network.crash(1)
+    restore(table, 1, backup)
+    table.submit(0, SetVote(1))
+    wait(table, RECOVERY_MS_MAX)
+    assert table.replicas[0].final.membership.members[1].next_consensus_key != lost_key
+    table.submit(0, RenewEpoch(0))
+    table.run_until(lambda: table.replicas[1].final.membership.epoch == 1)
+    assert table.replicas[1].is_validator

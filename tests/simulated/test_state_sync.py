@@ -617,6 +617,11 @@ def test_node_pauses_consensus_for_state_sync_and_resumes_it_if_no_peer_serves_t
     sent = {effect.frame[0] for effect in lagging.effects if isinstance(effect, Send)}
     assert sent
     assert FrameType.VOTE not in sent
+    request = frame(FrameType.STATUS, Status(1, 0, 0, 0, 0, bytes(32), 1, 0, 0))
+    replies = table.replicas[3].receive([(PeerId(0), request)], table.network.clock(3))
+    assert [(reply.to, reply.frame[0]) for reply in replies if isinstance(reply, Send)] == [
+        (0, FrameType.STATUS)
+    ], "a silent node would be reported as absent"
     diagnosis = explain(table.replicas[3].status())
     assert diagnosis.cause is Cause.BEHIND
     assert "downloading the current state" in diagnosis.player

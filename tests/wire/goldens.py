@@ -342,7 +342,7 @@ OPERATIONS = (
     Rebuy(),
     SetPaused(1),
     Admit(b"an envelope", 8_400, ()),
-    NextKeys(7, digest("golden", b"vote key"), digest("golden", b"box key")),
+    NextKeys(7, digest("golden", b"vote key"), digest("golden", b"box key"), bytes(range(64))),
     SetVote(1),
     Remove(3),
     EndGame(),

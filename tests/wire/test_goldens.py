@@ -157,7 +157,7 @@ def test_every_frame_type_has_a_golden_example() -> None:
 
 def test_every_signature_domain_has_a_golden_payload() -> None:
     payload_names = {golden.rule.removesuffix("-payload") for golden in all_goldens()}
-    envelopes = set(Domain) - {Domain.PEER_ADDRS, Domain.LINK}
+    envelopes = set(Domain) - {Domain.PEER_ADDRS, Domain.LINK, Domain.KEY_PROOF}
     assert {domain.name.lower() for domain in envelopes} <= payload_names
 
 
@@ -343,7 +343,7 @@ def is_valid_deal(example: ExampleTable, message: DealMessage) -> bool:
     decode_as(parse_envelope(message.deal).payload, DealHeader)
     return (
         is_signed(example, Domain.DEAL, message.deal)
-        and decrypt_box(message, name, example.keys[1].dealing_secret) is not None
+        and decrypt_box(message, name, 1, example.keys[1].dealing_secret) is not None
     )
 
 

@@ -560,7 +560,7 @@ def test_a15_each_secret_sharing_has_its_own_ephemeral_key_and_at_most_256_secre
     other_message = dealings[0].encrypt_for(2, table.box_keys[2], sign_deal(dealings[0], 4))
     assert other_message is not None
     deal_hash = header_hash(encode(dealings[0].header))
-    assert decrypt_box(other_message, deal_hash, table.box_secrets[1]) is None
+    assert decrypt_box(other_message, deal_hash, 2, table.box_secrets[1]) is None
 
 
 @pytest.mark.slow

@@ -40,7 +40,7 @@ class TimingHarness:
         """
         self.now_ms += 100_000
         requested_at = self.now
-        self.timing.on_request_sent(requested_at)
+        self.timing.on_request_sent(None, requested_at)
         for peer, round_trip_ms in round_trips.items():
             self.respond(requested_at, peer, round_trip_ms, (offsets or {}).get(peer, 0))
 
@@ -124,9 +124,9 @@ def test_duplicate_and_unsolicited_responses_do_not_change_the_delay_estimate() 
 def test_timing_response_is_ignored_if_its_request_is_too_old_to_be_tracked() -> None:
     node = TimingHarness(4)
     first = node.now
-    node.timing.on_request_sent(first)
+    node.timing.on_request_sent(None, first)
     for i in range(STATUS_REQUESTS_MAX):
-        node.timing.on_request_sent(Now(20 + i, WALL_MS + 20 + i))
+        node.timing.on_request_sent(None, Now(20 + i, WALL_MS + 20 + i))
     node.respond(first, 1, 7_000)
     node.respond(first, 2, 7_000)
     node.respond(first, 3, 7_000)
@@ -145,7 +145,7 @@ def test_round_trip_time_is_not_sampled_after_a_suspend_or_a_wall_clock_change()
     node.measure({1: 20, 2: 20, 3: 20})
     before = node.timing.delta_ms, node.timing.table_clock(node.now)
     requested_at = node.now
-    node.timing.on_request_sent(requested_at)
+    node.timing.on_request_sent(None, requested_at)
     for peer in range(1, 4):
         # The wall clock advanced by 8 hours since the request, the monotonic clock by 20 ms.
         now = Now(requested_at.mono_ms + 20, requested_at.wall_ms + 8 * 3_600_000)
@@ -182,7 +182,7 @@ def test_offsets_from_before_a_clock_step_do_not_outvote_new_ones() -> None:
     stepped = Now(node.now_ms + 100, WALL_MS + node.now_ms + 100 - hour_ms)
     assert node.timing.detect_step(stepped)
     assert not node.timing.detect_step(stepped)
-    node.timing.on_request_sent(stepped)
+    node.timing.on_request_sent(None, stepped)
     for peer in (1, 2):  # The third peer has gone offline.
         node.respond(stepped, peer, 20, hour_ms)
     assert node.timing.table_clock(stepped) == stepped.wall_ms + hour_ms
@@ -196,3 +196,32 @@ def test_clock_correction_lasts_until_a_quorum_has_responded_in_the_next_epoch()
     assert new.timing.table_clock(new.now) == new.now.wall_ms + hour_ms
     new.measure({2: 20}, {2: hour_ms + 5})
     assert new.timing.table_clock(new.now) == new.now.wall_ms + hour_ms + 5
+
+
+def test_requests_to_one_peer_do_not_displace_those_to_others() -> None:
+    node = TimingHarness(4)
+    first = node.now
+    node.timing.on_request_sent(None, first)
+    for i in range(STATUS_REQUESTS_MAX + 1):
+        node.timing.on_request_sent(ValidatorIndex(3), Now(20 + i, WALL_MS + 20 + i))
+    assert node.timing.on_response(
+        ValidatorIndex(1), first.wall_ms, WALL_MS, Now(200, WALL_MS + 200)
+    )
+
+
+@pytest.mark.parametrize("n", [4, 5, 7, 10])
+def test_cheaters_cannot_put_one_table_clock_ahead_of_another_nodes_latest_clock(n: int) -> None:
+    """The honest clocks are minutes apart, and the cheaters tell each node another time."""
+    f = (n - 1) // 3
+    clocks = []
+    for false_offset_ms in (10**9, -(10**9)):
+        node = TimingHarness(n)
+        node.timing.on_request_sent(None, node.now)
+        for peer in map(ValidatorIndex, range(1, n)):
+            offset_ms = false_offset_ms if peer >= n - f else -100_000 * peer
+            assert node.timing.on_response(
+                peer, node.now.wall_ms, node.now.wall_ms + offset_ms, node.now
+            )
+        clocks.append((node.timing.table_clock(node.now), node.timing.latest_clock(node.now)))
+    (proposed_ms, _), (_, accepted_ms) = clocks
+    assert proposed_ms <= accepted_ms

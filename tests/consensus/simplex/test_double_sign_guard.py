@@ -5,9 +5,9 @@ from collections.abc import Sequence
 import pytest
 
 from consensus.crypto.signing import parse_envelope
-from consensus.encoding import INT_MAX
+from consensus.encoding import INT_MAX, decode_as
 from consensus.protocol.effects import FloorLogged, Persist, Send
-from consensus.protocol.messages import FrameType, Status, parse_frame
+from consensus.protocol.messages import ASK_WITH_VOTES, FrameType, Status, parse_frame
 from consensus.simplex.dissemination import ECHOED_VOTES_MAX
 from consensus.simplex.double_sign_guard import (
     ABSTAIN_VIEWS,
@@ -89,14 +89,14 @@ def test_own_vote_missing_from_journal_at_startup_triggers_recovery_of_lost_vote
     assert not harness.engine.sign_guard.disabled_reason
 
 
-def test_peer_is_sent_its_own_votes_before_the_first_status_response() -> None:
+def test_peer_is_sent_its_own_votes_before_the_status_response_if_it_asks_for_them() -> None:
     harness = EngineHarness(n=4)
     signer = harness.others[0]
     harness.receive_vote(signer, NULLIFY, 1)
     harness.receive_vote(harness.others[1], NULLIFY, 1)
     harness.advance()
     harness.engine.peer_up(signer, harness.now)
-    harness.receive(signer, FrameType.STATUS, make_status(1, ask=1))
+    harness.receive(signer, FrameType.STATUS, make_status(1, ask=ASK_WITH_VOTES))
     frames = [
         parse_frame(e.frame) for e in harness.advance() if isinstance(e, Send) and e.to == signer
     ]
@@ -113,6 +113,16 @@ def test_peer_is_sent_its_own_votes_before_the_first_status_response() -> None:
     assert FrameType.VOTE not in later_types
 
 
+def test_engine_asks_for_its_votes_whenever_it_starts() -> None:
+    """After state sync, a node starts a new engine on the same links."""
+    harness = EngineHarness()
+    harness.start_engine(skip_startup_check=False)
+    harness.engine.peer_up(harness.others[0], harness.now)
+    harness.advance()
+    _, request = harness.sent_frames(FrameType.STATUS)[-1]
+    assert decode_as(request, Status).ask == ASK_WITH_VOTES
+
+
 def test_peer_with_more_votes_than_are_echoed_gets_the_newest_and_abstains_from_all() -> None:
     last_view = ECHOED_VOTES_MAX + 5
     peer, restored = EngineHarness(leads_view=1), EngineHarness()
@@ -121,7 +131,7 @@ def test_peer_with_more_votes_than_are_echoed_gets_the_newest_and_abstains_from_
         peer.receive_certificate(peer.make_certificate(NULLIFY, view))
         peer.advance()
     peer.engine.peer_up(restored.me, peer.now)
-    peer.receive(restored.me, FrameType.STATUS, make_status(1, ask=1))
+    peer.receive(restored.me, FrameType.STATUS, make_status(1, ask=ASK_WITH_VOTES))
     peer.advance()
     echoed = [data for to, data in peer.sent_frames(FrameType.VOTE) if to == restored.me]
     newest_views = range(last_view, last_view - ECHOED_VOTES_MAX, -1)

@@ -170,14 +170,14 @@ def test_every_validator_can_verify_its_own_secret_shares(n: int) -> None:
 
 def test_only_the_intended_validator_can_decrypt_its_secret_shares() -> None:
     for recipient, holder in product(range(N), range(N)):
-        plaintext = decrypt_box(encrypt_shares(recipient), DEAL_HASH, PRIVATE_KEYS[holder])
+        plaintext = decrypt_box(encrypt_shares(recipient), DEAL_HASH, holder, PRIVATE_KEYS[holder])
         assert (plaintext == DEALING.shares_for(recipient).plaintext()) == (recipient == holder)
         assert (plaintext is None) == (recipient != holder)
 
 
 def test_shares_do_not_decrypt_with_the_hash_of_another_secret_sharing() -> None:
     other = header_hash(encode(make_dealing(batch=6).header))
-    assert decrypt_box(encrypt_shares(0), other, PRIVATE_KEYS[0]) is None
+    assert decrypt_box(encrypt_shares(0), other, 0, PRIVATE_KEYS[0]) is None
 
 
 @pytest.mark.slow
@@ -188,14 +188,16 @@ def test_ciphertext_with_any_changed_byte_does_not_decrypt(offset: int, change: 
     box = bytearray(message.box)
     box[offset] ^= change
     corrupted = DealMessage(message.deal, message.ephemeral, bytes(box))
-    assert decrypt_box(corrupted, DEAL_HASH, PRIVATE_KEYS[0]) is None
+    assert decrypt_box(corrupted, DEAL_HASH, 0, PRIVATE_KEYS[0]) is None
 
 
 def test_low_order_x25519_key_is_rejected_for_encryption_and_decryption() -> None:
     assert DEALING.encrypt_for(0, bytes(32), b"signed header") is None
     message = encrypt_shares(0)
     assert (
-        decrypt_box(DealMessage(message.deal, bytes(32), message.box), DEAL_HASH, PRIVATE_KEYS[0])
+        decrypt_box(
+            DealMessage(message.deal, bytes(32), message.box), DEAL_HASH, 0, PRIVATE_KEYS[0]
+        )
         is None
     )
 
@@ -303,3 +305,14 @@ def test_share_acknowledgment_identifies_the_header_of_its_secret_sharing() -> N
     payload = decode_as(ack_payload(DEALING.header), AckPayload)
     assert payload == AckPayload(0, 1, 5, DEAL_HASH)
     assert ack_payload(make_dealing(entropy=bytes(32)).header) != ack_payload(DEALING.header)
+
+
+def test_holder_that_copies_a_key_gets_a_box_with_another_keystream() -> None:
+    """With the same keystream, publishing the copier's shares would reveal the victim's."""
+    keystreams = set()
+    for holder in (0, 1):
+        message = DEALING.encrypt_for(holder, PUBLIC_KEYS[0], b"signed header")
+        assert message is not None
+        plaintext = DEALING.shares_for(holder).plaintext()
+        keystreams.add(bytes(a ^ b for a, b in zip(message.box, plaintext, strict=False)))
+    assert len(keystreams) == 2

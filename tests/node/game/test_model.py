@@ -413,11 +413,12 @@ class ReferenceModel:
         return True
 
     def restart_timers(self) -> None:
-        self.resumed_ms = self.now
         for table in filter(None, self.tables):
             table.first_bet_ms = self.now
-            if not table.closed:
+            is_first_restart = table.window_start_ms > self.resumed_ms
+            if not table.closed and (self.is_paused_manually or is_first_restart):
                 table.window_start_ms = self.now
+        self.resumed_ms = self.now
 
     def after_success(self, operation: Operation, closed_before: int) -> None:
         """End an automatic pause, and let the players pause again after a roll."""

@@ -117,6 +117,25 @@ def test_any_operation_ends_an_automatic_pause_with_a_full_window(
     assert game.state.due() == (game.state.time_ms + MAX_MS, 0)
 
 
+@pytest.mark.parametrize("operation", [Ready(1), RESUME])
+def test_automatic_pauses_from_other_sessions_restart_a_window_only_once(
+    game: GameHarness, operation: Operation
+) -> None:
+    for slot in (1, 2):
+        game.expect_ok((1, CreateSession(GAME)), (1, Sit(slot)), (1, PlaceBet(slot, RIDE, 0, 1)))
+    starts = []
+    for _ in range(2):
+        game.expect_ok((1, Tick(1)), (1, Tick(2)), ms=MAX_MS)
+        game.run_block(outcomes=[(1, 2), (2, 2)])
+        assert game.state.pause.is_paused
+        game.expect_ok((1, operation), ms=1)
+        session = game.state.sessions[0]
+        assert session is not None
+        starts.append(session.since_ms)
+    assert starts[0] == starts[1]
+    game.expect_ok((0, Tick(0)))
+
+
 def test_roll_ends_an_automatic_pause(game: GameHarness) -> None:
     roll_automatically(game, 2)
     game.expect_ok((0, Roll(0)), ms=HOUR_MS)

@@ -321,7 +321,6 @@ async def test_invalid_join_requests_are_refused_with_a_reason() -> None:
         valid = member_of(keys, "elena")
         invalid_key = msgspec.structs.replace(valid, consensus_key=bytes(32))
         reused_consensus_key = msgspec.structs.replace(valid, consensus_key=existing.consensus_key)
-        reused_dealing_key = msgspec.structs.replace(valid, dealing_key=existing.dealing_key)
 
         def signed(member: MemberKeys) -> bytes:
             join = Join(invite.secret, member, ())
@@ -342,7 +341,6 @@ async def test_invalid_join_requests_are_refused_with_a_reason() -> None:
             r"\U0010ffff": make_join_request(harness, keys, invite, "elena", "\U0010ffff" * 80),
             "already uses this name": make_join_request(harness, keys, invite, "PLAYER 1"),
             "or these keys": signed(reused_consensus_key),
-            "name or these keys": signed(reused_dealing_key),
             "invalid or already in use": signed(invalid_key),
         }
         for reason, request in requests.items():

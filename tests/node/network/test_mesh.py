@@ -16,7 +16,7 @@ from node.network import backoff, mesh as mesh_module, nat_traversal
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.channel import FRAME_COST_BYTES, INLINE_BYTES_MAX, Channel
 from node.network.mesh import OUTBOX_BYTES_MAX, Contact, Mesh
-from node.network.peer import INBOX_FRAMES_MAX
+from node.network.peer import INBOX_FRAMES_MAX, NEW_LINKS_BURST, PeerState
 from node.replica.effects import PeerId
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
@@ -327,6 +327,16 @@ async def test_newer_link_replaces_older_one_from_the_same_dialer() -> None:
         acceptor.send(None, b"still here")
         assert await new.receive() == [b"still here"]
         assert acceptor.changes == [(remote.index, True), (remote.index, True)]
+
+
+async def test_links_beyond_the_burst_are_refused_until_a_second_has_passed(
+    mock_clock: trio.testing.MockClock,
+) -> None:
+    peer = PeerState(PeerId(1), bytes(32), "ben", left=False, guest=False)
+    assert [peer.refuse_new_link() for _ in range(NEW_LINKS_BURST)] == [""] * NEW_LINKS_BURST
+    assert peer.refuse_new_link() == "too many new links"
+    mock_clock.jump(1)
+    assert peer.refuse_new_link() == ""
 
 
 @pytest.mark.parametrize("attack", ["non-member", "wrong table", "garbage", "oversized"])

@@ -38,9 +38,13 @@ from node.replica.membership import (
     ReportAbsent,
     SetLocked,
     SetVote,
+    has_valid_proof,
+    key_proof_bytes,
     verify_join_request,
 )
 
+NO_PROOF = bytes(64)
+"""Block execution checks the proof of `NextKeys`, so `Membership` ignores it."""
 NOW_MS = 1_700_000_000_000
 
 
@@ -94,14 +98,12 @@ def test_validators_are_sorted_by_key_and_members_keep_their_member_numbers() ->
 def test_refused_membership_operation_does_not_change_the_state_root() -> None:
     membership = make_membership(1)
     root = membership.root()
-    keys = key_of("new"), digest("box", b"new")
+    keys = key_of("new"), digest("box", b"new"), NO_PROOF
     for operation, code in (
         (NextKeys(2, *keys), ReceiptCode.KEYS_FOR_WRONG_EPOCH),
         (NextKeys(0, *keys), ReceiptCode.KEYS_FOR_WRONG_EPOCH),
-        (NextKeys(1, membership.members[0].consensus_key, keys[1]), ReceiptCode.KEYS_IN_USE),
-        (NextKeys(1, membership.members[0].identity, keys[1]), ReceiptCode.KEYS_IN_USE),
-        (NextKeys(1, keys[0], membership.members[0].dealing_key), ReceiptCode.KEYS_IN_USE),
-        (NextKeys(1, bytes(32), keys[1]), ReceiptCode.KEYS_IN_USE),
+        (NextKeys(1, membership.members[0].consensus_key, *keys[1:]), ReceiptCode.KEYS_IN_USE),
+        (NextKeys(1, membership.members[0].identity, *keys[1:]), ReceiptCode.KEYS_IN_USE),
     ):
         assert membership.apply(0, operation, NOW_MS).code == code
         assert Membership.from_leaves(membership.leaves()).root() == root
@@ -125,12 +127,9 @@ def test_new_keys_take_effect_at_epoch_end_and_the_old_key_is_kept_for_one_epoch
     membership = make_membership(4)
     old_key = membership.members[1].consensus_key
     consensus_key, dealing_key = key_of("1 in epoch 1"), digest("box", b"1 in epoch 1")
-    assert membership.apply(1, NextKeys(1, consensus_key, dealing_key), NOW_MS) == DONE
-    for duplicate in (
-        NextKeys(1, consensus_key, digest("box", b"x")),
-        NextKeys(1, key_of("x"), dealing_key),
-    ):
-        assert membership.apply(0, duplicate, NOW_MS).code == ReceiptCode.KEYS_IN_USE
+    keys = NextKeys(1, consensus_key, dealing_key, NO_PROOF)
+    assert membership.apply(1, keys, NOW_MS) == DONE
+    assert membership.apply(0, keys, NOW_MS).code == ReceiptCode.KEYS_IN_USE
     assert membership.members[1].consensus_key == old_key
     assert not is_changing(membership)
     membership.apply(3, SetVote(0), NOW_MS)
@@ -139,7 +138,7 @@ def test_new_keys_take_effect_at_epoch_end_and_the_old_key_is_kept_for_one_epoch
     assert membership.members[1].dealing_key == dealing_key
     assert old_key in previous_keys(membership)
     assert (
-        membership.apply(0, NextKeys(2, old_key, digest("box", b"x")), NOW_MS).code
+        membership.apply(0, NextKeys(2, old_key, digest("box", b"x"), NO_PROOF), NOW_MS).code
         == ReceiptCode.KEYS_IN_USE
     )
     membership.apply(3, SetVote(1), NOW_MS)
@@ -296,15 +295,16 @@ def test_new_members_need_validator_approvals_and_become_validators_gradually() 
         ("consensus_key", "consensus_key"),
         ("consensus_key", "identity"),
         ("consensus_key", "next_consensus_key"),
-        ("dealing_key", "dealing_key"),
-        ("dealing_key", "next_dealing_key"),
     ],
 )
 def test_applicant_with_the_name_or_a_key_of_an_existing_member_is_refused(
     field: str, member_field: str
 ) -> None:
     membership = make_membership(3)
-    assert membership.apply(0, NextKeys(1, key_of("next"), digest("box", b"next")), NOW_MS) == DONE
+    assert (
+        membership.apply(0, NextKeys(1, key_of("next"), digest("box", b"next"), NO_PROOF), NOW_MS)
+        == DONE
+    )
     member_value = getattr(membership.members[0], member_field)
     newcomer = replace(
         make_member("fresh"),
@@ -648,12 +648,25 @@ def test_repeated_approval_admits_an_applicant_once_departures_have_made_it_a_ma
     assert membership.approve(0, newcomer, 2) == 4
 
 
-def test_member_cannot_keep_an_applicant_out_by_registering_its_keys() -> None:
+def test_member_cannot_keep_an_applicant_out_by_registering_its_dealing_key() -> None:
     membership, newcomer = make_membership(2, followers=1), make_member("carla")
     assert membership.approve(0, newcomer, 2) == DONE
-    for keys in ((newcomer.consensus_key, key_of("own")), (key_of("own"), newcomer.dealing_key)):
-        assert membership.apply(2, NextKeys(1, *keys), NOW_MS).code == ReceiptCode.KEYS_IN_USE
+    copy = NextKeys(1, key_of("own"), newcomer.dealing_key, NO_PROOF)
+    assert membership.apply(2, copy, NOW_MS) == DONE
     assert membership.approve(1, newcomer, 2) == 3
+
+
+def test_key_proof_is_valid_only_for_its_key_member_and_table() -> None:
+    signer, identity, chain_id = SigningKey(bytes(32)), key_of("anna"), digest("chain", b"1")
+    proof = signer.sign(key_proof_bytes(signer.public_key, identity, chain_id))
+    keys = NextKeys(1, signer.public_key, bytes(32), proof)
+    assert has_valid_proof(keys, identity, chain_id, verify)
+    assert not has_valid_proof(keys, key_of("ben"), chain_id, verify)
+    assert not has_valid_proof(keys, identity, digest("chain", b"2"), verify)
+    for other_key in (key_of("other"), bytes(32)):
+        assert not has_valid_proof(
+            NextKeys(1, other_key, bytes(32), proof), identity, chain_id, verify
+        )
 
 
 def test_removed_member_is_no_candidate_and_has_left_once_its_vote_is_not_needed() -> None:

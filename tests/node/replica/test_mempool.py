@@ -170,12 +170,26 @@ def test_players_take_equal_turns_to_be_first_however_many_members_are_absent() 
     pool.prune(seqs)
     for player in range(4):
         admit(pool, action(player, 1).envelope)
-    for bytes_max in (10, 1 << 20):
-        firsts = [
-            pool.next_actions(seqs, height, bytes_max, is_eligible=always_eligible)[0].player
-            for height in range(8)
-        ]
-        assert firsts == [0, 1, 2, 3] * 2
+    firsts = [
+        pool.next_actions(seqs, height, 1 << 20, is_eligible=always_eligible)[0].player
+        for height in range(8)
+    ]
+    assert firsts == [0, 1, 2, 3] * 2
+
+
+@pytest.mark.parametrize("height", range(4))
+def test_full_blocks_serve_the_player_who_has_waited_longest_at_any_height(height: int) -> None:
+    pool, _ = make_pool()
+    for player in (2, 0, 3, 1):
+        for seq in (1, 2):
+            admit(pool, action(player, seq).envelope)
+    seqs, served = [0] * 4, []
+    for _ in range(8):
+        (only,) = pool.next_actions(seqs, height, 10, is_eligible=always_eligible)
+        served.append(only.player)
+        seqs[only.player] += 1
+        pool.prune(seqs)
+    assert served == [2, 0, 3, 1] * 2
 
 
 def test_next_actions_respects_block_limits_but_returns_at_least_one_action() -> None:

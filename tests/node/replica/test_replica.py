@@ -296,8 +296,8 @@ def test_game_timer_fires_at_once_when_a_clock_correction_makes_it_expire() -> N
     table.submit(0, BET)
     table.settle()
     replica, now = table.replicas[0], table.network.clock(0)
-    # This sends a status request, whose response includes the peer's clock.
-    replica.peer_up(PeerId(1), now)
+    for peer in (1, 2, 3):  # This sends a status request, whose response includes the peer's clock.
+        replica.peer_up(PeerId(peer), now)
     tip, epoch, view = replica.engine.final, replica.final.membership.epoch, replica.engine.view
     later_ms = now.wall_ms + 3_600_000
     status = Status(0, epoch, view, tip.height, tip.view, tip.hash, later_ms, now.wall_ms)
