@@ -5,6 +5,7 @@ _BUGS_BY_RULE = {
     "G5": ("final-not-restored",),
     "G6": ("state-root-unchecked",),
     "G8": ("sequence-reused",),
+    "I1": ("votes-not-restored",),
     "I2": ("finalize-nullified",),
     "I3": ("certificate-not-stored",),
     "I6": ("draft-leaks-vote", "vote-sent-early"),
@@ -16,7 +17,6 @@ _BUGS_BY_RULE = {
         "no-peer-budget",
         "no-retransmission",
         "private-address",
-        "votes-not-restored",
     ),
     "attribution": (
         "certificate-not-compared",

@@ -6,7 +6,7 @@ due. States are indexed by block hash. The node keeps the final state and the st
 notarized blocks above it. Each is a copy-on-write fork of its parent's state.
 """
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
@@ -45,7 +45,14 @@ from node.replica.membership import (
     majority,
     verify_join_request,
 )
-from node.replica.mempool import OPERATIONS_PER_BLOCK_MAX, Action, AnyOperation, Mempool, rotation
+from node.replica.mempool import (
+    ACTIONS_AHEAD_MAX,
+    OPERATIONS_PER_BLOCK_MAX,
+    Action,
+    AnyOperation,
+    Mempool,
+    rotation,
+)
 from node.replica.state import (
     BlockPosition,
     ChainContext,
@@ -223,11 +230,14 @@ class Execution:
 
     def _read_actions(self, roster: Membership, body: Body) -> list[Action] | str:
         actions = []
-        operations = 0
+        operations, counts = 0, Counter[int]()
         for envelope in body.actions:
             action = self._mempool.verify_and_add(envelope, roster, trusted=self.is_replaying)
             if isinstance(action, str):
                 return action
+            counts[action.player] += 1
+            if counts[action.player] > ACTIONS_AHEAD_MAX:  # Each costs a signature check.
+                return f"block has more than {ACTIONS_AHEAD_MAX} actions of one player"
             operations += action.weight
             if operations > OPERATIONS_PER_BLOCK_MAX:
                 return f"block has more than {OPERATIONS_PER_BLOCK_MAX} operations"

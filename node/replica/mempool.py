@@ -39,7 +39,7 @@ limit.
 """
 ACTIONS_AHEAD_MAX = 16
 """How many sequence numbers past a player's last final action are accepted. This covers what one
-block interval can require.
+block interval can require. It is also the limit of one player's actions in a block.
 """
 OPERATIONS_PER_BLOCK_MAX = 8_192
 """Keeps the execution of a block near 40 ms on a laptop core, well below the view timeouts."""
@@ -265,7 +265,7 @@ class Mempool:
         for quota in (capacity // max(len(selected), 1), capacity):
             for player, actions in selected.items():
                 pending, seq = self._pending[player], seqs[player] + len(actions)
-                while (action := pending.get(seq + 1)) is not None:
+                while len(actions) < ACTIONS_AHEAD_MAX and (action := pending.get(seq + 1)):
                     size, operations = len(action.envelope) + 3, action.weight
                     cost = max(size * OPERATIONS_PER_BLOCK_MAX, operations * bytes_max)
                     if remaining < capacity and (cost > remaining or spent[player] + cost > quota):

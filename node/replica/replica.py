@@ -30,6 +30,7 @@ from consensus.protocol.effects import (
     Committed,
     EpochKeysErased,
     FinalLogged,
+    FloorLogged,
     LogRecord,
     Now,
     PeerFault,
@@ -478,7 +479,7 @@ class Replica:
                 self.deadline_ms = earliest(self.deadline_ms, self.budget.deadline_ms)
             return []
         if self._transfer.sync is not None:
-            self._collect(self._transfer.advance(self.final.height, now), now)
+            self._advance_state_sync(now)
         due_ms = None if self._transfer.is_syncing else self._advance_components(now)
         effects, self._effects = self._effects, []
         if self._records or self._deferred:
@@ -487,6 +488,16 @@ class Replica:
             due_ms = earliest(due_ms, self._transfer.deadline_ms, self.budget.deadline_ms)
         self.deadline_ms = earliest(due_ms, self._flush_ms)
         return effects
+
+    def _advance_state_sync(self, now: Now) -> None:
+        self._collect(self._transfer.advance(self.final.height, now), now)
+        sync, guard = self._transfer.sync, self.engine.sign_guard
+        if sync is not None and sync.block is not None:
+            header = sync.block.header
+            epoch = header.epoch + (header.flags == BlockFlag.SEAL)
+            if epoch > self._epoch.number and (guard.floor != 0 or guard.disabled_reason):
+                # Lost votes may be in that epoch too, so the recovery check must run there.
+                self._records.append(FloorLogged(epoch=epoch, view=0))
 
     def _advance_components(self, now: Now) -> int | None:
         """Advance the timers, outbox, epoch and relay, and return their next deadline.
@@ -643,6 +654,7 @@ class Replica:
         self.engine = self._epoch.engine
         self.budget.set_validators(state.membership.validator_slots)
         self._epoch.inherit(previous)
+        self._records += self._transfer.on_epoch_entered(self._trusted_epoch())
         self._epoch.start(now, self.linked)
         if state.membership.has_ended:
             self._effects += self._outbox.refuse_all()

@@ -669,6 +669,17 @@ class StateTransfer:
         """Start state sync from this node's newest final block, described by `trusted`."""
         self.sync = StateSync(self._chain_context, trusted, self._linked)
 
+    def on_epoch_entered(self, trusted: TrustedEpoch) -> list[LogRecord]:
+        """Start a running sync again from the new epoch, and return the records to store.
+
+        The validators of an earlier epoch may all have become cheaters, so their signatures no
+        longer prove anything.
+        """
+        if self.sync is None:
+            return []
+        self.begin(trusted)
+        return [FetchEnded()]
+
     def peer_up(self, peer: int) -> None:
         """Handle a new link to `peer`. Call `advance` afterwards."""
         if self.sync is not None:

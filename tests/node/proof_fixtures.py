@@ -122,7 +122,8 @@ class ProofSamples:
             cluster.network.run(cluster.network.now_ms + 100)
         reveals = hold_reveals(cluster)
         with pytest.raises(InvariantViolationError):
-            cluster.play(len(cluster.rolls) + 1, limit_ms=30_000)
+            # A shooter who has only the field bet may not roll, so the roll can be automatic.
+            cluster.play(len(cluster.rolls) + 1, limit_ms=cluster.params.betting_max_ms + 10_000)
         leader = leader_of(cluster)
         player = next(i for i in range(4) if i != leader and self.has_field_bet(i))
         action = sign_action(

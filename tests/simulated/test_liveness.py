@@ -41,7 +41,9 @@ def test_idle_cluster_produces_no_votes_or_blocks_for_a_day() -> None:
     table.network.run(24 * 3_600_000)
     counts = table.network.counts
     assert (counts.votes, counts.certificates, counts.blocks) == (0, 0, 0)
-    assert counts.frames <= 4 * 24 * 60 * 2 + 100
+    assert (
+        counts.frames <= 4 * 3 * 2 * 24 * 60 + 100
+    )  # a request and a response per peer and minute
 
 
 @pytest.mark.slow

@@ -13,6 +13,7 @@ from consensus.protocol.effects import (
     Committed,
     FetchedLogged,
     FetchEnded,
+    FloorLogged,
     Now,
     Persist,
     Recovered,
@@ -43,7 +44,7 @@ from node.game.receipts import DONE
 from node.replica import replica as replica_module, state_sync
 from node.replica.effects import PeerId
 from node.replica.epoch_change import EpochChange
-from node.replica.membership import EndGame, SetVote
+from node.replica.membership import EndGame, RenewEpoch, SetVote
 from node.replica.state import decode_snapshot
 from node.replica.state_sync import ACCOUNTS, FIRST_TURN_MS, StateServer, StateSync, StateTransfer
 from node.views.diagnosis import Cause, explain
@@ -509,8 +510,8 @@ def test_false_height_causes_no_blame_no_pause_and_few_requests() -> None:
         assert replica.is_caught_up
         assert replica.status().state_sync is None
     assert replica.processor.received[FrameType.ANCHOR] == 2 * 3
-    network.crash(3)
-    table.play(len(table.rolls) + 1, limit_ms=60_000)
+    network.crash(3)  # If it has the dice, the next roll is automatic.
+    table.play(len(table.rolls) + 1, limit_ms=table.params.betting_max_ms + 10_000)
     network.run(network.now_ms + 5 * TIMER_MS_MAX)
     assert replica._transfer.sync is None
 
@@ -747,3 +748,40 @@ def test_node_syncing_from_idle_table_reaches_latest_block_within_one_second() -
     table.network.run(table.network.now_ms + 1_000)
     assert table.state_synced == [3]
     assert table.replicas[3].final.height >= height
+
+
+@pytest.mark.slow
+def test_sync_from_an_earlier_epoch_rejects_a_state_that_only_its_validator_signed() -> None:
+    """The founder starts the sync with a false height while it is the only validator."""
+    forged, table = (CrapsCluster(1, seed=1, newcomers=1, damaged=[0]) for _ in range(2))
+    forged.join(1)
+    forged.network.crash(1)
+    while forged.replicas[0].final.height < 3 * LAG_BLOCKS:
+        forged.submit_and_wait(0, SetVote(1))
+    anchor = forged.replicas[0]._transfer.server.anchor(GetAnchor(0), 0)
+
+    table.join(1)
+    network = table.network
+    network.should_drop = lambda _from, _to, data: data[0] == FrameType.ANCHOR
+    false_height = Status(0, 0, 0, 10**6, 0, bytes(32), 1, 0, 0)
+    network.transmit(0, 1, frame(FrameType.STATUS, false_height), may_drop=False)
+    table.run_until(lambda: table.replicas[1]._transfer.sync is not None)
+    table.change_vote(1, 1)
+    victim = table.replicas[1]
+    victim.receive([(PeerId(0), frame(FrameType.ANCHOR, anchor))], network.clock(1))
+    assert not victim._transfer.is_syncing
+
+
+@pytest.mark.slow
+def test_restored_node_that_syncs_into_a_later_epoch_runs_the_recovery_check_there() -> None:
+    """Its watermark shows a floor only for the epoch in which it finished the check."""
+    table = CrapsCluster(4, seed=1)
+    table.play(1, limit_ms=300_000)
+    table.network.crash(3)
+    table.submit_and_wait(0, RenewEpoch(0))
+    play_blocks(table, 2 * LAG_BLOCKS)
+    table.run_until(lambda: table.replicas[0].final.membership.epoch == 1)
+    table.network.boot(3)
+    table.replicas[3].engine.sign_guard.floor = 1_000
+    table.run_until(lambda: table.state_synced == [3])
+    assert FloorLogged(epoch=1, view=0) in table.network.hosts[3].disk.records

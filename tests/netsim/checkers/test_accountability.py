@@ -100,7 +100,9 @@ OFFENCE_BY_STRATEGY = {
 def test_run_with_byzantine_node_convicts_it_for_the_expected_kind_of_offence(
     strategy: str,
 ) -> None:
-    outcome, _ = simulate(parse_scenario(SCENARIO_TEMPLATE.format(strategy)), 2)
+    # A double voter's victim sees the other vote only in a certificate, which follows a lost frame.
+    link = "[link]\nloss = 0.1\n" if strategy == "double-voter" else ""
+    outcome, _ = simulate(parse_scenario(SCENARIO_TEMPLATE.format(strategy) + link), 2)
     assert outcome.verdict == "ok"
     convictions = {
         counter

@@ -176,6 +176,13 @@ def test_block_with_actions_in_the_wrong_player_order_is_rejected() -> None:
     assert ExecutionHarness(4).execute(header, reversed_body) == "actions out of order"
 
 
+def test_block_with_too_many_actions_of_one_player_is_rejected() -> None:
+    header, body = ExecutionHarness(4).build(bet(0, 1))
+    envelopes = tuple(bet(0, seq).envelope for seq in range(1, mempool.ACTIONS_AHEAD_MAX + 2))
+    error = ExecutionHarness(4).execute(header, replace(body, actions=envelopes))
+    assert error == f"block has more than {mempool.ACTIONS_AHEAD_MAX} actions of one player"
+
+
 def test_block_with_too_many_operations_is_rejected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -278,3 +278,11 @@ def test_action_from_a_stored_block_returns_to_the_mempool_without_verification(
 def test_no_operation_has_a_default_field() -> None:
     """`decode_as` would encode every action again, which costs 7% in `bench.commit`."""
     assert not _has_optional(ActionBody)
+
+
+def test_block_gets_no_more_actions_of_one_player_than_validators_accept() -> None:
+    pool, _ = make_pool()
+    for seq in range(1, ACTIONS_AHEAD_MAX + 2):
+        pool.add(action(0, seq))
+    selected = pool.next_actions([0] * 4, 1, 1 << 20, is_eligible=always_eligible)
+    assert len(selected) == ACTIONS_AHEAD_MAX
