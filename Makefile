@@ -132,7 +132,7 @@ fuzz: $(VENV)/.dev
 
 # Screenshots of the main states of the web UI during a demo game, for manual review.
 screenshots: programs
-	$(BIN)/python -m tests.node.client.web.screenshots $(or $(DIR),runs/screenshots)
+	$(BIN)/python -m tests.node.web.screenshots $(or $(DIR),runs/screenshots)
 
 # The documentation as a static site, with references generated from the code. Warnings are errors.
 docs: $(VENV)/.dev

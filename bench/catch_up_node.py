@@ -11,12 +11,12 @@ from bench.table import make_keys, make_table
 from consensus.crypto.signing import key_id
 from consensus.protocol.effects import Now
 from consensus.protocol.messages import FrameType
+from node.control.control import Control
 from node.game.operations import Sit
+from node.lifecycle.startup import replica_setup
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.replica import Replica
-from node.runtime.control import Control
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import credentials_of
 from transport.base import Address

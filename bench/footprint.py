@@ -17,7 +17,7 @@ from statistics import median
 import psutil
 import trio
 
-from node.cli.demo_table import (
+from node.app.demo_table import (
     NAMES,
     STALL_TIMEOUT_SECONDS,
     DemoPlan,
@@ -25,7 +25,7 @@ from node.cli.demo_table import (
     open_table,
     prepare,
 )
-from node.runtime.control_socket import open_control
+from node.control.control_socket import open_control
 
 NODES = 4
 RULES = ("betting_min_ms=0", "betting_max_ms=600000")

@@ -25,14 +25,14 @@ from bench.measures import rounded
 from bench.table import PARAMS, make_keys, make_table
 from consensus.crypto.signing import Domain, key_id, sign_envelope
 from consensus.encoding import digest, encode
-from node.client.bots import next_moves, operations_of
+from node.bots.bot import next_moves, operations_of
+from node.control.control import Control
 from node.game.params import JoinRule
+from node.lifecycle.startup import replica_setup
 from node.replica.genesis import Join
 from node.replica.membership import Admit
 from node.replica.replica import Replica
-from node.runtime.control import Control
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, rules_of

@@ -37,7 +37,7 @@ from node.game.params import TIMER_MS_MAX, GameParams
 from node.game.registry import CRAPS, PRESETS, validate_offered_params
 from node.game.rules import BetKey, Bets
 from node.game.state import GameState
-from node.group.new_table import TableRequest, table_settings
+from node.settings.new_table import TableRequest, table_settings
 
 BUY_IN = 10**7
 BANK = 10**12

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import trio
 
-from node.cli.demo_table import NAMES, DemoPlan, open_table, prepare
-from node.cli.guest_gateway import EVENT, GuestLink
+from node.app.demo_table import NAMES, DemoPlan, open_table, prepare
 from node.cli.web import table_feed
-from node.client.web.event_delta import EventEncoder
+from node.web.event_delta import EventEncoder
+from node.web.guest_gateway import EVENT, GuestLink
 from transport.noise_psk import AesCipher
 
 PACE_SECONDS = 0.5

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import trio
 
-from node.cli.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
+from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
+from node.control.control import NextGame
+from node.control.control_socket import open_control
 from node.errors import OperatorError
-from node.runtime.control import NextGame
-from node.runtime.control_socket import open_control
 from node.views.table import TableView
 
 POLL_SECONDS = 0.05

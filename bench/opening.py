@@ -21,9 +21,9 @@ import trio
 from bench.measures import cpu_seconds
 from consensus.protocol.effects import BlockLogged, FinalLogged, LogRecord, RollLogged
 from netsim.stress.crash_recovery import create_played_data_dir
-from node.cli.demo_table import NodeProcess
+from node.app.demo_table import NodeProcess
+from node.control.control_socket import open_control
 from node.errors import OperatorError
-from node.runtime.control_socket import open_control
 from node.storage.config import DataDir
 from node.storage.journal import NodeJournal
 from node.storage.store import Store

@@ -23,16 +23,16 @@ import trio
 from bench.measures import rounded
 from bench.table import BANK, BUY_IN, make_keys, make_table
 from consensus.crypto.signing import key_id
-from node.client.play import Bot
-from node.client.strategies import STRATEGIES
+from node.bots.player import Bot
+from node.bots.strategies import STRATEGIES
+from node.control.control import Control
 from node.game.params import GameParams
 from node.game.registry import CRAPS
+from node.lifecycle.startup import replica_setup
 from node.recording.recorder import RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RING_DIR, RecordingRing
 from node.replica.replica import Replica
-from node.runtime.control import Control
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import replica_setup
 from node.storage.config import reserve_port
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of

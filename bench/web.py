@@ -30,15 +30,15 @@ from playwright.sync_api import Page, ViewportSize, sync_playwright
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from bench.measures import cpu_seconds, rounded
 from consensus.encoding import digest
-from node.cli.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
+from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
+from node.control.control import NodeAccess
+from node.control.control_socket import open_control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit
 from node.game.registry import CRAPS
 from node.replica.genesis import Join
 from node.replica.membership import Admit
 from node.replica.mempool import sign_action
-from node.runtime.control import NodeAccess
-from node.runtime.control_socket import open_control
 from node.storage.keystore import Keys
 from node.storage.table_file import load_table, member_of, sign_join
 from node.system import IS_LINUX

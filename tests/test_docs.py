@@ -13,12 +13,12 @@ from consensus.protocol.validators import faults_tolerated, quorum
 from netsim.__main__ import cli as netsim_commands
 from netsim.runner.planted_bugs import BUGS
 from node.cli.main import commands
-from node.client.terminal import help_text
 from node.game.operations import Operation
 from node.game.receipts import ReceiptCode
 from node.game.registry import NUMBERS, encode_choice, rules_of_table
 from node.replica.membership import MemberOperation
 from node.storage.config import DataDir, TableDir
+from node.terminal.table_text import help_text
 
 ROOT = Path(__file__).parent.parent
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])

@@ -30,8 +30,19 @@ MODULE_LINES_MAX = 800
 
 REPLICA = ("node.replica", "node.game", "consensus")
 STORAGE = ("node.storage", "node.system", "node.errors", "transport", *REPLICA)
-GROUP = ("node.group", "node.proofs", *STORAGE)
+GROUP = ("node.group", "node.proofs", "node.settings", "node.views", *STORAGE)
 RESULTS = ("node.group.report", "node.group.summary", "node.group.standings", *REPLICA)
+NETWORK = ("node.network", *GROUP)
+ADMISSION = ("node.admission", *NETWORK)
+CLIENT = (
+    "node.terminal",
+    "node.control",
+    "node.runtime",
+    "node.system",
+    "node.views",
+    "node.errors",
+    *RESULTS,
+)
 PROOFS = ("node.proofs", "node.storage", "node.system", "node.errors", *REPLICA)
 PROTOCOL = ("consensus.protocol", "consensus.crypto", "consensus.encoding")
 MODEL = ("netsim.model", "node", "consensus", "transport")
@@ -61,19 +72,15 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "node/group": GROUP,
     "node/views": ("node.views", *REPLICA),
     "node/recording": ("node.recording", "node.views", "node.system", *REPLICA),
-    "node/network": ("node.network", "node.views", *GROUP),
+    "node/settings": ("node.settings", *STORAGE),
+    "node/network": NETWORK,
+    "node/doctor": ("node.doctor", *NETWORK),
+    "node/admission": ADMISSION,
     "node/proofs": PROOFS,
     "node/analysis": ("node.analysis", "node.recording", "node.views", "transport.link", *PROOFS),
-    "node/runtime": ("node.runtime", "node.recording", "node.network", "node.views", *GROUP),
-    "node/client": (
-        "node.client",
-        "node.system",
-        "node.runtime",
-        "node.views",
-        "node.errors",
-        "node.group.new_table",
-        *RESULTS,
-    ),
+    "node/runtime": ("node.runtime", "node.recording", *ADMISSION),
+    "node/terminal": CLIENT,
+    "node/bots": ("node.bots", *CLIENT),
     "node": ("node", "consensus", "transport"),
     "netsim": ("netsim", "node", "consensus", "transport"),
     "bench": ("bench", "netsim", "node", "consensus", "transport"),

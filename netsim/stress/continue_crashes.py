@@ -32,13 +32,13 @@ from netsim.stress.crash_recovery import (
     create_data_dirs,
 )
 from netsim.stress.fork_server import ForkServer, is_traced, open_fork_server
+from node.control.control import NextGame, Request, Submit
+from node.control.control_socket import open_control
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Roll, Sit
 from node.game.params import GameParams
 from node.group.result_store import ResultStore
-from node.runtime.control import NextGame, Request, Submit
-from node.runtime.control_socket import open_control
 from node.storage.config import DataDir
 from node.storage.store import STORE_FILE
 from node.storage.table_file import Table, load_table

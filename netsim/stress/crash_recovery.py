@@ -42,15 +42,15 @@ from netsim.stress.fork_server import SIGKILL, ForkServer, open_fork_server
 from netsim.stress.power_loss import TracedDisk, build_strace_prefix, check_crash_states
 from netsim.tiers.process import GAME_PARAMS, ManagedNode, ProcessTierRun
 from netsim.tiers.proxies import LOOPBACK
-from node.cli.demo_table import NodeProcess
+from node.app.demo_table import NodeProcess
+from node.control.control_socket import open_control
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from node.game.params import GameParams, encode_params
+from node.lifecycle.startup import store_new_table
 from node.recording.ring_buffer import RING_DIR, ring_files
 from node.replica.mempool import ActionBody
-from node.runtime.control_socket import open_control
-from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, reserve_port, write_config
 from node.storage.files import is_locked, lock_holder
 from node.storage.journal import open_for_reading

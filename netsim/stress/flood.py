@@ -28,14 +28,14 @@ from netsim.cluster.counter_cluster import AdversaryContext, ConsensusNode
 from netsim.cluster.event_loop import Network
 from netsim.cluster.genesis import build_signed_table
 from netsim.tiers.process import GAME_PARAMS
-from node.cli.demo_table import NodeProcess
+from node.app.demo_table import NodeProcess
+from node.control.control_socket import open_control
 from node.errors import OperatorError
 from node.game.params import encode_params
+from node.lifecycle.startup import store_new_table
 from node.replica.effects import PeerId
 from node.replica.genesis import Join
 from node.replica.membership import Admit
-from node.runtime.control_socket import open_control
-from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, reserve_port, write_config
 from node.storage.keystore import Keys, create_keys, credentials_of
 from node.storage.store import Store

@@ -31,14 +31,14 @@ from netsim.scenario.schema import scenario_hash
 from netsim.tiers.faults import describe_fault
 from netsim.tiers.outcome import Run, RunResult, Violation, rule_of
 from netsim.tiers.proxies import LOOPBACK, Proxies
-from node.cli.demo_table import NodeProcess
-from node.client.strategies import STRATEGIES
+from node.app.demo_table import NodeProcess
+from node.bots.strategies import STRATEGIES
+from node.control.control_socket import open_control
 from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
 from node.game.registry import NUMBERS
+from node.lifecycle.startup import store_new_table
 from node.replica.state_sync import SYNC_LAG_BLOCKS
-from node.runtime.control_socket import open_control
-from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, reserve_port, write_config
 from node.storage.keystore import create_keys
 from transport.base import Address

@@ -14,11 +14,10 @@ from typing import IO
 import click
 import trio
 
+from node.app.signals import run_until_ended
 from node.cli.launcher import Launcher
-from node.cli.lifecycle import run_until_ended
 from node.cli.options import data_option, input_validation, internet_options, unlock
 from node.cli.web import has_local_browser, open_browser, print_link
-from node.client.web.server import listen_on_loopback, new_token, page_link
 from node.errors import OperatorError
 from node.runtime.clock import wall_clock_ms
 from node.storage.app_settings import load_app_settings, update_app_settings
@@ -27,6 +26,7 @@ from node.storage.files import announce_in_lock, read_status_file, try_lock_file
 from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys, is_encrypted
 from node.system import is_terminal
+from node.web.server import listen_on_loopback, new_token, page_link
 
 POLL_SECONDS = 0.05
 START_TIMEOUT_SECONDS = 10

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from node.cli.demo_table import (
+from node.app.demo_table import (
     DEFAULT_NODES,
     NAMES,
     DemoPlan,
@@ -17,18 +17,18 @@ from node.cli.demo_table import (
     practice_plan,
     prepare,
 )
-from node.cli.lifecycle import run_until_ended
+from node.app.signals import run_until_ended
 from node.cli.options import data_option, input_validation
 from node.cli.play import attach_terminal
 from node.cli.status import roll_to_dict
 from node.cli.table_options import game_option
 from node.cli.web import guests_option, has_local_browser, invite_guests
-from node.client.status_text import QuitTexts
+from node.control.control_socket import open_control
 from node.errors import OperatorError
-from node.runtime.control_socket import open_control
-from node.runtime.inspection import NodeSummary, common_height
+from node.offline.inspection import NodeSummary, common_height
 from node.storage.config import DataDir
 from node.system import is_terminal
+from node.terminal.status_text import QuitTexts
 
 DEFAULT_BOT_ROLLS = 20
 """Number of rolls that bots play when there is no terminal and no `--rolls`."""

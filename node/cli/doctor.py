@@ -12,13 +12,13 @@ import trio
 
 from node.cli.options import data_option, input_validation, internet_options
 from node.cli.status import query_status
-from node.client.status_text import as_sentence
+from node.doctor.diagnostics import DiagnosticResult, check_paths, run_diagnostics
+from node.doctor.server_checks import check_servers
 from node.network.address_book import load_address_book
-from node.network.diagnostics import DiagnosticResult, check_paths, run_diagnostics
-from node.network.server_checks import check_servers
 from node.storage.config import Config, DataDir, load_internet, parse_config, read_config
 from node.storage.internet import InternetOptions, InternetSettings, choose_internet
 from node.storage.table_file import load_table
+from node.terminal.status_text import as_sentence
 from transport.base import parse_address
 
 COLUMNS = 100

@@ -16,10 +16,12 @@ import click
 import msgspec
 import trio
 
-from node.cli.app_lobby import HostedLobby, NearbyTables, joined_lobby_state, joining_progress
-from node.cli.demo_table import DemoPlan, demo_directory, open_table, practice_plan, prepare
+from node.admission.join import report_version
+from node.admission.lobby import host as host_lobby
+from node.app.app_lobby import HostedLobby, NearbyTables, joined_lobby_state, joining_progress
+from node.app.demo_table import DemoPlan, demo_directory, open_table, practice_plan, prepare
+from node.app.signals import unwrap_operator_error
 from node.cli.init import parse_nickname, player_config, player_keys
-from node.cli.lifecycle import unwrap_operator_error
 from node.cli.play import DEFAULT_SEAT, SeatOptions, run_seat
 from node.cli.seating import (
     LocalPlayer,
@@ -31,29 +33,27 @@ from node.cli.seating import (
     read_games,
 )
 from node.cli.web import add_gateway, offer_guests, served_table, table_feed
-from node.client.status_text import as_sentence
-from node.client.web.app_server import AppServer, JoinTableRequest, PracticeRequest, ResumeRequest
-from node.client.web.app_state import AppFeed, EarlierGame
-from node.client.web.feed import TableFeed
-from node.client.web.guests import DEFAULT_GUEST_SEATS, GuestServer
+from node.control.control_socket import open_control
 from node.errors import OperatorError, printable_line
-from node.group.new_table import TableForm, TableRequest, table_form, table_settings
 from node.group.result_store import ResultStore
 from node.network.invite import Invite, OtherRulesError, parse_invite
-from node.network.join import report_version
-from node.network.lobby import host as host_lobby
 from node.network.lobby_messages import LobbyView
+from node.network.site_link import internet_notice
+from node.offline.stored_games import StoredGame, latest_game
+from node.offline.stored_reports import StoredReports
 from node.runtime.clock import wall_clock_ms
-from node.runtime.control_socket import open_control
-from node.runtime.site_link import internet_notice
-from node.runtime.stored_games import StoredGame, latest_game
-from node.runtime.stored_reports import StoredReports
+from node.settings.new_table import TableForm, TableRequest, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
 from node.storage.files import is_locked
 from node.storage.internet import InternetOptions, choose_internet
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
+from node.terminal.status_text import as_sentence
+from node.web.app_server import AppServer, JoinTableRequest, PracticeRequest, ResumeRequest
+from node.web.app_state import AppFeed, EarlierGame
+from node.web.feed import TableFeed
+from node.web.guests import DEFAULT_GUEST_SEATS, GuestServer
 
 Activity: TypeAlias = Callable[[], Awaitable[str]]
 """Runs until the player is no longer at a table, and returns a sentence for Home, or ""."""

@@ -12,8 +12,11 @@ from functools import partial
 import click
 import trio
 
+from node.admission.join import report_version
+from node.admission.lobby import host as host_lobby
+from node.app.signals import run_until_ended
+from node.bots.strategies import check_strategy
 from node.cli.init import player_config, player_keys
-from node.cli.lifecycle import run_until_ended
 from node.cli.options import (
     NoInviteError,
     command_text,
@@ -26,7 +29,7 @@ from node.cli.options import (
     read_invite,
     unlock,
 )
-from node.cli.play import ReadLine, SeatOptions, keyboard, run_seat, seat_options
+from node.cli.play import SeatOptions, run_seat, seat_options
 from node.cli.seating import (
     LocalPlayer,
     NewTable,
@@ -41,30 +44,28 @@ from node.cli.table_options import (
     TableArguments,
     table_options,
 )
-from node.client.status_text import as_sentence
-from node.client.strategies import check_strategy
+from node.control.lobby_control import LobbyRequest, ask_lobby
 from node.errors import OperatorError
 from node.game.params import decode_params
 from node.game.registry import rules_of_table
 from node.game.rules import GameRules
-from node.group.new_table import default_table_name
 from node.group.result_store import ResultStore
-from node.group.table_rules import describe_params
 from node.network.invite import Invite, OtherRulesError, parse_invite
-from node.network.join import report_version
-from node.network.lobby import host as host_lobby
 from node.network.lobby_messages import LobbyView
+from node.network.site_link import site_link
+from node.offline.stored_games import StoredGame, latest_game, previous_params
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name
-from node.runtime.lobby_control import LobbyRequest, ask_lobby
-from node.runtime.site_link import site_link
-from node.runtime.stored_games import StoredGame, latest_game, previous_params
+from node.settings.new_table import default_table_name
+from node.settings.table_rules import describe_params
 from node.storage.config import (
     Config,
     DataDir,
 )
 from node.storage.table_file import Table, params_of, rules_of
 from node.system import is_terminal
+from node.terminal.console import ReadLine, keyboard
+from node.terminal.status_text import as_sentence
 
 
 def player_options(command: Callable[..., object]) -> Callable[..., object]:

@@ -7,7 +7,8 @@ it is finalized.
 import click
 import trio
 
-from node.cli.lifecycle import run_until_ended
+from node.admission.guest_admission import GUEST_SEATS_MAX
+from node.app.signals import run_until_ended
 from node.cli.options import (
     command_text,
     data_option,
@@ -16,16 +17,15 @@ from node.cli.options import (
     qr_option,
     require_table,
 )
-from node.client.commands import Message, find_request, parse_admit, parse_remove, parse_restore
-from node.client.status_text import guest_seats_text, leave_text, motion_text
+from node.control.control_socket import ControlClient, open_control
 from node.errors import OperatorError
 from node.game.receipts import describe
 from node.network.invite import parse_invite
 from node.network.upnp import unreachable_warning
 from node.replica.membership import EndGame, MemberOperation, Remove, SetLocked
-from node.runtime.control_socket import ControlClient, open_control
-from node.runtime.guest_admission import GUEST_SEATS_MAX
 from node.storage.config import DataDir
+from node.terminal.commands import Message, find_request, parse_admit, parse_remove, parse_restore
+from node.terminal.status_text import guest_seats_text, leave_text, motion_text
 from transport.base import parse_address
 
 FINALIZE_TIMEOUT_SECONDS = 60

@@ -6,11 +6,11 @@ from contextlib import suppress
 import click
 import trio
 
-from node.cli.lifecycle import run_until_ended
+from node.app.signals import run_until_ended
 from node.cli.options import data_option, input_validation, require_table
+from node.control.control import NextGame, NodeAccess
+from node.control.control_socket import open_control
 from node.errors import OperatorError
-from node.runtime.control import NextGame, NodeAccess
-from node.runtime.control_socket import open_control
 from node.storage.config import DataDir
 
 AGREEMENT_TIMEOUT_SECONDS = 60

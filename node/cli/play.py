@@ -2,19 +2,23 @@
 
 import math
 import secrets
-import shutil
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import partial, wraps
-from typing import TYPE_CHECKING, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 import trio
 
+from node.app.signals import run_until_ended, unwrap_operator_error
+from node.app.standby import fork_standby
+from node.bots.player import AutoApprover, Bot, agree_to_offers
+from node.bots.strategies import STRATEGIES, check_strategy, find_strategy, is_strategy_file
+from node.bots.strategies.moves import Strategy
+from node.bots.strategies.user_file import StrategyError, check_strategy_file
 from node.cli.bluetooth import bluetooth_option, open_bluetooth
-from node.cli.lifecycle import run_until_ended, unwrap_operator_error
 from node.cli.options import (
     command_text,
     data_option,
@@ -24,44 +28,31 @@ from node.cli.options import (
     require_table,
     unlock,
 )
-from node.cli.standby import fork_standby
 from node.cli.web import add_gateway, guests_option, new_guest_server, page_options, serve_web_ui
-from node.client.commands import LINE_CHARS_MAX
-from node.client.play import AutoApprover, Bot, Terminal, agree_to_offers
-from node.client.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts
-from node.client.strategies import STRATEGIES, check_strategy, find_strategy, is_strategy_file
-from node.client.strategies.moves import Strategy
-from node.client.strategies.user_file import StrategyError, check_strategy_file
+from node.control.control import Control, NodeAccess
+from node.control.control_socket import ControlClient, open_control
 from node.errors import NodeEndedError, OperatorError, install_hint, printable_line
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules
+from node.lifecycle.next_game import hand_over
+from node.lifecycle.startup import serve_node
 from node.network.mdns import LAN_POLL_SECONDS, advertise_table
-from node.runtime.control import Control, NodeAccess
-from node.runtime.control_socket import ControlClient, open_control
-from node.runtime.next_game import hand_over
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import serve_node
 from node.storage.config import Config, DataDir, read_config
 from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of, rules_of
 from node.system import is_terminal
+from node.terminal.console import ReadLine, keyboard, run_terminal
+from node.terminal.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts
 
 if TYPE_CHECKING:
-    from node.client.web.guests import GuestServer
+    from node.web.guests import GuestServer
 
 R = TypeVar("R")
-ReadLine: TypeAlias = Callable[[], Awaitable[str]]
-"""Async function that returns the next input line, or "" at the end of input."""
-
 _STRATEGY_NAMES = tuple(
     dict.fromkeys(name for strategies in STRATEGIES.values() for name in strategies)
 )
-_READ_CHARS = LINE_CHARS_MAX + 2
-"""Characters read at a time: enough to detect a line that is too long."""
-COLUMNS_MIN = 30
-"""Width assumed for a terminal that reports a smaller width, or none."""
-UNWRAPPED_COLUMNS = 1 << 20
 RECONNECT_TIMEOUT_SECONDS = 10
 """How long a terminal waits for a standby process to replace a node that has stopped."""
 
@@ -456,7 +447,7 @@ async def _advertise(runtime: ProtocolRuntime, nickname: str) -> None:
 
 async def _serve_metrics(node: NodeAccess, port: int) -> None:
     try:
-        from node.client.metrics import serve_metrics
+        from node.web.metrics import serve_metrics
     except ImportError:
         raise OperatorError(
             f"--metrics needs a package that is not installed: {install_hint('metrics')}"
@@ -496,21 +487,6 @@ async def _run_until_node_stops(client: Callable[[], Awaitable[None]]) -> None:
         pass
 
 
-@asynccontextmanager
-async def keyboard() -> AsyncIterator[ReadLine]:
-    """Yield a `ReadLine` for standard input that successive readers can share without loss."""
-    sender, lines = trio.open_memory_channel[str](0)
-
-    async def read() -> None:
-        while True:
-            await sender.send(await read_line())
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(read)
-        yield lines.receive
-        nursery.cancel_scope.cancel()
-
-
 async def attach_terminal(
     data_dir: DataDir, client: ControlClient, quit_texts: QuitTexts, first: str = ""
 ) -> None:
@@ -544,49 +520,3 @@ async def _reconnect(data_dir: DataDir) -> ControlClient:
                 return await open_control(data_dir.root)
             await trio.sleep(0.1)
     raise NodeEndedError
-
-
-async def run_terminal(
-    node: NodeAccess,
-    rules: GameRules,
-    *,
-    quit_texts: QuitTexts,
-    first: str = "",
-    read: ReadLine | None = None,
-) -> None:
-    """Run the terminal UI on standard input and output.
-
-    Args:
-        node: The node to play at, in this process or in another.
-        rules: The rules of the table's game.
-        quit_texts: The messages that explain what `quit` does.
-        first: A command to run before reading any input.
-        read: The source of input lines; by default, standard input.
-    """
-    terminal = Terminal(
-        node,
-        rules,
-        lambda text: click.echo(text, nl=False),
-        columns=_columns,
-        quit_texts=quit_texts,
-    )
-    await terminal.run(read or read_line, first=first, sequential=not is_terminal(sys.stdin))
-
-
-def _columns() -> int:
-    """Return the width at which to wrap output. Output to a file or pipe is not wrapped."""
-    if not is_terminal(sys.stdout):
-        return UNWRAPPED_COLUMNS
-    return max(COLUMNS_MIN, shutil.get_terminal_size().columns)
-
-
-async def read_line() -> str:
-    """Return the next line of standard input, truncated if too long, or "" at end of input."""
-    return await trio.to_thread.run_sync(_read_line, abandon_on_cancel=True)
-
-
-def _read_line() -> str:
-    line = rest = sys.stdin.readline(_READ_CHARS)
-    while len(rest) == _READ_CHARS and not rest.endswith("\n"):
-        rest = sys.stdin.readline(_READ_CHARS)
-    return line

@@ -20,6 +20,7 @@ from node.cli.exit_codes import EXIT_USAGE
 from node.cli.options import data_option, select_table, table_option
 from node.errors import FORGED_DATA_ERRORS, OperatorError, printable_line
 from node.game.operations import Fund, Rebuy, SetPaused, Withdraw
+from node.offline.inspection import open_store
 from node.proofs.audit import (
     STANDARD_INPUT,
     AuditResult,
@@ -49,7 +50,6 @@ from node.proofs.receipt import (
 from node.proofs.replay import MissingError, RefutedError, StoredChain
 from node.proofs.verifier import ProvedBet, VerifiedBundle
 from node.replica.membership import Admit, EndGame, Remove, SetLocked, SetVote
-from node.runtime.inspection import open_store
 from node.storage.config import DataDir
 from node.storage.store import FinalBlock
 from node.storage.table_file import load_table, rules_of

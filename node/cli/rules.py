@@ -9,7 +9,7 @@ from consensus.encoding import Record
 from node.game.options import OptionFormat, rule_help
 from node.game.params import GameParams
 from node.game.registry import NUMBERS, OPTION_FORMATS, OPTIONS
-from node.group.table_rules import format_rule_value
+from node.settings.table_rules import format_rule_value
 
 
 class RuleRow(NamedTuple):

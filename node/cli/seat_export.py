@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 
 from node.cli.options import command_text, data_option
-from node.runtime.seat_export import export_seat, import_seat
+from node.offline.seat_export import export_seat, import_seat
 from node.storage.config import DataDir
 
 _file_argument = click.argument("file", type=click.Path(path_type=Path, dir_okay=False))

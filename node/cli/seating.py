@@ -14,27 +14,26 @@ import trio
 
 from consensus.protocol.validators import faults_tolerated
 from node import system
+from node.admission.join import join as join_lobby, join_running_table
 from node.cli.bluetooth import open_bluetooth
 from node.cli.options import print_notice
 from node.cli.play import SeatOptions
-from node.client.terminal import fault_tolerance_text
+from node.control.lobby_control import serve_lobby_control
 from node.errors import OperatorError, printable_line
 from node.game.params import decode_params
 from node.game.registry import validate_offered_params
 from node.group.result_store import ResultStore
 from node.group.summary import PlayerResult
+from node.lifecycle.startup import load_results, store_admitted, store_new_table
 from node.network.address_book import load_address_book
 from node.network.broker_links import open_rendezvous
 from node.network.interfaces import announced_addresses
 from node.network.invite import TABLE_INVITE, Invite, format_invite
-from node.network.join import join as join_lobby, join_running_table
 from node.network.lobby_messages import AwaitingApproval, LobbyView
 from node.network.upnp import add_port_mapping, unreachable_warning
+from node.offline.stored_games import StoredGame, list_games
 from node.replica.genesis import MEMBERS_MAX, Descriptor, lobby_id_of
 from node.runtime.clock import wall_clock_ms
-from node.runtime.lobby_control import serve_lobby_control
-from node.runtime.startup import load_results, store_admitted, store_new_table
-from node.runtime.stored_games import StoredGame, list_games
 from node.storage.config import (
     OLD_LAYOUT,
     Config,
@@ -47,6 +46,7 @@ from node.storage.files import LOCK_FILE, lock_data_dir, status_file, write_file
 from node.storage.internet import InternetSettings, choose_internet, public_hosts, write_internet
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
+from node.terminal.table_text import fault_tolerance_text
 from transport.base import Address
 
 UPNP_TIMEOUT_SECONDS = 2.5
@@ -164,7 +164,7 @@ async def host_table(
         seats: The game starts by itself once this many computers are in the lobby.
         on_change: Called with each state of the lobby.
         start: Carries out `bitcraps start`.
-        run_lobby: `node.network.lobby.host`, with the arguments through which the caller starts
+        run_lobby: `node.admission.lobby.host`, with the arguments through which the caller starts
             the game and approves requests.
 
     Raises:

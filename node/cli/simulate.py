@@ -12,11 +12,11 @@ from typing import Any
 
 import click
 
+from node.bots.simulation import Result, SimulationPlan, StrategyOutcome, simulate as play
+from node.bots.strategies import STRATEGIES, check_strategy, is_strategy_file
+from node.bots.strategies.user_file import check_strategy_file
 from node.cli.options import data_option, input_validation
 from node.cli.table_options import game_option, load_or_parse_params, rules_option
-from node.client.simulation import Result, SimulationPlan, StrategyOutcome, simulate as play
-from node.client.strategies import STRATEGIES, check_strategy, is_strategy_file
-from node.client.strategies.user_file import check_strategy_file
 from node.errors import OperatorError, install_hint
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules

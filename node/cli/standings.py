@@ -8,13 +8,13 @@ import msgspec
 import trio
 
 from node.cli.options import data_option, input_validation
-from node.client.standings_text import groups_text, results_text, standings_csv, standings_text
+from node.control.control import NodeAccess
+from node.control.control_socket import open_control
 from node.errors import OperatorError, printable_line
 from node.group.report import StandingsReport
-from node.runtime.control import NodeAccess
-from node.runtime.control_socket import open_control
-from node.runtime.stored_reports import StoredReports
+from node.offline.stored_reports import StoredReports
 from node.storage.config import DataDir
+from node.terminal.standings_text import groups_text, results_text, standings_csv, standings_text
 
 
 @click.command()

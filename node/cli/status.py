@@ -11,13 +11,10 @@ import trio
 from consensus.crypto.signing import PublicKey, key_id
 from consensus.protocol.validators import faults_tolerated
 from node.cli.options import data_option, input_validation, select_table, table_option
-from node.client.status_text import as_sentence, waiting_text
-from node.client.terminal import fault_tolerance_text
+from node.control.control_socket import open_control
 from node.errors import FORGED_DATA_ERRORS, OperatorError
-from node.group.table_rules import describe_params
 from node.network.address_book import load_address_book
-from node.runtime.control_socket import open_control
-from node.runtime.inspection import (
+from node.offline.inspection import (
     SettledRoll,
     find_roll,
     open_store,
@@ -27,8 +24,11 @@ from node.runtime.inspection import (
     verification_command,
 )
 from node.runtime.saved_statistics import outcomes_above
+from node.settings.table_rules import describe_params
 from node.storage.config import DataDir, TableDir
 from node.storage.table_file import Table, load_table, params_of, rules_of
+from node.terminal.status_text import as_sentence, waiting_text
+from node.terminal.table_text import fault_tolerance_text
 from node.views.diagnosis import diagnosis_to_dict, pause_text
 from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
 from transport.base import BROKER_PATH

@@ -17,7 +17,7 @@ from node.errors import OperatorError
 from node.game.params import BankMode, GameParams, encode_params, validate_params
 from node.game.registry import NUMBERS, rules_of_table, validate_edges
 from node.game.rules import GameRules
-from node.group.table_rules import inherited_rules, parse_params
+from node.settings.table_rules import inherited_rules, parse_params
 from node.storage.config import DataDir
 from node.storage.table_file import load_table, params_of, rules_of
 

@@ -10,7 +10,7 @@ from node.cli.options import data_option, input_validation, select_table
 from node.errors import printable_line
 from node.group.result_store import ResultStore
 from node.group.summary import Status
-from node.runtime.stored_games import StoredGame, delete_table, list_games
+from node.offline.stored_games import StoredGame, delete_table, list_games
 from node.storage.config import DataDir
 from node.storage.table_file import OtherVersionError
 

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 import trio
 
+from node.admission.guest_admission import GUEST_SEATS_MAX
 from node.errors import OperatorError
-from node.group.table_rules import rule_settings
 from node.network.interfaces import ADDRESS_POLL_SECONDS, is_on_local_network, local_addresses
-from node.runtime.guest_admission import GUEST_SEATS_MAX
-from node.runtime.site_link import internet_notice, site_link
+from node.network.site_link import internet_notice, site_link
+from node.settings.table_rules import rule_settings
 from node.storage.config import DataDir, load_internet
 from node.storage.guest_server import PortFile, load_guest_invite
 from node.storage.internet import InternetSettings
@@ -24,9 +24,9 @@ from node.storage.table_file import load_table, params_of, rules_of
 from node.system import has_desktop, is_terminal
 
 if TYPE_CHECKING:
-    from node.client.web.feed import ServedTable, TableFeed
-    from node.client.web.guests import GuestServer
-    from node.client.web.server import OwnerServer
+    from node.web.feed import ServedTable, TableFeed
+    from node.web.guests import GuestServer
+    from node.web.server import OwnerServer
 
 C = TypeVar("C", bound=Callable[..., object])
 R = TypeVar("R")
@@ -72,7 +72,7 @@ async def serve_web_ui(
     that starts.
     """
     # Imported here so that a node without the web UI starts faster.
-    from node.client.web.server import OwnerServer, listen_on_loopback, new_token, page_link
+    from node.web.server import OwnerServer, listen_on_loopback, new_token, page_link
 
     listener, token = await listen_on_loopback(port or 0, "--page-port"), new_token()
     link = page_link(listener.socket.getsockname()[1], token)
@@ -91,9 +91,9 @@ async def serve_web_ui(
 
 def served_table(data_dir: DataDir) -> "ServedTable":
     """Load the current table for the web UI. Raises `OperatorError` if there is none."""
-    from node.client.web.feed import ServedTable
+    from node.offline.inspection import find_roll
     from node.proofs.block_proof import prove_block
-    from node.runtime.inspection import find_roll
+    from node.web.feed import ServedTable
 
     table_dir = data_dir.require_current()
     table = load_table(table_dir.table)
@@ -108,14 +108,14 @@ def served_table(data_dir: DataDir) -> "ServedTable":
 
 def table_feed(data_dir: DataDir) -> "TableFeed":
     """Return a new feed from the node in `data_dir`."""
-    from node.client.web.feed import TableFeed
+    from node.web.feed import TableFeed
 
     return TableFeed(data_dir.root, partial(served_table, data_dir))
 
 
 def add_gateway(server: "GuestServer", settings: InternetSettings | None, keys: Keys) -> None:
     """Let remote guests reach `server` through a group's brokers, if it has internet play."""
-    from node.cli.guest_gateway import Gateway
+    from node.web.guest_gateway import Gateway
 
     if settings is not None:
         gateway = Gateway(
@@ -127,7 +127,7 @@ def add_gateway(server: "GuestServer", settings: InternetSettings | None, keys: 
 
 def new_guest_server(data_dir: DataDir) -> "GuestServer":
     """Return a guest server for the node in `data_dir`. It does not listen yet."""
-    from node.client.web.guests import GuestServer
+    from node.web.guests import GuestServer
 
     return GuestServer(
         table_feed(data_dir), _lan_host, PortFile(data_dir.guest_port),
@@ -195,7 +195,7 @@ def _guest_invitation(feed: "TableFeed", seats: int) -> str:
     """Return the guest link and its QR code, colored to scan on light and dark terminals."""
     import segno
 
-    from node.client.web.routes import guest_link
+    from node.web.routes import guest_link
 
     link = feed.site_link or guest_link(feed.guest_address, feed.guest_invite)
     qr_text = StringIO()

@@ -9,7 +9,7 @@ A node therefore never signs stacks or terms that another node has chosen. Nodes
 apart build different descriptors, until one has caught up and signs again.
 
 Consents describe a state and are repeated, so lost, reordered or outdated ones need no handling.
-This module does no I/O and reads no clock. `node/runtime/next_game.py` drives it.
+This module does no I/O and reads no clock. `node/lifecycle/next_game.py` drives it.
 """
 
 from collections import Counter, defaultdict

@@ -2,7 +2,7 @@
 
 The mesh hands over every link whose handshake names another chain id. No frame of such a link
 reaches the replica or the relay. This module limits the number, rate, lifetime and traffic of group
-links. `node/runtime/rejoining.py` decides who gets one and what is sent on it.
+links. `node/lifecycle/rejoining.py` decides who gets one and what is sent on it.
 """
 
 import contextlib

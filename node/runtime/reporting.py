@@ -10,12 +10,12 @@ from dataclasses import asdict, replace
 import trio
 
 from consensus.crypto.signing import key_id
+from node.admission.readmission import known_entry
+from node.group.game_report import GameReport, build_game_report
 from node.group.report import StandingsReport, build_report
 from node.group.summary import summarize
 from node.network.channel import PathRank
 from node.replica.membership import member_to_dict
-from node.runtime.game_report import GameReport, build_game_report
-from node.runtime.readmission import known_entry
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import RuntimeStatistics
 from node.views.diagnosis import Diagnosis, explain

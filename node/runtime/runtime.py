@@ -26,6 +26,8 @@ from consensus.protocol.effects import (
     RequestEntropy,
     Send,
 )
+from node.admission.guest_admission import GuestAdmission
+from node.admission.readmission import Readmission, returning_stack
 from node.errors import INVALID_ACTION, LeftTableError, NodeEndedError, OperatorError
 from node.game.receipts import Receipt, ReceiptCode, RollResult
 from node.group.result_store import ResultStore
@@ -33,6 +35,7 @@ from node.network.address_book import AddressBook, genesis_entries
 from node.network.admission import AdmissionServer
 from node.network.invite import Invite, parse_invite
 from node.network.mesh import Contact, Mesh
+from node.network.site_link import site_link
 from node.network.table_offer import TableOffer
 from node.replica.effects import (
     BlockExecuted,
@@ -59,13 +62,10 @@ from node.runtime.events import (
     StateSynced,
 )
 from node.runtime.guest_actions import GuestActions, Outcome
-from node.runtime.guest_admission import GuestAdmission
 from node.runtime.health import HealthMonitor
 from node.runtime.peer_limits import PeerLimits
 from node.runtime.personal_limits import PersonalLimits
-from node.runtime.readmission import Readmission, returning_stack
 from node.runtime.result_keeper import ResultKeeper
-from node.runtime.site_link import site_link
 from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.runtime.tracing import describe_effect, trace_inputs

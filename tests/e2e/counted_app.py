@@ -15,7 +15,8 @@ import trio
 import zeroconf
 
 from node.__main__ import main
-from node.cli import app_lobby, demo_table, launcher
+from node.app import app_lobby, demo_table
+from node.cli import launcher
 from node.network import mdns
 from node.recording import ring_buffer
 from transport.broker import rendezvous

@@ -40,8 +40,8 @@ from bench.homes import (
 from bench.internet import TABLE_NAME, Servers, host_lobby, open_table, start_servers
 from bench.servers import Server
 from consensus.encoding import encode
+from node.control.control_socket import ControlClient
 from node.network.invite import parse_invite
-from node.runtime.control_socket import ControlClient
 from tests.node.processes import run_checked
 from transport.broker.mqtt import connect_broker
 from transport.broker.session import BrokerError, parse_broker_url

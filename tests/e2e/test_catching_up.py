@@ -5,17 +5,17 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.client.play import Bot
-from node.client.strategies import STRATEGIES
+from node.bots.player import Bot
+from node.bots.strategies import STRATEGIES
+from node.control.control_socket import ControlClient, open_control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit, TakeDown
 from node.game.params import GameParams, encode_params
 from node.game.registry import CRAPS
+from node.lifecycle.startup import serve_node, store_new_table
+from node.offline.inspection import open_store, read_node_summary
 from node.replica import replica as replica_module, state_sync
-from node.runtime.control_socket import ControlClient, open_control
-from node.runtime.inspection import open_store, read_node_summary
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import serve_node, store_new_table
 from node.storage.config import DataDir
 from node.storage.table_file import rules_of
 from node.views.table import TableView

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Locator, Page, ViewportSize, expect
 
-from tests.node.client.web.apps import TIMEOUT_SECONDS, App, running_app
+from tests.node.web.apps import TIMEOUT_SECONDS, App, running_app
 
 pytestmark = pytest.mark.extended
 

@@ -13,9 +13,9 @@ from node.storage.config import DataDir, load_internet
 from node.views.table import TableView
 from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
 from tests.e2e.test_next_game import read_until
-from tests.node.client.web.apps import running_app
-from tests.node.network.lobbies import KEYS
+from tests.node.admission.lobbies import KEYS
 from tests.node.processes import TIMEOUT_SECONDS, read_files, run_checked, start
+from tests.node.web.apps import running_app
 
 pytestmark = pytest.mark.process
 PASSWORD = "correct-horse"

@@ -11,9 +11,9 @@ import pytest
 import trio
 
 from consensus.crypto.signing import key_id
+from node.control.control_socket import open_control
 from node.errors import NodeEndedError
-from node.runtime.control_socket import open_control
-from node.runtime.inspection import read_node_summary
+from node.offline.inspection import read_node_summary
 from node.storage.config import DataDir, write_config
 from node.storage.encryption import EncryptedJournal
 from node.storage.journal import NodeJournal

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.cli.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
-from node.runtime.inspection import find_inconsistency, read_node_summary
+from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
+from node.offline.inspection import find_inconsistency, read_node_summary
 from node.views.table import TableView
 from tests.node.processes import fetch_view
 

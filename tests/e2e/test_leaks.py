@@ -17,8 +17,8 @@ from urllib.request import Request, urlopen
 import pytest
 
 from bench.servers import LOOPBACK, Server, running_mosquitto, unused_port
-from tests.node.client.web.apps import TIMEOUT_SECONDS, App, State, create_player
 from tests.node.processes import ROOT
+from tests.node.web.apps import TIMEOUT_SECONDS, App, State, create_player
 
 POLL_SECONDS = 0.07
 SAMPLES = 7

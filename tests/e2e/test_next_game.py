@@ -11,8 +11,8 @@ import pytest
 import trio
 
 from node.game.registry import CHECKING_EDGES
+from node.lifecycle.next_game import GAME_IS_LIVE
 from node.network.interfaces import local_addresses
-from node.runtime.next_game import GAME_IS_LIVE
 from node.storage.config import DataDir
 from node.system import IS_WINDOWS
 from node.views.table import TableView

@@ -18,13 +18,13 @@ import pytest
 import trio
 from playwright.sync_api import Page, expect
 
+from node.control.control_socket import open_control
 from node.errors import OperatorError
-from node.runtime.control_socket import open_control
 from node.storage.config import DataDir
 from node.views.table import TableView
-from tests.node.client.web.conftest import Visit, visit  # noqa: F401  (a fixture)
 from tests.node.processes import Process, run_checked, start
 from tests.node.tables import free_ports
+from tests.node.web.conftest import Visit, visit  # noqa: F401  (a fixture)
 
 pytestmark = pytest.mark.extended
 

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.cli.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
+from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
+from node.control.control_socket import open_control
 from node.proofs.audit import audit_data_dir
-from node.runtime.control_socket import open_control
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import load_keys
 from node.storage.table_file import load_table

@@ -31,6 +31,7 @@ from node.group.result_store import ResultStore, Source
 from node.group.summary import Result
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.result_exchange import ResultExchange
+from node.offline.seat_export import export_seat
 from node.proofs.prover import prove_operation
 from node.proofs.receipt import OperationPart
 from node.proofs.verifier import MAGIC, Bundle, GamePart, RollPart
@@ -40,7 +41,6 @@ from node.replica.epoch_change import Leaf
 from node.replica.genesis import RULES_VERSION
 from node.replica.state import StateRoots, chain_digest, decode_snapshot
 from node.runtime.personal_limits import LimitSettings, write_limits
-from node.runtime.seat_export import export_seat
 from node.storage.config import DataDir, write_config
 from node.storage.files import make_directory
 from node.storage.keystore import create_keys

@@ -9,11 +9,7 @@ import msgspec
 import trio
 
 from netsim.model.broker import SimulatedBrokers
-from node.cli.guest_gateway import GUEST_HEADER, HANDSHAKE, FrameKind, Gateway
 from node.cli.web import new_guest_server
-from node.client.web.guests import GuestServer
-from node.client.web.http import HttpServer
-from node.client.web.routes import API
 from node.game.craps.bets import CrapsBet
 from node.game.operations import (
     Leave,
@@ -33,10 +29,14 @@ from node.replica.mempool import AnyOperation, sign_action
 from node.storage.config import DataDir
 from node.storage.keystore import credentials_of
 from node.storage.table_file import member_of, sign_join
+from node.web.guest_gateway import GUEST_HEADER, HANDSHAKE, FrameKind, Gateway
+from node.web.guests import GuestServer
+from node.web.http import HttpServer
+from node.web.routes import API
 from tests.fuzz.links import STRANGER, running_node, table_of
 from tests.fuzz.structure import Attacker
 from tests.fuzz.target import Sandbox, Target
-from tests.node.client.web.test_gateway import GROUP_SECRET, NODE, TOPIC, LinkClient
+from tests.node.web.test_gateway import GROUP_SECRET, NODE, TOPIC, LinkClient
 
 CHAIN_ID = table_of([NODE]).chain_id
 GUEST = Attacker(CHAIN_ID, STRANGER.identity)

@@ -12,15 +12,17 @@ from consensus.encoding import decode_as, encode
 from consensus.protocol.messages import FrameType
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.model.host import WALL_MS_START
+from node.admission.join import join, join_running_table
+from node.control.control_socket import open_control
 from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
 from node.game.registry import validate_offered_params
 from node.group.next_game import NEXT_GAME_FRAME, Consent, Founded, Founder, same_terms
+from node.lifecycle.startup import serve_node, store_new_table
 from node.network.address_book import AddressEntry, PeerAddrs, genesis_entries
 from node.network.admission import DELEGATED_INVITE_FRAME
 from node.network.hole_punching import ObservedAddresses
 from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, format_invite, parse_invite
-from node.network.join import join, join_running_table
 from node.network.lobby_messages import (
     AwaitingApproval,
     Contacts,
@@ -38,15 +40,13 @@ from node.network.result_exchange import (
     result_frame,
 )
 from node.replica.genesis import Descriptor, Join, chain_id_of, lobby_id_of
-from node.runtime.control_socket import open_control
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import serve_node, store_new_table
 from node.storage.config import Config, DataDir
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Accept, Table, member_of, sign_join
 from tests.fuzz.structure import Attacker
 from tests.fuzz.target import Sandbox, Target
-from tests.node.network.lobbies import Lobby, frame
+from tests.node.admission.lobbies import Lobby, frame
 from transport.base import Address, Counters, LinkClosed, LinkRefused, parse_address
 from transport.link import Link, open_link
 from transport.stream_carrier import StreamCarrier

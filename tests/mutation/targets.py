@@ -139,20 +139,20 @@ AREAS = {
             "node/group/next_game.py": (),
             "node/network/group_links.py": (),
             "node/network/table_offer.py": (),
-            "node/runtime/next_game.py": (),
-            "node/runtime/readmission.py": (),
-            "node/runtime/rejoining.py": (),
+            "node/lifecycle/next_game.py": (),
+            "node/admission/readmission.py": (),
+            "node/lifecycle/rejoining.py": (),
         },
         (
             "tests/node/network/test_group_links.py",
             "tests/node/group/test_next_game.py",
-            "tests/node/runtime/test_next_game.py",
-            "tests/node/runtime/test_rejoining.py",
+            "tests/node/lifecycle/test_next_game.py",
+            "tests/node/lifecycle/test_rejoining.py",
         ),
     ),
     "guests": Area(
         {
-            "node/cli/guest_gateway.py": (
+            "node/web/guest_gateway.py": (
                 "send_reply",
                 "decrypt",
                 "_receive",
@@ -161,7 +161,7 @@ AREAS = {
                 "_address",
                 "_handle_frame",
             ),
-            "node/client/web/guests.py": (
+            "node/web/guests.py": (
                 "viewer_key",
                 "route",
                 "_visit_lobby",
@@ -169,17 +169,17 @@ AREAS = {
                 "_relay",
                 "_join",
             ),
-            "node/client/web/lobby.py": ("receive", "decide", "expire", "_seat"),
-            "node/client/web/routes.py": ("handle_request",),
+            "node/web/lobby.py": ("receive", "decide", "expire", "_seat"),
+            "node/web/routes.py": ("handle_request",),
             "node/runtime/guest_actions.py": ("relay", "on_block_executed"),
-            "node/runtime/guest_admission.py": ("receive", "_drop_finished", "_refusal"),
+            "node/admission/guest_admission.py": ("receive", "_drop_finished", "_refusal"),
         },
         (
-            "tests/node/client/web/test_gateway.py",
-            "tests/node/client/web/test_guest_server.py",
-            "tests/node/client/web/test_waiting_list.py",
+            "tests/node/web/test_gateway.py",
+            "tests/node/web/test_guest_server.py",
+            "tests/node/web/test_waiting_list.py",
             "tests/node/runtime/test_guest_actions.py",
-            "tests/node/runtime/test_guest_admission.py",
+            "tests/node/admission/test_guest_admission.py",
         ),
     ),
     "relay": Area(
@@ -294,13 +294,13 @@ REASONS: Mapping[str, str] = {
     "transport/broker/rendezvous.py Rendezvous._handle_payload: broker.accept_echo(payload)": (
         "an optimization: a node's own publish has no segment for that node"
     ),
-    "node/cli/guest_gateway.py Gateway._proven_key: signature": (
+    "node/web/guest_gateway.py Gateway._proven_key: signature": (
         "an optimization: an empty signature also fails verification"
     ),
-    "node/runtime/guest_admission.py GuestAdmission.receive: is_new": (
+    "node/admission/guest_admission.py GuestAdmission.receive: is_new": (
         "an optimization: it avoids redrawing the owner's unchanged list of requests"
     ),
-    "node/runtime/guest_admission.py GuestAdmission._refusal: me is None": (
+    "node/admission/guest_admission.py GuestAdmission._refusal: me is None": (
         "it narrows the type; the next operand also refuses a node without a slot"
     ),
     "node/replica/execution.py Execution.has_work: bool(items)": (

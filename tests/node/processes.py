@@ -9,8 +9,8 @@ from typing import Any
 
 import trio
 
+from node.control.control_socket import open_control
 from node.errors import OperatorError
-from node.runtime.control_socket import open_control
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.system import IS_WINDOWS

@@ -9,12 +9,12 @@ from typing import Any
 from consensus.light_client import TrustedEpoch
 from consensus.protocol.effects import LogRecord
 from netsim.cluster.craps_cluster import CrapsCluster
+from node.lifecycle.startup import store_new_table
 from node.proofs.bet_outcome import BetId
 from node.proofs.prover import PlacedBet, find_receipt, list_bets, prove_bet, prove_roll
 from node.proofs.receipt import OperationPart
 from node.proofs.replay import ReplayedBlock, StoredChain, chain_of_records, replay
 from node.replica.membership import Member
-from node.runtime.startup import store_new_table
 from node.storage.config import DataDir
 from node.storage.store import NodeStore
 from node.storage.table_file import Table

@@ -42,7 +42,7 @@ ALL_CODE = (".", ":(exclude)*.md")
 """A Git pathspec for the files that count as code."""
 PRODUCT_CODE = (
     "consensus", "transport", "node", "netsim", "pyproject.toml", "requirements*.lock",
-    ":(exclude)node/client/web/static",
+    ":(exclude)node/web/static",
 )  # fmt: skip
 """The files that a `netsim` command can use. `test_tidy.py` ensures that it imports no others."""
 

@@ -13,9 +13,9 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from node.storage.config import DataDir
-from tests.node.client.web.conftest import Visit, visit  # noqa: F401  (a fixture)
 from tests.node.processes import ROOT, TIMEOUT_SECONDS, Process, wait_until
 from tests.node.tables import HOST, free_ports
+from tests.node.web.conftest import Visit, visit  # noqa: F401  (a fixture)
 from tests.windows import wine
 
 FIREWALL = Path(__file__).with_name("firewall.py")

@@ -18,7 +18,7 @@ from netsim.stress.crash_recovery import (
     run_round,
 )
 from netsim.tiers.process import ManagedNode
-from node.cli.demo_table import NodeProcess
+from node.app.demo_table import NodeProcess
 from node.game.operations import PlaceBet
 from node.storage.config import DataDir
 from node.storage.files import write_file

@@ -201,9 +201,9 @@ def test_demo_suspended_longer_than_the_stall_timeout_still_finishes() -> None:
     if sys.platform == "win32":
         pytest.skip("POSIX only: signals")
     code = (
-        "import sys, node.cli.demo_table\n"
+        "import sys, node.app.demo_table\n"
         "from node.cli.main import run_command\n"
-        "node.cli.demo_table.STALL_TIMEOUT_SECONDS = 6\n"
+        "node.app.demo_table.STALL_TIMEOUT_SECONDS = 6\n"
         "sys.exit(run_command(['demo', '--nodes', '1', '--rolls', '100']))"
     )
     demo = Process(

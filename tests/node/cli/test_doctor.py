@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.network.diagnostics import DiagnosticResult, run_diagnostics
+from node.doctor.diagnostics import DiagnosticResult, run_diagnostics
 from node.storage.config import Config
 from tests.node.processes import command, run_checked
 from transport.base import Address

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from consensus.encoding import encode
 from consensus.protocol.effects import BlockLogged, FinalLogged
 from netsim.cluster.genesis import build_signed_table
+from node.admission.join import Admitted
 from node.cli.main import run_command
 from node.cli.options import command_text
 from node.cli.seating import stack_notices
@@ -21,13 +22,12 @@ from node.game.params import GameParams, decode_params, encode_params
 from node.game.registry import CHECKING_EDGES
 from node.group.result_store import ResultStore, Source
 from node.group.summary import PlayerResult, Result, Status, Summary
-from node.group.table_rules import change_params
+from node.lifecycle.startup import store_admitted, store_new_table
 from node.network.address_book import genesis_entries
-from node.network.join import Admitted
+from node.offline.seat_export import export_seat, import_seat
+from node.offline.stored_games import delete_table, latest_game, list_games
 from node.replica.genesis import build_descriptor
-from node.runtime.seat_export import export_seat, import_seat
-from node.runtime.startup import store_admitted, store_new_table
-from node.runtime.stored_games import delete_table, latest_game, list_games
+from node.settings.table_rules import change_params
 from node.storage.config import DataDir, read_config
 from node.storage.files import lock_data_dir, write_atomic, write_file
 from node.storage.journal import NodeJournal

@@ -8,7 +8,7 @@ from node.game.craps.params import CrapsParams
 from node.game.params import GameParams, encode_params
 from node.game.registry import CRAPS, SICBO, GameChoice, encode_choice, validate_offered_params
 from node.game.sicbo.params import SicboParams
-from tests.node.network.lobbies import lobby
+from tests.node.admission.lobbies import lobby
 
 
 def params_with(rules: bytes) -> bytes:

@@ -10,7 +10,7 @@ from node.cli.rules import rule_rows
 from node.game.options import rule_help
 from node.game.params import GameParams
 from node.game.registry import NUMBERS, OPTION_FORMATS, OPTIONS
-from node.group.table_rules import parse_params
+from node.settings.table_rules import parse_params
 
 
 def output_of(capsys: pytest.CaptureFixture[str], *argv: str) -> str:

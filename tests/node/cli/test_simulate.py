@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
+from node.bots.simulation import SimulationPlan, simulate
+from node.bots.strategies import STRATEGIES
 from node.cli.simulate import percentile
-from node.client.simulation import SimulationPlan, simulate
-from node.client.strategies import STRATEGIES
 from node.errors import install_hint
 from node.game.odds import analyze_wagers
 from node.game.params import GameParams

@@ -10,13 +10,13 @@ import pytest
 import trio
 
 from node.cli.main import run_command
+from node.control.control import Control
 from node.game.operations import PlaceBet, Sit
 from node.group.result_store import ResultStore, Source
-from node.runtime.control import Control
 from node.storage.config import DataDir
+from tests.node.control.test_control import running_with_control
 from tests.node.fake_replicas import single_player_replica
 from tests.node.group.summaries import key_of, result_of
-from tests.node.runtime.test_control import running_with_control
 from tests.node.signed_table import SignedTable
 
 Run: TypeAlias = Callable[..., str]

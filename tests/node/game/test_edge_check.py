@@ -23,8 +23,8 @@ from node.game.registry import (
     validate_offered_params,
 )
 from node.game.rules import Bet, GameRules
-from node.group.new_table import TableRequest, table_settings
-from node.group.table_rules import parse_params
+from node.settings.new_table import TableRequest, table_settings
+from node.settings.table_rules import parse_params
 
 AMOUNTS = (1, 2, 3, 7, 19, 21, 333, 10_001, CHIPS_MAX)
 OTHER_VALUES = {

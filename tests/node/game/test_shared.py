@@ -10,14 +10,14 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 ROOT = Path(__file__).parents[3]
-REGISTRIES = ("node/game/registry.py", "node/client/strategies/__init__.py")
+REGISTRIES = ("node/game/registry.py", "node/bots/strategies/__init__.py")
 """The modules that list all games, so that no other module has to import them."""
 GAME_SPECIFIC = (
     "node/game/craps",
     "node/game/sicbo",
-    "node/client/strategies/craps.py",
-    "node/client/strategies/sicbo.py",
-    "node/client/web/feed.py",  # The web UI shows the puck.
+    "node/bots/strategies/craps.py",
+    "node/bots/strategies/sicbo.py",
+    "node/web/feed.py",  # The web UI shows the puck.
 )
 GAME_TERMS = re.compile(
     r"\b(?:craps|crapless|puck|come-?outs?|seven-?outs?|hardways?|line bets?|pass lines?"
@@ -82,6 +82,6 @@ def test_game_term_and_import_detectors_match_known_examples() -> None:
 
 
 def test_game_term_and_import_detectors_flag_the_craps_modules() -> None:
-    for path in ("node/game/craps/rules.py", "node/client/strategies/craps.py"):
+    for path in ("node/game/craps/rules.py", "node/bots/strategies/craps.py"):
         source = (ROOT / path).read_text(encoding="utf-8")
         assert [*game_terms(source), *game_imports(source)]

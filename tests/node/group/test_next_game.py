@@ -29,8 +29,8 @@ from node.group.next_game import (
     same_terms,
     validate_terms,
 )
-from node.group.table_rules import change_params, changed_settings, describe_params
 from node.replica.genesis import MEMBERS_MAX
+from node.settings.table_rules import change_params, changed_settings, describe_params
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_accept
 from tests.node.tables import make_table

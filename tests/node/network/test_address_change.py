@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 import trio
 
+from node.control.control_socket import open_control
 from node.game.params import GameParams, encode_params
-from node.runtime.control_socket import open_control
-from node.runtime.startup import serve_node, store_new_table
+from node.lifecycle.startup import serve_node, store_new_table
 from node.storage.config import Config, DataDir, write_config
 from tests.e2e.test_joining import NodeProcesses, linked, nodes  # noqa: F401  (a fixture)
 from tests.node.tables import HOST, free_ports, make_table

@@ -10,6 +10,7 @@ import trio
 
 from consensus.encoding import decode_as
 from consensus.protocol.messages import FrameType
+from node.admission.join import Admitted, join_running_table
 from node.errors import OperatorError
 from node.game.params import GameParams, JoinRule, encode_params
 from node.network import admission
@@ -22,7 +23,6 @@ from node.network.admission import (
     AdmissionServer,
 )
 from node.network.invite import Invite, parse_invite
-from node.network.join import Admitted, join_running_table
 from node.network.lobby_messages import (
     CONTACTS_PER_FRAME,
     JOIN_TIMEOUT_SECONDS,
@@ -35,7 +35,7 @@ from node.replica.genesis import SECRET_BYTES, Join, MemberKeys
 from node.replica.membership import JOIN_BYTES_MAX, Membership, Remove, genesis_members, new_member
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
-from tests.node.network.lobbies import (
+from tests.node.admission.lobbies import (
     LOOPBACK,
     listening,
     receive_next,

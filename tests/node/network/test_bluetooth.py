@@ -9,21 +9,21 @@ import msgspec
 import pytest
 import trio
 
+from node.admission.join import join
+from node.admission.lobby import host
+from node.bots.player import Bot
+from node.bots.strategies import STRATEGIES
 from node.cli.main import run_command
-from node.client.play import Bot
-from node.client.strategies import STRATEGIES
+from node.control.control import Control
 from node.game.params import encode_params
 from node.game.registry import CRAPS
 from node.network.bluetooth import BleLinks, scan_tables
 from node.network.invite import format_invite
-from node.network.join import join
-from node.network.lobby import host
 from node.network.lobby_messages import LobbyView
 from node.network.mdns import DiscoveredTable
-from node.runtime.control import Control
 from node.storage.keystore import credentials_of
 from node.storage.table_file import Table, rules_of
-from tests.node.network.lobbies import KEYS, LOOPBACK, PARAMS
+from tests.node.admission.lobbies import KEYS, LOOPBACK, PARAMS
 from tests.node.network.netns_lan import TerminalPlayer
 from tests.node.runtime.test_runtime_table import (
     PARAMS as GAME_PARAMS,

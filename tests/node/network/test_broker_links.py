@@ -7,18 +7,18 @@ import pytest
 import trio
 
 from netsim.model.broker import SimulatedBrokers
+from node.admission.join import join
+from node.admission.lobby import host
 from node.errors import OperatorError
 from node.network import broker_links
 from node.network.broker_links import open_rendezvous
 from node.network.channel import PathRank
 from node.network.invite import Invite, format_invite
-from node.network.join import join
-from node.network.lobby import host
 from node.network.lobby_messages import LobbyView
 from node.network.nat_traversal import NatTraversal
 from node.storage.internet import InternetSettings
 from node.storage.keystore import credentials_of
-from tests.node.network.lobbies import KEYS, LOOPBACK, PARAMS, run_in_virtual_time
+from tests.node.admission.lobbies import KEYS, LOOPBACK, PARAMS, run_in_virtual_time
 from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
 from tests.node.network.test_relay import block_direct_paths, skip_punching
 from tests.node.tables import HOST, free_ports

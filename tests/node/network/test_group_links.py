@@ -14,7 +14,7 @@ from node.network.group_links import (
     GroupLinks,
 )
 from node.storage.keystore import Keys
-from tests.node.network.lobbies import receive_until_closed, run_in_virtual_time
+from tests.node.admission.lobbies import receive_until_closed, run_in_virtual_time
 from tests.transport.links import LinkEnd, credentials, open_link_pair
 from transport.link import Link
 

@@ -12,10 +12,10 @@ import pytest
 import trio
 
 from consensus.encoding import decode_as
+from node.admission.lobby import AWAITING_APPROVAL_MAX, DECLINES_PER_ADDRESS, OpenLobby
 from node.game.params import JoinRule
 from node.network.admission import NEARBY_REQUESTS_MAX
 from node.network.invite import Invite
-from node.network.lobby import AWAITING_APPROVAL_MAX, DECLINES_PER_ADDRESS, OpenLobby
 from node.network.lobby_messages import (
     REQUEST_LINGER_SECONDS,
     LobbyFrameType,
@@ -27,7 +27,7 @@ from node.network.mdns import DiscoveredTable, _register_service, lan_address
 from node.replica.genesis import Join
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
-from tests.node.network.lobbies import (
+from tests.node.admission.lobbies import (
     KEYS,
     listening,
     receive_next,

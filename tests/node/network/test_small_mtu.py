@@ -12,7 +12,7 @@ from trio.testing import MockClock
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
 from netsim.tiers.node import NodeTierRun, deterministic_environment
-from node.network.diagnostics import DiagnosticResult, check_paths
+from node.doctor.diagnostics import DiagnosticResult, check_paths
 from node.runtime.reporting import diagnose
 from node.views.diagnosis import Cause, Diagnosis
 from tests.namespaces import UNSHARE_PREFIX

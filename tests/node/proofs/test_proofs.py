@@ -30,6 +30,7 @@ from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from node.game.params import GameParams, encode_params
+from node.lifecycle.startup import store_new_table
 from node.proofs import replay
 from node.proofs.audit import audit_data_dir, audit_file
 from node.proofs.replay import (
@@ -42,7 +43,6 @@ from node.proofs.replay import (
 from node.proofs.verifier import MAGIC, Bundle, check_bundle
 from node.replica.epoch_change import EpochChange
 from node.replica.membership import EPOCH_MS_MIN, SetVote
-from node.runtime.startup import store_new_table
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE, FinalBlock

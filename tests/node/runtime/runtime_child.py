@@ -12,14 +12,14 @@ import trio
 from consensus.crypto.signing import key_id
 from consensus.encoding import encode
 from consensus.protocol.effects import Now
-from node.cli.lifecycle import run_until_ended
+from node.app.signals import run_until_ended
+from node.control.control_socket import serve_control
 from node.game.params import GameParams
+from node.lifecycle.log_setup import logging_to
+from node.lifecycle.startup import replica_setup
 from node.replica.effects import ReplicaEffect, Submission
 from node.replica.replica import Replica
-from node.runtime.control_socket import serve_control
-from node.runtime.log_setup import logging_to
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import credentials_of
 from tests.node.tables import HOST, make_table

@@ -14,7 +14,7 @@ from node.runtime.clock import STEP_SECONDS_MAX, RunningClock
 STOPPED_SECONDS = 3.2
 WAIT_SCRIPT = """
 import sys, trio
-from node.cli.lifecycle import run_until_ended
+from node.app.signals import run_until_ended
 
 async def wait():
     with trio.move_on_after(3) as timeout:

@@ -8,18 +8,18 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.client.play import Bot
-from node.client.status_text import QUIT_STOPS_NODE
+from node.bots.player import Bot
+from node.control.control import Control, LeaveReply
 from node.errors import NodeEndedError
-from node.runtime.control import Control, LeaveReply
 from node.runtime.reporting import table_view
-from tests.node.client.test_status_text import TerminalDriver
+from node.terminal.status_text import QUIT_STOPS_NODE
 from tests.node.runtime.test_runtime_table import (
     MemberNode,
     running_members,
     sit_and_bet,
     wait_for_view,
 )
+from tests.node.terminal.test_status_text import TerminalDriver
 from tests.node.view_fixtures import RULES
 
 pytestmark = pytest.mark.slow

@@ -14,16 +14,17 @@ from consensus.encoding import encode
 from consensus.protocol.effects import Now, PeerFault, Send
 from consensus.protocol.messages import FrameType
 from node.cli.main import commands
+from node.control import control
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
 from node.game.params import GameParams
 from node.game.receipts import Receipt, ReceiptCode, describe
+from node.lifecycle.startup import replica_setup
 from node.replica.effects import PeerId
 from node.replica.peer_budget import Stopwatch
 from node.replica.rate_limit import TokenBucket
 from node.replica.replica import Replica
-from node.runtime import control
 from node.runtime.personal_limits import (
     COOLING_OFF_MS,
     DAY_MS,
@@ -35,7 +36,6 @@ from node.runtime.personal_limits import (
     write_limits,
 )
 from node.runtime.reporting import collect_statistics
-from node.runtime.startup import replica_setup
 from node.storage.config import DataDir, write_config
 from tests.node.fake_replicas import ScriptedReplica
 from tests.node.runtime.test_runtime import running_table, wait_until_idle

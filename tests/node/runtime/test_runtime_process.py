@@ -14,11 +14,11 @@ from typing import NamedTuple
 import pytest
 import trio
 
+from node.control.control_socket import SOCKET_FILE, open_control
 from node.errors import OperatorError
 from node.game.operations import CreateSession
-from node.runtime import log_setup as logs_module
-from node.runtime.control_socket import SOCKET_FILE, open_control
-from node.runtime.log_setup import LOG_FILE, STATE_CHANGES_MAX, logging_to
+from node.lifecycle import log_setup as logs_module
+from node.lifecycle.log_setup import LOG_FILE, STATE_CHANGES_MAX, logging_to
 
 ROOT = Path(__file__).parents[3]
 

@@ -14,20 +14,20 @@ import trio
 
 from consensus.crypto.signing import key_id
 from consensus.protocol.messages import FrameType
-from node.client.terminal import member_notices
+from node.control.control import Control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit, TakeDown
 from node.game.params import GameParams, encode_params
+from node.lifecycle.startup import replica_setup
 from node.network.mesh import LocalLinkProvider
 from node.replica.replica import Replica
 from node.runtime.clock import wall_clock_ms
-from node.runtime.control import Control
 from node.runtime.reporting import collect_statistics, node_status, table_view
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
+from node.terminal.table_text import member_notices
 from node.views.table import TableView
 from tests.node.tables import HOST, make_table
 from transport.base import Address, Counters

@@ -10,12 +10,12 @@ import pytest
 import trio
 
 from node.cli.fairness import fairness
+from node.control.control_socket import ControlClient, open_control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.params import GameParams, encode_params
-from node.runtime.control_socket import ControlClient, open_control
+from node.lifecycle.startup import serve_node, store_new_table
 from node.runtime.saved_statistics import STATISTICS_FILE
-from node.runtime.startup import serve_node, store_new_table
 from node.storage.config import DataDir
 from node.views.table import TableView
 from tests.node.tables import HOST, LOOPBACK_CONFIG, make_table

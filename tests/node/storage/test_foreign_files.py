@@ -16,10 +16,12 @@ from netsim.cluster.genesis import build_signed_table
 from node import system
 from node.cli.main import run_command
 from node.cli.options import unlock
+from node.control import control_socket
 from node.errors import OperatorError
-from node.runtime import control_socket, log_setup, personal_limits, saved_statistics
-from node.runtime.seat_export import export_seat, import_seat
-from node.runtime.startup import store_new_table
+from node.lifecycle import log_setup
+from node.lifecycle.startup import store_new_table
+from node.offline.seat_export import export_seat, import_seat
+from node.runtime import personal_limits, saved_statistics
 from node.storage.config import (
     APP_FILES,
     LOCAL_FILES,

@@ -7,12 +7,12 @@ import msgspec
 import pytest
 import segno
 
+from node.admission.lobby import OpenLobby
 from node.cli.seating import make_current
 from node.errors import OperatorError
+from node.lifecycle.startup import store_new_table
 from node.network.invite import Invite, format_invite, parse_invite
-from node.network.lobby import OpenLobby
 from node.network.mdns import parse_advertisement
-from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, load_internet, parse_config
 from node.storage.internet import (
     NO_OPTIONS,
@@ -25,7 +25,7 @@ from node.storage.internet import (
     validate_servers,
 )
 from node.storage.table_file import member_of
-from tests.node.network.lobbies import KEYS, PARAMS
+from tests.node.admission.lobbies import KEYS, PARAMS
 from tests.node.tables import make_table
 
 PRIVATE = InternetSettings(("wss://anna:hunter2@a.invalid",), ("s.invalid:3478",), "", b"s" * 16)

@@ -13,8 +13,8 @@ import pytest
 
 from node import system
 from node.errors import OperatorError
-from node.runtime.log_setup import LOG_BYTES_MAX, LOG_FILE, logging_to
-from node.runtime.seat_export import import_seat
+from node.lifecycle.log_setup import LOG_BYTES_MAX, LOG_FILE, logging_to
+from node.offline.seat_export import import_seat
 from node.storage import files
 from node.storage.config import DataDir, read_config
 from node.storage.keystore import create_keys, load_keys

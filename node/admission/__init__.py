@@ -1,0 +1,1 @@
+"""How a computer or a guest gets a place at a table: the lobby and requests to join."""

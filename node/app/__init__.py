@@ -1,0 +1,1 @@
+"""Assembles a process from a node, its servers and its user interfaces."""

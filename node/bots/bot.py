@@ -1,0 +1,81 @@
+"""Turn-taking logic that turns a betting strategy into a bot's next commands.
+
+A bot takes a seat, bets once before each roll, signals `ready`, and rolls when it is the shooter.
+"""
+
+from collections.abc import Sequence
+
+from node.bots.strategies import SHOOTER_BETS
+from node.bots.strategies.moves import Move, Strategy
+from node.game.operations import Operation, bets_of
+from node.game.registry import NUMBERS
+from node.game.rules import Bet, BetKey, GameRules
+from node.replica.membership import MEMBER_OPERATIONS
+from node.terminal.commands import Play, parse_line
+from node.views.table import TableView
+
+
+def next_moves(
+    strategy: Strategy,
+    view: TableView,
+    rules: GameRules,
+    rolls_at_last_bet: int,
+    *,
+    wait_for_ready: bool = True,
+) -> tuple[Move, ...]:
+    """Return the bot's next moves, or an empty tuple if it has to wait.
+
+    Args:
+        strategy: Chooses the bets.
+        view: The table as the bot sees it.
+        rules: The rules of the table's game.
+        rolls_at_last_bet: The number of settled rolls when the bot last bet. It bets once between
+            rolls, whatever the result, so a rejected bet is not retried in a loop.
+        wait_for_ready: If true, a shooter waits for the other players; if false, it tries to roll.
+    """
+    if view.me < 0 or view.own.left or view.ended:
+        return ()
+    if view.session < 0 or not view.own.seated:
+        return ("sit",)
+    if not view.betting:
+        return ()
+    if rolls_at_last_bet < view.rolls:
+        return (*_with_shooter_bet(strategy(view), view, rules), "ready")
+    if view.shooter != view.me or view.paused_by:
+        return ()
+    not_ready = [player for player in view.players if player.seated and not player.ready]
+    # Players who sit out are not waited for, but they still get the minimum betting time.
+    may_roll = not not_ready or (
+        view.clock_ms >= view.roll_allowed_ms and all(player.sits_out for player in not_ready)
+    )
+    return ("roll",) if may_roll or not wait_for_ready else ()
+
+
+def _with_shooter_bet(
+    moves: tuple[Move, ...], view: TableView, rules: GameRules
+) -> tuple[Move, ...]:
+    """Prepend to `moves` a bet that lets the bot roll, if it is the shooter and has none."""
+    bets = dict(view.own_bets)
+    for operation in operations_of(moves, view, rules):
+        for bet in bets_of(operation):
+            bets.setdefault(BetKey(bet.kind, bet.number), Bet(bet.amount, 0))
+    if view.shooter != view.me or rules.may_shoot(view.board, bets):
+        return moves
+    return (SHOOTER_BETS[NUMBERS[rules.name]], *moves)
+
+
+def operations_of(
+    moves: Sequence[Move], view: TableView, rules: GameRules
+) -> tuple[Operation, ...]:
+    """Convert moves to game operations, dropping commands that are not valid right now."""
+    operations: list[Operation] = []
+    for move in moves:
+        if not isinstance(move, str):
+            operations.append(move)
+        elif isinstance(command := parse_line(move, view, rules), Play):
+            operations += [
+                operation
+                for operation in command.operations
+                if not isinstance(operation, MEMBER_OPERATIONS)
+            ]
+    return tuple(operations)

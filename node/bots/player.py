@@ -1,0 +1,211 @@
+"""Clients that act at a node without a person: a bot, and the approval of requests to join.
+
+A bot uses the same commands as a human player.
+"""
+
+import logging
+import math
+from collections.abc import Collection, Sequence
+from functools import partial
+
+import trio
+
+from node.bots.bot import next_moves, operations_of
+from node.bots.strategies.moves import Move, Strategy
+from node.bots.strategies.user_file import FileStrategy
+from node.control.control import NextGame, NodeAccess, wait_for_change
+from node.errors import NodeEndedError, OperatorError
+from node.game.rules import GameRules
+from node.replica.effects import SubmissionResult
+from node.replica.membership import Admit
+from node.replica.mempool import AnyOperation
+from node.runtime.events import VIEW_EVENTS, EventSource
+from node.views.table import JoinRequestView, TableView
+
+log = logging.getLogger(__name__)
+
+RETRY_SECONDS = 1
+"""Delay before a bot retries without a new event, because a rejection may be temporary."""
+OPEN_GAME_DELAY_SECONDS = 0.3
+"""Delay per player index before a bot opens a game, so that only one bot opens it.
+
+The bot's pace is added, so that a human player at the table opens the game and shoots first.
+"""
+
+
+class AutoApprover:
+    """Client that approves requests to join the table, except those of uninvited guests."""
+
+    def __init__(self, node: NodeAccess, only_guests: Collection[str] | None = None) -> None:
+        """Create an approver that acts through `node`.
+
+        With `only_guests`, it approves only guests with these names, until each name is taken.
+        """
+        self._node = node
+        self._only_guests = None if only_guests is None else set(only_guests)
+
+    def _is_expected(self, request: JoinRequestView) -> bool:
+        return self._only_guests is None or (request.guest and request.name in self._only_guests)
+
+    async def run(self) -> None:
+        """Approve requests to join until cancelled or until the node stops."""
+        async with self._node.watch(*VIEW_EVENTS) as events:
+            while True:
+                view = await self._node.view()
+                if self._only_guests is not None:
+                    self._only_guests -= {player.name for player in view.players}
+                    if not self._only_guests:
+                        return
+                # Whatever stack another validator proposes, this client approves only the buy-in.
+                approved = {request.join for request in view.join_requests if request.approved}
+                approvals = [
+                    Admit(request.join, view.buy_in, ())
+                    for request in view.join_requests
+                    if not (request.join in approved or request.uninvited or request.replaces)
+                    and request.returning_stack is None
+                    and self._is_expected(request)
+                ]
+                if approvals and view.own.votes:
+                    await _try_submit(self._node, approvals)
+                with trio.move_on_after(RETRY_SECONDS if approvals else math.inf):
+                    await wait_for_change(events, view)
+
+
+async def agree_to_offers(node: NodeAccess) -> None:
+    """Agree to the next game that another player proposes, as a bot does. Never propose one.
+
+    Raises:
+        NodeEndedError: The node stopped, or moved to the next game.
+    """
+    refused = ""
+
+    def is_asked(view: TableView) -> bool:
+        return view.next_game.offer not in {"", refused} and not view.next_game.has_agreed
+
+    while True:
+        offer = (await node.wait_for_view(is_asked)).next_game.offer
+        try:
+            await node.next_game(NextGame(offer=offer))
+        except NodeEndedError:
+            raise
+        except OperatorError as error:
+            log.info("the bot does not agree to the next game reason=%s", error)
+            refused = offer
+        await trio.sleep(RETRY_SECONDS)  # Checking a peer's rules is expensive.
+
+
+class Bot:
+    """Client that plays a betting strategy at a node, reacting to the node's events."""
+
+    def __init__(
+        self,
+        node: NodeAccess,
+        strategy: Strategy,
+        rules: GameRules,
+        *,
+        pace_seconds: float,
+        ready_timeout_seconds: float,
+    ) -> None:
+        """Create a bot.
+
+        Args:
+            node: The node to play at.
+            strategy: Chooses the bets.
+            rules: The rules of the table's game.
+            pace_seconds: The minimum time between the bot's bets and its roll.
+            ready_timeout_seconds: How long the bot, as shooter, waits for players who are not
+                ready.
+        """
+        self._node = node
+        self._strategy = strategy
+        self._rules = rules
+        self._pace_seconds = pace_seconds
+        self._ready_timeout_seconds = ready_timeout_seconds
+
+    async def run(self, rolls_max: int | None) -> None:
+        """Play until cancelled or until the node stops.
+
+        After `rolls_max` settled rolls the bot stops betting and rolling; its bets stay on the
+        layout.
+
+        Raises:
+            NodeEndedError: The node stopped.
+            StrategyError: The strategy's file has failed.
+        """
+        async with self._node.watch(*VIEW_EVENTS) as events:
+            rolls_at_last_bet, bet_at = -1, trio.current_time()
+            view = await self._node.view()
+            while True:
+                if view.session < 0 <= view.me:
+                    with trio.move_on_after(OPEN_GAME_DELAY_SECONDS * view.me + self._pace_seconds):
+                        await self._node.wait_for_view(lambda view: view.session >= 0)
+                    view = await self._node.view()
+                moves: tuple[Move, ...] = ()
+                if rolls_max is None or view.rolls < rolls_max:
+                    waited = trio.current_time() - bet_at
+                    moves = await self._next_moves(view, rolls_at_last_bet, waited)
+                    if moves == ("roll",) and waited < self._pace_seconds:
+                        view = await self._next_view(events, view, self._pace_seconds - waited)
+                        continue
+                if moves and await self._submit_moves(moves, view):
+                    if moves[-1] == "ready":
+                        rolls_at_last_bet, bet_at = view.rolls, trio.current_time()
+                    view = await self._node.view()
+                    continue
+                # Poll, because no event marks the end of the ready timeout or of a temporary
+                # rejection.
+                must_poll = moves or view.shooter == view.me
+                pause = RETRY_SECONDS if must_poll else math.inf
+                view = await self._next_view(events, view, pause)
+
+    async def _next_moves(
+        self, view: TableView, rolls_at_last_bet: int, waited_seconds: float
+    ) -> tuple[Move, ...]:
+        """Return the bot's moves, or none if the dice were rolled while a file chose them."""
+        choose = partial(
+            next_moves, self._strategy, view, self._rules, rolls_at_last_bet,
+            wait_for_ready=waited_seconds < self._ready_timeout_seconds,
+        )  # fmt: skip
+        if not isinstance(self._strategy, FileStrategy):
+            return choose()
+        # A user's code may take any time, and the node must keep voting meanwhile.
+        moves = await trio.to_thread.run_sync(choose, abandon_on_cancel=True)
+        return moves if moves and (await self._node.view()).rolls == view.rolls else ()
+
+    async def _next_view(self, events: EventSource, view: TableView, seconds: float) -> TableView:
+        """Return a fresh view as soon as `view` is out of date, or after `seconds`."""
+        with trio.move_on_after(seconds):
+            await wait_for_change(events, view)
+        return await self._node.view()
+
+    async def _submit_moves(self, moves: Sequence[Move], view: TableView) -> bool:
+        """Submit the moves as one batch, and return True if the last one succeeded."""
+        operations = operations_of(moves, view, self._rules)
+        if not operations:
+            return False
+        answers = await _try_submit(self._node, operations)
+        if isinstance(self._strategy, FileStrategy):
+            for answer in answers[:-1]:  # The last operation is the bot's own, such as `ready`.
+                if answer.receipt.code:
+                    self._strategy.report_refusal(answer.receipt)
+        return bool(answers) and answers[-1].receipt.code == 0
+
+
+async def _try_submit(
+    node: NodeAccess, operations: Sequence[AnyOperation]
+) -> list[SubmissionResult]:
+    """Submit a bot's operations and return their results, or [] if the results are unknown.
+
+    They are unknown if the node caught up by state sync meanwhile. The next view shows their
+    effect.
+
+    Raises:
+        NodeEndedError: The node stopped.
+    """
+    try:
+        return await node.submit(operations)
+    except NodeEndedError:
+        raise
+    except OperatorError as error:
+        log.info("bot operations have no result reason=%s", error)
+        return []

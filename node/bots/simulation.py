@@ -1,0 +1,235 @@
+"""Play betting strategies offline, using the real game engine and seeded dice.
+
+All strategies sit at one table, so they see the same rolls. An extra house player, funded by the
+bank, keeps a bet up so that the table's timer rolls the dice. Receipts, roll results and the
+ledger check after every block work as at a real table.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+
+import msgspec
+
+from consensus.encoding import Digest, digest
+from node.bots.bot import operations_of
+from node.bots.strategies import SHOOTER_BETS, StrategyFactory, find_strategy
+from node.bots.strategies.moves import Strategy
+from node.bots.strategies.user_file import FileStrategy
+from node.game.operations import CreateSession, Operation, SetPaused, Sit, Tick
+from node.game.params import CHIPS_MAX, TIMER_MS_MAX, GameParams
+from node.game.receipts import Receipt, ReceiptCode, RollResult
+from node.game.registry import NUMBERS, encode_choice
+from node.game.rules import GameRules
+from node.game.session import GameSession, Phase
+from node.game.state import GameState
+from node.views.table import TableView, build_view
+
+HOUSE_PLAYER = "keeper"
+HOUSE_PLAYER_CHIPS = 10**9
+BLOCK_MS = 1_000
+_NO_ROOT = Digest(bytes(32))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SimulationPlan:
+    """Configuration of a strategy simulation.
+
+    Attributes:
+        params: The table parameters. Their timers, bank and buy-in are overridden.
+        rules: The rules of the game.
+        names: The strategies to compare: names of built-in ones, or paths of files.
+        hands: The total number of hands to play.
+        session_hands: The number of hands after which the bankrolls are reset.
+        buy_in: The chips that each strategy has at the start of a session.
+        seed: Determines the dice and the choices of random strategies.
+    """
+
+    params: GameParams
+    rules: GameRules
+    names: tuple[str, ...]
+    hands: int
+    session_hands: int
+    buy_in: int
+    seed: int
+
+
+@dataclass(slots=True)
+class StrategyOutcome:
+    """Results of one strategy over all simulated sessions.
+
+    Attributes:
+        name: The name of the strategy.
+        bankrolls: One list per session: the buy-in, then the chips after each hand, including bets.
+        ruined: The number of sessions in which the strategy had no bets up and could not afford its
+            next one. It stops betting for the rest of such a session.
+        refused: The number of its operations that were rejected for any other reason.
+    """
+
+    name: str
+    bankrolls: list[list[int]] = field(default_factory=list)
+    ruined: int = 0
+    refused: int = 0
+
+    def final(self) -> list[int]:
+        """Return the bankroll at the end of each session, in ascending order."""
+        return sorted(session[-1] for session in self.bankrolls)
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """Outcome of each simulated strategy, in plan order, with the totals of hands and rolls."""
+
+    outcomes: tuple[StrategyOutcome, ...]
+    hands: int
+    rolls: int
+
+
+def simulate(plan: SimulationPlan, warn: Callable[[str], None] = lambda _text: None) -> Result:
+    """Run the simulation. The same plan gives the same result on every machine.
+
+    `warn` shows the user one line about a command from a strategy file that had no effect.
+
+    Raises:
+        OperatorError: A strategy does not exist, or its file has failed.
+    """
+    factories = [find_strategy(plan.rules, name, warn) for name in plan.names]
+    outcomes = tuple(map(StrategyOutcome, plan.names))
+    hands = rolls = number = 0
+    while hands < plan.hands:
+        session = _SimulatedSession(plan, factories, outcomes, number)
+        session.play(min(plan.session_hands, plan.hands - hands))
+        hands += session.hands
+        rolls += session.rolls
+        number += 1
+    return Result(outcomes, hands, rolls)
+
+
+class _SimulatedSession:
+    """One simulated session at a fresh table. Strategy i is player i; the house player is last."""
+
+    def __init__(
+        self,
+        plan: SimulationPlan,
+        factories: Sequence[StrategyFactory],
+        outcomes: Sequence[StrategyOutcome],
+        number: int,
+    ) -> None:
+        game = NUMBERS[plan.rules.name]
+        players = len(plan.names) + 1
+        self.hands = self.rolls = 0
+        self._state = GameState.genesis(_simulation_params(plan, game, players), players)
+        self._state.treasury.bank -= HOUSE_PLAYER_CHIPS
+        self._state.accounts[-1].chips += HOUSE_PLAYER_CHIPS
+        self._rules = plan.rules
+        self._outcomes = outcomes
+        self._names = (*plan.names, HOUSE_PLAYER)
+        self._seed = digest("simulate", plan.seed.to_bytes(8, "big") + number.to_bytes(8, "big"))
+        self._shooter_bet = SHOOTER_BETS[game]
+        self._strategies: dict[int, Strategy] = {
+            player: make(plan.rules, _strategy_seed(self._seed, player))
+            for player, make in enumerate(factories)
+        }
+        self._last: RollResult | None = None
+        for outcome in outcomes:
+            outcome.bankrolls.append([plan.buy_in])
+        self._begin_block()
+        self._apply(players - 1, CreateSession(game), 0)
+        for player in range(players):
+            self._apply(player, Sit(0), 1 + player)
+        self._state.end_block()
+
+    def play(self, hands: int) -> None:
+        """Play `hands` hands, with one block per roll, recording the bankrolls after each hand."""
+        while self.hands < hands:
+            self._begin_block()
+            if self._session().phase == Phase.CLOSED:
+                self._settle()
+            index = self._bet()
+            if self._state.pause.is_paused:  # No strategy has bet during the last rolls.
+                self._apply(len(self._names) - 1, SetPaused(0), index)
+            self._apply(len(self._names) - 1, Tick(0), index)
+            self._state.end_block()
+
+    def _begin_block(self) -> None:
+        state = self._state
+        state.begin_block(state.height + 1, state.time_ms + BLOCK_MS, can_close=True)
+
+    def _settle(self) -> None:
+        self._seed = digest("simulate", self._seed)
+        self._last = self._state.settle(0, self._seed)
+        self.rolls += 1
+        if self._last.hand_ended:
+            self.hands += 1
+            for player, outcome in enumerate(self._outcomes):
+                outcome.bankrolls[-1].append(self._bankroll(player))
+
+    def _bet(self) -> int:
+        """Apply every player's bets for the next roll, and return the number of operations."""
+        view = self._view()
+        index = 0
+        for player, strategy in list(self._strategies.items()):
+            player_view = replace(view, me=player)
+            is_short = False
+            for operation in operations_of(strategy(player_view), player_view, self._rules):
+                receipt = self._apply(player, operation, index)
+                index += 1
+                if receipt.code == ReceiptCode.NOT_ENOUGH_CHIPS:
+                    is_short = True
+                elif receipt.code != ReceiptCode.DONE:
+                    self._outcomes[player].refused += 1
+                    if isinstance(strategy, FileStrategy):
+                        strategy.report_refusal(receipt)
+            if is_short and not self._chips_on_layout(player):
+                self._outcomes[player].ruined += 1
+                del self._strategies[player]
+        house_view = replace(view, me=len(self._names) - 1)
+        if not self._rules.may_shoot(view.board, house_view.own_bets):
+            for operation in operations_of((self._shooter_bet,), house_view, self._rules):
+                self._apply(house_view.me, operation, index)
+                index += 1
+        return index
+
+    def _view(self) -> TableView:
+        return build_view(
+            self._state,
+            () if self._last is None else (self._last,),
+            table="simulation",
+            names=self._names,
+            me=0,
+            state_root=_NO_ROOT,
+        )
+
+    def _apply(self, player: int, operation: Operation, index: int) -> Receipt:
+        return self._state.apply(player, operation, index)
+
+    def _session(self) -> GameSession:
+        session = self._state.sessions[0]
+        assert session is not None, "the simulated game is never closed"
+        return session
+
+    def _chips_on_layout(self, player: int) -> int:
+        session = self._session()
+        seat = session.seats[session.seat_of[player]]
+        return 0 if seat is None else sum(bet.stake + bet.vig for bet in seat.bets.values())
+
+    def _bankroll(self, player: int) -> int:
+        return self._state.accounts[player].chips + self._chips_on_layout(player)
+
+
+def _simulation_params(plan: SimulationPlan, game: int, players: int) -> GameParams:
+    """Return the plan's parameters with a practically unlimited bank and no betting delays."""
+    return msgspec.structs.replace(
+        plan.params,
+        buy_in=plan.buy_in,
+        bank=CHIPS_MAX // 2,
+        bank_mode=GameParams().bank_mode,
+        banker=0,
+        betting_min_ms=0,
+        betting_max_ms=0,
+        absent_ms=TIMER_MS_MAX,
+        rules=encode_choice(game, plan.rules.options),
+    )
+
+
+def _strategy_seed(seed: bytes, player: int) -> int:
+    return int.from_bytes(digest("simulate", seed + bytes((player,)))[:8], "big")

@@ -1,0 +1,101 @@
+"""Betting strategies for bots, simulations and tests.
+
+A strategy is a callable that is created once per session. Before each roll it receives a
+`TableView`, the same data that any client has, and returns its moves as terminal commands or
+operations. It may be called again for the same roll if its moves had no effect, so it must not
+count its calls.
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from node.bots.strategies import craps, fuzz, sicbo
+from node.bots.strategies.moves import Strategy
+from node.bots.strategies.user_file import StrategyFile
+from node.errors import OperatorError
+from node.game.registry import CRAPS, NUMBERS, SICBO
+from node.game.rules import GameRules
+
+StrategyFactory = Callable[[GameRules, int], Strategy]
+"""Creates a strategy from the game's rules and a seed, which only random strategies use."""
+
+
+@dataclass(frozen=True, slots=True)
+class StrategyInfo:
+    """Registry entry for a strategy: a short description and the factory that creates it."""
+
+    description: str
+    make: StrategyFactory
+
+
+def _stateless(strategy: Strategy) -> StrategyFactory:
+    return lambda _rules, _seed: strategy
+
+
+_ANY_GAME: Mapping[str, StrategyInfo] = {
+    "random": StrategyInfo("random legal bets, take-downs and calls", fuzz.RandomLegal),
+    "illegal": StrategyInfo("operations that must be rejected, for testing", fuzz.RandomIllegal),
+}
+STRATEGIES: Mapping[int, Mapping[str, StrategyInfo]] = {
+    CRAPS: {
+        "pass": StrategyInfo("pass line with double odds", _stateless(craps.bet_pass)),
+        "place": StrategyInfo("place 6 and 8 while a point is on", _stateless(craps.bet_place)),
+        "dont": StrategyInfo("don't pass with laid odds", _stateless(craps.bet_dont)),
+        "field": StrategyInfo("field on every roll, and hard 6 and 8", _stateless(craps.bet_field)),
+        "come": StrategyInfo(
+            "pass, then come on every roll, all with odds", _stateless(craps.bet_come)
+        ),
+        "cross": StrategyInfo("iron cross: field and place 5, 6, 8", _stateless(craps.bet_cross)),
+        "hedge": StrategyInfo("pass line, hedged with any craps", _stateless(craps.bet_hedge)),
+        "martingale": StrategyInfo(
+            "pass line, doubled after each loss", lambda _rules, _seed: craps.Martingale()
+        ),
+        **_ANY_GAME,
+    },
+    SICBO: {
+        "small": StrategyInfo("small on every roll", _stateless(sicbo.bet_small)),
+        "numbers": StrategyInfo(
+            "three single numbers and a pair of them", _stateless(sicbo.bet_numbers)
+        ),
+        "totals": StrategyInfo("the middle totals, 9 to 12", _stateless(sicbo.bet_totals)),
+        "triples": StrategyInfo("big, hedged with any triple", _stateless(sicbo.bet_triples)),
+        "martingale": StrategyInfo(
+            "big, doubled after each loss", lambda _rules, _seed: sicbo.double_big()
+        ),
+        **_ANY_GAME,
+    },
+}
+"""Strategies by game number and name. The demo's bots use the first four of each game."""
+
+SHOOTER_BETS: Mapping[int, str] = {CRAPS: craps.SHOOTER_BET, SICBO: sicbo.SHOOTER_BET}
+"""For each game, a bet command that qualifies a player to roll the dice."""
+
+
+def is_strategy_file(name: str) -> bool:
+    """Return True if `name` is the path of a user's file, and not a built-in strategy."""
+    return name.endswith(".py")
+
+
+def find_strategy(rules: GameRules, name: str, warn: Callable[[str], None]) -> StrategyFactory:
+    """Return the factory of a built-in strategy or of a user's file. The file is not run yet.
+
+    `warn` shows the user one line about a command from the file that had no effect.
+
+    Raises:
+        OperatorError: The game has no such strategy, or the file is unreadable or not Python.
+    """
+    game = NUMBERS[rules.name]
+    if is_strategy_file(name):
+        return StrategyFile(name, craps.point_of if game == CRAPS else lambda _view: 0, warn)
+    check_strategy(rules, name)
+    return STRATEGIES[game][name].make
+
+
+def check_strategy(rules: GameRules, name: str | None) -> None:
+    """Raise `OperatorError` if `name` is neither a file nor a built-in strategy of the game."""
+    strategies = STRATEGIES[NUMBERS[rules.name]]
+    if not (name is None or is_strategy_file(name) or name in strategies):
+        raise OperatorError(
+            f"{rules.name} has no strategy {name!r}; choose from {', '.join(strategies)}, or name "
+            "a file that ends in .py"
+        )

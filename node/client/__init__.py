@@ -1,1 +1,0 @@
-"""Clients that play at a node: the terminal UI, the web UI and bots."""

@@ -1,0 +1,1 @@
+"""The API of a node, and the local socket that carries it."""

@@ -1,0 +1,1 @@
+"""Connectivity checks for `bitcraps doctor`."""

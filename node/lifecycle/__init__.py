@@ -1,0 +1,1 @@
+"""The node's way from one table to the next."""

@@ -1,0 +1,1 @@
+"""Reads and moves a data directory while no node is running."""

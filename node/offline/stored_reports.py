@@ -1,0 +1,61 @@
+"""Standings and game reports from a data directory in which no node is running."""
+
+import trio
+
+from node.errors import FORGED_DATA_ERRORS, OperatorError
+from node.group.game_report import GameReport, build_game_report
+from node.group.report import StandingsReport, build_report, find_result
+from node.group.result_store import ResultStore
+from node.offline.inspection import read_result_summary
+from node.runtime.saved_statistics import read_history
+from node.storage.config import DataDir
+from node.storage.files import lock_data_dir
+
+
+class StoredReports:
+    """Answers the requests for results like `NodeAccess`, but from files, in a worker thread.
+
+    Every method raises `OperatorError` if there is no such result or a file cannot be used.
+    """
+
+    def __init__(self, data_dir: DataDir) -> None:
+        """Serve the results in `data_dir`, which need not exist."""
+        self._data_dir = data_dir
+
+    async def standings(self, group: str = "", result: str = "") -> StandingsReport:
+        """Return the standings of a game and of its group. See `GetStandings`."""
+        return await trio.to_thread.run_sync(self._read_standings, group, result)
+
+    async def game_report(self, result: str = "") -> GameReport:
+        """Return the report of a game. See `GetReport`."""
+        standings = await self.standings(result=result)
+        chain_id = bytes.fromhex(standings.result.chain)
+        history = await trio.to_thread.run_sync(read_history, self._data_dir, chain_id)
+        return build_game_report(standings, history)
+
+    async def decide_result(self, result: str, *, counts: bool) -> StandingsReport:
+        """Confirm or reject a result, and return the standings that show it."""
+        shown = await trio.to_thread.run_sync(lambda: self._decide(result, counts=counts))
+        return await self.standings(result=shown)
+
+    def _decide(self, result: str, *, counts: bool) -> str:
+        # Checked first, because taking the lock would create a missing data directory.
+        find_result(self._open_results().all(), result)
+        with lock_data_dir(self._data_dir.root):
+            return self._open_results().decide(result, counts=counts)
+
+    def _open_results(self) -> ResultStore:
+        # Only adding a result needs the player's identity.
+        return ResultStore(self._data_dir.results, b"")
+
+    def _read_standings(self, group: str, result: str) -> StandingsReport:
+        store = self._open_results()
+        current, problems = None, list(store.damaged)
+        try:
+            table_dir = self._data_dir.current()
+            current = None if table_dir is None else read_result_summary(table_dir)
+        except (OperatorError, *FORGED_DATA_ERRORS) as error:
+            problems.append(f"the current table cannot be read: {error}")
+        if problems and current is None and not store.groups():
+            raise OperatorError(problems[0])
+        return build_report(store.all(), current, group=group, result=result, damaged=problems)

@@ -1,0 +1,219 @@
+"""The app's New table form: its presets and rules, and the table settings that a request gives.
+
+A preset, the two bet limits and a pace are short forms of `NAME=VALUE` rules, which
+`node.settings.table_rules` parses. The labels and explanations come from each rule's `RuleHelp`.
+"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cache
+
+import msgspec
+
+from node.errors import OperatorError
+from node.game.options import StakeLimits, rule_help
+from node.game.params import GameParams, encode_params, validate_params
+from node.game.registry import (
+    NUMBERS,
+    OPTION_FORMATS,
+    OPTIONS,
+    PRESETS,
+    OnProgress,
+    Preset,
+    game_title,
+    validate_edges,
+)
+from node.game.rules import GameRules
+from node.replica.genesis import MEMBERS_MAX
+from node.replica.names import NAME_CHARS_MAX, normalize_name, validate_name
+from node.settings.table_rules import format_rule_value, parse_params
+
+TABLE_SUFFIX = "'s table"
+"""Follows the host's nickname in the default name of a table."""
+BUY_IN_MAX = 1_000_000_000
+"""Keeps the bank and all buy-ins of a full table far below `CHIPS_MAX`."""
+BUY_INS_PER_BANK = 100
+"""The bank grows with a large buy-in, so that it can still cover the players' bets."""
+_TABLE_RULES_SHOWN = ("rebuys_max", "join_rule")
+"""The rules of `GameParams` in the form. The pace sets the timers, and the rest is for servers."""
+_RULE_REFERENCE = re.compile(r" \(R\d+(, R\d+)*\)")
+
+
+@dataclass(frozen=True, slots=True)
+class Pace:
+    """The time to bet before the shooter may roll, and before the dice roll automatically."""
+
+    id: str
+    label: str
+    betting_min_ms: int
+    betting_max_ms: int
+
+
+PACES = (
+    Pace("relaxed", "Relaxed", 30_000, 60_000),
+    Pace("normal", "Normal", GameParams().betting_min_ms, GameParams().betting_max_ms),
+    Pace("fast", "Fast", 5_000, 15_000),
+)
+
+
+class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A filled-in New table form. Amounts are in chips.
+
+    Attributes:
+        nickname: The host's name.
+        name: The table's name, or "" to name it after the host.
+        preset: The id of a preset.
+        buy_in: The chips that each player starts with.
+        min_bet: The minimum of the main bets. Long shots keep their own.
+        max_bet: The maximum of any bet except odds.
+        pace: The id of a pace.
+        rules: Values by rule name, as for `--rule`. They override the preset, limits and pace.
+        internet: Whether players can join over the internet, through a relay.
+    """
+
+    nickname: str
+    name: str = ""
+    preset: str = "casino"
+    buy_in: int = 1_000
+    min_bet: int = 5
+    max_bet: int = 500
+    pace: str = "normal"
+    rules: dict[str, str] = {}
+    internet: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RuleField:
+    """One of the form's other rules. `default` is "" for limits, which follow the table's."""
+
+    name: str
+    label: str
+    meaning: str
+    default: str
+    choices: Mapping[int, str]
+    is_limit: bool
+
+
+@dataclass(frozen=True, slots=True)
+class TableForm:
+    """The contents of the New table form.
+
+    `rules` has the other rules of each game, by its name. `internet_notice` names the servers that
+    a table with internet play would use, or says why there are none.
+    """
+
+    defaults: TableRequest
+    presets: tuple[Preset, ...]
+    paces: tuple[Pace, ...]
+    rules: Mapping[str, tuple[RuleField, ...]]
+    name_chars_max: int = NAME_CHARS_MAX
+    name_suffix: str = TABLE_SUFFIX
+    internet_notice: str = ""
+
+
+@cache
+def table_form() -> TableForm:
+    """Return the presets, the paces and the other rules, with their defaults and explanations."""
+    return TableForm(TableRequest(""), PRESETS, PACES, {game: _fields(game) for game in NUMBERS})
+
+
+def _fields(game: str) -> tuple[RuleField, ...]:
+    number, fields = NUMBERS[game], []
+    options = OPTIONS[number]()
+    for record, names in ((GameParams(), _TABLE_RULES_SHOWN), (options, options.__struct_fields__)):
+        rules = rule_help(type(record))
+        for name in names:
+            value, rule = getattr(record, name), rules[name]
+            text = format_rule_value(name, value, OPTION_FORMATS[number])
+            is_limit = isinstance(value, StakeLimits)
+            default = "" if is_limit else text
+            meaning = _RULE_REFERENCE.sub("", rule.meaning)
+            if rule.unit == "to 1":
+                meaning = f"{meaning.removesuffix('.')} (to 1)."
+            fields.append(RuleField(name, rule.label, meaning, default, rule.choices, is_limit))
+    return tuple(fields)
+
+
+def default_table_name(nickname: str) -> str:
+    """Return the name of a table whose host has not chosen one."""
+    return f"{nickname[: NAME_CHARS_MAX - len(TABLE_SUFFIX)]}{TABLE_SUFFIX}"
+
+
+def table_settings(
+    request: TableRequest, on_progress: OnProgress = lambda _: None
+) -> tuple[str, bytes]:
+    """Return the name and the encoded `GameParams` of a new table.
+
+    This takes seconds if the rules are unusual. See `validate_edges`, also for `on_progress`.
+
+    Raises:
+        OperatorError: A value is invalid. The message names it by its label in the form.
+    """
+    name = normalize_name(request.name) or default_table_name(normalize_name(request.nickname))
+    if problem := validate_name("table name", name) or _validate_amounts(request):
+        raise OperatorError(problem)
+    preset = next((preset for preset in PRESETS if preset.id == request.preset), None)
+    pace = next((pace for pace in PACES if pace.id == request.pace), None)
+    if preset is None or pace is None:
+        unknown, known = (request.pace, PACES) if preset else (request.preset, PRESETS)
+        raise OperatorError(f"{unknown[:40]!r} is not one of {', '.join(c.id for c in known)}")
+    timers = {"betting_min_ms": pace.betting_min_ms, "betting_max_ms": pace.betting_max_ms}
+    values = {**preset.rules, **_limits(preset.game, request), **timers, **request.rules}
+    try:
+        params, rules = parse_params(
+            preset.game,
+            [f"{rule}={value}" for rule, value in values.items()],
+            buy_in=request.buy_in,
+            bank=max(GameParams().bank, BUY_INS_PER_BANK * request.buy_in),
+        )
+    except OperatorError as error:
+        raise OperatorError(_with_labels(str(error), preset.game)) from None
+    problem = validate_params(params, MEMBERS_MAX) or validate_edges(params, rules, on_progress)
+    if problem:
+        raise OperatorError(_with_labels(problem, preset.game))
+    return name, encode_params(params)
+
+
+def _validate_amounts(request: TableRequest) -> str | None:
+    buy_in, minimum, maximum = request.buy_in, request.min_bet, request.max_bet
+    if not 1 <= buy_in <= BUY_IN_MAX:
+        return f"the buy-in is {buy_in:,}; choose 1 to {BUY_IN_MAX:,} chips"
+    if not 1 <= minimum <= buy_in:
+        return f"the min bet is {minimum:,}; choose from 1 up to the buy-in of {buy_in:,}"
+    if not minimum <= maximum <= BUY_IN_MAX:
+        return f"the max bet is {maximum:,}; choose {minimum:,} (the min bet) to {BUY_IN_MAX:,}"
+    return None
+
+
+def _stake_limits(options: msgspec.Struct) -> dict[str, StakeLimits]:
+    """Return a game's bet limits by rule name. The first are those of its main bets."""
+    values = msgspec.structs.asdict(options)
+    return {name: value for name, value in values.items() if isinstance(value, StakeLimits)}
+
+
+def _limits(game: str, request: TableRequest) -> dict[str, str]:
+    """Return every bet limit as `MIN-MAX`. Long shots keep their lower default limits."""
+    defaults = _stake_limits(OPTIONS[NUMBERS[game]]())
+    main = next(iter(defaults.values()))
+    return {
+        name: f"{request.min_bet}-{request.max_bet}"
+        if limits == main
+        else f"{limits.minimum}-{min(limits.maximum, request.max_bet)}"
+        for name, limits in defaults.items()
+    }
+
+
+def _with_labels(problem: str, game: str) -> str:
+    """Rewrite an error about `NAME=VALUE` rules with the labels that the form shows."""
+    labels = {field.name: field.label for field in _fields(game)}
+    problem = re.sub(r"^(house rules: |options of \w+: |rule )", "", problem)
+    problem = problem.replace("allow_unsound=1", f'"{labels["allow_unsound"]}" to Yes')
+    return re.sub(r"^\w+(?=:| = | is | has )", lambda m: labels.get(m[0], m[0]), problem)
+
+
+def table_summary(params: GameParams, rules: GameRules) -> str:
+    """Return one line with a table's game, its main bet limits and its buy-in."""
+    limits = next(iter(_stake_limits(rules.options).values()))
+    bets = f"Bets {limits.minimum:,}-{limits.maximum:,}"
+    return f"{game_title(rules)} · {bets} · Buy-in {params.buy_in:,}"

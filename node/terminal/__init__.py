@@ -1,0 +1,1 @@
+"""The terminal interface: commands, the prompt, and the table as text."""

@@ -1,0 +1,482 @@
+"""Parse terminal commands into operations to submit or information to display.
+
+Bets are parsed by the game's rules. This module does no I/O; `node/terminal/play.py` executes the
+parsed commands.
+"""
+
+import difflib
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TypeAlias
+
+from node.control.control import GetInvite, NextGame, SetGuestSeats
+from node.game.operations import (
+    CreateSession,
+    Finish,
+    Leave,
+    PassDice,
+    Ready,
+    Rebuy,
+    Reduce,
+    Roll,
+    SetPaused,
+    Sit,
+    TakeDown,
+    Working,
+    place,
+)
+from node.game.parsing import example_command, parse_amount, tokenize
+from node.game.registry import NUMBERS
+from node.game.rules import Bet, BetKey, GameRules
+from node.replica.membership import Admit, EndGame, Remove, SetLocked
+from node.replica.mempool import AnyOperation
+from node.replica.names import name_key, normalize_name
+from node.terminal.status_text import games_text
+from node.terminal.table_text import join_request_text
+from node.views.table import JoinRequestView, PayoutView, TableView
+from node.views.wording import join_names
+
+LINE_CHARS_MAX = 200
+SUGGESTION_CUTOFF = 0.7
+"""Minimum `difflib` similarity for a "did you mean" hint: allows one typo, but not two."""
+_COMMAND_NAMES = (
+    "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
+    "help", "games", "players", "open", "finish", "game", "admit", "remove", "lock", "unlock",
+    "end", "same", "rebuy", "pause", "resume", "continue", "start", "new", "standings",
+    "restore", "guests", "invite",
+)  # fmt: skip
+_FILLER_WORDS = frozenset(
+    ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
+)
+"""Filler words. A phrase that consists only of these refers to all of the player's bets."""
+_DICE_WORDS = frozenset(("the", "dice", "em", "'em", "them", "bones"))
+
+
+@dataclass(frozen=True, slots=True)
+class Play:
+    """Command that submits operations together, in order.
+
+    Attributes:
+        operations: The operations to submit.
+        shows: The game to display once they have succeeded, if any.
+        note: Explains any part of the input that was skipped.
+    """
+
+    operations: tuple[AnyOperation, ...]
+    shows: int | None = None
+    note: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """Command that only prints a message to the player, such as a parse error."""
+
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class Redraw:
+    """Command that redraws the table."""
+
+
+@dataclass(frozen=True, slots=True)
+class WatchGame:
+    """Command that switches the display to another game at the table."""
+
+    session: int
+
+
+@dataclass(frozen=True, slots=True)
+class ListPlayers:
+    """Command that lists all players at the table."""
+
+
+@dataclass(frozen=True, slots=True)
+class ShowStandings:
+    """Command that prints the standings of this game and of its group."""
+
+
+@dataclass(frozen=True, slots=True)
+class Quit:
+    """Command that exits the terminal, and leaves the table if the node runs in this process."""
+
+
+@dataclass(frozen=True, slots=True)
+class Help:
+    """Command that prints the list of commands, or the help for one `topic`."""
+
+    topic: str = ""
+
+
+Command: TypeAlias = (
+    Play | NextGame | SetGuestSeats | Message | Redraw | WatchGame | ListPlayers | ShowStandings
+    | GetInvite | Help | Quit
+)  # fmt: skip
+
+
+def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
+    """Parse one line of player input, given the current state of the table."""
+    if len(line) > LINE_CHARS_MAX:
+        return Message(f"that line has {len(line)} characters; the limit is {LINE_CHARS_MAX}")
+    words = line.lower().split()
+    if request := _parse_next_game(words, view) or _parse_guest_command(words, view):
+        return request
+    if words[:1] not in (["admit"], ["remove"], ["help"], ["?"]):
+        words = _verb_first(tokenize(line))
+    match words:
+        case [] | ["table"]:
+            return Redraw()
+        case ["quit" | "exit" | "q"]:
+            return Quit()
+        case ["help" | "?", *topic]:
+            return Help(" ".join(topic))
+        case ["games"]:
+            return Message(games_text(view))
+        case ["players"]:
+            return ListPlayers()
+        case ["standings"]:
+            return ShowStandings()
+        case ["invite", *_]:
+            return GetInvite()
+        case ["open"]:
+            return Play((CreateSession(NUMBERS[rules.name]),))
+        case ["sit" | "game" | "finish" as word, number]:
+            return _parse_game_command(word, number, view)
+        case ["admit", *name]:
+            return parse_admit(" ".join(name), view)
+        case ["remove", *name]:
+            return parse_remove(" ".join(name), view)
+        case ["lock" | "unlock" as word]:
+            return Play((SetLocked(int(word == "lock")),))
+        case ["end", "game"] | ["end", "the", "game"]:
+            return Play((EndGame(),))
+        case ["end", *_]:
+            return Message("type `end game` to ask the voting players to end the game")
+        case ["rebuy"]:
+            return Play((Rebuy(),))
+        case ["pause" | "resume" as word]:
+            return Play((SetPaused(int(word == "pause")),))
+        case ["sit"]:
+            return _sit(view)
+        case [word, *_] if view.session < 0 or not view.own.seated:
+            return Message(f"{word!r} needs a seat: type `sit` first")
+        case ["leave"]:
+            return Play((Leave(view.session),))
+        case ["ready"]:
+            return Play((Ready(view.session),))
+        case ["roll"]:
+            return Play((Roll(view.session),))
+        case ["decline"]:
+            return Play((PassDice(view.session),))
+        case ["down", *name]:
+            return _take_down(name, view, rules)
+        case ["take", amount, "off", *name]:
+            return _take_off(amount, name, view, rules)
+        case ["on" | "off" | "default" as word, *name]:
+            return _call_bets(word, name, view, rules)
+        case ["same", "bet"]:
+            return _same_bet(view, rules)
+        case [word, *_] if word in _COMMAND_NAMES:
+            return Message(
+                f"can't understand {' '.join(words)!r}: type `help {word}` to see how to use it"
+            )
+        case _:
+            return _parse_bet(words, view, rules)
+
+
+def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Message | None:
+    """Parse `continue`, `start` and `new game`. Return None for any other command."""
+    match words:
+        case ["continue"]:
+            return NextGame(offer=view.next_game.offer)
+        case ["start"]:
+            return NextGame(action="start")
+        case ["new", "game", *options]:
+            choices = {word for word in options if "=" not in word} - {"stacks"}
+            if choices not in (set(), {"keep"}, {"fresh"}):
+                return Message(
+                    "type `new game` for fresh stacks or `new game keep`, followed by any rules "
+                    "to change, such as buy_in=500"
+                )
+            rules = tuple(word for word in options if "=" in word)
+            return NextGame(action="new", keep_stacks="keep" in choices, rules=rules)
+        case _:
+            return None
+
+
+def _parse_guest_command(
+    words: Sequence[str], view: TableView
+) -> Play | SetGuestSeats | Message | None:
+    """Parse `guests N` and `restore NAME`. Return None for any other command."""
+    match words:
+        case ["guests", number] if number.isascii() and number.isdigit():
+            return SetGuestSeats(seats=int(number[:9]))
+        case ["guests", *_]:
+            return Message("type `guests N` to let up to N guests play at the table")
+        case ["restore", *name]:
+            return parse_restore(" ".join(name), view)
+        case _:
+            return None
+
+
+def _verb_first(words: list[str]) -> list[str]:
+    """Normalize a phrase so that the command comes first: `take the 6 down` -> `down the 6`."""
+    match words:
+        case ["take" | "bring" | "pull", "down", *name] | [
+            "take" | "bring" | "pull",
+            *name,
+            "down",
+        ]:
+            return ["down", *name]
+        case ["take" | "pull", amount, "chip" | "chips", "off" | "from", *name] | [
+            "take" | "pull",
+            amount,
+            "off" | "from",
+            *name,
+        ] if name and _count_numbers([amount]):
+            return ["take", amount, "off", *(word for word in name if word != "of")]
+        case ["turn" | "call" | "take", ("off" | "on") as call, *name]:
+            return [call, *name]
+        case ["turn" | "call" | "take", *name, ("off" | "on") as call]:
+            return [call, *name]
+        case [*name, "not", "working"]:
+            return ["off", *name]
+        case [*name, "working"]:
+            return ["on", *name]
+        case [*name, ("off" | "on") as call] if name:
+            return [call, *name]
+        case ["roll" | "throw" | "shoot", *rest] if _DICE_WORDS.issuperset(rest):
+            return ["roll"]
+        case ["pass", "dice"] | ["pass", "the", "dice"]:
+            return ["decline"]
+        case ["same"] | ["again"] | ["same", "again" | "bets"] | ["same", "bet", "again"]:
+            return ["same", "bet"]
+        case _:
+            return words
+
+
+def find_request(name: str, view: TableView, *, restores: bool) -> JoinRequestView | None:
+    """Return the oldest request under `name` to restore a seat, or else to join, if any."""
+    key = name_key(normalize_name(name))
+    for request in view.join_requests:
+        if name_key(request.name) == key and bool(request.replaces) == restores:
+            return request
+    return None
+
+
+def parse_restore(name: str, view: TableView) -> Play | Message:
+    """Return the command that gives guest `name`'s seat to a new key, or an error message."""
+    if request := find_request(name, view, restores=True):
+        return Play((Admit(request.join, 0, request.replaces),))
+    return Message(
+        f"nobody is asking for the seat of {name!r}: the guest asks on the page under that name, "
+        "and the owner of that computer approves first"
+    )
+
+
+def parse_admit(name: str, view: TableView) -> Play | Message:
+    """Return the command that approves `name`'s request to join, or an error message."""
+    if request := find_request(name, view, restores=False):
+        return Play((Admit(request.join, request.stack, ()),))
+    if request := find_request(name, view, restores=True):
+        return Message(join_request_text(request, view.buy_in))
+    if any(name_key(person.name) == name_key(normalize_name(name)) for person in view.players):
+        return Message(f"{name} is already at the table")
+    if not view.join_requests:
+        return Message(
+            "nobody is waiting to join; the player who sent the invite has to admit them first"
+        )
+    return Message(
+        f"{name!r} has not asked to join; waiting: "
+        f"{join_names([person.name for person in view.join_requests])}"
+    )
+
+
+def parse_remove(name: str, view: TableView) -> Play | Message:
+    """Return the command that approves the removal of player `name`, or an error message."""
+    for slot, player in enumerate(view.players):
+        if not player.left and name_key(player.name) == name_key(normalize_name(name)):
+            if slot == view.me:
+                return Message("you can't remove yourself: type `quit` to leave")
+            return Play((Remove(slot),))
+    return Message(
+        f"nobody at the table is named {name!r}: `players` lists the names, and `down` takes down "
+        "a bet"
+    )
+
+
+def _parse_bet(words: Sequence[str], view: TableView, rules: GameRules) -> Command:
+    parsed = rules.parse_bet(words, view.board, view.own_bets)
+    if isinstance(parsed, str):
+        return Message(parsed + _hint(parsed, words, view, rules))
+    return Play((place(view.session, parsed),))
+
+
+def _hint(error: str, words: Sequence[str], view: TableView, rules: GameRules) -> str:
+    """Return a "did you mean" or example suffix for an unknown-bet error, else ""."""
+    vocabulary = [*(form.split()[0] for form, _ in rules.bet_help), *_COMMAND_NAMES]
+    unknown_word = next(
+        (word for word in words if error.startswith(f"{word!r} is not a bet; `help bets`")), None
+    )
+    if unknown_word is None or unknown_word in vocabulary:
+        return ""
+    board, bets = view.board, view.own_bets
+    for suggestion in difflib.get_close_matches(unknown_word, vocabulary, 1, SUGGESTION_CUTOFF):
+        if suggestion in _COMMAND_NAMES:
+            return f". Did you mean `{suggestion}`?"
+        corrected = [suggestion if word == unknown_word else word for word in words]
+        parsed = rules.parse_bet(corrected, board, bets)
+        if isinstance(parsed, str):
+            example = example_command(rules, board, bets, suggestion)
+            return (
+                f". Did you mean `{example}`?"
+                if example
+                else f". Did you mean {suggestion!r}? {parsed}"
+            )
+        refusals = [rules.check_bet(board, bets, key, chips) for key, chips in parsed]
+        for refusal in filter(None, refusals):
+            return f". Did you mean {suggestion!r}? {rules.describe(refusal)}"
+        return f". Did you mean `{' '.join(corrected)}`?"
+    example = example_command(rules, board, bets)
+    return f". You could type `{example}`" if example else ""
+
+
+def _same_bet(view: TableView, rules: GameRules) -> Command:
+    """Return the command that repeats the player's most recently decided bets."""
+    board, bets = view.board, dict(view.own_bets)
+    decided: list[PayoutView] = []
+    for roll in view.recent_rolls:
+        mine = [paid for paid in roll.payouts if paid.player == view.me and not paid.moved_to]
+        decided = mine or decided
+    if not decided:
+        return Message("nothing to repeat: none of your bets was decided in the last rolls")
+    repeated: list[tuple[BetKey, int]] = []
+    skipped: list[str] = []
+    for paid in decided:
+        chips = str(paid.stake)
+        parsed = rules.parse_bet([*paid.name.split(), chips], board, bets)
+        # A bet that had traveled to its number starts over, as a new come bet does.
+        if isinstance(parsed, str):
+            parsed = rules.parse_bet([paid.name.split()[0], chips], board, bets)
+        for key, stake in () if isinstance(parsed, str) else parsed:
+            existing = bets.get(key)
+            extra = stake - (existing.stake if existing else 0)
+            if extra <= 0:
+                continue
+            if refusal := rules.check_bet(board, bets, key, extra):
+                skipped.append(rules.describe(refusal))
+                continue
+            bets[key] = Bet(stake, 0)
+            repeated.append((key, extra))
+    note = "; ".join(dict.fromkeys(skipped))
+    if not repeated:
+        return Message(note or "those bets are already up")
+    return Play((place(view.session, repeated),), note=note and f"skipped: {note}")
+
+
+def _sit(view: TableView) -> Command:
+    if view.own.seated:
+        return Message("you already have a seat")
+    return Play((Sit(max(0, view.session)),))
+
+
+def _parse_game_command(word: str, number: str, view: TableView) -> Command:
+    """Parse `sit N`, `game N` or `finish N`, where N must be the number of an open game."""
+    games = {str(game.session): game for game in view.games}
+    game = games.get(number)
+    if game is None:
+        return Message(f"there is no game {number!r}; open games: {', '.join(games) or 'none'}")
+    if word == "game":
+        return WatchGame(game.session)
+    if word == "finish":
+        return Play((Finish(game.session),))
+    if view.me in game.seated:
+        return WatchGame(game.session)
+    return Play((Sit(game.session),), shows=game.session)
+
+
+def _match_bets(name: Sequence[str], view: TableView, rules: GameRules) -> Sequence[BetKey]:
+    """Return the player's bets that a phrase refers to; all of them if it names none."""
+    bets = view.own_bets
+    for key in bets:
+        if rules.bet_name(key) == " ".join(name):
+            return (key,)
+    rest = [word for word in name if word not in _FILLER_WORDS]
+    if not rest:
+        return tuple(bets)
+    matches = rules.match_bets(rest, bets)
+    if not matches and "and" in rest:
+        position = rest.index("and")
+        first, second = (
+            _match_bets(part, view, rules) for part in (rest[:position], rest[position + 1 :])
+        )
+        matches = (*first, *second) if first and second else ()
+    return matches
+
+
+def _no_such_bet(words: Sequence[str], view: TableView) -> Message:
+    names = ", ".join(bet.name for bet in view.own.bets)
+    if not names:
+        return Message("you have no bets up")
+    return Message(f"you have no bet {' '.join(words)!r}; your bets: {names}")
+
+
+def _take_down(words: Sequence[str], view: TableView, rules: GameRules) -> Command:
+    """Parse `down`: remove all bets or the named ones, or reduce one by a trailing amount."""
+    board, bets = view.board, view.own_bets
+    keys = _match_bets(words, view, rules)
+    terms = [word for word in words if word not in _FILLER_WORDS]
+    if len(terms) > 1 and terms[-2] not in {"and", "&"} and not "".join(terms).isdigit():
+        reduced = _match_bets(terms[:-1], view, rules)
+        if len(reduced) == 1 and _count_numbers(
+            rules.bet_name(reduced[0]).split()
+        ) < _count_numbers(words):
+            return _reduce(reduced[0], words[-1], view, rules)
+    if not keys:
+        return _no_such_bet(words, view)
+    refusals = {key: rules.check_reduce(board, bets, key, bets[key].stake) for key in keys}
+    note = "; ".join(rules.describe(refusal) for refusal in refusals.values() if refusal)
+    removable = [key for key in keys if refusals[key] is None]
+    dependents = [other for key in removable for other in rules.dependents(bets, key)]
+    operations = tuple(TakeDown(view.session, *key) for key in removable if key not in dependents)
+    return Play(operations, note=note) if operations else Message(note)
+
+
+def _take_off(amount: str, name: Sequence[str], view: TableView, rules: GameRules) -> Command:
+    """Parse `take 6 off the 8`, which reduces exactly one bet."""
+    keys = _match_bets(name, view, rules)
+    if not keys:
+        return _no_such_bet(name, view)
+    if len(keys) > 1:
+        return Message(f"name one bet, as in `take {amount} off {rules.bet_name(keys[0])}`")
+    return _reduce(keys[0], amount, view, rules)
+
+
+def _count_numbers(words: Sequence[str]) -> int:
+    """Count the words that contain a digit, whether or not they are valid numbers."""
+    return sum(any(letter.isdigit() for letter in word) for word in words)
+
+
+def _reduce(key: BetKey, text: str, view: TableView, rules: GameRules) -> Command:
+    chips, stake = parse_amount(text), view.own_bets[key].stake
+    if chips is None or not 1 <= chips <= stake:
+        name = rules.bet_name(key)
+        return Message(f"{text!r} is not an amount from 1 to {stake}, your bet on {name}")
+    return Play((Reduce(view.session, *key, chips),))
+
+
+def _call_bets(word: str, name: Sequence[str], view: TableView, rules: GameRules) -> Command:
+    """Parse `on`, `off` or `default`, skipping any named bets that cannot be turned on or off."""
+    working = {"default": 0, "on": 1, "off": 2}[word]
+    keys = (
+        tuple(view.own_bets) if _FILLER_WORDS.issuperset(name) else _match_bets(name, view, rules)
+    )
+    if not keys:
+        return _no_such_bet(name, view)
+    refusals = {key: rules.check_working(view.board, view.own_bets, key, working) for key in keys}
+    callable_keys = [key for key in keys if refusals[key] is None]
+    if not callable_keys:
+        return Message(
+            "; ".join(rules.describe(refusal) for refusal in refusals.values() if refusal)
+        )
+    return Play(tuple(Working(view.session, *key, working) for key in callable_keys))

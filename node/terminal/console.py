@@ -1,0 +1,87 @@
+"""Standard input and output for the terminal UI."""
+
+import shutil
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import TypeAlias
+
+import click
+import trio
+
+from node.control.control import NodeAccess
+from node.game.rules import GameRules
+from node.system import is_terminal
+from node.terminal.commands import LINE_CHARS_MAX
+from node.terminal.play import Terminal
+from node.terminal.status_text import QuitTexts
+
+ReadLine: TypeAlias = Callable[[], Awaitable[str]]
+"""Async function that returns the next input line, or "" at the end of input."""
+
+_READ_CHARS = LINE_CHARS_MAX + 2
+"""Characters read at a time: enough to detect a line that is too long."""
+COLUMNS_MIN = 30
+"""Width assumed for a terminal that reports a smaller width, or none."""
+UNWRAPPED_COLUMNS = 1 << 20
+
+
+@asynccontextmanager
+async def keyboard() -> AsyncIterator[ReadLine]:
+    """Yield a `ReadLine` for standard input that successive readers can share without loss."""
+    sender, lines = trio.open_memory_channel[str](0)
+
+    async def read() -> None:
+        while True:
+            await sender.send(await read_line())
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(read)
+        yield lines.receive
+        nursery.cancel_scope.cancel()
+
+
+async def run_terminal(
+    node: NodeAccess,
+    rules: GameRules,
+    *,
+    quit_texts: QuitTexts,
+    first: str = "",
+    read: ReadLine | None = None,
+) -> None:
+    """Run the terminal UI on standard input and output.
+
+    Args:
+        node: The node to play at, in this process or in another.
+        rules: The rules of the table's game.
+        quit_texts: The messages that explain what `quit` does.
+        first: A command to run before reading any input.
+        read: The source of input lines; by default, standard input.
+    """
+    terminal = Terminal(
+        node,
+        rules,
+        lambda text: click.echo(text, nl=False),
+        columns=_columns,
+        quit_texts=quit_texts,
+    )
+    await terminal.run(read or read_line, first=first, sequential=not is_terminal(sys.stdin))
+
+
+def _columns() -> int:
+    """Return the width at which to wrap output. Output to a file or pipe is not wrapped."""
+    if not is_terminal(sys.stdout):
+        return UNWRAPPED_COLUMNS
+    return max(COLUMNS_MIN, shutil.get_terminal_size().columns)
+
+
+async def read_line() -> str:
+    """Return the next line of standard input, truncated if too long, or "" at end of input."""
+    return await trio.to_thread.run_sync(_read_line, abandon_on_cancel=True)
+
+
+def _read_line() -> str:
+    line = rest = sys.stdin.readline(_READ_CHARS)
+    while len(rest) == _READ_CHARS and not rest.endswith("\n"):
+        rest = sys.stdin.readline(_READ_CHARS)
+    return line

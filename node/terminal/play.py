@@ -1,0 +1,303 @@
+"""The terminal UI at one table.
+
+It uses `NodeAccess`, so the node can run in this process or in another. It refreshes its view when
+the node publishes an event, and does not poll.
+"""
+
+from collections.abc import Awaitable, Callable
+from typing import TypeAlias
+
+import msgspec
+import trio
+
+from node.control.control import GetInvite, NextGame, NodeAccess, SetGuestSeats, wait_for_change
+from node.errors import NodeEndedError, OperatorError
+from node.game.receipts import Receipt, ReceiptCode, describe
+from node.game.rules import GameRules
+from node.runtime.events import VIEW_EVENTS, EventSource
+from node.terminal.commands import (
+    Command,
+    Help,
+    ListPlayers,
+    Message,
+    Play,
+    Quit,
+    Redraw,
+    ShowStandings,
+    WatchGame,
+    parse_line,
+)
+from node.terminal.standings_text import standings_text
+from node.terminal.status_text import (
+    QuitTexts,
+    as_sentence,
+    guest_seats_text,
+    leave_text,
+    quit_messages,
+)
+from node.terminal.table_text import WIDTH, describe_changes, help_text, render_table, wrap_lines
+from node.views.players import PlayerSession, players_text
+from node.views.table import TableView
+
+PENDING_MAX = 16
+"""Maximum number of commands from one terminal that can await finalization."""
+COMMAND_TIMEOUT_SECONDS = 30
+"""How long piped input, or the end of input, waits for earlier commands to finish."""
+WAIT_NOTICE_SECONDS = 2
+"""Delay before the terminal reports that the table is waiting.
+
+A node that has just started has no links yet, and most commands finish sooner than this.
+"""
+_RemoteCommand: TypeAlias = (
+    Play | WatchGame | ListPlayers | ShowStandings | NextGame | SetGuestSeats | GetInvite
+)
+"""A command that waits for a reply from the node."""
+
+
+class Terminal:
+    """Line-based terminal UI: reads a player's commands and prints changes at the table."""
+
+    def __init__(
+        self,
+        node: NodeAccess,
+        rules: GameRules,
+        show: Callable[[str], None],
+        *,
+        columns: Callable[[], int],
+        quit_texts: QuitTexts,
+    ) -> None:
+        """Create a terminal for a node.
+
+        Args:
+            node: The node to play at.
+            rules: The rules of the table's game.
+            show: Prints a text, which includes its own line endings.
+            columns: Returns the current maximum line width.
+            quit_texts: The messages that explain what `quit` does.
+        """
+        self._node = node
+        self._rules = rules
+        self._print = show
+        self._columns = columns
+        self._quit_texts = quit_texts
+        self._pending: dict[Command, str] = {}
+        """Commands from this terminal that are still in progress, with the line that was typed."""
+        self._changed = trio.Event()
+        self._shown_session = -1
+        self._is_quitting = False
+        self._was_warned = False
+        """True if the previous command was a `quit` that would have stalled the table."""
+
+    async def run(
+        self, read_line: Callable[[], Awaitable[str]], *, first: str = "", sequential: bool
+    ) -> None:
+        """Run commands until `quit` or the end of input.
+
+        Args:
+            read_line: Returns the next input line, or "" at the end of input.
+            first: A command to run before reading any input.
+            sequential: Wait for each command, and any roll in progress, to finish before reading
+                the next line. Use this for piped input.
+
+        Raises:
+            NodeEndedError: The node stopped, or moved to another table.
+        """
+        async with self._node.watch(*VIEW_EVENTS) as events, trio.open_nursery() as nursery:
+            self._view = await self._first_view()
+            self._draw()
+            nursery.start_soon(self._follow, events)
+            line = first
+            while True:
+                if line:
+                    command = parse_line(line, self._view, self._rules)
+                    if not isinstance(command, Quit):
+                        self._was_warned = False
+                        self._dispatch(line.strip(), command, nursery)
+                    elif await self._quit():
+                        break
+                    if sequential:
+                        with trio.move_on_after(COMMAND_TIMEOUT_SECONDS):
+                            await self._wait_until_idle()
+                line = await read_line()
+                if not line:
+                    with trio.move_on_after(COMMAND_TIMEOUT_SECONDS):
+                        await self._wait_until_idle()
+                    break
+            nursery.cancel_scope.cancel()
+
+    async def _first_view(self) -> TableView:
+        with trio.move_on_after(WAIT_NOTICE_SECONDS):
+            return await self._node.wait_for_view(lambda view: not view.quorum_shortfall)
+        return await self._node.view()
+
+    @property
+    def _width(self) -> int:
+        return min(WIDTH, self._columns())
+
+    @property
+    def _pending_lines(self) -> tuple[str, ...]:
+        """This terminal's unfinished commands or, if none, the node's own pending bets."""
+        return tuple(self._pending.values()) or self._view.pending
+
+    def _draw(self) -> None:
+        self._show(render_table(self._view, self._pending_lines, self._width))
+
+    def _show(self, text: str) -> None:
+        self._print(wrap_lines(text, self._columns()))
+
+    def _dispatch(self, line: str, command: Command, nursery: trio.Nursery) -> None:
+        match command:
+            case Redraw():
+                self._draw()
+            case Help(topic):
+                self._show(
+                    help_text(
+                        self._rules, topic, quit_help=self._quit_texts.help, width=self._width
+                    )
+                )
+            case Message(text):
+                self._show(f"  {text}\n")
+            case Play() | WatchGame() | ListPlayers() | ShowStandings() if (
+                command in self._pending or line.lower() in self._view.pending
+            ):
+                self._show(f"  {line}: already pending, so it was not sent again\n")
+            case Play() | WatchGame() | ListPlayers() | ShowStandings() if (
+                len(self._pending) >= PENDING_MAX
+            ):
+                self._show(f"  {PENDING_MAX} commands are already pending; this one was not sent\n")
+            case Play() | WatchGame() | ListPlayers() | ShowStandings():
+                self._pending[command] = line
+                nursery.start_soon(self._execute, line, command)
+                nursery.start_soon(self._report_delay, line, command)
+            case NextGame() | SetGuestSeats() | GetInvite() if command in self._pending:
+                pass
+            case NextGame() | SetGuestSeats() | GetInvite():
+                self._pending[command] = line
+                nursery.start_soon(self._execute, line, command)
+            case Quit():
+                raise AssertionError("`run` handles Quit before dispatching")
+
+    async def _execute(
+        self,
+        line: str,
+        command: _RemoteCommand,
+    ) -> None:
+        """Execute a command, and remove it from the pending commands when it finishes."""
+        try:
+            match command:
+                case Play():
+                    await self._submit(line, command)
+                case NextGame():
+                    await self._node.next_game(command)
+                    await self._refresh()
+                case SetGuestSeats(seats=seats):
+                    self._show(f"  {guest_seats_text(await self._node.set_guest_seats(seats))}\n")
+                case GetInvite():
+                    self._print(f"{await self._node.invite()}\n")  # Wrapping would break it.
+                    self._show(
+                        "  Send this invite to one person, who runs `bitcraps join` with it.\n"
+                    )
+                case WatchGame(session):
+                    await self._show_game(session)
+                case ShowStandings():
+                    self._show(standings_text(await self._node.standings()))
+                case ListPlayers():
+                    players = (await self._node.status())["players"]
+                    self._show(players_text(msgspec.convert(players, tuple[PlayerSession, ...])))
+        except OperatorError as error:
+            moved = isinstance(error, NodeEndedError) and self._view.next_game.has_agreed
+            reason = "not confirmed before this game stopped" if moved else error
+            self._show(f"  {line}: {reason}\n")
+        finally:
+            del self._pending[command]
+            self._changed.set()
+
+    async def _report_delay(self, line: str, command: Command) -> None:
+        """Print why a command is pending: at once if there is no quorum, else after a delay."""
+        if not self._view.quorum_shortfall:
+            await trio.sleep(WAIT_NOTICE_SECONDS)
+        if command in self._pending:
+            reason = (await self._node.why())["player"]
+            if command in self._pending:
+                self._show(f"  {line}: pending. {as_sentence(reason)}\n")
+
+    async def _submit(self, line: str, play: Play) -> None:
+        if play.note:
+            self._show(f"  {line}: {play.note}\n")
+        answers = await self._node.submit(play.operations)
+        refusals = {
+            self._rejection_text(answer.receipt): None for answer in answers if answer.receipt.code
+        }
+        for message in refusals:
+            self._show(f"  {line}: {message}\n")
+        if play.shows is not None and not refusals:
+            await self._show_game(play.shows)
+        else:
+            await self._catch_up(max(answer.height for answer in answers))
+
+    async def _quit(self) -> bool:
+        """Leave the table if `quit` does that here. Return False after a warning instead."""
+        if self._quit_texts.leaves_table:
+            self._show("  Leaving the table...\n")
+            self._is_quitting = True
+            reply = await self._node.leave(force=self._was_warned)
+            self._show(f"  {leave_text(reply, override='Type `quit` again to leave anyway.')}\n")
+            if reply.stalls_on:
+                self._is_quitting, self._was_warned = False, True
+                return False
+        texts = quit_messages(self._view, self._pending_lines, self._quit_texts)
+        self._show("".join(f"  {text}\n" for text in texts))
+        return True
+
+    def _rejection_text(self, receipt: Receipt) -> str:
+        """Return the rejection message for a receipt, with a player index replaced by the name."""
+        message = describe(receipt, self._rules)
+        if receipt.code == ReceiptCode.NOT_SHOOTER:
+            (player,) = receipt.values
+            message = message.replace(f"player {player}", self._view.players[player].name)
+        return message
+
+    async def _wait_until_idle(self) -> None:
+        """Wait until no command is pending, and no roll or next game is about to happen."""
+        while self._pending or _is_busy(self._view):
+            self._changed = trio.Event()
+            await self._changed.wait()
+
+    async def _follow(self, events: EventSource) -> None:
+        while True:
+            await wait_for_change(events, self._view)
+            await self._refresh()
+
+    async def _show_game(self, session: int) -> None:
+        """Switch the display to another game and redraw the table."""
+        self._shown_session = session
+        self._view = await self._node.view(session)
+        self._draw()
+
+    async def _catch_up(self, height: int) -> None:
+        """Refresh the view and print the changes, if the view is older than block `height`."""
+        if self._view.height < height:
+            await self._refresh()
+
+    async def _refresh(self) -> None:
+        """Fetch the current view and print the changes since the previous one."""
+        session = self._shown_session
+        view = await self._node.view(session, since=self._view.rolls)
+        final = await self._node.standings() if view.ended and not self._view.ended else None
+        if view.chain != self._view.chain:  # The control socket reconnected after a move.
+            raise NodeEndedError
+        if session != self._shown_session or view.height < self._view.height or view == self._view:
+            return
+        before, self._view = self._view, view
+        self._changed.set()
+        if lines := describe_changes(before, view, self._width, is_quitting=self._is_quitting):
+            self._show("\n".join(lines) + "\n")
+        if final is not None and not before.ended:
+            self._show(standings_text(final))
+
+
+def _is_busy(view: TableView) -> bool:
+    next_game = view.next_game
+    if next_game.is_possible and next_game.has_agreed:
+        return not next_game.is_left_alone
+    return not (view.session < 0 or view.betting or view.ended)

@@ -1,0 +1,172 @@
+"""Terminal messages about the table as a whole: open games, offline validators, quitting."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from node.control.control import GuestSeatsReply, LeaveReply
+from node.views.table import GameView, MotionView, TableView
+from node.views.wording import join_names, plural
+
+GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
+
+
+@dataclass(frozen=True, slots=True)
+class QuitTexts:
+    """Messages that explain what the terminal's `quit` command does.
+
+    Attributes:
+        help: The description of `quit` in the help.
+        farewell: The message that is printed on quitting.
+        leaves_table: Whether quitting gives up the seat and the vote, and stops the node.
+        ends_table: Whether quitting ends the table.
+    """
+
+    help: str
+    farewell: str
+    leaves_table: bool = False
+    ends_table: bool = False
+
+
+QUIT_DETACHES = QuitTexts(
+    "close this terminal; your node keeps running and your bets stay up",
+    "Your node keeps running. Come back with `bitcraps play`.",
+)
+QUIT_STOPS_NODE = QuitTexts(
+    "leave the table and stop your node; the same command rejoins",
+    "Your node is stopping. Run the same command to rejoin.",
+    leaves_table=True,
+)
+
+
+def quit_messages(view: TableView, pending: Sequence[str], quit_texts: QuitTexts) -> Iterator[str]:
+    """Yield the lines that tell a quitting player what happens to their chips and bets.
+
+    `pending` lists the player's commands that have not been finalized yet.
+    """
+    if view.me >= 0 and not (quit_texts.ends_table or view.ended):
+        player = view.own
+        bets = join_names([f"{bet.name} {bet.stake:,}" for bet in player.bets])
+        and_bets = f" and your bets, {bets}," if bets else ""
+        yield f"Your {player.rack:,} chips{and_bets} stay at the table."
+        if bets and player.seated:
+            yield (
+                "Idle players lose their seat. Removable bets then go back to your "
+                "stack, and the others are paid to you if they win."
+            )
+        if pending:
+            yield f"Still pending, and will go through when play resumes: {', '.join(pending)}."
+    yield quit_texts.farewell
+
+
+def guest_seats_text(reply: GuestSeatsReply) -> str:
+    """Return the confirmation of `guests N`."""
+    return f"Guest seats: {reply.seats}, of which {min(reply.guests, reply.seats)} taken."
+
+
+def leave_text(reply: LeaveReply, *, override: str) -> str:
+    """Return the outcome of a request to leave. `override` tells how to ignore a warning."""
+    if reply.stalls_on:
+        verb = "is" if len(reply.stalls_on) == 1 else "are"
+        return (
+            f"{join_names(reply.stalls_on)} {verb} offline, so the table would stop without you. "
+            f"The others could then only wait, or `continue` in a new game. {override}"
+        )
+    if reply.ended:
+        return "The game is over, and anyone who stays can `continue` at a new table."
+    if reply.handed_over:
+        return "You have left the table, and it no longer needs your computer."
+    return "Too few players responded, so the table may wait for you until the others `continue`."
+
+
+def table_notices(view: TableView) -> list[str]:
+    """Return the notices about a sole validator, a locked table and open motions."""
+    if view.ended:
+        return []
+    texts = []
+    if len(view.voters) == 1 and len(view.players) > 1:
+        (house,) = view.voters
+        texts.append(
+            f"{house} is the house: that computer alone makes the dice and could fix them."
+        )
+    if view.locked:
+        texts.append("The table is locked: nobody can join until a voting player types `unlock`.")
+    return texts + [motion_text(motion, view) for motion in view.motions]
+
+
+def motion_text(motion: MotionView, view: TableView) -> str:
+    """Return the progress of a motion, with the command by which a validator approves it."""
+    command = "end game" if motion.removes < 0 else f"remove {view.players[motion.removes].name}"
+    goal = "end the game" if motion.removes < 0 else command
+    names = join_names([view.players[slot].name for slot in motion.approvers])
+    verb = "wants" if len(motion.approvers) == 1 else "want"
+    text = f"{names} {verb} to {goal} ({len(motion.approvers)} of {motion.needed} approvals)"
+    may_agree = view.own.votes and view.me not in (*motion.approvers, motion.removes)
+    return f"{text}: type `{command}` to agree." if may_agree else f"{text}."
+
+
+def waiting_text(waits_for: int, away: Sequence[str]) -> str:
+    """Return a message with the number of validators needed and those offline (PROTOCOL 5)."""
+    needed = plural(waits_for, "more voting player")
+    verb = "is" if len(away) == 1 else "are"
+    return f"Waiting for {needed}: {join_names(away)} {verb} offline."
+
+
+def waiting_changes(before: TableView, after: TableView) -> list[str]:
+    """Return a message for each change in this node's voting or clock, versions or quorum."""
+    messages = []
+    if after.no_vote_text != before.no_vote_text:
+        messages.append(as_sentence(after.no_vote_text or "this node is voting again"))
+    if after.clock_text != before.clock_text:
+        messages.append(as_sentence(after.clock_text or "this computer's clock is correct again"))
+    if not messages and (after.quorum_shortfall, after.offline) != (
+        before.quorum_shortfall,
+        before.offline,
+    ):
+        # After `continue`, a player who seems offline may only have moved to the next game first.
+        if after.quorum_shortfall and not after.next_game.has_agreed:
+            messages.append(waiting_text(after.quorum_shortfall, after.offline))
+        elif before.quorum_shortfall and not after.quorum_shortfall:
+            messages.append("Enough players are back online. Play resumes.")
+    if after.next_game.text not in {"", before.next_game.text}:
+        messages.append(after.next_game.text)
+    if after.version_text not in {"", before.version_text}:
+        messages.append(as_sentence(after.version_text))
+    if after.offer_text != before.offer_text:
+        messages.append(after.offer_text or "The other game is no longer available.")
+    if after.welcome_text and before.me < 0:
+        messages.append(after.welcome_text)
+    return messages
+
+
+def games_text(view: TableView) -> str:
+    """Return one line per open game, with a `*` next to the game that is displayed."""
+    lines = [_game_text(game, view) for game in view.games]
+    return "\n  ".join(lines) or "no game is open: `sit` opens one"
+
+
+def game_changes(before: TableView, after: TableView) -> list[str]:
+    """Return a message for each game that was opened or ended between two views.
+
+    A table's only game is not announced, because the terminal already displays it.
+    """
+    old = {game.session: game for game in before.games}
+    new = {game.session: game for game in after.games}
+    opened = [
+        f"{after.players[new[session].opener].name} opened game {session}: `sit "
+        f"{session}` to play, `game {session}` to watch."
+        for session in new
+        if session not in old and len(new) > 1
+    ]
+    return opened + [f"Game {session} has ended." for session in old if session not in new]
+
+
+def _game_text(game: GameView, view: TableView) -> str:
+    players = join_names([view.players[player].name for player in game.seated]) or "nobody"
+    marker = "*" if game.session == view.session else " "
+    state = f"{game.layout:,} chips on the layout" if game.betting else "the dice are out"
+    return f"{marker} game {game.session}: {players}; roll {game.rolls}, {state}"
+
+
+def as_sentence(clause: str) -> str:
+    """Capitalize a clause and end it with a period."""
+    return f"{clause[:1].upper()}{clause[1:]}."

@@ -1,0 +1,497 @@
+"""Render the table, its changes and the command help as terminal text.
+
+This module does no I/O; `node/terminal/play.py` prints the results.
+"""
+
+import re
+import textwrap
+from collections.abc import Sequence
+
+from node.game.parsing import tokenize
+from node.game.rules import GameRules
+from node.replica.membership import conviction_text
+from node.terminal.status_text import (
+    GAME_OVER,
+    QUIT_DETACHES,
+    as_sentence,
+    game_changes,
+    table_notices,
+    waiting_changes,
+    waiting_text,
+)
+from node.views.diagnosis import pause_text
+from node.views.table import BetView, JoinRequestView, PayoutView, PlayerView, RollView, TableView
+from node.views.wording import join_names, plural
+
+WIDTH = 78
+"""Maximum width of the rendered table, in columns."""
+TEXT_WIDTH_MIN = 22
+"""Minimum width of a text next to its label. With less room, the text goes below the label."""
+_NBSP = "\xa0"
+"""Non-breaking space, which keeps words together during wrapping and is replaced afterwards."""
+PLAYER_ROW_WIDTH = 18
+"""Width of a player's row without the name, chips and bets: markers, state and spacing."""
+BOARD_WIDTH = 12
+"""Width of the first label of the board; the other labels follow it."""
+COMMAND_HELP = (
+    ("roll", "roll the dice when you're the shooter"),
+    ("ready", "tell the shooter that you're done betting"),
+    ("down [BET [CHIPS]]", "take down bets, or part of one: `take 6 off the 8`"),
+    ("off BET, on BET", "turn a bet (or `all`) off or on; `default BET` resets"),
+    ("same bet", "repeat your last bets"),
+    ("rebuy", "top your chips up to the buy-in, if the table allows"),
+    ("decline", "pass the dice to the next player, when allowed"),
+    ("pause, resume", "stop or restart the dice for everyone"),
+    ("sit, leave", "take a seat, or give it up"),
+    ("games, players", "list the open games, or the players"),
+    ("standings", "show who is winning, in this game and in all games"),
+    ("open, finish N", "open another game, or end an empty one"),
+    ("sit N, game N", "take a seat in game N, or just watch it"),
+    ("invite, admit NAME", "print an invite, or let in a player who asked to join"),
+    ("remove NAME", "vote to remove a player permanently"),
+    ("guests N", "let up to N guests play"),
+    ("lock, unlock", "stop letting new players in, or start again"),
+    ("end game", "vote to end the game for everyone"),
+    ("continue, new game", "play on after a game has stopped, or start afresh"),
+    ("table", "show the table again (or just press Enter)"),
+)
+DETAILED_HELP = (
+    ("restore NAME", "give a guest's seat to their new browser"),
+    ("new game keep", "keep everyone's stack instead of starting with the buy-in"),
+    ("new game NAME=VALUE", "also change game, buy_in, bank or any table rule"),
+    ("start", "begin the next game without those who have not agreed"),
+)
+"""Entries that only `help NAME` shows, so that the list of commands fits on one screen."""
+
+
+def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDTH) -> str:
+    """Render the table as lines of at most `width` characters.
+
+    `pending` lists the player's commands that are not finalized yet; everything else shown is
+    final.
+    """
+    members = sum(not player.left for player in view.players)
+    tolerance = fault_tolerance_text(members, view.tolerated, len(view.voters))
+    parts = [
+        *_header(view, width),
+        *_board(view, width),
+        "",
+        *_players(view, width),
+        *_rolls(view, width),
+        *(_wrap_labeled("  pending  ", " · ".join(pending), width) if pending else ()),
+        *(() if view.ended else _wrap_labeled("  ", tolerance, width)),
+        *(line for text in member_notices(view) for line in _wrap_labeled("  ", text, width)),
+        *(
+            line
+            for text in view.next_game.move_notices
+            for line in _wrap_labeled("  ", text, width)
+        ),
+        *_wrap_labeled("  ", turn_text(view), width),
+        *(_wrap_labeled("  ", view.next_game.text, width) if view.next_game.text else ()),
+    ]
+    return "\n".join(line.rstrip() for line in parts) + "\n"
+
+
+def fault_tolerance_text(members: int, tolerated: int, validators: int | None = None) -> str:
+    """Return a sentence on how many players can go offline without pausing play (PROTOCOL 5).
+
+    Args:
+        members: The number of players at the table.
+        tolerated: The number of validators that may be offline.
+        validators: The number of members who vote; by default, all of them.
+    """
+    if validators is not None and validators != members:
+        if validators == 1:
+            return "Only one player votes: the game pauses if that player goes offline."
+        if tolerated == 0:
+            return (
+                f"{validators} of {members} players vote: the game pauses if any of them goes "
+                "offline."
+            )
+        count = "1 of them" if tolerated == 1 else f"{tolerated} of them"
+        return (
+            f"{validators} of {members} players vote: "
+            f"the game continues with up to {count} offline."
+        )
+    if members == 1:
+        return "You are alone at this table, so the game never waits for anyone else."
+    if tolerated == 0:
+        return f"With {members} players, the game pauses if anyone goes offline."
+    count = plural(tolerated, "player")
+    return f"The game continues with up to {count} offline."
+
+
+def member_notices(view: TableView) -> list[str]:
+    """Return notices about players who do not vote, cheated, are absent or want to join."""
+    warnings = view.no_vote_text, view.clock_text, view.version_text
+    texts = [as_sentence(text) for text in warnings if text]
+    texts += filter(None, (view.offer_text, view.welcome_text))
+    if view.ended:
+        return texts
+    active = [player for player in view.players if not player.left]
+    for names, predicates in (
+        ([p.name for p in active if not p.votes and not p.wants_vote and not p.cheated],
+         ("is playing without voting", "are playing without voting")),
+        ([p.name for p in active if p.wants_vote and not p.votes],
+         ("is waiting to vote", "are waiting to vote")),
+        ([p.name for p in view.players if p.left], ("was removed", "were removed")),
+    ):  # fmt: skip
+        if names:
+            texts.append(f"{join_names(names)} {predicates[len(names) > 1]}.")
+    texts += [
+        f"{conviction_text(player.name, player.offence, votes=player.votes)}."
+        for player in view.players
+        if player.cheated
+    ]
+    texts += [
+        f"The table has lost contact with {player.name}'s node."
+        for player in view.players
+        if player.votes and player.inactive
+    ]
+    texts += [join_request_text(request, view.buy_in) for request in view.join_requests]
+    return [*texts, *table_notices(view)]
+
+
+def join_request_text(request: JoinRequestView, buy_in: int) -> str:
+    """Return the notice for a request to join, with the command that approves it."""
+    progress = f" ({request.approvals} of {request.needed} approvals)" if request.needed > 1 else ""
+    if request.replaces:
+        name = request.name
+        advice = "you approved" if request.approved else f"if it is {name}, type `restore {name}`"
+        return f"Someone asks for {name}'s seat and chips{progress}: {advice}."
+    if request.stack != buy_in:
+        progress = f" with {request.stack:,} chips{progress}"
+    if request.approved:
+        return f"{request.name} wants to join{progress}: you approved."
+    if request.returning_stack is not None and request.stack <= request.returning_stack:
+        return f"{request.name} is returning to the table{progress}."
+    if request.uninvited:
+        progress = " without the QR code"
+    return f"{request.name} wants to join{progress}: type `admit {request.name}`."
+
+
+def _no_seat_text(view: TableView) -> str:
+    if view.next_game.is_seating:
+        return "Taking your seat..."
+    if view.session < 0:
+        return "No game is open yet: type `sit` to open one."
+    return "You're watching: type `sit` to take a seat."
+
+
+def turn_text(view: TableView) -> str:
+    """Return the prompt that tells the local player whose turn it is and what to do next."""
+    if view.me < 0:
+        return "You're not at the table yet: your node is catching up."
+    if view.own.left:
+        return "The other players have removed you from the table."
+    if view.ended:
+        return GAME_OVER
+    if view.quorum_shortfall:
+        return waiting_text(view.quorum_shortfall, view.offline)
+    if view.paused and (view.betting or view.session < 0):
+        return as_sentence(pause_text(view.paused_by))
+    if view.early_roll is not None:
+        dice = view.early_roll.dice
+        return f"No more bets: the dice show {join_names([*map(str, dice)])}, total {sum(dice)}."
+    if view.session < 0 or not view.own.seated:
+        return _no_seat_text(view)
+    if not view.betting:
+        return "No more bets: the dice are out."
+    if not (view.own.rack or view.own.bets):
+        if not view.own.rebuy:
+            return "You're out of chips, and you can't rebuy in this game."
+        return f"You're out of chips: type `rebuy` for {view.own.rebuy:,} more."
+    if view.shooter < 0:
+        return f"No shooter yet: the shooter needs {view.shooter_requirement}."
+    not_ready = [
+        player.name
+        for index, player in enumerate(view.players)
+        if player.seated and not (player.ready or player.sits_out) and index != view.shooter
+    ]
+    if view.shooter_tentative and not view.own.sits_out:
+        if view.shooter == view.me and view.may_shoot:
+            return (
+                "You're the shooter, unless a player ahead of you bets too. Type `roll` "
+                f"when betting is done. Not ready: {join_names(not_ready)}."
+            )
+        if view.own.ready:
+            return f"You're ready. Not ready: {join_names(not_ready)}."
+        return (
+            f"The next player with {view.shooter_requirement} shoots. "
+            "Place your bets, then type `ready`."
+        )
+    if view.shooter == view.me:
+        if not_ready:
+            return (
+                "You're the shooter. Type `roll` when betting is done. Not ready: "
+                f"{join_names(not_ready)}."
+            )
+        if not view.own.bets:
+            return "Place a bet, then type `roll`."
+        if not view.may_shoot:
+            return f"You're the shooter, but you need {view.shooter_requirement} to roll."
+        return "You're the shooter and everyone is ready: type `roll`."
+    if view.own.sits_out:
+        return "You're sitting out. Bet or type `ready` to rejoin."
+    shooter = view.players[view.shooter].name
+    if view.own.ready:
+        return f"You're ready. {shooter} is the shooter."
+    return f"{shooter} is the shooter. Place your bets, then type `ready`."
+
+
+def wrap_lines(text: str, columns: int) -> str:
+    """Word-wrap each line to `columns`, indenting continuation lines by two more spaces."""
+    lines = []
+    for line in text.splitlines():
+        indent = " " * (len(line) - len(line.lstrip()) + 2)
+        lines += textwrap.wrap(line, columns, subsequent_indent=indent, break_on_hyphens=False) or [
+            ""
+        ]
+    return "\n".join(lines) + "\n"
+
+
+def _header(view: TableView, width: int) -> list[str]:
+    right = f"roll {view.rolls} · block {view.height}"
+    return [*_justify(f"  {view.table}", right, width), f"  {'─' * (width - 2)}"]
+
+
+def _board(view: TableView, width: int) -> list[str]:
+    unbroken = (text.rstrip().replace(" ", _NBSP) for text in view.board_texts)
+    texts = "".join(f"{text:<{BOARD_WIDTH}}" for text in unbroken)
+    return _justify(f"  {texts}", f"bank {view.bank:,}", width)
+
+
+def _justify(left: str, right: str, width: int) -> list[str]:
+    """Align one text left and one right, on one line if they fit and otherwise on two."""
+    if len(left.rstrip()) + len(right) < width:
+        return [f"{left:<{width - len(right)}}{right}".replace(_NBSP, " ")]
+    lines = textwrap.wrap(left, width, subsequent_indent="  ")
+    return [*(line.replace(_NBSP, " ") for line in lines), f"{right:>{width}}"]
+
+
+def _players(view: TableView, columns: int) -> list[str]:
+    longest = max(len(player.name) for player in view.players)
+    chips_title, *chips = _chip_columns(view.players)
+    width = max(len("player"), min(longest, columns - PLAYER_ROW_WIDTH - len(chips_title)))
+    titles = f"    {'player':<{width}}  {chips_title}            bets"
+    lines = [titles if len(titles) <= columns else titles.removesuffix("bets")]
+    for index, player in enumerate(view.players):
+        dice = "*" if index == view.shooter and not view.shooter_tentative else " "
+        you = ">" if index == view.me else " "
+        state = "" if player.seated else "removed" if player.left else "watching"
+        state = "sits out" if player.sits_out else "ready" if player.ready else state
+        label = f" {dice}{you} {player.name:<{width}}  {chips[index]}  {state:<8}  "
+        lines += _wrap_labeled(label, _bets_text(player.bets), columns)
+    return [*lines, ""]
+
+
+def _chip_columns(players: Sequence[PlayerView]) -> list[str]:
+    """Return the titles and then each player's stack and net result, in two aligned columns."""
+    rows = [("stack", "net"), *((f"{player.rack:,}", _signed(player.net)) for player in players)]
+    stack_width, net_width = (max(map(len, column)) for column in zip(*rows, strict=True))
+    return [f"{stack:>{stack_width}}  {net:>{net_width}}" for stack, net in rows]
+
+
+def _signed(chips: int) -> str:
+    return f"{chips:+,}" if chips else "0"
+
+
+def _bets_text(bets: Sequence[BetView]) -> str:
+    suffixes = {0: "", 1: " on", 2: " off"}
+    texts = (f"{bet.name} {bet.stake:,}{suffixes[bet.working]}" for bet in bets)
+    return " · ".join(text.replace(" ", _NBSP) for text in texts) or "-"
+
+
+def _rolls(view: TableView, width: int) -> list[str]:
+    if not view.recent_rolls:
+        return []
+    lines = ["  last rolls"]
+    for roll in view.recent_rolls:
+        lines += render_roll(roll, [player.name for player in view.players], width)
+    return [*lines, ""]
+
+
+def render_roll(roll: RollView, names: Sequence[str], width: int = WIDTH) -> list[str]:
+    """Render one settled roll: the dice, and the result of every bet that it decided."""
+    dice = " ".join(map(str, roll.dice))
+    label = f"  {roll.number:>5}  {dice}  = {sum(roll.dice):<2}  "
+    if roll.failure:
+        text = "no roll: the game hit an error, and all bets were returned"
+        return _wrap_labeled(label, text, width)
+    texts = []
+    for index, name in enumerate(names):
+        payouts = [paid for paid in roll.payouts if paid.player == index]
+        results = [f"{paid.name} {_payout_text(paid)}".replace(" ", _NBSP) for paid in payouts]
+        amounts = [paid.chips for paid in payouts if paid.chips]
+        net = f" (net{_NBSP}{_signed(sum(amounts))})" if len(amounts) > 1 else ""
+        if results:
+            texts.append(f"{name}: {', '.join(results)}{net}")
+    return _wrap_labeled(label, " · ".join(texts) or "no bet decided", width)
+
+
+def describe_changes(
+    before: TableView, after: TableView, width: int = WIDTH, *, is_quitting: bool = False
+) -> list[str]:
+    """Return one line for each change between two views: rolls, bets, players and turn.
+
+    A player who `is_quitting` gets no advice on what to type next.
+    """
+    names = [player.name for player in after.players]
+    same_game = before.session in {-1, after.session}
+    rolled = [roll for roll in after.recent_rolls if same_game and roll.number > before.rolls]
+    lines = [line for roll in rolled for line in render_roll(roll, names, width)]
+    if after.board_texts[:1] != before.board_texts[:1]:
+        lines += [f"  {text}" for text in after.board_texts[:1]]
+    for index, (old, new) in enumerate(zip(before.players, after.players, strict=False)):
+        actions = [] if rolled else _bet_changes(old, new)
+        if new.seated != old.seated:
+            actions.insert(0, ("take", "a seat") if new.seated else ("leave", "the game"))
+        if new.bought_in > old.bought_in:
+            actions.insert(0, ("rebuy", f"for {new.bought_in - old.bought_in:,}"))
+        if new.sits_out and not old.sits_out and index != after.me:
+            actions.append(("sit", "out"))
+        if index == after.me:
+            lines += [f"  you {verb} {target}" for verb, target in actions]
+            if old.seated and not (new.seated or new.left or is_quitting):
+                lines.append("  type `sit` to rejoin; idle players lose their seat")
+            if old.seated and not new.seated and new.bets:
+                lines.append(f"  {_riding_text(new.bets)}")
+        else:
+            lines += [f"  {new.name} {verb}s {target}" for verb, target in actions]
+    lines += [f"  {text}" for text in _membership_changes(before, after)]
+    lines += [f"  {text}" for text in game_changes(before, after)]
+    lines += [f"  {text}" for text in waiting_changes(before, after)]
+    if before.paused and not after.paused:
+        lines.append("  Play resumes.")
+    concerns_me = after.shooter == after.me or not after.betting
+    shooter_decided = before.shooter_tentative and not after.shooter_tentative
+    shows_prompt = not (after.quorum_shortfall or is_quitting)
+    prompt_changed = shows_prompt and turn_text(after) != turn_text(before)
+    was_waiting = before.quorum_shortfall or before.me < 0 or before.next_game.is_seating
+    was_shooter = before.own.seated and before.shooter == before.me
+    if prompt_changed and (
+        was_waiting
+        or (before.paused, before.paused_by) != (after.paused, after.paused_by)
+        or after.ended
+        or after.early_roll
+        or was_shooter
+        or (after.own.seated and (rolled or concerns_me or shooter_decided))
+    ):
+        lines.append(f"  {turn_text(after)}")
+    return lines
+
+
+def _riding_text(bets: Sequence[BetView]) -> str:
+    """Return the notice that a departing player's contract bets stay on the layout (R11)."""
+    names = join_names([f"{bet.name} {bet.stake:,}" for bet in bets])
+    if len(bets) == 1:
+        return f"{names} stays up until it is decided; any winnings are yours"
+    return f"{names} stay up until they are decided; any winnings are yours"
+
+
+def _membership_changes(before: TableView, after: TableView) -> list[str]:
+    """Return a message for each change in the table's members, validators or join requests."""
+    texts = [f"{player.name} joins the table." for player in after.players[len(before.players) :]]
+    for old, new in zip(before.players, after.players, strict=False):
+        if new.cheated and not old.cheated:
+            texts.append(f"{conviction_text(new.name, new.offence, votes=True)}.")
+        if new.left and not old.left:
+            texts.append(f"{new.name} was removed from the table.")
+    if after.epoch != before.epoch and not after.ended:
+        vote = "votes" if len(after.voters) == 1 else "vote"
+        texts.append(f"From now on {join_names(after.voters)} {vote}.")
+    if before.locked and not after.locked:
+        texts.append("The table is unlocked.")
+    texts += [text for text in table_notices(after) if text not in table_notices(before)]
+    previous = {(request.name, request.replaces) for request in before.join_requests}
+    return texts + [
+        join_request_text(entry, after.buy_in)
+        for entry in after.join_requests
+        if (entry.name, entry.replaces) not in previous
+    ]
+
+
+def _bet_changes(old: PlayerView, new: PlayerView) -> list[tuple[str, str]]:
+    """Return a (verb, object) pair for each bet that a player placed, called or took down."""
+    stakes = {bet.name: bet.stake for bet in old.bets}
+    calls = {bet.name: bet.working for bet in old.bets}
+    actions = []
+    for bet in new.bets:
+        difference = bet.stake - stakes.pop(bet.name, 0)
+        if difference > 0:
+            actions.append(("bet", f"{bet.name} {difference:,}"))
+        elif difference < 0:
+            actions.append(("take", f"{-difference:,} off {bet.name}"))
+        if bet.working != calls.get(bet.name, 0):
+            actions.append(("call", f"{bet.name} {('back to default', 'on', 'off')[bet.working]}"))
+    return actions + [("take", f"{name} down") for name in stakes]
+
+
+def _payout_text(paid: PayoutView) -> str:
+    if paid.moved_to:
+        return f"to {paid.moved_to}"
+    return f"{paid.chips:+,}" if paid.chips else "returned"
+
+
+def _wrap_labeled(label: str, text: str, width: int) -> list[str]:
+    """Wrap `text` next to its label, or below the label if there is too little room."""
+    above: list[str] = []
+    if width - len(label) < TEXT_WIDTH_MIN:
+        above, label = textwrap.wrap(label, width, subsequent_indent="    "), "      "
+    lines = textwrap.wrap(
+        text,
+        width,
+        initial_indent=label,
+        subsequent_indent=" " * len(label),
+        break_on_hyphens=False,
+    )
+    return above + [line.replace(_NBSP, " ") for line in lines]
+
+
+def help_text(
+    rules: GameRules, topic: str = "", *, quit_help: str = QUIT_DETACHES.help, width: int = WIDTH
+) -> str:
+    """Return the terminal's help: the list of commands, or the entries for one topic.
+
+    Args:
+        rules: Provides the game's bets and their payouts.
+        topic: "" for all commands, "bets" for all bets, or the name of one command or bet.
+        quit_help: The description of `quit`, which depends on how the terminal was started.
+        width: The maximum line width.
+    """
+    bets, others = rules.bet_help, (*COMMAND_HELP, ("quit", quit_help))
+    topic = "new" if topic == "new game" else topic
+    if topic == "bets":
+        rows = bets
+    elif topic:
+        rows = [row for row in (*bets, *others, *DETAILED_HELP) if topic in _keywords(row)]
+        if not rows and (word := _bet_word(topic, rules)):
+            rows = [row for row in bets if word in _keywords(row)]
+    else:
+        example = f"{bets[0][0].split()[0]} 10"
+        bet_usage = f"place a bet: name, then amount; `help bets` lists all {len(bets)}"
+        rows = [
+            (example, bet_usage),
+            *others,
+            ("help NAME", "explain one command, or what a bet pays"),
+        ]
+    if not rows:
+        return f"  unknown topic {topic!r}: `help` lists the commands, `help bets` the bets\n"
+    column = max(len(word) for word, _ in rows)
+    lines = [
+        line for word, text in rows for line in _wrap_labeled(f"  {word:<{column}}  ", text, width)
+    ]
+    return "\n".join(line.rstrip() for line in lines) + "\n"
+
+
+def _keywords(row: tuple[str, str]) -> list[str]:
+    return re.findall(r"\b[a-z0-9]+\b", row[0])
+
+
+def _bet_word(topic: str, rules: GameRules) -> str:
+    """Return the canonical command for a bet that `topic` names in other words, or ""."""
+    for chips in ("60", "6 60"):
+        parsed = rules.parse_bet([*tokenize(topic), *chips.split()], rules.opening_board(), {})
+        if not isinstance(parsed, str):
+            return rules.bet_name(parsed[0][0]).split()[0]
+    return ""

@@ -1,0 +1,93 @@
+"""The state that tells the page which screen to show, and its stream of updates."""
+
+from collections.abc import AsyncGenerator
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+
+import msgspec
+import trio
+
+from node.web.feed import HEARTBEAT_SECONDS
+from node.web.lobby import LobbyState, NearbyTable
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EarlierGame:
+    """A game that this player has attended.
+
+    Attributes:
+        id: The table id in hexadecimal, which also identifies the result.
+        group: The group id in hexadecimal.
+        date_ms: When the game was last played, in milliseconds since the Unix epoch.
+        players: The number of players.
+        net: The chips that this player has won, or lost if negative.
+        can_resume: True if the game has not ended, and this computer still has its table.
+        has_result: True if a result is stored.
+    """
+
+    id: str
+    group: str
+    name: str
+    date_ms: int
+    players: int
+    net: int
+    can_resume: bool
+    has_result: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AppState:
+    """What the page shows. The defaults describe a server that only ever has a table.
+
+    Attributes:
+        stage: The screen. `joining` covers every wait for a lobby or a table.
+        has_home: True if the server is the app, and so can open other tables.
+        nickname: The name that the player last used, or "".
+        practice: True at a practice table, which is deleted afterwards.
+        error: One sentence on why the app has returned to Home, or "".
+        progress: One sentence on what the app is waiting for, or "".
+        internet_notice: In the stage `joining`, which servers the invite names, or "".
+        lobby: The lobby, in the stage `lobby`.
+        nearby: The tables on the local network, in the stage `home`.
+        games: The earlier games, newest first, in the stage `home`.
+    """
+
+    stage: Literal["home", "joining", "lobby", "table"] = "table"
+    has_home: bool = False
+    nickname: str = ""
+    practice: bool = False
+    error: str = ""
+    progress: str = ""
+    internet_notice: str = ""
+    lobby: LobbyState | None = None
+    nearby: tuple[NearbyTable, ...] = ()
+    games: tuple[EarlierGame, ...] = ()
+
+
+class AppFeed:
+    """Holds the current `AppState`, and sends each new one to the subscribers."""
+
+    def __init__(self) -> None:
+        """Start in the stage `table`."""
+        self.state = AppState()
+        self._changed = trio.Event()
+
+    def update(self, **changes: Any) -> None:  # noqa: ANN401  # the fields of `AppState`
+        """Change fields of the state, and wake the subscribers if it differs."""
+        previous, self.state = self.state, replace(self.state, **changes)
+        if self.state != previous:
+            self._changed.set()
+            self._changed = trio.Event()
+
+    async def events(self) -> AsyncGenerator[bytes, None]:
+        """Yield the whole state as JSON, now and after each change.
+
+        A slow consumer skips intermediate states. An empty value is a heartbeat.
+        """
+        sent = None
+        while True:
+            state, changed = self.state, self._changed
+            yield b"" if state == sent else msgspec.json.encode(state)
+            sent = state
+            with trio.move_on_after(HEARTBEAT_SECONDS):
+                await changed.wait()

@@ -1,0 +1,442 @@
+"""Gateway for remote guests: serves the guest API over encrypted links through MQTT brokers.
+
+PROTOCOL 14.7 specifies the link, and the page's `lib/link.js` is its other end. The gateway has its
+own connection to each broker, so guests cannot use up the publishes that consensus needs.
+
+A broker hides IP addresses, so limits apply to a *caller*. Each guest who proves the key of a seat
+is one caller. All other links together are the caller `NEWCOMERS`. A thousand links thus get no
+more than one IP address gets from the guest server.
+"""
+
+import enum
+import logging
+import os
+import zlib
+from collections.abc import Callable, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, field
+from struct import Struct
+
+import trio
+
+from consensus.encoding import digest
+from node.network.site_link import guest_secret
+from node.replica.rate_limit import TokenBucket
+from node.web.event_delta import EventEncoder
+from node.web.http import (
+    REQUESTS_BURST,
+    REQUESTS_PER_SECOND,
+    EventStream,
+    Handler,
+    Request,
+    Response,
+)
+from transport.broker import session as broker
+from transport.broker.mqtt import connect_broker
+from transport.broker.session import BrokerError, BrokerSession, BrokerUrl, ConnectBroker
+from transport.link import Credentials
+from transport.noise import KEY_BYTES, NoiseError
+from transport.noise_psk import AesCipher, PskResponder
+
+log = logging.getLogger(__name__)
+
+NEWCOMERS = "internet"
+"""The `Request.address` of every remote guest who has not proven the key of a seat."""
+NEWCOMER_LINKS_MAX = 24
+SEAT_LINKS_MAX = 3
+"""Links of one seated guest. Beyond either limit, a new link evicts the least recently used."""
+STREAMS_MAX = 2
+"""Event streams per link: the app's and the table's. With the limits on links, newcomers get as
+many as one IP address, and a seated guest as many as one browser.
+"""
+REQUESTS_MAX = 16
+"""Open requests per link. A link with more is closed, because refusals would need memory too."""
+HANDSHAKES_PER_SECOND = 4
+"""Per caller. Each costs a key exchange, a signature and a publish."""
+HELLO_REPLIES_MAX = 4
+"""How often the reply to one handshake is published. A stranger can replay the first message."""
+LINK_IDS_KEPT = 4_096
+"""Number of used link ids that are remembered, so that a replayed handshake opens no link."""
+PUBLISHES_PER_SECOND = 16
+PUBLISHES_BURST = 7
+"""Per broker. Together with the rate, this stays below 25 publishes in any second."""
+RECEIVES_PER_SECOND = 1_000
+"""Per broker. It bounds the CPU time that a flood of the topic takes."""
+RECEIVE_COST_BYTES = 1 << 10
+"""A message counts once more toward that rate for each multiple of this size."""
+RECORD_BYTES_MAX = 32 << 10
+"""Maximum size of a guest's datagram, and of the data that the node compresses at a time."""
+PUBLISH_BYTES_MAX = 3_900
+"""Compressed bytes per publish. Mosquitto 2.0.11 pauses for 100 ms after each 4 KiB of a packet."""
+IDLE_TIMEOUT_SECONDS = 30
+"""A link is dropped after this long without a valid record. A page sends one every 7 s."""
+RECONNECT_SECONDS = (0.5, 1, 2, 4, 8, 15)
+"""Delays before successive attempts to connect to a broker. The last one is repeated."""
+HANDSHAKE = 0xFFFF_FFFF
+"""The sequence number of both handshake messages."""
+EVENT, END = 0, 1
+"""Kinds of the node's frames that belong to an event stream. Any other kind is an HTTP status."""
+
+GUEST_HEADER = Struct(">8sI")
+"""Start of a guest's datagram: link id and sequence number."""
+GUEST_FRAME = Struct(">BI")
+"""Start of a guest's frame: `FrameKind` and request id."""
+NODE_FRAME = Struct(">IHI")
+"""Start of a node's frame: request id, kind and the size of the body."""
+TOO_MANY_REQUESTS = Response(429, b"too many requests\n")
+
+
+class FrameKind(enum.IntEnum):
+    """The kinds of a guest's frames."""
+
+    PING = 0
+    GET = 1
+    POST = 2
+    STREAM = 3
+    CANCEL = 4
+    SEAT = 5
+
+
+def guest_topic(secret: bytes, identity: bytes) -> str:
+    """Return the topic on which the node with this identity key receives from guests."""
+    return f"bitcraps/{digest('guest-link/topic', secret + identity)[:16].hex()}"
+
+
+def _now_ms() -> int:
+    return round(trio.current_time() * 1000)
+
+
+@dataclass(slots=True)
+class _Caller:
+    """The limits that all links of one caller share."""
+
+    requests: TokenBucket = field(
+        default_factory=lambda: TokenBucket(REQUESTS_PER_SECOND, REQUESTS_BURST)
+    )
+    handshakes: TokenBucket = field(
+        default_factory=lambda: TokenBucket(HANDSHAKES_PER_SECOND, NEWCOMER_LINKS_MAX)
+    )
+    last_turn: int = 0
+
+
+class GuestLink:
+    """The node's end of one link. It encrypts and buffers, and the gateway does the I/O."""
+
+    def __init__(
+        self, reply: bytes, ciphers: tuple[AesCipher, AesCipher], handshake_hash: bytes,
+        publisher: trio.lowlevel.ParkingLot,
+    ) -> None:  # fmt: skip
+        self.key = b""
+        """The guest key that the link has proven, if any."""
+        self.handshake_hash = handshake_hash
+        self.publisher = publisher
+        """Where the task waits that publishes to this link's broker."""
+        self.requests: dict[int, trio.CancelScope] = {}
+        self.streams: set[int] = set()
+        self.received_at = trio.current_time()
+        self.last_turn = 0
+        self.is_closing = False
+        self._reply = reply
+        self._replies = 0
+        self._owes_reply = self._owes_record = False
+        self._sending, self._receiving = ciphers
+        self._sent = self._received = 0
+        self._output = bytearray()
+        self._compressed = b""
+        self._drained = trio.lowlevel.ParkingLot()
+        self._compressor = zlib.compressobj(memLevel=6)  # 160 kB with the window.
+
+    @property
+    def has_output(self) -> bool:
+        """True if `next_datagram` has something to return."""
+        return self._owes_reply or self._owes_record or bool(self._output or self._compressed)
+
+    def send_reply(self) -> None:
+        """Schedule the handshake's reply, unless the guest has it or has had enough chances."""
+        if not self._received and self._replies < HELLO_REPLIES_MAX:
+            self._replies += 1
+            self._owes_reply = True
+            self.publisher.unpark()
+
+    def send_record(self) -> None:
+        """Schedule a record, even if there is no frame to send."""
+        self._owes_record = True
+        self.publisher.unpark()
+
+    def close(self) -> None:
+        """Cancel all requests, and schedule the record that tells the guest."""
+        self.is_closing = True
+        for scope in self.requests.values():
+            scope.cancel()
+        self.send_record()
+
+    def decrypt(self, sequence: int, record: bytes) -> bytes | None:
+        """Return the next frame. Forged and repeated records are ignored, and a gap closes."""
+        if sequence < self._received or self.is_closing:
+            return None
+        try:
+            frame = self._receiving.decrypt(sequence, record)
+        except NoiseError:
+            return None
+        if sequence > self._received or len(frame) < GUEST_FRAME.size:
+            self.close()
+            return None
+        self._received += 1
+        self.received_at = trio.current_time()
+        return frame
+
+    async def send(self, request_id: int, kind: int, body: bytes) -> None:
+        """Append a frame, once the buffer holds less than one record."""
+        while len(self._output) >= RECORD_BYTES_MAX:
+            await self._drained.park()
+        self._output += NODE_FRAME.pack(request_id, kind, len(body)) + body
+        self.publisher.unpark()
+
+    async def drain(self) -> None:
+        """Wait until all frames have been compressed for publishing."""
+        while self._output:
+            await self._drained.park()
+
+    def next_datagram(self) -> bytes:
+        """Return the next datagram. That of a closing link has an empty record."""
+        if self._owes_reply and not self.is_closing:
+            self._owes_reply = False
+            return HANDSHAKE.to_bytes(4) + self._reply
+        if not self._compressed:
+            self._compressed = self._compressor.compress(self._output[:RECORD_BYTES_MAX])
+            self._compressed += self._compressor.flush(zlib.Z_SYNC_FLUSH)
+            del self._output[:RECORD_BYTES_MAX]
+        data = self._compressed[:PUBLISH_BYTES_MAX]
+        self._compressed = self._compressed[PUBLISH_BYTES_MAX:]
+        self._owes_record = False
+        self._drained.unpark_all()
+        sequence, self._sent = self._sent, self._sent + 1
+        return sequence.to_bytes(4) + self._sending.encrypt(
+            sequence, b"" if self.is_closing else data
+        )
+
+
+class Gateway:
+    """Accepts guest links at every broker of a group, and passes their requests to a handler."""
+
+    def __init__(
+        self,
+        brokers: Sequence[BrokerUrl],
+        rendezvous_secret: bytes,
+        credentials: Credentials,
+        handler: Handler,
+        *,
+        is_seated: Callable[[bytes], bool],
+        connect: ConnectBroker = connect_broker,
+    ) -> None:
+        """Create the gateway without connecting yet.
+
+        Args:
+            brokers: The group's brokers.
+            rendezvous_secret: The group's secret, from which that of the guests is derived.
+            credentials: The node's keys. A page accepts only the identity that its link names.
+            handler: Returns the response to a request.
+            is_seated: Returns True for the identity key of a guest at the table.
+            connect: Opens a connection to a broker.
+        """
+        secret = guest_secret(rendezvous_secret)
+        self._brokers = brokers
+        self._psk = digest("guest-link/psk", secret)
+        self._topic = guest_topic(secret, credentials.identity)
+        self._credentials = credentials
+        self._handler = handler
+        self._is_seated = is_seated
+        self._connect = connect
+        self._links: dict[bytes, GuestLink] = {}
+        self._used_ids: dict[bytes, None] = {}  # Oldest first.
+        self._callers: dict[str, _Caller] = {}
+        self._turns = 0
+
+    @property
+    def link_count(self) -> int:
+        """The number of links, including those whose handshake the guest has not finished."""
+        return len(self._links)
+
+    async def run(self) -> None:
+        """Stay connected to all brokers and serve guests, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for url in self._brokers:
+                nursery.start_soon(self._stay_connected, url)
+            while True:
+                await trio.sleep(IDLE_TIMEOUT_SECONDS / 3)
+                for link_id, link in list(self._links.items()):
+                    if trio.current_time() > link.received_at + IDLE_TIMEOUT_SECONDS:
+                        self._drop(link_id)
+                in_use = {self._address(link.key) for link in self._links.values()}
+                self._callers = {key: self._callers[key] for key in in_use & self._callers.keys()}
+
+    async def _stay_connected(self, url: BrokerUrl) -> None:
+        failures = 0
+        while True:
+            started, publisher = trio.current_time(), trio.lowlevel.ParkingLot()
+            try:
+                async with self._connect(url) as session, trio.open_nursery() as nursery:
+                    await session.subscribe(self._topic)
+                    nursery.start_soon(self._publish, session, publisher)
+                    await self._receive(session, publisher, nursery)
+            except* BrokerError as errors:
+                log.debug("guest gateway lost a broker reason=%s", errors.exceptions[0])
+            finally:
+                for link_id, link in list(self._links.items()):
+                    if link.publisher is publisher:
+                        self._drop(link_id)
+            if trio.current_time() > started + RECONNECT_SECONDS[-1]:
+                failures = 0
+            await trio.sleep(RECONNECT_SECONDS[min(failures, len(RECONNECT_SECONDS) - 1)])
+            failures += 1
+
+    async def _publish(self, session: BrokerSession, publisher: trio.lowlevel.ParkingLot) -> None:
+        """Publish the links' output. Callers take turns, and so do the links of each caller."""
+        budget = broker.TokenBucket(PUBLISHES_PER_SECOND, PUBLISHES_BURST)
+        while True:
+            await budget.take()
+            while not (
+                ready := [
+                    (self._caller(link.key).last_turn, link.last_turn, link_id)
+                    for link_id, link in self._links.items()
+                    if link.publisher is publisher and link.has_output
+                ]
+            ):
+                await publisher.park()
+            *_, link_id = min(ready)
+            link = self._links[link_id]
+            self._turns += 1
+            link.last_turn = self._caller(link.key).last_turn = self._turns
+            session.publish(f"{self._topic}/{link_id.hex()}", link.next_datagram())
+            if link.is_closing:
+                self._drop(link_id)
+
+    async def _receive(
+        self, session: BrokerSession, publisher: trio.lowlevel.ParkingLot, nursery: trio.Nursery
+    ) -> None:
+        budget = broker.TokenBucket(RECEIVES_PER_SECOND, RECEIVES_PER_SECOND)
+        while True:
+            _, datagram = await session.receive()
+            await budget.take(1 + len(datagram) // RECEIVE_COST_BYTES)
+            if not GUEST_HEADER.size <= len(datagram) <= RECORD_BYTES_MAX:
+                continue
+            link_id, sequence = GUEST_HEADER.unpack_from(datagram)
+            link, message = self._links.get(link_id), datagram[GUEST_HEADER.size :]
+            if link is None:
+                if sequence == HANDSHAKE and link_id not in self._used_ids:
+                    with suppress(NoiseError):
+                        self._accept(link_id, message, publisher)
+            elif sequence == HANDSHAKE:
+                link.send_reply()
+            elif frame := link.decrypt(sequence, message):
+                self._handle_frame(link, frame, nursery)
+
+    def _accept(self, link_id: bytes, hello: bytes, publisher: trio.lowlevel.ParkingLot) -> None:
+        """Answer a handshake if its caller's rate allows. Raises `NoiseError` if it is invalid."""
+        handshake = PskResponder(self._psk, self._credentials.identity + link_id)
+        key = self._proven_key(*handshake.read(hello))
+        if self._caller(key).handshakes.take(1, _now_ms()):
+            return
+        reply = handshake.write(os.urandom(KEY_BYTES), self._credentials.sign)
+        link = self._links[link_id] = GuestLink(reply, handshake.split(), handshake.hash, publisher)
+        self._used_ids[link_id] = None
+        if len(self._used_ids) > LINK_IDS_KEPT:
+            del self._used_ids[next(iter(self._used_ids))]
+        self._set_key(link, key)
+        link.send_reply()
+
+    def _proven_key(self, proof: bytes, handshake_hash: bytes) -> bytes:
+        """Return the key in a proof if it has signed the hash, otherwise `b""`."""
+        key, signature = proof[:KEY_BYTES], proof[KEY_BYTES:]
+        return (
+            key if signature and self._credentials.verify(key, handshake_hash, signature) else b""
+        )
+
+    def _set_key(self, link: GuestLink, key: bytes) -> None:
+        """Assign a link to the caller with this key, and evict links beyond that caller's limit."""
+        link.key, address = key, self._address(key)
+        limit = NEWCOMER_LINKS_MAX if address == NEWCOMERS else SEAT_LINKS_MAX
+        others = sorted(
+            (other.received_at, link_id)
+            for link_id, other in self._links.items()
+            if other is not link and self._address(other.key) == address
+        )
+        for _, link_id in others[: 1 - limit]:
+            self._drop(link_id)
+
+    def _address(self, key: bytes) -> str:
+        return key.hex() if self._is_seated(key) else NEWCOMERS
+
+    def _caller(self, key: bytes) -> _Caller:
+        address = self._address(key)
+        if address not in self._callers:
+            self._callers[address] = _Caller()
+        return self._callers[address]
+
+    def _drop(self, link_id: bytes) -> None:
+        self._links.pop(link_id).close()
+
+    def _handle_frame(self, link: GuestLink, frame: bytes, nursery: trio.Nursery) -> None:
+        kind, request_id = GUEST_FRAME.unpack_from(frame)
+        content = frame[GUEST_FRAME.size :]
+        match kind:
+            case FrameKind.PING:
+                link.send_record()
+            case FrameKind.CANCEL:
+                link.streams.discard(request_id)
+                link.requests.pop(request_id, trio.CancelScope()).cancel()
+            case FrameKind.SEAT if not self._caller(link.key).requests.take(1, _now_ms()):
+                self._set_key(link, self._proven_key(content, link.handshake_hash))
+            case FrameKind.GET | FrameKind.POST | FrameKind.STREAM if (
+                request_id not in link.requests and len(link.requests) < REQUESTS_MAX
+            ):
+                request = _parse_request(kind, content, self._address(link.key))
+                is_allowed = not self._caller(link.key).requests.take(1, _now_ms())
+                if kind == FrameKind.STREAM:
+                    link.streams.add(request_id)
+                    is_allowed &= len(link.streams) <= STREAMS_MAX
+                scope = link.requests[request_id] = trio.CancelScope()
+                nursery.start_soon(
+                    self._respond, link, request_id, request if is_allowed else None, scope
+                )
+            case _:
+                link.close()
+
+    async def _respond(
+        self, link: GuestLink, request_id: int, request: Request | None, scope: trio.CancelScope
+    ) -> None:
+        """Send the response to a request, or status 429 if `request` is None."""
+        with scope:
+            try:
+                response = await self._handler(request) if request else TOO_MANY_REQUESTS
+                if isinstance(response, EventStream):
+                    await _stream_events(link, request_id, response)
+                else:
+                    await link.send(request_id, response.status, response.body)
+            except Exception:
+                log.exception("remote guest's request failed")  # It must not crash the node.
+                link.close()
+        if link.requests.get(request_id) is scope:
+            del link.requests[request_id]
+            link.streams.discard(request_id)
+
+
+def _parse_request(kind: int, content: bytes, address: str) -> Request:
+    target, _, body = content.partition(b"\n")
+    path, _, query = target.decode("latin-1").partition("?")
+    accepts = "text/event-stream" if kind == FrameKind.STREAM else "application/json"
+    return Request(
+        method="POST" if kind == FrameKind.POST else "GET", path=path, query=query,
+        headers={"accept": accepts}, body=body, address=address, is_remote=True,
+    )  # fmt: skip
+
+
+async def _stream_events(link: GuestLink, request_id: int, stream: EventStream) -> None:
+    """Send events one at a time, so that a link which waits for its turn skips old states."""
+    encoder = EventEncoder()
+    await link.send(request_id, EVENT, b"")
+    async with aclosing(stream.events) as events:
+        async for event in events:
+            await link.send(request_id, EVENT, encoder.encode(event))
+            await link.drain()
+    await link.send(request_id, END, b"")

@@ -1,0 +1,66 @@
+"""The guest page as a static site, through which phones join over the internet.
+
+The site has the same files that a node serves, in one folder for each API version. Its page reaches
+a node only through a relay, and loads no code from it. `docs/threat-model.md` says who is trusted.
+"""
+
+import json
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from node.errors import OperatorError
+from node.network.site_link import API_VERSION
+from node.web.routes import read_static_files
+
+_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+    "manifest-src 'self'; connect-src wss:; base-uri 'none'; form-action 'none'"
+)
+"""A static server sends no such header, so this goes into a `meta` tag. That cannot forbid framing,
+which `lib/site.js` checks instead.
+"""
+_HEAD = f"""<html lang="en" data-site>
+  <meta http-equiv="Content-Security-Policy" content="{_POLICY}" />
+  <meta name="referrer" content="no-referrer" />
+  <link rel="manifest" href="manifest.json" />"""
+_MANIFEST = {
+    "name": "BitCraps",
+    # Without `start_url`, the icon opens the table's link. With "standalone", iOS would give the
+    # icon its own storage, which lacks the guest's key.
+    "display": "minimal-ui",
+    "background_color": "#0a3021",
+    "icons": [{"src": "icon.svg", "sizes": "any", "type": "image/svg+xml"}],
+}
+
+
+def write_site(directory: Path) -> Path:
+    """Write the guest page into a new folder of `directory`, and return that folder.
+
+    The folder appears complete or not at all. If it already has this page, nothing changes.
+
+    Raises:
+        OperatorError: The folder exists with other contents.
+        OSError: The files cannot be written.
+    """
+    files = {path.lstrip("/"): response.body for path, response in read_static_files()}
+    files["index.html"] = files.pop("").replace(b'<html lang="en">', _HEAD.encode())
+    files["manifest.json"] = json.dumps(_MANIFEST).encode()
+    folder = directory / API_VERSION
+    if folder.exists() or folder.is_symlink():
+        if all(_has_content(folder / name, content) for name, content in files.items()):
+            return folder
+        raise OperatorError(
+            f"{folder} already exists with other contents: delete it, or choose another directory"
+        )
+    directory.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(dir=directory) as temporary:
+        staged = Path(temporary, API_VERSION)
+        for name, content in files.items():
+            (staged / name).parent.mkdir(parents=True, exist_ok=True)
+            (staged / name).write_bytes(content)
+        staged.rename(folder)
+    return folder
+
+
+def _has_content(path: Path, content: bytes) -> bool:
+    return path.is_file() and path.read_bytes() == content

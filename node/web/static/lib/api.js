@@ -1,0 +1,387 @@
+/** @file Client for the node's HTTP API and event stream (docs/api.md), with guest failover. */
+
+import { fromHex } from "../verify/proof.js";
+import { GuestLink } from "./link.js";
+import { isOnSite, linkedTable } from "./site.js";
+import { localStorage, sessionStorage } from "./storage.js";
+
+const API = "/api/v1/";
+const IDLE_TIMEOUT_MS = 10_000; // The node sends a heartbeat every 5 s.
+const FIRST_EVENT_TIMEOUT_MS = 5_000;
+const RETRY_MS = 1_000;
+const HOST_CHECK_MS = 3_000; // After a failover, the interval between requests to the original host.
+
+/** Wait before a request is repeated. */
+export const retryDelay = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+
+// Secrets arrive in the URL's fragment. They are saved so that a reload of the tab works.
+const fragment = isOnSite ? "" : location.hash.slice(1); // site.js reads a site's link.
+const linkedInvite = new URLSearchParams(fragment).get("invite");
+if (linkedInvite !== null) {
+  sessionStorage.setItem("invite", linkedInvite);
+  history.replaceState(null, "", location.pathname + location.search);
+} else if (fragment) sessionStorage.setItem("secret", fragment);
+
+/** The guest invite from the QR code, or "" if the guest typed the address. */
+export let guestInvite = linkedInvite ?? sessionStorage.getItem("invite") ?? "";
+
+/** Store the guest invite that a lobby gives to a guest whom its host has approved. */
+export function setGuestInvite(invite) {
+  guestInvite = invite;
+  sessionStorage.setItem("invite", invite);
+}
+
+const secret = sessionStorage.getItem("secret") ?? "";
+/** True if the viewer is the player who runs the node. Every other viewer is a guest. */
+export const isOwner = Boolean(secret);
+/** The query with which the page shows the table without controls. */
+export const BIG_SCREEN_QUERY = "?view=big-screen";
+export const isBigScreen = location.search === BIG_SCREEN_QUERY;
+// A new fragment holds a different token or invite, and browsers do not reload for it.
+addEventListener("hashchange", () => location.reload());
+
+/* ---- Failover to another member's guest server ---- */
+
+// The original server is the one that served this page, or on a static site the node in the link.
+// A fallback is any other. The guest has not chosen to trust it (docs/threat-model.md).
+
+let server = { url: "", requests: new AbortController() }; // In use; "" is the original.
+let guestServers = []; // [name, address] of each member's, as listed by the original server.
+// `fallbacks` has [name, url] of the other members. On a static site the url is an identity key,
+// and the list is saved, because the page can be reloaded while the host is offline.
+let { group = "", fallbacks = [] } = JSON.parse(localStorage.getItem("fallbacks")) ?? {};
+let failoverFrame = null; // Its CSP allows requests to them: see node/web/guests.py.
+
+const links = new Map(); // On a static site, the `GuestLink` for each url.
+
+/** Send a request to the server at `url`. */
+function fetchFrom(url, path, options) {
+  if (!isOnSite)
+    return (url ? failoverFrame.contentWindow : window).fetch(url + API + path, options);
+  if (!links.has(url))
+    links.set(url, new GuestLink({ ...linkedTable, node: fromHex(url || linkedTable.node) }));
+  return links.get(url).fetch(API + path, options);
+}
+
+/** Return true if the page is using a server other than the original one. */
+export const hasFailedOver = () => server.url !== "";
+
+/** Store the other guest servers' addresses, and reload the failover frame if they changed. */
+function updateFallbacks({ view, guest_address: guestAddress }) {
+  if (isOwner || hasFailedOver()) return;
+  guestServers = view.guest_servers;
+  const others = isOnSite
+    ? otherNodes(view)
+    : guestServers
+        .filter(([, address]) => address !== guestAddress)
+        .map(([name, address]) => [name, `http://${address}`]);
+  if (String(others) === String(fallbacks)) return;
+  fallbacks = others;
+  if (isOnSite) localStorage.setItem("fallbacks", JSON.stringify({ group, fallbacks }));
+  else loadFailoverFrame();
+}
+
+/** Return [name, identity key] of the members who run a node, except the host; online ones first. */
+const otherNodes = ({ players, member_keys: keys, offline }) =>
+  players
+    .flatMap(({ name, guest, left }, index) => (guest || left ? [] : [[name, keys[index]]]))
+    .filter(([, key]) => key !== linkedTable.node)
+    .sort(([a], [b]) => offline.includes(a) - offline.includes(b));
+
+/** Replace the failover frame. The old one stays until the new one has loaded. */
+async function loadFailoverFrame() {
+  const listed = fallbacks;
+  while (listed === fallbacks) {
+    const frame = document.createElement("iframe");
+    frame.hidden = true;
+    frame.src = `${API}failover-frame`;
+    document.body.append(frame);
+    await new Promise((resolve) => (frame.onload = resolve));
+    // An error page also fires the event, but its document is not accessible.
+    if (frame.contentDocument && listed === fallbacks) {
+      failoverFrame?.remove();
+      failoverFrame = frame;
+      return;
+    }
+    frame.remove();
+    await retryDelay();
+  }
+}
+
+/** Send further requests to `url`, and abort those that the previous server has not answered. */
+function useServer(url) {
+  if (url === server.url) return;
+  server.requests.abort();
+  if (hasFailedOver()) links.get(server.url)?.close();
+  server = { url, requests: new AbortController() };
+}
+
+/** Switch to the next server in turn. Return true if that is the original server again. */
+function tryNextServer() {
+  const urls = ["", ...fallbacks.map(([, url]) => url)];
+  useServer(urls[(urls.indexOf(server.url) + 1) % urls.length]);
+  return !hasFailedOver();
+}
+
+/** Request the table's state once. After a failure, the next call asks the next server. */
+export async function requestTable() {
+  const reply = await request("GET", "table");
+  if (reply.group && (!hasFailedOver() || reply.group === group)) return reply;
+  tryNextServer();
+  return { error: hasFailedOver() ? "" : reply.error };
+}
+
+/**
+ * Return true if the original server is back at the table `chain`, or at another
+ * running table of the group. The page thus returns from a table that a fallback has made up.
+ */
+async function isHostBack(chain) {
+  const timeout = new AbortController();
+  setTimeout(() => timeout.abort(), HOST_CHECK_MS);
+  try {
+    const state = await (await fetchFrom("", "table", { signal: timeout.signal })).json();
+    const isCurrent = state.chain === chain || (state.group === group && !state.view.ended);
+    return isCurrent && state.view.quorum_shortfall === 0;
+  } catch {
+    return false;
+  }
+}
+
+/** Return a fallback's state with the names and addresses that the original server listed. */
+function withKnownServers(state) {
+  const [host] = fallbacks.find(([, url]) => url === server.url);
+  return { ...state, host, view: { ...state.view, guest_servers: guestServers } };
+}
+
+/** Send a request to the server in use. Only the original server gets the guest invite. */
+function apiFetch(path, options) {
+  const query =
+    path === "join" && !hasFailedOver() ? `?invite=${encodeURIComponent(guestInvite)}` : "";
+  const defaults = { signal: server.requests.signal, redirect: "error" };
+  return fetchFrom(server.url, path + query, { ...defaults, ...options });
+}
+
+/** Guests add no headers, so their cross-origin requests need no CORS preflight. */
+const authHeaders = () => (isOwner ? { Authorization: `Bearer ${secret}` } : {});
+
+let pushedReplies = {}; // Proofs of the latest roll and its block from the event stream, by path.
+
+function storePushedProof(proof) {
+  pushedReplies = { [`blocks/${proof.height}`]: proof };
+  for (const roll of proof.rolls ?? [])
+    pushedReplies[`rolls/${roll.number}?game=${roll.session}`] = roll;
+}
+
+/** Send an API request. Resolves to the JSON reply or to {error}; a network error gives "". */
+export async function request(method, path, body) {
+  if (path in pushedReplies) return pushedReplies[path];
+  try {
+    const options = { method, headers: authHeaders(), body: body && JSON.stringify(body) };
+    return await (await apiFetch(path, options)).json();
+  } catch {
+    return { error: "" };
+  }
+}
+
+/**
+ * POST a signed envelope, and retry after a network error or a 503. Retrying is safe because the
+ * table applies an envelope at most once.
+ *
+ * @param {object} [source] The `server` of the state from which the envelope was built. If that is
+ *   a fallback, no other server gets the envelope: a forged state can make it one that never
+ *   executes, which would block all later ones.
+ * @returns {Promise<Array>} [reply or null if abandoned, whether the first attempt produced it].
+ */
+export async function postSigned(path, body, source) {
+  for (let isFirstAttempt = true; ; isFirstAttempt = false) {
+    if (source?.url && source !== server) return [null, false];
+    try {
+      const response = await apiFetch(path, { method: "POST", body });
+      if (response.status !== 503) return [await response.json(), isFirstAttempt];
+    } catch {
+      // Retry below, possibly at another server.
+    }
+    await retryDelay();
+  }
+}
+
+let clockOffsetMs = 0; // The table's clock minus `performance.now()`.
+
+/** Return the milliseconds until the table's clock reaches `timeMs`; negative if it has passed. */
+export const msUntil = (timeMs) => timeMs - clockOffsetMs - performance.now();
+
+let controller; // Aborts the event stream.
+
+/** Open a new event stream, for example because the viewer's identity has changed. */
+export const reconnect = () => controller.abort();
+
+/**
+ * Tell this browser's other tabs that this one takes over, and call `onReplaced` when one does.
+ * Return false if tabs cannot reach each other.
+ */
+function claimSeat(onReplaced) {
+  if (isBigScreen) return; // It only watches, so it runs beside the tab that plays.
+  try {
+    const tabs = new BroadcastChannel(`seat ${linkedTable?.scope ?? ""}`);
+    tabs.postMessage("taken");
+    tabs.onmessage = onReplaced;
+    return true;
+  } catch {
+    // Some browsers block the channel along with site data. Hidden tabs still disconnect.
+    return false;
+  }
+}
+
+/**
+ * Subscribe to the table's state, and reconnect indefinitely.
+ *
+ * Only the newest tab stays connected, a guest's only while visible. A browser opens at most six
+ * connections to a server, so six event streams would block every other request. Two tabs that sign
+ * with one key would also reuse sequence numbers.
+ *
+ * @param {() => string} identity Returns the guest's public key in hexadecimal, or "".
+ * @param {(state: any) => void} onState Called with the complete state after each update. Its
+ *   `server` is an object that is replaced whenever the page switches servers.
+ * @param {(message: string) => void} onDisconnect Called with the node's error message, which may be "".
+ * @param {() => void} onReplaced Called when a newer tab takes over.
+ */
+export async function subscribe(identity, onState, onDisconnect, onReplaced) {
+  let wake = (_value) => {};
+  let chain = "";
+  let isReplaced = false;
+  // Every tab gets one state. The owner's tab shows join requests in its title while it is hidden.
+  const isInactive = () => chain && (isReplaced || (document.hidden && !(isOwner && hasClaim)));
+  const disconnectIfInactive = () => isInactive() && controller.abort();
+  const hasClaim = claimSeat(() => {
+    isReplaced = true;
+    disconnectIfInactive();
+    onReplaced();
+  });
+  // After a phone has slept, its connection can look open although it is dead.
+  document.addEventListener("visibilitychange", () =>
+    document.hidden ? disconnectIfInactive() : wake(),
+  );
+  addEventListener("pageshow", () => wake());
+  addEventListener("online", () => wake());
+  // Otherwise one lost connection would leave the guest with a fallback permanently.
+  setInterval(async () => {
+    if (!hasFailedOver() || isInactive() || !(await isHostBack(chain))) return;
+    if (hasFailedOver()) controller.abort();
+    useServer("");
+  }, HOST_CHECK_MS);
+  for (;;) {
+    while (isInactive()) await new Promise((resolve) => (wake = resolve));
+    controller = new AbortController();
+    let idleTimer;
+    let hasState = false;
+    const source = server;
+    const abortAfter = (ms) => {
+      clearTimeout(idleTimer);
+      idleTimer = setTimeout(() => controller.abort(), ms);
+    };
+    wake = () => abortAfter(RETRY_MS);
+    try {
+      abortAfter(FIRST_EVENT_TIMEOUT_MS);
+      const options = {
+        headers: { ...authHeaders(), Accept: "text/event-stream" },
+        signal: controller.signal,
+      };
+      const response = await apiFetch(`table?as=${identity()}`, options);
+      if (!response.ok) throw new Error((await response.json()).error);
+      // A server whose node is down sends only heartbeats, which must not prevent a failover.
+      const onData = () => (hasState || !fallbacks.length) && abortAfter(IDLE_TIMEOUT_MS);
+      await readEvents(response.body, onData, (state) => {
+        // A fallback's address may belong to a different group by now.
+        if (source !== server || (hasFailedOver() && state.group !== group)) throw new Error("");
+        if (state.node_error && fallbacks.length) throw new Error(state.node_error);
+        if (state.chain !== chain) pushedReplies = {};
+        ({ chain, group } = state);
+        hasState = true;
+        onData();
+        updateFallbacks(state);
+        if (state.proof) storePushedProof(state.proof);
+        onState({ ...(hasFailedOver() ? withKnownServers(state) : state), server });
+        disconnectIfInactive();
+      });
+      onDisconnect("");
+    } catch (error) {
+      if (!isInactive()) onDisconnect(error.name === "Error" ? error.message : "");
+    }
+    clearTimeout(idleTimer);
+    controller.abort();
+    if (isInactive() || source !== server || (!hasState && !tryNextServer())) continue;
+    await new Promise((resolve) => {
+      wake = resolve;
+      setTimeout(resolve, RETRY_MS);
+    });
+  }
+}
+
+let hasAppState = false;
+
+/**
+ * Follow `GET /api/v1/app` on the original server, while the tab is visible.
+ *
+ * Resolves once the stage is "table" on a server without a home screen. That stage rarely ends, and
+ * the stream would use up one of the browser's connections.
+ *
+ * @param {(app: any) => void} onApp Called with each state.
+ */
+export async function watchApp(onApp) {
+  for (;;) {
+    const stream = new AbortController();
+    let isDone = false;
+    let idleTimer;
+    const onData = () => {
+      clearTimeout(idleTimer);
+      idleTimer = setTimeout(() => stream.abort(), IDLE_TIMEOUT_MS);
+    };
+    const onState = (app) => {
+      hasAppState = true;
+      isDone = app.stage === "table" && !app.has_home;
+      if (isDone || document.hidden) stream.abort();
+      onApp(app);
+    };
+    const { signal } = stream;
+    document.addEventListener("visibilitychange", () => stream.abort(), { signal });
+    try {
+      onData();
+      const headers = { ...authHeaders(), Accept: "text/event-stream" };
+      const response = await fetchFrom("", "app", { headers, signal });
+      // The table screen explains why a request is refused.
+      if (response.status === 401 || response.status === 404) onState({ stage: "table" });
+      else if (response.ok) await readEvents(response.body, onData, onState);
+    } catch (error) {
+      if (!(error.name === "AbortError" || error.name === "TypeError")) reportError(error);
+    }
+    stream.abort();
+    if (!hasAppState && fallbacks.length && !document.hidden) {
+      tryNextServer(); // The game may be going on without the host.
+      onState({ stage: "table" });
+    }
+    if (isDone) return;
+    do await retryDelay();
+    while (document.hidden);
+  }
+}
+
+/** Read server-sent events until the stream ends. `onData` is also called for heartbeats. */
+async function readEvents(body, onData, onState) {
+  const reader = body.pipeThrough(new TextDecoderStream()).getReader();
+  let buffer = "";
+  let state = {}; // The first event has all fields. Later events have only those that changed.
+  for (;;) {
+    const { done, value } = await reader.read();
+    if (done) return;
+    onData();
+    const events = (buffer + value).split("\n\n");
+    buffer = events.pop();
+    const updates = events.filter((event) => event.startsWith("data: "));
+    for (const event of updates) {
+      const { view, ...rest } = JSON.parse(event.slice(6));
+      if (view?.clock_ms) clockOffsetMs = view.clock_ms - performance.now();
+      state = { ...state, ...rest, view: { ...state.view, ...view } };
+    }
+    if (updates.length) onState(state);
+  }
+}

@@ -1,0 +1,437 @@
+"""The control socket: requests and events, limits and reconnection."""
+
+import contextlib
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+import trio.testing
+
+from node.control import control_socket as control_module
+from node.control.control import OPERATIONS_MAX, Control, NodeAccess
+from node.control.control_socket import (
+    CLIENTS_MAX,
+    LINE_BYTES_MAX,
+    REQUESTS_MAX,
+    SOCKET_FILE,
+    ControlClient,
+    open_control,
+    serve_control,
+)
+from node.control.local_socket import connect_local
+from node.errors import NODE_ENDED, NodeEndedError, OperatorError
+from node.game.operations import CreateSession, PlaceBet, Ready, Sit
+from node.game.receipts import Receipt
+from node.replica.effects import BlockExecuted, SubmissionResult
+from node.runtime.events import EVENTS_MAX, BlockFinalized, EventsDropped, Halted
+from node.runtime.guest_actions import RELAYED_BYTES_MAX
+from node.runtime.reporting import collect_statistics
+from node.runtime.runtime import ProtocolRuntime
+from tests.node.fake_replicas import AnyReplica, ScriptedReplica, single_player_replica
+from tests.node.runtime.test_runtime import make_runtime
+
+
+@contextlib.asynccontextmanager
+async def running_with_control(
+    data_dir: Path, machine: AnyReplica, **kwargs: Any
+) -> AsyncIterator[ProtocolRuntime]:
+    """Run a runtime with a control socket in `data_dir`. Fail after 10 seconds."""
+    runtime, address = make_runtime(machine, **kwargs)
+    with trio.fail_after(10):
+        async with trio.open_nursery() as nursery:
+            await nursery.start(runtime.run, address)
+            await nursery.start(serve_control, runtime, data_dir)
+            yield runtime
+            nursery.cancel_scope.cancel()
+
+
+@contextlib.asynccontextmanager
+async def real_node(data_dir: Path) -> AsyncIterator[ControlClient]:
+    """Run a one-member node with a real replica, and yield a client of its control socket."""
+    replica, journal, table = single_player_replica()
+    async with (
+        running_with_control(data_dir, replica, journal=journal, table=table),
+        await open_control(data_dir) as client,
+    ):
+        yield client
+
+
+class RawConnection:
+    """A control socket connection that sends arbitrary bytes and reads one JSON line at a time."""
+
+    def __init__(self, stream: trio.SocketStream) -> None:
+        self.stream = stream
+        self._lines = control_module.LineReader(stream, 1 << 22)
+
+    async def __call__(self, line: bytes) -> Any:
+        await self.stream.send_all(line + b"\n")
+        return await self.reply()
+
+    async def reply(self) -> Any:
+        line = await self._lines.next()
+        return None if line is None else json.loads(line)
+
+
+@contextlib.asynccontextmanager
+async def raw_connection(data_dir: Path) -> AsyncIterator[RawConnection]:
+    stream = await connect_local(data_dir / SOCKET_FILE)
+    async with stream:
+        yield RawConnection(stream)
+
+
+# Requests and events
+
+
+async def test_client_can_view_submit_and_wait_at_a_real_node(tmp_path: Path) -> None:
+    async with real_node(tmp_path) as client:
+        assert (await client.view()).session == -1
+        (result,) = await client.submit([CreateSession(1)])
+        assert result == SubmissionResult(0, 1, Receipt(0, (0,)))
+        await client.submit([Sit(0)])
+        assert (await client.wait_for_view(lambda view: view.height > 1)).height == 2
+        results = await client.submit([PlaceBet(0, 1, 0, 10), PlaceBet(0, 1, 0, 10**9)])
+        assert [(result.ticket, result.height) for result in results] == [(0, 3), (1, 0)]
+        assert results[1].receipt.code > 0
+        view = await client.view()
+        assert view.height >= 3  # The first bet triggers dealing, which takes additional blocks.
+        assert (view.own.rack, view.chips) == (9_990, view.minted)
+        assert [(bet.kind, bet.stake) for bet in view.own.bets] == [(1, 10)]
+        status = await client.status()
+        # The count includes the node's own operation that registers its next keys.
+        assert (status["operations"], status["refused_locally"]) == (4, 1)
+        assert status["latency_p50_us"] > 0
+        assert (status["halted"], status["peers"][0]["name"]) == ("", "player 0")
+        assert status["state_root"] == (await client.view()).state_root
+        assert status["view"] > status["height"] >= 3
+
+
+async def test_pending_submit_does_not_block_later_requests_of_the_same_client(
+    tmp_path: Path,
+) -> None:
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()) as runtime,
+        await open_control(tmp_path) as client,
+    ):
+        results: list[SubmissionResult] = []
+
+        async def submit() -> None:
+            results.extend(await client.submit([Ready(0)]))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(submit)
+            while not (await client.status())["operations_pending"]:
+                await trio.testing.wait_all_tasks_blocked(0.01)
+            assert results == []
+            runtime.submissions.answer([SubmissionResult(1, 7, Receipt(0))])
+        assert results == [SubmissionResult(0, 7, Receipt(0))]
+
+
+@pytest.mark.parametrize("access", ["in-process", "socket"])
+async def test_subscribers_receive_only_the_event_types_they_requested(
+    tmp_path: Path, access: str
+) -> None:
+    replica, journal, table = single_player_replica()
+    async with (
+        running_with_control(tmp_path, replica, journal=journal, table=table) as runtime,
+        await open_control(tmp_path) as client,
+    ):
+        node: NodeAccess = Control(runtime) if access == "in-process" else client
+        async with (
+            node.watch() as events,
+            node.watch(BlockExecuted) as blocks,
+            node.watch(Halted) as halts,
+        ):
+            await node.submit([CreateSession(1)])
+            finalized, executed = await events.receive(), await events.receive()
+            assert isinstance(finalized, BlockFinalized)
+            assert (finalized.height, finalized.actions) == (1, 1)
+            assert isinstance(executed, BlockExecuted)
+            assert await blocks.receive() == executed
+            assert executed.result.actions
+            runtime.stop()
+            with pytest.raises(NodeEndedError):
+                await halts.receive()
+
+
+async def test_invalid_submissions_get_the_same_errors_in_process_and_over_the_socket(
+    tmp_path: Path,
+) -> None:
+    machine = ScriptedReplica()
+    async with (
+        running_with_control(tmp_path, machine) as runtime,
+        await open_control(tmp_path) as client,
+    ):
+        errors = set()
+        for node in (Control(runtime), client):
+            for operations in ([PlaceBet(0, 1, 0, -5)], [Ready(0)] * (OPERATIONS_MAX + 1)):
+                with pytest.raises(OperatorError) as refused:
+                    await node.submit(operations)
+                errors.add(str(refused.value))
+        assert len(errors) == 2
+        assert machine.calls_of("submit") == []
+
+
+@pytest.mark.slow
+async def test_subscriber_that_does_not_read_loses_events_and_receives_the_count(
+    tmp_path: Path,
+) -> None:
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()) as runtime,
+        raw_connection(tmp_path) as connection,
+    ):
+        await connection.stream.send_all(b'{"do":"watch","id":7}\n')
+        while not len(runtime.events):
+            await trio.testing.wait_all_tasks_blocked(0.01)
+        count = 0
+        # Large events fill the socket buffers quickly, even the megabytes of loopback TCP.
+        while not runtime.events.lost:
+            count += EVENTS_MAX
+            for _ in range(EVENTS_MAX):
+                runtime.events.publish(Halted("x" * 4_000))
+            await trio.testing.wait_all_tasks_blocked()
+        received = lost = 0
+        while received + lost < count:
+            reply = await connection.reply()
+            assert reply["id"] == 7
+            if reply["event"] == "EventsDropped":
+                lost += reply["data"]["count"]
+            else:
+                received += 1
+        assert lost == runtime.events.lost > 0
+        assert received > EVENTS_MAX
+
+
+async def test_stop_request_ends_the_node_and_fails_all_pending_requests(tmp_path: Path) -> None:
+    machine = ScriptedReplica()
+    runtime, address = make_runtime(machine)
+    errors: list[str] = []
+
+    async def record_error(call: Callable[..., Awaitable[object]], *args: object) -> None:
+        try:
+            await call(*args)
+        except OperatorError as error:
+            errors.append(str(error))
+
+    with trio.fail_after(5):
+        async with trio.open_nursery() as nursery:
+            await nursery.start(runtime.run, address)
+            await nursery.start(serve_control, runtime, tmp_path)
+            first, second = await open_control(tmp_path), await open_control(tmp_path)
+            async with first, second, trio.open_nursery() as waiting:
+                waiting.start_soon(record_error, first.submit, [Ready(0)])
+                waiting.start_soon(record_error, first.submit, [Ready(1)])
+                await trio.testing.wait_all_tasks_blocked(0.02)
+                waiting.start_soon(record_error, second.stop)
+    assert set(errors) == {NODE_ENDED}
+    assert not (tmp_path / SOCKET_FILE).exists()
+    with pytest.raises(OperatorError, match="no node is running in"):
+        await open_control(tmp_path)
+
+
+# Invalid requests and limits
+
+
+async def test_missing_data_directory_raises_operator_error(tmp_path: Path) -> None:
+    with pytest.raises(OperatorError, match="no node is running in"):
+        await open_control(tmp_path / "gone")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("line", "expected_error"),
+    [
+        (b"", "invalid request"),
+        (b"\xff\xfe", "invalid request"),
+        (b"[1,2]", "invalid request: Expected `object`, got `array`"),
+        (b'{"do":"dance","id":1}', "Invalid value 'dance'"),
+        (b'{"id":1}', "missing required field `do`"),
+        (b'{"do":"view","id":-1}', "Expected `int` >= 0"),
+        (b'{"do":"view","extra":1}', "unknown field `extra`"),
+        (b'{"do":"submit","id":1}', "missing required field `operations`"),
+        (b'{"do":"submit","operations":[[99,0]]}', "Invalid value 99"),
+        (b'{"do":"submit","operations":[[4,0,1,0,-5]]}', "Expected `int` >= 0"),
+        (b'{"do":"submit","operations":[[4,0,1,0,5.5]]}', "Expected `int`, got `float`"),
+        (b'{"do":"submit","operations":[' + b"[8,0]," * 4096 + b"[8,0]]}", "length <= 4096"),
+    ],
+)
+async def test_invalid_request_gets_an_error_reply_and_the_connection_stays_usable(
+    tmp_path: Path, line: bytes, expected_error: str
+) -> None:
+    machine = ScriptedReplica()
+    async with running_with_control(tmp_path, machine), raw_connection(tmp_path) as connection:
+        reply = await connection(line)
+        assert reply.keys() == {"id", "error"}
+        assert expected_error in reply["error"]
+        assert (await connection(b'{"do":"status","id":5}'))["status"]["height"] == 0
+        assert machine.calls_of("submit") == []
+
+
+async def test_invalid_request_fails_its_own_call_and_no_other(tmp_path: Path) -> None:
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()),
+        await open_control(tmp_path) as client,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(client.submit, [Ready(0)])  # Waits, and reads replies for all calls.
+        await trio.testing.wait_all_tasks_blocked()
+        with pytest.raises(OperatorError, match=f"length <= {RELAYED_BYTES_MAX}"):
+            await client.relay(bytes(RELAYED_BYTES_MAX + 1))
+        nursery.cancel_scope.cancel()
+
+
+async def test_request_line_over_the_size_limit_is_refused_and_disconnected(tmp_path: Path) -> None:
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()),
+        raw_connection(tmp_path) as connection,
+    ):
+        with contextlib.suppress(trio.BrokenResourceError):
+            while True:
+                await connection.stream.send_all(b"x" * LINE_BYTES_MAX)
+        assert (await connection.reply())[
+            "error"
+        ] == f"the request is longer than {LINE_BYTES_MAX} bytes"
+        async with await open_control(tmp_path) as client:
+            assert (await client.status())["height"] == 0
+
+
+@pytest.mark.slow
+async def test_client_over_the_limit_is_refused_until_other_clients_disconnect(
+    tmp_path: Path,
+) -> None:
+    async with running_with_control(tmp_path, ScriptedReplica()):
+        async with contextlib.AsyncExitStack() as stack:
+            clients = [
+                await stack.enter_async_context(await open_control(tmp_path))
+                for _ in range(CLIENTS_MAX)
+            ]
+            await clients[-1].status()
+            async with await open_control(tmp_path) as late:
+                with pytest.raises(
+                    OperatorError, match="too many clients: this node serves at most 64"
+                ):
+                    await late.status()
+        await trio.testing.wait_all_tasks_blocked(0.02)
+        async with await open_control(tmp_path) as client:
+            await client.status()
+
+
+async def test_reading_from_a_client_pauses_while_it_has_too_many_pending_requests(
+    tmp_path: Path,
+) -> None:
+    machine = ScriptedReplica()
+    async with (
+        running_with_control(tmp_path, machine) as runtime,
+        raw_connection(tmp_path) as connection,
+    ):
+        for _ in range(REQUESTS_MAX + 1):
+            await connection.stream.send_all(b'{"do":"submit","operations":[[8,0]]}\n')
+        await trio.testing.wait_all_tasks_blocked(0.02)
+        assert submitted_count(machine) == REQUESTS_MAX
+        runtime.submissions.answer([SubmissionResult(1, 0, Receipt(1))])
+        assert (await connection.reply())["answers"] == [[0, [1, []]]]
+        await trio.testing.wait_all_tasks_blocked(0.02)
+        assert submitted_count(machine) == REQUESTS_MAX + 1
+
+
+def submitted_count(machine: ScriptedReplica) -> int:
+    return sum(len(batch) for (batch,) in machine.calls_of("submit"))
+
+
+@pytest.mark.slow
+async def test_client_that_does_not_read_replies_is_disconnected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(control_module, "WRITE_TIMEOUT_SECONDS", 0.2)
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()),
+        raw_connection(tmp_path) as connection,
+    ):
+        with contextlib.suppress(trio.BrokenResourceError):
+            while True:
+                await connection.stream.send_all(b'{"do":"status"}\n' * 10)
+        async with await open_control(tmp_path) as client:
+            await client.status()
+
+
+async def test_client_disconnect_releases_its_subscription_and_pending_operations(
+    tmp_path: Path,
+) -> None:
+    async with running_with_control(tmp_path, ScriptedReplica()) as runtime:
+        async with raw_connection(tmp_path) as connection:
+            await connection.stream.send_all(
+                b'{"do":"submit","operations":[[8,0]]}\n{"do":"watch"}\n{"do"'
+            )
+            while not (len(runtime.events) and collect_statistics(runtime).operations_pending):
+                await trio.testing.wait_all_tasks_blocked(0.01)
+        while len(runtime.events) or collect_statistics(runtime).operations_pending:
+            await trio.testing.wait_all_tasks_blocked(0.01)
+
+
+async def test_call_cancelled_before_its_request_is_written_leaves_the_connection_open(
+    tmp_path: Path,
+) -> None:
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()),
+        await open_control(tmp_path) as client,
+        trio.open_nursery() as nursery,
+    ):
+        connection = client._connection
+
+        async def cancel_when_writing(scope: trio.CancelScope) -> None:
+            while not connection._write_lock.locked():
+                await trio.lowlevel.checkpoint()
+            scope.cancel()
+
+        # Cancel between acquiring the write lock and writing. Scheduling is random, so repeat.
+        for _ in range(20):
+            with trio.CancelScope() as scope:
+                nursery.start_soon(cancel_when_writing, scope)
+                await client.submit([Ready(0)])
+            assert scope.cancelled_caught
+        assert (await client.status())["height"] == 0
+        assert client._connection is connection
+        assert connection._replies == {}
+
+
+async def test_cancelled_call_does_not_consume_the_replies_to_other_calls(tmp_path: Path) -> None:
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()),
+        await open_control(tmp_path) as client,
+    ):
+        with trio.move_on_after(0.05):
+            await client.submit([Ready(0)])
+        async with trio.open_nursery() as nursery:
+            for _ in range(20):
+                nursery.start_soon(client.status)
+        assert client._connection._replies == {}
+
+
+# Reconnection
+
+
+async def test_client_reconnects_after_a_broken_connection_without_resubmitting(
+    tmp_path: Path,
+) -> None:
+    machine = ScriptedReplica()
+    async with running_with_control(tmp_path, machine), await open_control(tmp_path) as client:
+
+        async def submit() -> None:
+            with pytest.raises(
+                OperatorError, match="check the table to see whether your request went"
+            ):
+                await client.submit([Ready(0)])
+
+        async with client.watch() as events, trio.open_nursery() as nursery:
+            nursery.start_soon(submit)
+            while not machine.calls_of("submit"):
+                await trio.testing.wait_all_tasks_blocked(0.01)
+            assert isinstance(events, control_module._RemoteEvents)
+            for connection in (client._connection, events._connection):
+                assert connection is not None
+                connection._stream.socket.shutdown(trio.socket.SHUT_RDWR)
+            assert await events.receive() == EventsDropped(0)
+        assert (await client.status())["height"] == 0
+        assert submitted_count(machine) == 1

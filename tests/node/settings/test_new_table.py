@@ -1,0 +1,80 @@
+"""Tests for the app's New table form and the table settings that it gives."""
+
+from typing import Any
+
+import pytest
+
+from node.errors import OperatorError
+from node.game.params import GameParams, decode_params
+from node.game.registry import rules_of_table
+from node.game.rules import GameRules
+from node.settings.new_table import TableRequest, table_form, table_settings, table_summary
+from node.settings.table_rules import rule_settings
+
+SKIP_EDGES = {"allow_unsound": "1"}
+
+
+def table_of(request: TableRequest) -> tuple[GameParams, GameRules]:
+    params = decode_params(table_settings(request)[1])
+    rules = rules_of_table(params.rules)
+    assert not isinstance(rules, str), rules
+    return params, rules
+
+
+@pytest.mark.parametrize(
+    ("preset", "game"),
+    [
+        ("casino", "Craps · 3-4-5x odds"),
+        ("friendly", "Craps · 10x odds"),
+        ("crapless", "Crapless · 3-4-5x odds"),
+        ("sicbo", "Sic bo"),
+    ],
+)
+def test_every_preset_gives_a_table_with_the_default_limits(preset: str, game: str) -> None:
+    table = table_of(TableRequest("Anna", preset=preset))
+    assert table_summary(*table) == f"{game} · Bets 5-500 · Buy-in 1,000"
+
+
+def test_limits_and_pace_become_rules_and_other_rules_override_them() -> None:
+    rules = SKIP_EDGES | {"field": "1-20", "vig_on_win": "1"}
+    request = TableRequest("Anna", min_bet=10, max_bet=300, pace="fast", rules=rules)
+    assert table_settings(request)[0] == "Anna's table"
+    assert set(rule_settings(*table_of(request))) >= {
+        "Line bet limits: 10-300",
+        "Field limits: 1-20",
+        "Center bet limits: 1-300",
+        "Bonus bet limits: 1-100",
+        "Time to bet: 5 s",
+        "Buy and lay vig: On wins only",
+        "Field 2 pays: 2 to 1",
+    }
+
+
+@pytest.mark.parametrize("preset", ["casino", "sicbo"])
+def test_defaults_shown_in_the_form_change_nothing(preset: str) -> None:
+    form = table_form()
+    game = next(entry.game for entry in form.presets if entry.id == preset)
+    shown = {rule.name: rule.default for rule in form.rules[game] if rule.default}
+    assert table_settings(TableRequest("Anna", preset=preset, rules=shown | SKIP_EDGES)) == (
+        table_settings(TableRequest("Anna", preset=preset, rules=SKIP_EDGES))
+    )
+    assert not any("(R" in rule.meaning for rule in form.rules[game])
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"name": "x" * 25}, "table name"),
+        ({"buy_in": 0}, "the buy-in is 0"),
+        ({"buy_in": 4}, "the min bet is 5; .* buy-in of 4"),
+        ({"max_bet": 4}, "the max bet is 4"),
+        ({"preset": "poker"}, "'poker' is not one of casino"),
+        ({"pace": "slow"}, "'slow' is not one of relaxed"),
+        ({"rules": {"odds": "lots"}}, "^Max odds: 'lots' is not"),
+        ({"rules": {"field_2": "5000"}}, "^Field 2 pays = 5000: the maximum is 1000"),
+        ({"rules": {"field_2": "9"}}, 'set "Unusual house edges" to Yes'),
+    ],
+)
+def test_invalid_value_is_refused_with_its_label(values: dict[str, Any], message: str) -> None:
+    with pytest.raises(OperatorError, match=message):
+        table_settings(TableRequest("Anna", **values))

@@ -1,0 +1,293 @@
+"""Terminal text for multiple games, spectators and a table that has lost its quorum."""
+
+import contextlib
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.app.demo_table import DemoPlan, NodeProcess, open_table, prepare
+from node.control.control import NodeAccess
+from node.control.control_socket import ControlClient, open_control
+from node.game.craps.bets import CrapsBet
+from node.game.operations import CreateSession, Finish, PlaceBet, Roll, Sit
+from node.network.invite import parse_invite
+from node.storage.config import DataDir
+from node.terminal.commands import Command, ListPlayers, Message, Play, WatchGame, parse_line
+from node.terminal.play import Terminal
+from node.terminal.status_text import QUIT_DETACHES, QuitTexts, games_text
+from node.terminal.table_text import WIDTH, describe_changes, turn_text
+from node.views.players import PlayerSession, players_text
+from node.views.table import GameView
+from node.views.wording import join_names
+from tests.node.runtime.test_saved_statistics import data_dir, play, running_node  # noqa: F401  (a fixture)
+from tests.node.view_fixtures import RULES, TABLE
+
+FIRST_GAME = GameView(session=0, opener=0, seated=(0, 1, 2), betting=True, rolls=17, layout=92)
+SECOND_GAME = GameView(session=4, opener=2, seated=(), betting=False, rolls=2, layout=1_500)
+TWO_GAMES = replace(TABLE, games=(FIRST_GAME, SECOND_GAME))
+PASS = PlaceBet(0, CrapsBet.PASS, 0, 10)
+
+
+@pytest.mark.parametrize(
+    ("names", "text"), [((), ""), (("a",), "a"), (("a", "b"), "a and b"), ("abc", "a, b and c")]
+)
+def test_join_names_uses_commas_and_a_final_and(names: Sequence[str], text: str) -> None:
+    assert join_names(names) == text
+
+
+@pytest.mark.parametrize(
+    ("shortfall", "offline", "text"),
+    [
+        (1, ("ben", "carla"), "Waiting for 1 more voting player: ben and carla are offline."),
+        (2, ("ben", "carla"), "Waiting for 2 more voting players: ben and carla are offline."),
+        (1, ("ben",), "Waiting for 1 more voting player: ben is offline."),
+    ],
+)
+def test_lost_quorum_is_announced_with_the_offline_players_and_so_is_its_return(
+    shortfall: int, offline: tuple[str, ...], text: str
+) -> None:
+    waiting = replace(TABLE, quorum_shortfall=shortfall, offline=offline)
+    assert turn_text(waiting) == text
+    assert describe_changes(TABLE, waiting) == [f"  {text}"]
+    assert describe_changes(waiting, waiting) == []
+    assert describe_changes(waiting, TABLE) == [
+        "  Enough players are back online. Play resumes.",
+        "  anna is the shooter. Place your bets, then type `ready`.",
+    ]
+    assert "`sit`" in describe_changes(waiting, replace(TABLE, me=3))[-1]
+
+
+def test_offline_player_is_not_announced_while_there_is_a_quorum() -> None:
+    assert describe_changes(TABLE, replace(TABLE, offline=("ben",))) == []
+
+
+def test_game_list_marks_the_displayed_game() -> None:
+    assert games_text(TABLE) == "no game is open: `sit` opens one"
+    assert games_text(TWO_GAMES).splitlines() == [
+        "* game 0: anna, ben and carla; roll 17, 92 chips on the layout",
+        "    game 4: nobody; roll 2, the dice are out",
+    ]
+
+
+def test_opened_and_ended_games_are_announced() -> None:
+    (line,) = describe_changes(replace(TABLE, games=(FIRST_GAME,)), TWO_GAMES)
+    assert line == "  carla opened game 4: `sit 4` to play, `game 4` to watch."
+    assert describe_changes(TWO_GAMES, replace(TABLE, games=(FIRST_GAME,))) == [
+        "  Game 4 has ended."
+    ]
+
+
+@pytest.mark.parametrize(
+    ("line", "command"),
+    [
+        ("open", Play((CreateSession(1),))),
+        ("sit 4", Play((Sit(4),), shows=4)),
+        ("sit 0", WatchGame(0)),  # ben already has a seat in game 0
+        ("game 4", WatchGame(4)),
+        ("finish 4", Play((Finish(4),))),
+        ("game 3", Message("there is no game '3'; open games: 0, 4")),
+        ("sit x", Message("there is no game 'x'; open games: 0, 4")),
+        ("players", ListPlayers()),
+    ],
+)
+def test_commands_that_open_join_watch_and_finish_games_are_parsed(
+    line: str, command: Command
+) -> None:
+    assert parse_line(line, TWO_GAMES, RULES) == command
+
+
+class TerminalDriver:
+    """Runs a `Terminal` on a control client, types lines into it and collects its output."""
+
+    def __init__(self, client: NodeAccess, quit_texts: QuitTexts = QUIT_DETACHES) -> None:
+        self.text = ""
+        self.lines, self._typed = trio.open_memory_channel[str](100)
+        self._terminal = Terminal(
+            client, RULES, self._show, columns=lambda: WIDTH, quit_texts=quit_texts
+        )
+        self._changed = trio.Event()
+
+    def _show(self, text: str) -> None:
+        self.text += text
+        self._changed.set()
+        self._changed = trio.Event()
+
+    async def run(self) -> None:
+        with contextlib.suppress(trio.Cancelled):
+            await self._terminal.run(self._typed.receive, sequential=False)
+
+    def type(self, line: str) -> None:
+        self.lines.send_nowait(f"{line}\n")
+
+    async def expect(self, expected: str) -> None:
+        """Wait until `expected` appears in the output, then discard the output through it."""
+        with trio.move_on_after(20):
+            while expected not in self.text:
+                await self._changed.wait()
+        assert expected in self.text
+        self.text = self.text.partition(expected)[2]
+
+
+@contextlib.asynccontextmanager
+async def open_terminal(client: ControlClient) -> AsyncIterator[TerminalDriver]:
+    async with trio.open_nursery() as nursery:
+        driver = TerminalDriver(client)
+        nursery.start_soon(driver.run)
+        yield driver
+        nursery.cancel_scope.cancel()
+
+
+async def test_terminal_prints_an_invite_on_one_line(data_dir: DataDir) -> None:  # noqa: F811
+    async with running_node(data_dir) as client, open_terminal(client) as driver:
+        driver.type("invite")
+        await driver.expect("bitcraps5:")
+        assert parse_invite("bitcraps5:" + driver.text.splitlines()[0]).addresses
+
+
+async def test_terminal_prints_standings_on_request_and_when_the_game_ends(
+    data_dir: DataDir,  # noqa: F811
+) -> None:
+    async with running_node(data_dir) as client, open_terminal(client) as driver:
+        driver.type("standings")
+        await driver.expect("(not ended)")
+        await driver.expect("player 0   10,000  10,000    0")
+        driver.type("end game")
+        await driver.expect("(ended)")
+        await driver.expect("The bank")
+
+
+async def test_player_opens_joins_and_finishes_a_second_game_in_the_terminal(
+    data_dir: DataDir,  # noqa: F811
+) -> None:
+    async with running_node(data_dir) as client, open_terminal(client) as driver:
+        await driver.expect("No game is open yet")
+        driver.type("sit")
+        await driver.expect("you take a seat")
+        driver.type("pass 10")
+        await driver.expect("you bet pass 10")
+        driver.type("open")
+        await driver.expect("player 0 opened game 1")
+        driver.type("sit 1")
+        await driver.expect("roll 0")
+        driver.type("pass 25")
+        await driver.expect("you bet pass 25")
+        driver.type("games")
+        await driver.expect("game 0: player 0; roll 0, 10 chips on the layout")
+        await driver.expect("* game 1: player 0; roll 0, 25 chips on the layout")
+        driver.type("finish 1")
+        await driver.expect("finish 1:")
+        driver.type("down pass")
+        await driver.expect("you take pass down")
+        driver.type("leave")
+        await driver.expect("you leave the game")
+        driver.type("finish 1")
+        await driver.expect("Game 1 has ended.")
+        driver.type("players")
+        await driver.expect("player 0")
+        assert [game.session for game in (await client.view()).games] == [0]
+
+
+async def test_player_status_separates_replicated_fields_from_local_ones(
+    data_dir: DataDir,  # noqa: F811
+) -> None:
+    async with running_node(data_dir) as client:
+        view = await play(client, 3)
+        (player,) = (await client.status())["players"]
+        agreed, local = player["agreed"], player["local"]
+        assert (agreed["name"], agreed["games"], agreed["votes"]) == ("player 0", [0], True)
+        assert agreed["balance"] + agreed["at_stake"] == view.own.rack + view.layout
+        assert agreed["open_bets"] == len(view.own.bets)
+        assert agreed["won"] - agreed["lost"] == sum(
+            won - lost for *_, won, lost in agreed["history"]
+        )
+        assert len(agreed["history"]) == agreed["rolls"] == 3
+        assert local["is_local"]
+        assert not agreed.keys() & local.keys()
+    import msgspec
+
+    session = msgspec.convert(player, PlayerSession)
+    assert agreed["key"] in players_text([session])
+
+
+async def kill(node: NodeProcess) -> None:
+    process = node.process
+    assert process is not None
+    process.kill()
+    await process.wait()
+    for stream in (process.stdin, process.stdout):
+        assert stream is not None
+        await stream.aclose()
+
+
+@pytest.mark.process
+async def test_table_of_processes_pauses_without_a_quorum_and_resumes_automatically(
+    tmp_path: Path,
+) -> None:
+    plan = DemoPlan(root=tmp_path, names=("anna", "ben", "carla", "dmitri"), you=None, rolls=0,
+                rules=("betting_min_ms=0",))  # fmt: skip
+    nodes = prepare(plan)
+    anna, ben, carla, dmitri = nodes
+    with trio.fail_after(45):
+        async with open_table(plan, nodes), contextlib.AsyncExitStack() as stack:
+            first = await stack.enter_async_context(await open_control(anna.data_dir.root))
+            last = await stack.enter_async_context(await open_control(dmitri.data_dir.root))
+            driver = await stack.enter_async_context(open_terminal(first))
+            spectator = await stack.enter_async_context(open_terminal(last))
+            # A terminal announces only changes after its first view, so wait for that view.
+            await driver.expect("No game is open yet")
+            await spectator.expect("No game is open yet")
+            await first.submit([CreateSession(1), Sit(0), PASS])
+            await driver.expect("you bet pass 10")
+            assert (await first.view()).quorum_shortfall == 0
+            # Until the dealings for the dice are complete, the diagnosis reports those instead.
+            while (await first.why())["cause"] == "dealings":  # noqa: ASYNC110  (polls another process)
+                await trio.sleep(0.05)
+
+            for node in (ben, carla):
+                await kill(node)
+            for _ in range(3):
+                driver.type("pass 5")
+            # The player gets immediate feedback, and the repeated bet is submitted only once.
+            await driver.expect("pass 5: already pending, so it was not sent again")
+            await driver.expect("pass 5: pending. Waiting for ")
+            async with open_terminal(
+                first
+            ) as new_driver:  # a new terminal sees the pending bet too
+                await new_driver.expect("pending  pass 5\n")
+                new_driver.type("pass 5")
+                await new_driver.expect("pass 5: already pending")
+            await spectator.expect("Waiting for 1 more voting player: ben and carla are offline.")
+            assert (await first.view()).own.bets[0].stake == 10
+            status = await first.status()
+            assert (status["quorum_shortfall"], sorted(status["offline"])) == (1, ["ben", "carla"])
+
+            await carla.start()
+            view = await first.wait_for_view(lambda view: view.own.bets[0].stake == 15)
+            assert (view.quorum_shortfall, view.own.bets[0].stake) == (0, 15)
+            await driver.expect("Enough players are back online. Play resumes.")
+            await ben.start()
+
+            # A spectator without a seat sees the bets, the dice and the payouts.
+            await spectator.expect("anna bets pass 5")
+            assert not (await last.view()).own.seated
+            while (await first.submit([Roll(0)]))[0].receipt.code:  # noqa: ASYNC110  (waits for the dice)
+                await trio.sleep(0.1)
+            await spectator.expect("    1  ")
+            spectator.type("pass 10")
+            await spectator.expect("needs a seat: type `sit` first")
+
+
+@pytest.mark.slow
+async def test_terminal_that_fell_behind_prints_every_missed_roll(
+    data_dir: DataDir,  # noqa: F811
+) -> None:
+    async with running_node(data_dir) as client:
+        driver = TerminalDriver(client)
+        before = driver._terminal._view = await play(client, 2)
+        after = await play(client, 9)
+        await driver._terminal._refresh()
+    printed = [int(line[:7]) for line in driver.text.splitlines() if line[:7].strip().isdigit()]
+    assert printed == [*range(before.rolls + 1, after.rolls + 1)]

@@ -1,0 +1,295 @@
+"""Fixtures that test the web UI in a real browser against real node processes.
+
+`make test` imports this module without Playwright, for the tests that need no browser.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from importlib import resources
+from mimetypes import guess_type
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import urlsplit
+from urllib.request import Request, urlopen
+
+import psutil
+import pytest
+
+from netsim.cluster.genesis import build_signed_table
+from node.game.params import TIMER_MS_MAX, GameParams, encode_params
+from node.lifecycle.startup import store_new_table
+from node.storage.config import DataDir
+from node.storage.keystore import Keys
+from tests.fork_server import QuickPopen
+from tests.node.tables import free_ports
+from tests.node.web.apps import App, create_player, running_app
+
+if TYPE_CHECKING:
+    from playwright.sync_api import Browser, Page, Route, ViewportSize
+
+ROOT = Path(__file__).parents[3]
+TIMEOUT_SECONDS = 40
+PHONE: ViewportSize = {"width": 390, "height": 760}
+BITCRAPS = (sys.executable, "-m", "node")
+GUEST_INVITES: dict[str, str] = {}
+"""The guest invite of each guest server that a fixture has started, by the server's URL."""
+UNTIMED = GameParams(betting_min_ms=200, betting_max_ms=TIMER_MS_MAX, absent_ms=TIMER_MS_MAX)
+"""No timer rolls the dice or takes a seat away, however slowly a test runs."""
+
+
+def store_table(
+    data_dirs: Mapping[str, Path], params: GameParams = UNTIMED, *, group: bytes = bytes(16)
+) -> dict[str, Keys]:
+    """Create each player's data directory with the table "Friday", and return their keys."""
+    keys = {name: create_player(path, name) for name, path in data_dirs.items()}
+    names = sorted(keys, key=lambda name: keys[name].consensus.public_key)
+    table = build_signed_table(
+        [keys[name] for name in names],
+        encode_params(params),
+        name="Friday",
+        nonce=group,
+        nicknames=names,
+        addresses=[(f"127.0.0.1:{port}",) for port in free_ports(len(names))],
+    )
+    for path in data_dirs.values():
+        store_new_table(DataDir(path), table)
+    return keys
+
+
+def start_node(*args: object) -> subprocess.Popen[str]:
+    """Start a command whose standard input stays open, and whose standard error can be read."""
+    return QuickPopen(
+        [*BITCRAPS, *map(str, args)],
+        cwd=ROOT,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        encoding="utf-8",
+    )
+
+
+def read_page_url(node: subprocess.Popen[str]) -> str:
+    """Return the URL of the owner's page of a node that was started with `--page`."""
+    matches = (re.search(r"http://\S+", line) for line in node.stderr or ())
+    address = next(match[0] for match in matches if match)
+    wait_for_table(address)
+    return address
+
+
+@contextmanager
+def single_node_table(
+    data_dir: Path, params: GameParams = UNTIMED, command: str = "play"
+) -> Iterator[tuple[str, int]]:
+    """Run a table whose only player is Anna. Yield her page's URL and the process id."""
+    store_table({"Anna": data_dir}, params)
+    node = start_node(command, "--page", "--data", data_dir)
+    try:
+        yield read_page_url(node), node.pid
+    finally:
+        node.terminate()
+        node.communicate(timeout=TIMEOUT_SECONDS)
+
+
+def wait_for_table(address: str) -> None:
+    """Block until the web server at `address` has received the table from its node."""
+    base, _, secret = address.partition("#")
+    headers = {"Authorization": f"Bearer {secret}", "Accept": "text/event-stream"}
+    with urlopen(Request(f"{base}api/v1/table", headers=headers)) as events:
+        assert any(line.startswith(b"data:") for line in events)
+
+
+def roll_count(address: str) -> int:
+    """Return the number of settled rolls according to the web server at `address`."""
+    base, _, secret = address.partition("#")
+    request = Request(f"{base}api/v1/table", headers={"Authorization": f"Bearer {secret}"})
+    with urlopen(request) as response:
+        return int(json.load(response)["view"]["rolls"])
+
+
+@pytest.fixture(scope="module")
+def data_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The data directory of the node that serves `address`."""
+    return tmp_path_factory.mktemp("page") / "anna"
+
+
+@pytest.fixture(scope="module")
+def address(data_dir: Path) -> Iterator[str]:
+    """The URL of Anna's page at a new table that the tests of one module share."""
+    with single_node_table(data_dir) as (address, _):
+        yield address
+
+
+class Party(NamedTuple):
+    """The URLs of a table with guests: the owner's page and the guest server."""
+
+    host: str
+    guest_url: str
+
+
+@contextmanager
+def table_with_guests(data_dir: Path) -> Iterator[Party]:
+    """Run a table whose only computer is Anna's, with a guest server."""
+    with single_node_table(data_dir, command="join") as (address, _):
+        yield Party(address, start_guest_server(address))
+
+
+@pytest.fixture(scope="module")
+def party(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Party]:
+    """A table with a guest server, which the tests of one module share.
+
+    The guests of earlier tests keep their seats, so a test that rolls needs `own_party`.
+    """
+    with table_with_guests(tmp_path_factory.mktemp("party") / "anna") as party:
+        yield party
+
+
+@pytest.fixture
+def own_party(tmp_path: Path) -> Iterator[Party]:
+    """A new table with a guest server, for one test."""
+    with table_with_guests(tmp_path / "anna") as party:
+        yield party
+
+
+def start_guest_server(address: str) -> str:
+    """Start the guest server through the owner's API, and return its URL."""
+    base, _, secret = address.partition("#")
+    request = Request(f"{base}api/v1/guests", b"", {"Authorization": f"Bearer {secret}"})
+    with urlopen(request) as response:
+        reply = json.load(response)
+    guest_url = f"http://127.0.0.1:{reply['guest_address'].rpartition(':')[2]}/"
+    GUEST_INVITES[guest_url] = reply["guest_invite"]
+    wait_for_table(guest_url)
+    return guest_url
+
+
+def read_guest_url(node: subprocess.Popen[str]) -> str:
+    """Return the URL of the guest server of a node that was started with `--guests`."""
+    matches = (re.search(r"phone: (\S+)#invite=(\S+)", line) for line in node.stderr or ())
+    guest_url, invite = next(match.groups() for match in matches if match)
+    GUEST_INVITES[guest_url] = invite
+    wait_for_table(guest_url)
+    return guest_url
+
+
+def listening_ports(process: int) -> set[int]:
+    """Return the TCP ports on which a process listens on all interfaces."""
+    return {
+        connection.laddr.port
+        for connection in psutil.Process(process).net_connections("tcp4")
+        if connection.status == psutil.CONN_LISTEN and connection.laddr.ip == "0.0.0.0"
+    }
+
+
+class FourNodeTable(NamedTuple):
+    """A table of four nodes, keyed by player name. The first two run guest servers."""
+
+    data_dirs: Mapping[str, Path]
+    nodes: Mapping[str, subprocess.Popen[str]]
+    guest_urls: Mapping[str, str]
+
+
+@pytest.fixture
+def four_nodes(tmp_path: Path) -> Iterator[FourNodeTable]:
+    """Run four nodes that admit everyone and do not bet."""
+    data_dirs = {name: tmp_path / name for name in ("Anna", "Carl", "Dora", "Emil")}
+    store_table(data_dirs)
+    hosts, nodes = ("Anna", "Carl"), {}
+    for name, path in data_dirs.items():
+        options = ("--guests", "1") if name in hosts else ()
+        nodes[name] = start_node("run", "--data", path, "--exit-on-eof", "--admit-all", *options)
+    yield FourNodeTable(data_dirs, nodes, {name: read_guest_url(nodes[name]) for name in hosts})
+    for node in nodes.values():
+        node.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin makes the node exit.
+
+
+Visit = Callable[[str], "Page"]
+
+
+@pytest.fixture
+def visit(browser: Browser) -> Iterator[Visit]:
+    """Return a function that opens a URL in a new phone-sized browser context.
+
+    Any JavaScript error or console error fails the test. Animations are off, because a browser
+    without a GPU draws each of their frames with the CPU.
+    """
+    errors: list[str] = []
+    phones = []
+
+    def open_page(address: str) -> Page:
+        phones.append(browser.new_context(viewport=PHONE, reduced_motion="reduce"))
+        phones[-1].set_default_timeout(TIMEOUT_SECONDS * 1000)
+        page = phones[-1].new_page()
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.on(
+            "console",
+            # Some tests cause network errors on purpose.
+            lambda message: errors.extend(
+                [f"{message.text} {message.location}"]
+                if message.type == "error" and "net::ERR_" not in message.text
+                else []
+            ),
+        )
+        page.goto(address)
+        page.locator("#primary:visible, #screen > *").wait_for()
+        return page
+
+    yield open_page
+    for phone in phones:
+        # A route handler that is still running would raise in a later test.
+        for opened in phone.pages:
+            opened.unroute_all(behavior="wait")
+        phone.close()
+    assert errors == []
+
+
+ROUNDS_MAX = 600
+"""Rounds of taps before `play_one_roll` gives up. They take at least a minute."""
+
+
+def play_one_roll(address: str, *players: Page) -> None:
+    """Tap every player's primary button until the server at `address` reports a new roll."""
+    before = roll_count(address)
+    for _ in range(ROUNDS_MAX):
+        for player in players:
+            player.locator("#primary").dispatch_event("click")
+        players[0].wait_for_timeout(100)
+        if roll_count(address) != before:
+            return
+    labels = [player.locator("#primary").inner_text() for player in players]
+    pytest.fail(f"no roll happened; primary buttons: {labels}")
+
+
+@pytest.fixture
+def page(visit: Visit, address: str) -> Page:
+    """A browser page at Anna's seat."""
+    return visit(address)
+
+
+@pytest.fixture(scope="module")
+def static_page(browser: Browser) -> Iterator[Page]:
+    """A phone-sized page that loads the static files without a node."""
+    files = resources.files("node.web") / "static"
+
+    def serve(route: Route) -> None:
+        name = urlsplit(route.request.url).path.strip("/") or "index.html"
+        # Blank out the entry point, so that only the code that a test calls runs.
+        body = "" if name == "main.js" else (files / name).read_text("utf-8")
+        route.fulfill(body=body, content_type=guess_type(name)[0])
+
+    with browser.new_page(viewport=PHONE, reduced_motion="reduce") as page:
+        page.route("**", serve)
+        page.goto("http://table.example/#secret")  # The token makes this the owner's page.
+        yield page
+
+
+@pytest.fixture
+def start_app(tmp_path: Path) -> Iterator[Callable[[str], App]]:
+    """A function that starts the app of a new player with the given nickname."""
+    with ExitStack() as stack:
+        yield lambda nickname: stack.enter_context(running_app(tmp_path / nickname))

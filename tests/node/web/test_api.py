@@ -1,0 +1,147 @@
+"""Tests of the owner's HTTP API: its documentation and its access control."""
+
+import json
+import re
+import socket
+import subprocess
+import sys
+from collections.abc import Mapping
+from http.client import parse_headers
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.parse import urlsplit
+from urllib.request import Request, urlopen
+
+import pytest
+
+from node.web.http import REQUESTS_BURST
+from node.web.openapi import openapi
+from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS
+
+DOCS = Path(__file__).parents[3] / "docs"
+
+
+def test_openapi_document_matches_served_types(*, rewrite: bool) -> None:
+    generated = json.dumps(openapi(), indent=1) + "\n"
+    if rewrite:
+        (DOCS / "openapi.json").write_text(generated, encoding="utf-8")
+    assert (DOCS / "openapi.json").read_text(encoding="utf-8") == generated
+
+
+@pytest.mark.process
+def test_request_without_a_token_is_told_how_to_send_one(address: str) -> None:
+    with pytest.raises(HTTPError) as raised:
+        urlopen(f"{address.partition('#')[0]}api/v1/table")
+    with raised.value as response:
+        assert response.code == 401
+        assert "Authorization: Bearer" in json.load(response)["error"]
+
+
+@pytest.mark.process
+@pytest.mark.smoke
+def test_example_bot_in_api_docs_plays_a_game(address: str) -> None:
+    text = (DOCS / "api.md").read_text(encoding="utf-8")
+    match = re.search(r"<!-- example bot -->\n```python\n(.*?)```", text, re.DOTALL)
+    assert match is not None
+    # The bot names no session, so its operations must go to the game in which it has a seat.
+    base, _, secret = address.partition("#")
+    second_game = [{"op": "open_game"}, {"op": "open_game"}, {"op": "sit", "session": 1}]
+    headers = {"Authorization": f"Bearer {secret}"}
+    request = Request(f"{base}api/v1/operations", json.dumps(second_game).encode(), headers)
+    with urlopen(request) as response:
+        assert [result["refused"] for result in json.load(response)] == [""] * 3
+    bot_run = subprocess.run(
+        [sys.executable, "-c", match[1], address],
+        capture_output=True,
+        encoding="utf-8",
+        timeout=60,
+        check=False,
+    )
+    assert re.fullmatch(r"stack \d+\n", bot_run.stdout), bot_run.stderr
+    assert bot_run.stderr == ""  # Alone at the table, the bot is never refused.
+
+
+def http_status(url: str, headers: Mapping[str, str], data: bytes | None = None) -> int:
+    try:
+        with urlopen(Request(url, data, dict(headers))) as response:
+            return int(response.status)
+    except HTTPError as error:
+        with error:
+            return error.code
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("path", "headers", "data", "status"),
+    [
+        ("", {}, None, 200),
+        ("", {"Host": "bank.example"}, None, 421),  # DNS rebinding
+        ("", {"Host": "localhost.bank.example"}, None, 421),
+        ("", {"Host": "anna.local.example:80"}, None, 421),
+        ("", {"Host": "127.0.0.1.example"}, None, 421),
+        ("", {"Host": "[::1]:8000"}, None, 200),
+        ("", {"Host": "192.168.1.20"}, None, 200),
+        ("api/v1/table", {"Host": "localhost:9", "Origin": "http://localhost:9"}, None, 200),
+        ("api/v1/table", {"Host": "localhost:9", "Origin": "http://localhost:8"}, None, 403),
+        ("api/v1/table", {"Host": "Annas-Laptop.local.:7777"}, None, 200),
+        ("api/v1/table", {"Host": "anna.local", "Authorization": ""}, None, 401),
+        ("", {"Origin": "http://bank.example"}, None, 403),
+        ("nowhere.js", {}, None, 404),
+        ("../server.py", {}, None, 404),
+        ("api/v1/table", {}, None, 200),
+        ("api/v1/table", {"Authorization": "Bearer x"}, None, 401),
+        ("api/v1/table", {"Origin": "null"}, None, 403),
+        ("api/v1/operations", {"Authorization": ""}, b'{"op":"roll"}', 401),
+        ("api/v1/operations", {}, b"[[9,0]]", 400),
+        ("api/v1/operations", {}, b'{"op":"bet","bet":"lucky","amount":5}', 400),
+        ("api/v1/operations", {}, b'{"op":"unlock"}', 200),
+        ("api/v1/operations", {}, b"[]", 400),
+        ("api/v1/operations", {}, b"\xff", 400),
+        ("api/v1/rolls/9999999999999", {}, None, 503),
+        ("api/v1/standings", {}, None, 200),
+        ("api/v1/standings?group=nowhere", {}, None, 503),
+        ("api/v1/results/0123456789abcdef/confirm", {}, b"", 503),
+        ("api/v1/results/0123456789abcdef/reject", {"Authorization": ""}, b"", 401),
+        ("api/v1/odds?bet=x", {}, None, 404),
+    ],
+)
+def test_unauthorized_and_invalid_requests_get_error_status(
+    address: str, path: str, headers: dict[str, str], data: bytes | None, status: int
+) -> None:
+    base, _, secret = address.partition("#")
+    all_headers = {"Authorization": f"Bearer {secret}", **headers}
+    assert http_status(base + path, all_headers, data) == status
+
+
+@pytest.mark.process
+def test_page_port_that_is_in_use_is_reported_in_one_line(address: str, data_dir: Path) -> None:
+    port = urlsplit(address).port
+    result = subprocess.run(
+        [*BITCRAPS, "play", "--data", data_dir, "--page-port", str(port)],
+        cwd=ROOT,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        encoding="utf-8",
+        timeout=TIMEOUT_SECONDS,
+        check=False,
+    )
+    assert result.returncode == 1
+    assert re.fullmatch(f"bitcraps: cannot serve the page on port {port}: .*\n", result.stderr)
+
+
+@pytest.mark.process
+def test_requests_without_the_token_do_not_use_up_the_owners_rate_limit(address: str) -> None:
+    url = urlsplit(address)
+    token = f"Authorization: Bearer {url.fragment}\r\n"
+    requests = [("/api/v1/table", "")] * (2 * REQUESTS_BURST)
+    requests += [("/icon.svg", ""), ("/api/v1/table", token)] * 5
+    statuses = []
+    with (
+        socket.create_connection(("127.0.0.1", url.port), TIMEOUT_SECONDS) as connection,
+        connection.makefile("rb") as responses,
+    ):
+        for path, header in requests:
+            connection.sendall(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n{header}\r\n".encode())
+            statuses.append(int(responses.readline().split()[1]))
+            responses.read(int(parse_headers(responses)["Content-Length"]))
+    assert statuses[-10:] == [200] * 10

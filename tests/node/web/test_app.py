@@ -1,0 +1,279 @@
+"""The app process: opening and leaving tables, restarts, and the protection of its token."""
+
+import json
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.parse import urlsplit
+from urllib.request import Request, urlopen
+
+import psutil
+import pytest
+from playwright.sync_api import expect
+
+from node.cli.app import TOKEN_IDLE_MS_MAX
+from node.replica.genesis import NO_INVITE, Join
+from node.runtime.clock import wall_clock_ms
+from node.storage.app_settings import update_app_settings
+from node.storage.config import DataDir, saved_port
+from node.storage.keystore import Keys, create_keys
+from node.storage.table_file import member_of, sign_join
+from tests.node.web.apps import TIMEOUT_SECONDS, App, running_app
+from tests.node.web.conftest import Visit, play_one_roll, single_node_table, wait_for_table
+from tests.node.web.test_table import sit
+
+pytestmark = pytest.mark.extended
+
+StartApp = Callable[[str], App]
+
+
+@pytest.mark.process
+def test_two_apps_meet_in_a_lobby_and_one_leaves_the_game(start_app: StartApp) -> None:
+    anna, ben = start_app("Anna"), start_app("Ben")
+    link = anna.open_lobby()["lobby"]["link"]
+    assert "go to Home first" in anna.call("app/practice", {})["error"]
+    ben.call("app/join", {"nickname": "Benny", "link": link})
+    ben.wait_for_stage("lobby")
+    assert "not hosting" in ben.call("app/start", {})["error"]
+    anna.start_game()
+    for app in (anna, ben):
+        app.wait_for_stage("table")
+        players = app.call("table")["view"]["players"]
+        assert {player["name"] for player in players} == {"Anna", "Benny"}
+
+    assert "error" not in ben.call("leave", {})
+    home = ben.wait_for_stage("home")
+    assert (home["error"], home["nickname"]) == ("You have left Friday.", "Benny")
+    assert [(game["name"], game["players"]) for game in home["games"]] == [("Friday", 2)]
+    report = ben.call(f"report?result={home['games'][0]['id']}")
+    assert "Benny" in report["csv"]
+
+
+@pytest.mark.process
+def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartApp) -> None:
+    apps = anna, ben = start_app("Anna"), start_app("Ben")
+    link = anna.open_lobby()["lobby"]["link"]
+    api, query = f"http://127.0.0.1:{urlsplit(link).port}/api/v1/", urlsplit(link).fragment
+    urlopen(f"{api}lobby?{query}", json.dumps({"ticket": "t" * 16, "name": "Gus"}).encode()).close()
+    ben.call("app/join", {"nickname": "Ben", "link": link})
+    ben.wait_for_stage("lobby")
+    anna.start_game()
+    for app in apps:
+        app.wait_for_stage("table")
+        app.call("operations", {"op": "end_game"})
+    first = anna.call("table")["chain"]
+    for app in apps:
+        app.wait_for_view(lambda view: view["ended"])
+        app.call("next-game", {})
+    chain = anna.wait_for_view(lambda view: view["chain"] != first)["chain"]
+    ben.wait_for_view(lambda view: view["chain"] == chain)
+
+    keys = Keys(bytes(32))
+    join = sign_join(keys, bytes.fromhex(chain), Join(NO_INVITE, member_of(keys, "Gus"), ()))
+    with urlopen(Request(f"{api}table", headers={"Accept": "text/event-stream"})) as events:
+        assert any(chain.encode() in line for line in events)  # The guest server has moved too.
+    urlopen(f"{api}join?{query}", join, timeout=TIMEOUT_SECONDS).close()
+    ben.wait_for_view(lambda view: view["join_requests"] or len(view["players"]) > 2)
+    ben.call("operations", {"op": "sit"})  # An approval would be final before this.
+    assert [request["approvals"] for request in ben.call("table")["view"]["join_requests"]] == [1]
+
+
+@pytest.fixture(scope="module")
+def idle_app(tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
+    """An app that stays at Home, and whose player has no key yet."""
+    with running_app(tmp_path_factory.mktemp("idle") / "Ida", has_key=False) as app:
+        yield app
+
+
+def occupy(port: int | None) -> socket.socket:
+    """Return a socket that listens on a loopback port."""
+    return socket.create_server(("127.0.0.1", port))
+
+
+def start_alone(app: App) -> str:
+    """Start a table without other players, and return its id."""
+    app.open_lobby()
+    app.start_game()
+    return str(app.call("table")["chain"])
+
+
+@pytest.mark.parametrize(
+    ("header", "value", "status"),
+    [
+        ("Authorization", "Bearer wrong", 401),
+        ("Host", "rebound.example", 421),
+        ("Origin", "http://127.0.0.1:1", 403),
+    ],
+)
+@pytest.mark.parametrize(("path", "body"), [("app", None), ("app/tables", {"nickname": "Eve"})])
+@pytest.mark.process
+def test_app_routes_need_the_token_a_local_host_and_the_same_origin(
+    idle_app: App, *, path: str, body: object, header: str, value: str, status: int
+) -> None:
+    with pytest.raises(HTTPError) as refusal:
+        urlopen(idle_app.request(path, body, **{header: value}))
+    with refusal.value:
+        assert refusal.value.code == status
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "message"),
+    [
+        ("tables", {"nickname": "x" * 25, "name": "Friday"}, "has 25 characters"),
+        ("tables", {"nickname": "Ida", "buy_in": "many"}, "invalid request"),
+        ("join", {"nickname": "Ida", "link": "hello"}, "is not an invite"),
+        ("join", {"nickname": "Ida", "link": "http://192.0.2.1/#invite=x"}, "is for phones"),
+        ("join", {"nickname": "Ida", "nearby": "00"}, "no longer nearby"),
+        ("practice", {"nickname": "a\x07"}, "unprintable"),
+        ("resume", {"id": "00"}, "has ended or was deleted"),
+        ("requests/00/approve", {}, "not hosting"),
+        ("unknown", {}, "no such route"),
+    ],
+)
+@pytest.mark.process
+def test_invalid_request_is_refused_and_changes_nothing(
+    idle_app: App, path: str, body: object, message: str
+) -> None:
+    assert message in idle_app.call(f"app/{path}", body)["error"]
+    state = idle_app.call("app")
+    assert (state["stage"], state["nickname"], state["error"]) == ("home", "Ida", "")
+    assert not DataDir(idle_app.data_dir).identity.exists()
+
+
+@pytest.mark.process
+def test_plain_bitcraps_shows_the_app_that_is_already_running(idle_app: App) -> None:
+    second = subprocess.run(
+        [sys.executable, "-P", "-m", "node"],
+        env={**os.environ, "BITCRAPS_HOME": str(idle_app.data_dir), "SSH_CONNECTION": "no browser"},
+        capture_output=True, text=True, check=True, timeout=TIMEOUT_SECONDS,
+    )  # fmt: skip
+    assert idle_app.link in second.stderr.split()
+
+
+@pytest.mark.posix("file modes")
+@pytest.mark.process
+def test_only_the_owner_can_read_the_token(idle_app: App) -> None:
+    data_dir = DataDir(idle_app.data_dir)
+    for path in (data_dir.app_settings, data_dir.app_lock):
+        assert path.stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.process
+def test_killed_app_returns_to_its_game_under_the_same_link(start_app: StartApp) -> None:
+    app = start_app("Anna")
+    chain, link = start_alone(app), app.link
+    guest_address = app.call("table")["guest_address"]
+    app.kill()
+    app.start()
+    assert app.link == link
+    app.wait_for_stage("table")
+    table = app.call("table")
+    assert (table["chain"], table["guest_address"]) == (chain, guest_address)
+
+    (game,) = app.call("app/home", {})["games"]
+    assert (game["id"], game["can_resume"]) == (chain, True)
+    app.stop()
+    app.start()
+    assert app.call("app")["stage"] == "home"
+
+    with occupy(saved_port(DataDir(app.data_dir))):
+        app.call("app/resume", {"id": chain})
+        assert "Cannot listen" in app.wait_for_stage("home")["error"]
+    app.call("app/resume", {"id": chain})
+    assert app.wait_for_stage("table")["error"] == ""
+
+
+def test_stranger_in_a_lobby_gets_neither_the_previous_game_nor_the_hosts_routes(
+    visit: Visit, start_app: StartApp
+) -> None:
+    app = start_app("Anna")
+    start_alone(app)
+    page = visit(app.link)
+    sit(page)
+    play_one_roll(app.link, page)
+    page.close()
+    app.call("app/home", {})
+    port = app.open_lobby(name="Office")["lobby"]["address"].rpartition(":")[2]
+    api = f"http://127.0.0.1:{port}/api/v1/"
+    with urlopen(f"{api}app") as response:
+        state = json.load(response)
+    assert (state["lobby"], state["games"], state["has_home"]) == (None, [], False)
+    for path, body in (("rolls/1", None), ("odds?bet=pass", None), ("app/start", b"{}")):
+        with pytest.raises(HTTPError) as refusal, urlopen(api + path, body) as response:
+            pytest.fail(f"{path}: {response.read()!r}")
+        with refusal.value:
+            assert "has not started" in json.load(refusal.value)["error"]
+
+
+@pytest.mark.process
+def test_token_changes_if_its_port_was_taken_or_it_was_not_used_for_a_day(tmp_path: Path) -> None:
+    with App(tmp_path) as app:
+        first = urlsplit(app.link)
+        app.kill()
+        with occupy(first.port) as squatter:
+            app.start()
+            squatter.setblocking(False)
+            with pytest.raises(BlockingIOError):
+                squatter.accept()
+        second = urlsplit(app.link)
+        assert second.port != first.port
+        assert second.fragment != first.fragment
+
+        app.stop()
+        update_app_settings(DataDir(tmp_path), used_ms=wall_clock_ms() - TOKEN_IDLE_MS_MAX)
+        app.start()
+        assert urlsplit(app.link).port == second.port
+        assert urlsplit(app.link).fragment != second.fragment
+
+        app.open_lobby("Newcomer")  # The directory has neither settings nor a key yet.
+        assert app.call("app/home", {})["stage"] == "home"
+        assert DataDir(tmp_path).identity.exists()
+
+
+@pytest.mark.process
+def test_settings_that_were_deleted_during_a_game_yield_a_new_token(tmp_path: Path) -> None:
+    update_app_settings(DataDir(tmp_path), used_ms=wall_clock_ms())
+    with App(tmp_path) as app:
+        assert urlsplit(app.link).fragment
+
+
+@pytest.mark.process
+def test_encrypted_key_without_a_terminal_still_allows_practice(start_app: StartApp) -> None:
+    app = start_app("Anna")
+    DataDir(app.data_dir).identity.unlink()
+    create_keys(DataDir(app.data_dir).identity, "open sesame")
+    assert "set BITCRAPS_PASSPHRASE" in app.call("app/tables", {"nickname": "Anna"})["error"]
+
+    app.call("app/practice", {"nickname": "Anna"})
+    assert app.wait_for_stage("table")["practice"]
+    names = {player["name"] for player in app.call("table")["view"]["players"]}
+    assert names == {"Anna", "ben", "carla", "dmitri"}
+    home = app.call("app/home", {})
+    assert (home["stage"], home["practice"], home["games"]) == ("home", False, [])
+    assert not psutil.Process(app.process.pid).children()
+
+
+@pytest.mark.process
+def test_app_shows_the_table_of_a_node_that_a_terminal_runs(tmp_path: Path) -> None:
+    with single_node_table(tmp_path / "anna"), App(tmp_path / "anna") as app:
+        app.wait_for_stage("table")
+        wait_for_table(app.link)
+        assert app.call("table")["host"] == "Anna"
+
+
+def test_open_tab_plays_on_after_the_app_is_killed(start_app: StartApp, visit: Visit) -> None:
+    app = start_app("Anna")
+    start_alone(app)
+    tab = visit(app.link)
+    app.kill()
+    expect(tab.locator("#headline")).to_contain_text("Reconnecting")
+    app.start()
+    app.wait_for_stage("table")
+    expect(tab.locator("#primary")).to_contain_text("Sit down")
+    sit(tab)
+    app.call("app/home", {})
+    expect(tab.get_by_role("button", name="Resume Friday")).to_be_visible()

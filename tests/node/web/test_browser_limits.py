@@ -1,0 +1,93 @@
+"""The page must work, or say why not, in a browser with blocked features or many tabs."""
+
+import json
+from contextlib import closing
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from bench.browser import CHROMIUM_ARGS, FULL_CHROMIUM
+from node.web.http import CONNECTIONS_PER_BROWSER, REQUESTS_BURST
+from tests.node.web.conftest import GUEST_INVITES, TIMEOUT_SECONDS, Party, Visit
+from tests.node.web.test_guest_failover import enter_code
+
+pytestmark = pytest.mark.extended
+
+SET_HIDDEN_JS = """(value) => {
+  Object.defineProperty(document, "hidden", { value, configurable: true });
+  document.dispatchEvent(new Event("visibilitychange"));
+}"""
+"""A headless browser never hides a tab by itself."""
+
+
+def qr_link(party: Party) -> str:
+    return f"{party.guest_url}#invite={GUEST_INVITES[party.guest_url]}"
+
+
+def join(page: Page, name: str) -> None:
+    page.locator("#name").fill(name)
+    page.get_by_role("button", name="Take a seat").click()
+    expect(page.locator("#players .me")).to_contain_text("You")
+
+
+@pytest.mark.needs("full-chromium")
+def test_page_works_and_warns_when_site_data_is_blocked(
+    browser: Browser, party: Party, tmp_path: Path
+) -> None:
+    (tmp_path / "Default").mkdir()
+    block_site_data = {"profile": {"default_content_setting_values": {"cookies": 2}}}
+    (tmp_path / "Default" / "Preferences").write_text(json.dumps(block_site_data))
+    launch = browser.browser_type.launch_persistent_context
+    with closing(launch(tmp_path, executable_path=FULL_CHROMIUM, args=CHROMIUM_ARGS)) as context:
+        context.set_default_timeout(TIMEOUT_SECONDS * 1000)
+        (page,) = context.pages
+        page.goto(qr_link(party))
+        expect(page.locator("#lobby")).to_contain_text("This browser blocks site data")
+        join(page, "Bo")
+        page.get_by_role("button", name="Rejoin code").click()
+        code = page.locator("#rejoin-code").inner_text()
+        page.reload()
+        enter_code(page, code)
+        expect(page.locator("#players .me")).to_contain_text("You")
+        page.goto(party.host)
+        expect(page.locator(".trust")).to_contain_text("Anna is the house")
+
+
+def test_page_without_javascript_says_what_to_do(browser: Browser, party: Party) -> None:
+    with browser.new_context(java_script_enabled=False) as context:
+        page = context.new_page()
+        page.goto(party.guest_url)
+        expect(page.get_by_text("turn on JavaScript")).to_be_visible()
+
+
+@pytest.mark.long
+def test_guest_sits_down_with_six_tabs_open(visit: Visit, party: Party) -> None:
+    page = visit(qr_link(party))
+    for _ in range(CONNECTIONS_PER_BROWSER - 1):
+        page = page.context.new_page()
+        page.goto(qr_link(party))
+        page.locator("#name").wait_for()
+    join(page, "Tabitha")
+
+
+def test_hidden_guest_tab_and_replaced_owner_tab_close_their_event_streams(
+    visit: Visit, party: Party
+) -> None:
+    page = visit(qr_link(party))
+    with page.expect_event("requestfailed", lambda request: "/table" in request.url):
+        page.evaluate(SET_HIDDEN_JS, arg=True)
+    with page.expect_response("**/api/v1/table*"):
+        page.evaluate(SET_HIDDEN_JS, arg=False)
+    page = visit(party.host)
+    with page.expect_event("requestfailed", lambda request: "/table" in request.url):
+        page.context.new_page().goto(party.host)
+    expect(page.locator("#headline")).to_have_text("You’re playing in another tab.")
+
+
+@pytest.mark.process
+def test_static_files_do_not_use_up_a_guests_request_limit(party: Party) -> None:
+    for path in ["lib/dom.js"] * 2 * REQUESTS_BURST + ["api/v1/table"]:
+        with urlopen(party.guest_url + path) as response:
+            assert response.status == 200

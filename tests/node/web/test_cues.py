@@ -1,0 +1,111 @@
+"""Sound, vibration and the wake lock, in a real browser without a node."""
+
+from collections.abc import Callable, Iterator
+from importlib import resources
+from urllib.parse import urlsplit
+
+import pytest
+from playwright.sync_api import Browser, Page, Route, expect
+
+pytestmark = pytest.mark.extended
+
+STATIC = resources.files("node.web") / "static"
+PAGE_HTML = '<!doctype html><script type="module" src="page.js"></script><body></body>'
+PAGE_JS = """
+import * as cues from "./lib/cues.js";
+import { h, onRedraw, patch, redraw } from "./lib/dom.js";
+
+// Record the calls to browser functions whose effects a test cannot observe.
+Object.assign(window, { cues, vibrations: [], sounds: [], locks: [] });
+navigator.vibrate = (pattern) => vibrations.push(pattern);
+const start = AudioScheduledSourceNode.prototype.start;
+AudioScheduledSourceNode.prototype.start = function (at) {
+  sounds.push(this);
+  start.call(this, at);
+};
+if (navigator.wakeLock)
+  navigator.wakeLock.request = async () => locks[locks.push({ release() { this.off = 1; } }) - 1];
+
+onRedraw(() => patch(document.body, cues.muteButton(), h("button", "Bet")));
+redraw();
+"""
+RENDER_JS = """async () => {
+  const results = {};
+  for (const [name, { notes }] of Object.entries(cues.CUES)) {
+    const context = new OfflineAudioContext(1, 2 * 22050, 22050);
+    cues.playNotes(context, notes);
+    const samples = (await context.startRendering()).getChannelData(0).map(Math.abs);
+    const peak = samples.reduce((a, b) => Math.max(a, b));
+    results[name] = [peak, samples.findLastIndex(Boolean) / 22050];
+  }
+  return results;
+}"""
+"""Returns each cue's peak amplitude, and its length in seconds."""
+IS_AUDIBLE_JS = "() => { sounds.length = 0; cues.cue('tick'); return sounds.length > 0; }"
+
+Open = Callable[..., Page]
+
+
+@pytest.fixture
+def open_page(browser: Browser) -> Iterator[Open]:
+    """Return a function that opens a page with only the mute button and a Bet button."""
+    pages: list[Page] = []
+
+    def serve(route: Route) -> None:
+        name = urlsplit(route.request.url).path.strip("/")
+        if not name:
+            route.fulfill(body=PAGE_HTML, content_type="text/html")
+        else:
+            body = PAGE_JS if name == "page.js" else (STATIC / name).read_text("utf-8")
+            route.fulfill(body=body, content_type="text/javascript")
+
+    def open_new(host: str = "localhost", *, is_phone: bool = False) -> Page:
+        page = browser.new_page(has_touch=is_phone, is_mobile=is_phone)
+        pages.append(page)
+        page.route("**", serve)
+        page.goto(f"http://{host}/")
+        return page
+
+    yield open_new
+    for page in pages:
+        page.close()
+
+
+def test_every_cue_is_audible_does_not_clip_and_lasts_at_most_a_second(open_page: Open) -> None:
+    rendered = open_page().evaluate(RENDER_JS)
+    assert rendered.keys() == {"bet", "tick", "turn", "roll", "win", "sevenOut", "request"}
+    for name, (peak, seconds) in rendered.items():
+        assert 0.05 < peak < 1, name
+        assert seconds <= 1, name
+
+
+def test_computer_plays_sound_until_muted_and_stays_muted_after_a_reload(open_page: Open) -> None:
+    page = open_page()
+    page.get_by_role("button", name="Bet").click()
+    page.wait_for_function(IS_AUDIBLE_JS)
+    page.get_by_role("button", name="Sound", pressed=True).click()
+    assert not page.evaluate(IS_AUDIBLE_JS)
+    page.reload()
+    expect(page.get_by_role("button", name="Sound", pressed=False)).to_be_visible()
+
+
+def test_phone_vibrates_but_is_silent_until_the_sound_is_turned_on(open_page: Open) -> None:
+    page = open_page("table.example", is_phone=True)
+    page.get_by_role("button", name="Bet").tap()
+    assert page.evaluate("cues.cue('sevenOut'), [vibrations, sounds]") == [[[200]], []]
+    page.get_by_role("button", name="Sound", pressed=False).tap()
+    page.wait_for_function(IS_AUDIBLE_JS)
+    page.evaluate("cues.keepAwake(true)")  # Plain HTTP has no wake lock, which is not an error.
+
+
+def test_wake_lock_is_held_once_renewed_when_the_page_reappears_and_released(
+    open_page: Open,
+) -> None:
+    page = open_page()
+    held = "locks.map((lock) => !lock.off)"
+    page.evaluate("cues.keepAwake(true), cues.keepAwake(true)")
+    assert page.evaluate(held) == [True]
+    page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
+    assert page.evaluate(held) == [False, True]
+    page.evaluate("cues.keepAwake(false)")
+    assert page.evaluate(held) == [False, False]

@@ -1,0 +1,265 @@
+"""Browser tests of the betting layout: bets, tools, keyboard, screen sizes, accessibility."""
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+import pytest
+from playwright.sync_api import FloatRect, Locator, Page, ViewportSize, expect
+
+from node.game.registry import SICBO, encode_choice
+from tests.node.web.accessibility import accessibility_problems
+from tests.node.web.conftest import PHONE, UNTIMED, Visit, single_node_table
+from tests.node.web.test_table import TAP_ALL_JS, sit, stack
+
+pytestmark = [pytest.mark.extended, pytest.mark.slow]
+
+SMALL = ViewportSize(width=320, height=640)
+WIDE = ViewportSize(width=1280, height=800)
+COMMON_BETS = (
+    *(f"place-{number}" for number in (4, 5, 6, 8, 9, 10)),
+    "pass", "dont", "come", "dontcome", "field", "odds"
+)  # fmt: skip
+TOUCH_TARGET_PX = 44
+"""Minimum size of a touch target, in pixels."""
+ROLLS_MAX = 60
+"""Generous limit: about every second come-out roll sets a point, and every fourth roll decides
+it.
+"""
+
+
+def bet_button(page: Page, name: str) -> Locator:
+    return page.locator(f"#bet-{name.replace(' ', '-')}:visible")
+
+
+Press = Callable[[Locator], None]
+
+
+def roll_once(page: Page, press: Press = Locator.click) -> None:
+    """Press the primary button until one roll has happened."""
+    primary, die = page.locator("#primary"), page.locator("#dice .die").first
+    # This label is temporary and offers no action yet.
+    expect(primary).not_to_contain_text("roll next")
+    if "Roll" not in primary.inner_text():
+        press(primary)
+        expect(primary).to_contain_text("Roll the dice")
+    last = die.get_attribute("id")
+    assert last is not None
+    press(primary)
+    expect(die).not_to_have_id(last)
+    expect(primary).not_to_contain_text("Rolling")  # The payouts follow the dice.
+
+
+def roll_until(page: Page, *, point: bool, press: Press = Locator.click) -> None:
+    """Roll until the puck is on if `point` is True, or off if it is False."""
+    puck = page.locator("#puck")
+    for _ in range(ROLLS_MAX):
+        if (puck.get_attribute("class") == "is-on") == point:
+            return
+        roll_once(page, press)
+    raise AssertionError(f"the puck is not {'on' if point else 'off'} after {ROLLS_MAX} rolls")
+
+
+def toast_after_tap(page: Page, name: str) -> Locator:
+    """Tap a betting area even if it is closed, and return the toast."""
+    bet_button(page, name).click(force=True)
+    return page.locator("body > .toast")
+
+
+def test_every_kind_of_bet_can_be_placed_and_undone(page: Page) -> None:
+    page.set_viewport_size(WIDE)
+    sit(page)
+    roll_until(page, point=False)
+    expect(toast_after_tap(page, "come")).to_have_text("Come opens once the point is set.")
+    chips = "#felt [data-bet] .my-chip, #sheet .my-chip"
+    tested = {"put", "odds"}  # A put bet cannot be taken down, and odds open a sheet.
+    for point in (False, True):
+        roll_until(page, point=point)
+        page.locator("#more").click()
+        before, chip_count = stack(page), page.locator(chips).count()
+        areas = page.locator("[data-bet]:not([aria-disabled])")
+        names = areas.evaluate_all("buttons => buttons.map((button) => button.dataset.bet)")
+        new = {name.split()[0]: name for name in names if name.split()[0] not in tested}
+        tested |= new.keys()
+        page.evaluate(TAP_ALL_JS, [f"#bet-{name.replace(' ', '-')}" for name in new.values()])
+        expect(page.locator(".my-chip.pending")).to_have_count(0)
+        expect(page.locator(chips)).to_have_count(chip_count + len(new))
+        assert stack(page) < before
+        page.evaluate(TAP_ALL_JS, ["#tool-undo"] * len(new))
+        expect(page.locator(chips)).to_have_count(chip_count)
+        expect(page.locator(".stack strong")).to_have_text(f"{before:,}")
+        page.keyboard.press("Escape")
+    assert tested >= {
+        "pass", "dont", "come", "dontcome", "odds", "place", "buy", "lay", "field", "hard",
+        "hop", "any7", "anycraps", "aces", "yo", "fire", "small", "tall", "all",
+    }  # fmt: skip
+
+
+def test_press_undo_take_down_and_explain_tools_work_on_bets(page: Page) -> None:
+    sit(page)
+    roll_until(page, point=True)
+    eight, chip = bet_button(page, "place 8"), bet_button(page, "place 8").locator(".my-chip")
+    toast = page.locator("body > .toast")
+    eight.click()  # Place 8 needs a multiple of 6, so the chip of 5 is rounded.
+    expect(toast).to_have_text("Rounded to 6 for a full payout.")
+    page.locator("#tool-press").click()
+    eight.click()
+    expect(chip).to_have_text("12")
+    page.locator("#tool-undo").click()
+    expect(chip).to_have_text("6")
+    page.locator("#tool-down").click()
+    eight.click()
+    expect(chip).to_have_count(0)
+    page.locator("#tool-undo").click()  # Restores the bet that was taken down.
+    expect(chip).to_have_text("6")
+    expect(chip).to_have_class("my-chip p0")
+    page.locator("#tool-explain").click()
+    eight.click()
+    sheet = page.locator("#sheet")
+    expect(sheet).to_contain_text("pays 7:6")
+    expect(sheet).to_contain_text("House edge 1.52% On average you lose about 1 chip for every 66")
+    sheet.get_by_role("button", name="Take it down").click()
+    expect(chip).to_have_count(0)
+
+    expect(toast_after_tap(page, "dont")).to_have_text(
+        "Don’t Pass opens again on the next come-out roll."
+    )
+    bet_button(page, "odds").click()  # The odds limit for a pass bet of 5 is 15 to 25.
+    sheet.get_by_role("button", name=re.compile("^Max (15|20|25) wins 30$")).click()
+    expect(bet_button(page, "odds").locator(".my-chip")).to_have_class("my-chip p0")
+    expect(toast_after_tap(page, "odds")).to_have_text(re.compile(r"^Max bet here is (15|20|25)\."))
+    page.locator("#tool-down").click()
+    expect(toast_after_tap(page, "pass")).to_contain_text("it stays up until it is decided")
+    page.locator(".trust").click()
+    expect(sheet).to_contain_text(
+        re.compile(r"\d+ on Odds, placed before roll \d+\.✓ Verified on this device")
+    )
+
+
+def test_hand_can_be_played_with_keyboard_only(page: Page) -> None:
+    keyboard = page.keyboard
+
+    def press(target: Locator) -> None:
+        """Press Tab until `target` has the focus, then press Enter."""
+        for _ in range(100):
+            if target.evaluate("element => element === document.activeElement"):
+                expect(target).to_be_enabled()
+                return keyboard.press("Enter")
+            keyboard.press("Tab")
+        raise AssertionError("the element is not reachable with Tab")
+
+    if "Sit down" in page.locator("#primary").inner_text():
+        press(page.locator("#primary"))
+    roll_until(page, point=False, press=press)
+    field = bet_button(page, "field")
+    press(bet_button(page, "place 4"))
+    keyboard.press("ArrowRight")
+    expect(bet_button(page, "place 5")).to_be_focused()
+    for _ in range(2):
+        keyboard.press("ArrowDown")
+    expect(field).to_be_focused()
+    keyboard.press("3")
+    keyboard.press("Enter")
+    expect(field.locator(".my-chip")).to_have_text("25")
+    keyboard.press("p")
+    expect(field.locator(".my-chip")).to_have_text("50")
+    keyboard.press("u")
+    expect(field.locator(".my-chip")).to_have_text("25")
+    keyboard.press("i")
+    expect(page.locator("#sheet")).to_contain_text("House edge")
+    keyboard.press("Escape")
+    expect(field).to_be_focused()
+    keyboard.press("Delete")
+    expect(field.locator(".my-chip")).to_have_count(0)
+    roll_until(page, point=True, press=press)
+    roll_until(page, point=False, press=press)
+    # The live region announces both the roll and the player's result.
+    live_region = page.get_by_role("status").filter(has=page.locator("#headline"))
+    expect(live_region).to_contain_text(re.compile(r"Winner, front line!|Seven out!"))
+    expect(live_region).to_contain_text(re.compile(r"You (won|lost|broke even)"))
+
+
+def test_common_bets_are_visible_and_tappable_at_all_screen_sizes(page: Page) -> None:
+    sit(page)
+    for point in (False, True):
+        roll_until(page, point=point)
+        for size in (SMALL, PHONE, WIDE):
+            page.set_viewport_size(size)
+            assert page.evaluate("document.documentElement.scrollWidth") == size["width"]
+            rail = bounding_box(page, "#rail")["y"]
+            for name in COMMON_BETS:
+                bounds = bounding_box(page, f"#bet-{name}")
+                assert bounds["x"] >= 0
+                assert bounds["x"] + bounds["width"] <= size["width"]
+                assert bounds["y"] + bounds["height"] <= rail, name
+                assert min(bounds["width"], bounds["height"]) >= TOUCH_TARGET_PX
+
+
+def bounding_box(page: Page, selector: str) -> FloatRect:
+    bounds = page.locator(selector).bounding_box()
+    assert bounds is not None
+    return bounds
+
+
+@pytest.mark.long
+def test_main_screens_have_no_accessibility_violations(page: Page) -> None:
+    sit(page)
+    while page.locator("#history li").count() < 2:
+        roll_once(page)
+    problems: list[str] = []
+
+    def check(screen: str) -> None:
+        if report := accessibility_problems(page):
+            problems.append(f"{scheme}, {screen}: {report}")
+
+    schemes: tuple[Literal["dark", "light"], ...] = ("dark", "light")
+    for scheme in schemes:
+        page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
+        page.set_viewport_size(WIDE)
+        check("wide")
+        page.set_viewport_size(PHONE)
+        check("phone")
+        for opener in (
+            "#more",
+            "#my-bets",
+            "#open-players",
+            ".trust",
+            "#bar .table",
+            "#history button",
+        ):
+            page.locator(opener).click()
+            check(opener)
+            page.keyboard.press("Escape")
+    assert problems == []
+
+
+def test_earlier_roll_can_be_opened_and_verified(page: Page) -> None:
+    sit(page)
+    while page.locator("#history li").count() < 2:
+        roll_once(page)
+    page.locator("#history button").click()
+    sheet = page.locator("#sheet")
+    title = sheet.locator("h2").inner_text()
+    assert re.match(r"Roll \d+: [1-6] and [1-6], total \d+", title)
+    page.get_by_role("button", name="Earlier").click()
+    expect(sheet.locator("h2")).not_to_have_text(title)
+    page.get_by_role("button", name="Verify this roll").click()
+    expect(sheet.locator(".verify-result")).to_contain_text("The roll checks out.")
+
+
+def test_sic_bo_can_be_played_and_verified_in_the_browser(visit: Visit, tmp_path: Path) -> None:
+    params = msgspec.structs.replace(UNTIMED, rules=encode_choice(SICBO))
+    with single_node_table(tmp_path / "anna", params) as (address, _):
+        page = visit(address)
+        sit(page)
+        bet_button(page, "small").click()
+        bet_button(page, "pair 1 2").click()
+        roll_once(page)
+        expect(page.locator("#dice .die")).to_have_count(3)
+        expect(page.locator("#hint")).to_contain_text(re.compile("You (won|lost|broke even)"))
+        page.locator("#history button").click()
+        page.get_by_role("button", name="Verify this roll").click()
+        expect(page.locator(".verify-result")).to_contain_text("The roll checks out.")
+        page.close()

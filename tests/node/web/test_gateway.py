@@ -1,0 +1,288 @@
+"""The gateway for remote guests under floods and at a hostile broker, in simulated time."""
+
+import os
+import random
+import zlib
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+import trio
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
+from trio.testing import MockClock
+
+from consensus.encoding import digest
+from netsim.model.broker import SimulatedBrokers
+from node.network.site_link import guest_secret
+from node.storage.keystore import Keys, credentials_of
+from node.web import guest_gateway as limits
+from node.web.guest_gateway import (
+    GUEST_FRAME,
+    GUEST_HEADER,
+    HANDSHAKE,
+    NEWCOMERS,
+    NODE_FRAME,
+    FrameKind,
+    Gateway,
+    guest_topic,
+)
+from node.web.http import REQUESTS_BURST, EventStream, Request, Response
+from transport.broker.session import BrokerSession
+from transport.noise_psk import PskResponder
+
+pytestmark = pytest.mark.simulation
+
+NODE, SEATED, UNSEATED = (Keys(bytes([number]) * 32) for number in (1, 2, 3))
+GROUP_SECRET = bytes(range(16))
+SECRET = guest_secret(GROUP_SECRET)
+TOPIC = guest_topic(SECRET, NODE.identity.public_key)
+
+
+class LinkClient:
+    """The page's end of a link. It uses the responder's primitives, with the roles exchanged."""
+
+    def __init__(self, keys: Keys = UNSEATED, claims: Keys | None = None, secret: bytes = SECRET):
+        self.id, self.sent = os.urandom(8), 0
+        self._ephemeral = X25519PrivateKey.generate()
+        public = self._ephemeral.public_key().public_bytes_raw()
+        prologue = NODE.identity.public_key + self.id
+        noise = self._noise = PskResponder(digest("guest-link/psk", secret), prologue)
+        noise._mix_hash(public)
+        proof = (claims or keys).identity.public_key + keys.sign_link(noise.hash)
+        sealed = noise._mix_key(public).encrypt(0, proof, noise.hash)
+        noise._mix_hash(sealed)
+        self.hello = GUEST_HEADER.pack(self.id, HANDSHAKE) + public + sealed
+        self._inflater = zlib.decompressobj()
+
+    async def connect(self, session: BrokerSession) -> "LinkClient":
+        self.session = session
+        await session.subscribe(f"{TOPIC}/{self.id.hex()}")
+        session.publish(TOPIC, self.hello)
+        remote = (await session.receive())[1][4:36]
+        self._noise._mix_key(remote)
+        self._noise._mix_key(self._ephemeral.exchange(X25519PublicKey.from_public_bytes(remote)))
+        self._receiving, self._sending = self._noise.split()
+        return self
+
+    def send(self, kind: FrameKind, content: bytes = b"/\n", request_id: int = -1) -> bytes:
+        header = GUEST_FRAME.pack(kind, self.sent if request_id < 0 else request_id)
+        record = self._sending.encrypt(self.sent, header + content)
+        datagram = GUEST_HEADER.pack(self.id, self.sent) + record
+        self.sent += 1
+        self.session.publish(TOPIC, datagram)
+        return datagram
+
+    async def receive(self) -> list[tuple[int, bytes]] | None:
+        """Return the kind and body of each frame in the next record, or None if it closes."""
+        datagram = b""
+        while (sequence := int.from_bytes(datagram[:4])) == HANDSHAKE or not datagram:
+            _, datagram = await self.session.receive()
+        if not (compressed := self._receiving.decrypt(sequence, datagram[4:])):
+            return None
+        data, frames = self._inflater.decompress(compressed), []
+        while data:
+            _, kind, size = NODE_FRAME.unpack_from(data)
+            frames.append((kind, data[NODE_FRAME.size :][:size]))
+            data = data[NODE_FRAME.size + size :]
+        return frames
+
+
+class Host:
+    """A gateway at one simulated broker. It answers a request with its caller's address."""
+
+    def __init__(self) -> None:
+        self.brokers = SimulatedBrokers(1, random.Random(1))
+        self.requests: list[Request] = []
+        self.stack = AsyncExitStack()
+        self.gateway = Gateway(
+            self.brokers.urls, GROUP_SECRET, credentials_of(NODE), self._handle,
+            is_seated=lambda key: key == SEATED.identity.public_key, connect=self.brokers.connect,
+        )  # fmt: skip
+
+    async def _handle(self, request: Request) -> Response | EventStream:
+        async def events() -> AsyncGenerator[bytes, None]:
+            while True:
+                await trio.sleep(0.01)
+                yield b"{}"
+
+        self.requests.append(request)
+        if request.path == "/never":
+            await trio.sleep_forever()
+        if request.headers["accept"] == "text/event-stream":
+            return EventStream(events())
+        return Response(200, request.address.encode())
+
+    async def session(self) -> BrokerSession:
+        return await self.stack.enter_async_context(self.brokers.connect(self.brokers.urls[0]))
+
+    async def connect(self, guest: LinkClient) -> LinkClient:
+        return await guest.connect(await self.session())
+
+    def publish_times(self) -> list[float]:
+        return [sent.at for sent in self.brokers[0].published if sent.topic != TOPIC]
+
+
+@asynccontextmanager
+async def running() -> AsyncIterator[Host]:
+    host = Host()
+    async with trio.open_nursery() as nursery, host.stack:
+        nursery.start_soon(host.gateway.run)
+        await trio.sleep(1)
+        with trio.fail_after(120):
+            yield host
+        nursery.cancel_scope.cancel()
+
+
+async def test_only_a_signature_by_a_seated_key_gives_a_link_its_own_limits(
+    autojump_clock: MockClock,
+) -> None:
+    seat = SEATED.identity.public_key.hex()
+    async with running() as host:
+        for guest, address in (
+            (LinkClient(SEATED), seat),
+            (LinkClient(UNSEATED, claims=SEATED), NEWCOMERS),
+            (LinkClient(), NEWCOMERS),
+        ):
+            (await host.connect(guest)).send(FrameKind.GET)
+            assert await guest.receive() == [(200, address.encode())]
+        guest._noise.hash = host.gateway._links[guest.id].handshake_hash
+        guest.send(FrameKind.SEAT, SEATED.identity.public_key + SEATED.sign_link(guest._noise.hash))
+        guest.send(FrameKind.GET)
+        assert await guest.receive() == [(200, seat.encode())]
+
+
+async def test_stranger_can_neither_open_nor_disturb_nor_replay_a_link(
+    autojump_clock: MockClock,
+) -> None:
+    async with running() as host:
+        guest, stranger = await host.connect(LinkClient()), await host.session()
+        request = guest.send(FrameKind.GET)
+        assert await guest.receive()
+        forged = [GUEST_HEADER.pack(guest.id, number) + bytes(40) for number in (1, 2, HANDSHAKE)]
+        for datagram in (b"", guest.hello, request, LinkClient(secret=bytes(16)).hello, *forged):
+            stranger.publish(TOPIC, datagram)
+        await trio.sleep(1)
+        guest.send(FrameKind.GET)
+        assert await guest.receive()
+        assert (len(host.requests), host.gateway.link_count) == (2, 1)
+        await trio.sleep(2 * limits.IDLE_TIMEOUT_SECONDS)
+        stranger.publish(TOPIC, guest.hello)
+        await trio.sleep(1)
+        assert (host.gateway.link_count, len(host.publish_times())) == (0, 3)
+
+
+async def test_lost_record_closes_the_link_and_the_guest_is_told(autojump_clock: MockClock) -> None:
+    async with running() as host:
+        guest = await host.connect(LinkClient())
+        guest.sent += 1
+        guest.send(FrameKind.POST)
+        assert await guest.receive() is None
+        assert (host.requests, host.gateway.link_count) == ([], 0)
+
+
+async def test_frame_without_a_header_closes_the_link_and_later_frames_are_ignored(
+    autojump_clock: MockClock,
+) -> None:
+    async with running() as host:
+        guest = await host.connect(LinkClient())
+        link = host.gateway._links[guest.id]
+        assert link.decrypt(0, guest._sending.encrypt(0, b"\1")) is None
+        assert link.decrypt(0, guest._sending.encrypt(0, GUEST_FRAME.pack(1, 0))) is None
+        assert await guest.receive() is None
+
+
+async def test_replayed_handshake_is_answered_only_a_few_times(autojump_clock: MockClock) -> None:
+    async with running() as host:
+        stranger, hello = await host.session(), LinkClient().hello
+        stranger.publish(TOPIC, hello[:8] + bytes(4) + hello[12:])  # Not marked as a handshake.
+        await trio.sleep(1)
+        assert host.gateway.link_count == 0
+        for _ in range(2 * limits.HELLO_REPLIES_MAX):
+            stranger.publish(TOPIC, hello)
+            await trio.sleep(1)
+        assert len(host.publish_times()) == limits.HELLO_REPLIES_MAX
+
+
+async def test_handshakes_are_limited_and_so_are_the_remembered_link_ids(
+    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "LINK_IDS_KEPT", 5)
+    async with running() as host:
+        flooder = await host.session()
+        guests = [LinkClient() for _ in range(limits.NEWCOMER_LINKS_MAX + 1)]
+        for guest in guests:
+            flooder.publish(TOPIC, guest.hello)
+        await trio.sleep(1)
+        assert list(host.gateway._used_ids) == [guest.id for guest in guests[-6:-1]]
+
+
+@pytest.mark.parametrize(
+    "request_ids", [[0, 0], range(limits.REQUESTS_MAX + 1)], ids=["reused id", "too many"]
+)
+async def test_invalid_open_requests_close_the_link(
+    autojump_clock: MockClock, request_ids: Sequence[int]
+) -> None:
+    async with running() as host:
+        guest = await host.connect(LinkClient())
+        for request_id in request_ids:
+            guest.send(FrameKind.GET, b"/never\n", request_id)
+        assert await guest.receive() is None
+
+
+async def test_proofs_of_a_seat_count_against_the_request_rate(autojump_clock: MockClock) -> None:
+    async with running() as host:
+        guest = await host.connect(LinkClient())
+        for _ in range(REQUESTS_BURST + 1):
+            guest.send(FrameKind.SEAT, b"")
+        assert await guest.receive() is None
+
+
+async def test_newcomers_share_one_request_rate_that_seated_guests_do_not_pay_for(
+    autojump_clock: MockClock,
+) -> None:
+    async with running() as host:
+        *newcomers, seated = [
+            await host.connect(LinkClient(keys)) for keys in [UNSEATED] * 20 + [SEATED]
+        ]
+        for guest in newcomers:
+            for _ in range(limits.REQUESTS_MAX):
+                guest.send(FrameKind.GET)
+        seated.send(FrameKind.GET)
+        await trio.sleep(1)
+        addresses = [request.address for request in host.requests]
+        assert (addresses.count(NEWCOMERS), len(addresses)) == (REQUESTS_BURST, REQUESTS_BURST + 1)
+
+
+async def test_seated_guest_has_a_limited_number_of_links_and_streams(
+    autojump_clock: MockClock,
+) -> None:
+    async with running() as host:
+        *_, guest = [
+            await host.connect(LinkClient(SEATED)) for _ in range(limits.SEAT_LINKS_MAX + 2)
+        ]
+        for _ in range(limits.STREAMS_MAX + 2):
+            guest.send(FrameKind.STREAM)
+        await trio.sleep(1)
+        assert host.gateway.link_count == limits.SEAT_LINKS_MAX
+        assert len(host.requests) == limits.STREAMS_MAX
+
+
+@pytest.mark.slow
+async def test_thousand_links_neither_bloat_the_node_nor_delay_a_seated_guest(
+    autojump_clock: MockClock,
+) -> None:
+    async with running() as host:
+        flooder = await host.session()
+        busy = [await host.connect(LinkClient()) for _ in range(limits.NEWCOMER_LINKS_MAX)]
+        for guest in busy:
+            guest.send(FrameKind.STREAM)
+        for _ in range(10):
+            for _ in range(100):
+                flooder.publish(TOPIC, LinkClient().hello)
+            with trio.fail_after(0.6):  # Five round trips of 40 ms to connect, and two turns.
+                seated = await host.connect(LinkClient(SEATED))
+                seated.send(FrameKind.GET)
+                assert await seated.receive()
+            assert host.gateway.link_count <= limits.NEWCOMER_LINKS_MAX + limits.SEAT_LINKS_MAX
+        times = host.publish_times()
+        assert all(later - earlier > 1 for earlier, later in zip(times, times[24:], strict=False))

@@ -1,0 +1,235 @@
+"""The page's MQTT client, Noise handshake and link, in Chromium against real brokers and nodes."""
+
+import json
+import subprocess
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from threading import Event, Thread
+from typing import Any
+
+import pytest
+import trio
+from playwright.sync_api import Browser, Page
+
+from bench.servers import Authority, running_mosquitto, running_nats
+from node.control.control_socket import open_control
+from node.network.site_link import guest_secret
+from node.replica.genesis import NO_INVITE, Join
+from node.replica.membership import Admit
+from node.storage.config import DataDir
+from node.storage.internet import InternetSettings, write_internet
+from node.storage.keystore import Keys, credentials_of
+from node.storage.table_file import member_of, sign_join
+from node.web.guest_gateway import Gateway
+from node.web.http import EventStream, Request, Response
+from node.web.routes import json_response
+from tests.fork_server import QuickPopen
+from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, store_table
+from tests.transport.test_noise_psk import VECTOR
+from transport.broker.session import parse_broker_url
+from transport.link import Credentials
+
+pytestmark = pytest.mark.extended
+
+SECRET = bytes(range(16))
+SET_UP_JS = """async () => {
+  for (const name of ["lib/noise", "lib/link", "verify/proof"])
+    Object.assign(window, await import(`/${name}.js`));
+  window.linkTo = (relays, group, node) => {
+    const secret = guestSecret(fromHex(group));
+    window.link = new GuestLink({ relays, secret, node: fromHex(node) });
+  };
+  window.call = async (path, body) => {
+    const options = body ? { method: "POST", body: fromHex(body) } : {};
+    const deadline = Date.now() + 40_000; // A node that is still starting answers 503.
+    for (let attempts = 10; ; ) {
+      const response = await link.fetch(`/api/v1/${path}`, options).catch((error) => {
+        if (!attempts-- || error.name !== "TypeError") throw error;
+      });
+      if (response && (response.status !== 503 || Date.now() > deadline)) return response.json();
+    }
+  };
+}"""
+TRANSCRIPT_JS = """async ({ psk, prologue, init_ephemeral: secret, messages }) => {
+  const payloads = messages.map((message) => fromHex(message.payload));
+  const sealed = messages.map((message) => fromHex(message.ciphertext));
+  const pkcs8 = fromHex(`302e020100300506032b656e04220420${secret}`);
+  const ephemeral = {
+    privateKey: await crypto.subtle.importKey("pkcs8", pkcs8, "X25519", false, ["deriveBits"]),
+    publicKey: await crypto.subtle.importKey("raw", sealed[0].slice(0, 32), "X25519", true, []),
+  };
+  const handshake = await initiate(fromHex(psk), fromHex(prologue), ephemeral, () => payloads[0]);
+  const forged = await handshake.finish(sealed[1].with(40, 0)).then(() => "accepted", () => "");
+  const { payload, hash, sending, receiving } = await handshake.finish(sealed[1]);
+  const results = [handshake.message, payload];
+  for (const nonce of [0, 1]) {
+    results.push(await sending.encrypt(nonce, payloads[2 + 2 * nonce]));
+    results.push(await receiving.decrypt(nonce, sealed[3 + 2 * nonce]));
+  }
+  return [forged, toHex(hash), results.map(toHex)];
+}"""
+WAIT_FOR_EVENT_JS = """async (text) => {
+  const headers = { Accept: "text/event-stream" };
+  const { body } = await link.fetch("/api/v1/table", { headers });
+  for await (const chunk of body.pipeThrough(new TextDecoderStream()))
+    if (chunk.includes(text)) return true;
+}"""
+
+
+@pytest.fixture
+def phone(browser: Browser) -> Iterator[Page]:
+    """A page on loopback that has loaded the link's modules."""
+    errors: list[object] = []
+    handler = partial(SimpleHTTPRequestHandler, directory=ROOT / "node/web/static")
+    with (
+        ThreadingHTTPServer(("127.0.0.1", 0), handler) as server,
+        browser.new_context(ignore_https_errors=True) as context,
+    ):
+        Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        page = context.new_page()
+        page.on("pageerror", lambda error: errors.append(error.message))
+        page.goto(f"http://127.0.0.1:{server.server_port}/lib/")
+        page.evaluate(SET_UP_JS)
+        yield page
+        server.shutdown()
+    assert errors == []
+
+
+@contextmanager
+def running_table(root: Path, relays: Sequence[str]) -> Iterator[dict[str, str]]:
+    """Run two nodes without a web UI, and yield their identity keys. Only Anna has a site."""
+    keys = store_table({name: root / name for name in ("Anna", "Ben")})
+    with ExitStack() as stack:
+        for name, site in (("Anna", "https://site.test/"), ("Ben", "")):
+            settings = InternetSettings(tuple(relays), (), site, SECRET)
+            write_internet(DataDir(root / name).require_current().internet, settings)
+            command = [*BITCRAPS, "run", "--exit-on-eof", "--data", str(root / name)]
+            stack.enter_context(QuickPopen(command, cwd=ROOT, stdin=subprocess.PIPE))
+        yield {name: keys[name].identity.public_key.hex() for name in keys}
+
+
+async def approve(data_dir: Path) -> None:
+    with trio.fail_after(TIMEOUT_SECONDS):
+        async with await open_control(data_dir) as node:
+            view = await node.wait_for_view(lambda view: bool(view.join_requests))
+            (request,) = view.join_requests
+            await node.submit([Admit(request.join, request.stack, ())])
+
+
+def test_handshake_reproduces_the_transcript_of_an_independent_implementation(phone: Page) -> None:
+    fields = ("ciphertext", "payload") * 3
+    expected = [message[field] for message, field in zip(VECTOR["messages"], fields, strict=True)]
+    assert phone.evaluate(TRANSCRIPT_JS, VECTOR) == ["", VECTOR["handshake_hash"], expected]
+    derived = phone.evaluate("(secret) => toHex(guestSecret(fromHex(secret)))", SECRET.hex())
+    assert derived == guest_secret(SECRET).hex()
+
+
+def test_guest_is_approved_and_then_switches_relay_and_node(
+    phone: Page, authority: Authority, tmp_path: Path
+) -> None:
+    def call(path: str, body: bytes = b"") -> Any:
+        return phone.evaluate("(args) => call(...args)", [path, body.hex()])
+
+    def link_to(relays: Sequence[str], node: str) -> None:
+        phone.evaluate("(args) => void linkTo(...args)", [relays, SECRET.hex(), node])
+
+    guest = Keys(bytes([7]) * 32)
+    with (
+        running_mosquitto(authority, password="sesame") as first,
+        running_nats(authority, password="sesame") as second,
+        running_table(tmp_path, [first.url, second.url]) as nodes,
+        ThreadPoolExecutor() as pool,
+    ):
+        link_to([first.url], nodes["Anna"])
+        state = call("table")
+        assert set(state["view"]["member_keys"]) == set(nodes.values())
+        assert "no such route" in call("invite", b"{}")["error"]
+        join = Join(NO_INVITE, member_of(guest, "Dev"), ())
+        assert not call("join", sign_join(guest, bytes.fromhex(state["chain"]), join))[0]["refused"]
+        own_view = f"table?as={guest.identity.public_key.hex()}"
+        (request,) = call(own_view)["view"]["join_requests"]
+        assert not request["approved"]
+        approvals = [pool.submit(trio.run, approve, tmp_path / name) for name in nodes]
+        assert phone.evaluate(WAIT_FOR_EVENT_JS, guest.identity.public_key.hex() + '"]')
+        assert [approval.result() for approval in approvals] == [None, None]
+
+        link_to([first.url, second.url], nodes["Anna"])
+        assert call(own_view)["view"]["me"] == 2
+        first.kill()
+        assert call(own_view)["host"] == "Anna"
+        link_to([first.url, second.url], nodes["Ben"])
+        assert call(own_view)["host"] == "Ben"
+
+
+def test_page_gets_exact_events_and_only_from_the_node_with_the_identity_key(
+    phone: Page, authority: Authority
+) -> None:
+    genuine = credentials_of(Keys(bytes([1]) * 32))
+    forged = replace(genuine, sign=Keys(bytes([2]) * 32).sign_link)
+    is_done = Event()
+
+    rolls = [{"number": number, "payouts": [{"chips": number}]} for number in range(4)]
+    proof = {"descriptor": "ab" * 20, "steps": ["cd" * 20]}
+    updates = [
+        {"proof": None, "view": {"rolls": rolls[:3], "names": ["Anna"]}},
+        {"proof": proof},
+        {"proof": {**proof, "steps": ["cd" * 20, "ef"]}, "view": {"rolls": rolls[1:]}},
+        {"view": {"rolls": [{**rolls[1], "number": 9}, rolls[2]], "names": []}},
+    ]
+
+    async def events() -> AsyncGenerator[bytes, None]:
+        for update in updates:
+            yield json.dumps(update).encode()
+
+    def gateway(url: str, credentials: Credentials, name: str) -> Gateway:
+        async def handle(request: Request) -> Response | EventStream:
+            return EventStream(events()) if request.path == "/events" else json_response(name)
+
+        return Gateway([parse_broker_url(url)], SECRET, credentials, handle, is_seated=bool)
+
+    async def run(*gateways: Gateway) -> None:
+        async with trio.open_nursery() as nursery:
+            for each in gateways:
+                nursery.start_soon(each.run)
+            await trio.to_thread.run_sync(is_done.wait)
+            nursery.cancel_scope.cancel()
+
+    with (
+        running_mosquitto(authority) as first,
+        running_nats(authority) as second,
+        ThreadPoolExecutor() as pool,
+        ExitStack() as stack,
+    ):
+        impostor = gateway(first.url, forged, "impostor")
+        pool.submit(trio.run, run, impostor, gateway(second.url, genuine, "genuine"))
+        stack.callback(is_done.set)
+        target = [[first.url, second.url], SECRET.hex(), genuine.identity.hex()]
+        while not impostor.link_count:  # It may not have subscribed yet.
+            phone.evaluate("(args) => void linkTo(...args)", target)
+            assert phone.evaluate("call('table')") == "genuine"
+        text = phone.evaluate(
+            "link.fetch('/events', {headers: {Accept: 'text/event-stream'}}).then((r) => r.text())"
+        )
+        assert [json.loads(event) for event in text.split("data: ")[1:]] == updates
+
+
+def test_page_refuses_hostile_events_before_they_fill_its_memory(phone: Page) -> None:
+    errors = phone.evaluate("""() => {
+      const text = "x".repeat(400_000);
+      const copies = Array.from({ length: 20_000 }, (_, index) => `\\0${-index}`); // 8 GB.
+      const growing = Array.from({ length: 50 }, (_, key) => ({ view: { [key]: text } }));
+      return [[{ list: [text] }, { list: copies }], growing, [{ view: text }]].map((events) => {
+        const decode = createEventDecoder();
+        try {
+          for (const event of events) decode(new TextEncoder().encode(JSON.stringify(event)));
+        } catch (error) {
+          return error.message;
+        }
+      });
+    }""")
+    assert errors == [*["the table's state is too large"] * 2, "the event is invalid"]

@@ -1,0 +1,123 @@
+"""Browser tests of the app's home screen and its New table form."""
+
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from tests.node.web.accessibility import assert_accessible
+from tests.node.web.apps import TIMEOUT_SECONDS, App, running_app
+from tests.node.web.conftest import play_one_roll
+
+pytestmark = pytest.mark.extended
+
+TIMEOUT_MS = TIMEOUT_SECONDS * 1000
+
+
+@pytest.fixture(scope="module")
+def app(tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
+    with running_app(tmp_path_factory.mktemp("home") / "Anna", has_key=False) as running:
+        yield running
+
+
+@pytest.fixture
+def home(browser: Browser, app: App) -> Iterator[Page]:
+    """Anna's home screen. A JavaScript error fails the test."""
+    errors: list[str] = []
+    with browser.new_context(
+        viewport={"width": 1280, "height": 800}, reduced_motion="reduce"
+    ) as context:
+        context.set_default_timeout(TIMEOUT_MS)
+        page = context.new_page()
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.goto(app.link)
+        page.get_by_role("button", name="New table").wait_for()
+        yield page
+    app.call("app/home", {})
+    assert errors == []
+
+
+def press(page: Page, name: str) -> None:
+    page.get_by_role("button", name=name, exact=True).click()
+
+
+def expect_alert(page: Page, text: str) -> None:
+    expect(page.get_by_role("alert").filter(has_text=text)).to_be_visible()
+
+
+def test_home_explains_a_missing_name_and_an_invalid_link(home: Page) -> None:
+    home.get_by_label("Your name").fill(" ")
+    press(home, "New table")
+    expect_alert(home, "Enter your name first.")
+    expect(home.get_by_label("Your name")).to_be_focused()
+    home.get_by_label("Your name").fill("Anna")
+    home.get_by_label("Invite link").fill("https://example.org/")
+    press(home, "Join")
+    expect_alert(home, "invite")
+    expect(home.get_by_label("Invite link")).to_have_value("https://example.org/")
+    assert_accessible(home)
+
+
+def test_refused_form_names_the_value_and_keeps_the_entries(home: Page, app: App) -> None:
+    press(home, "New table")
+    home.get_by_role("radio", name="Friendly").check()
+    home.get_by_text("Advanced rules").click()
+    odds = home.get_by_label("Max odds")
+    expect(odds).to_have_value("10x")
+    odds.fill("lots")
+    home.get_by_label("Buy-in").fill("2.5")
+    press(home, "Create table")
+    expect_alert(home, "Buy-in must be a whole number")
+    home.get_by_label("Buy-in").fill("2,500")
+    press(home, "Create table")
+    expect_alert(home, "Max odds: 'lots' is not an odds multiple")
+    assert_accessible(home)
+
+    odds.fill("5x")
+    home.get_by_label("Crapless", exact=True).select_option("Yes")
+    home.get_by_label("Min bet").fill("10")
+    press(home, "Create table")
+    lobby = app.wait_for_stage("lobby")["lobby"]
+    assert lobby["table"] == "Anna's table"
+    assert lobby["terms"] == "Crapless · 5x odds · Bets 10-500 · Buy-in 2,500"
+
+
+def test_form_offers_internet_play_and_says_why_it_is_unavailable(home: Page) -> None:
+    press(home, "New table")
+    expect(home.get_by_role("radio", name="This Wi-Fi")).to_be_checked()
+    home.get_by_role("radio", name="Over the internet").check()
+    expect(home.get_by_text("turns the built-in relays off")).to_be_visible()
+    assert_accessible(home)
+
+
+@pytest.mark.long
+def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None:
+    press(home, "New table")
+    home.get_by_label("Table name").fill("<b>Friday</b>")
+    home.get_by_text("Advanced rules").click()
+    home.get_by_label("Max odds").fill("2x")  # A rule of craps, which sic bo would refuse.
+    home.get_by_role("radio", name="Sic bo").check()
+    press(home, "Create table")
+    assert app.wait_for_stage("lobby")["lobby"]["terms"].startswith("Sic bo")
+    app.start_game()
+    home.get_by_role("button", name="Players").wait_for()
+    app.call("app/home", {})
+    press(home, "Resume <b>Friday</b>")
+    home.get_by_role("button", name="Players").wait_for()
+
+
+@pytest.mark.long
+def test_first_game_of_the_readme_is_a_practice_table_that_can_be_left(
+    home: Page, app: App
+) -> None:
+    home.get_by_label("Your name").fill("Anna")
+    press(home, "Practice with bots")
+    home.locator("#bet-field").click()
+    home.locator("#bet-field .my-chip").wait_for()
+    play_one_roll(app.link, home)
+    home.locator("#open-players").click()
+    press(home, "Leave")
+    question = home.get_by_role("alertdialog")
+    expect(question).to_contain_text("Practice games are not saved.")
+    question.get_by_role("button", name="Leave").click()
+    expect(home.get_by_text("You have left the practice table.")).to_be_visible()

@@ -1,0 +1,224 @@
+"""A guest's page must limit what a dishonest member's guest server can do after a failover."""
+
+import json
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from queue import Queue
+from typing import Any
+
+import pytest
+import trio
+from playwright.sync_api import Dialog, Page, expect
+
+from node.control.control_socket import open_control
+from tests.node.web.conftest import (
+    GUEST_INVITES,
+    TIMEOUT_SECONDS,
+    Visit,
+    single_node_table,
+    start_guest_server,
+)
+from tests.node.web.test_guest_failover import bet_on_field
+from tests.node.web.test_guests import fetch, sit_down
+
+pytestmark = pytest.mark.extended
+
+HEARTBEAT_SECONDS = 0.5
+
+
+class HostileServer(ThreadingHTTPServer):
+    """A guest server that serves the host's table with forged fields, and forwards nothing.
+
+    Attributes:
+        forged_view: Fields that replace those of the real view. With None, it sends no state.
+        reply: The answer to each POST. With None, it never answers.
+        posts: The target of each POST that it has received.
+        streams: The target of each event stream that it has started.
+    """
+
+    def __init__(self, guest_url: str) -> None:
+        super().__init__(("127.0.0.1", 0), HostileHandler)
+        self.guest_url = guest_url
+        self.address = f"127.0.0.1:{self.server_port}"
+        self.forged_view: dict[str, Any] | None = {}
+        self.reply: object = None
+        self.posts: Queue[str] = Queue()
+        self.streams: Queue[str] = Queue()
+        self.stopped = threading.Event()
+
+
+class HostileHandler(BaseHTTPRequestHandler):
+    server: HostileServer
+
+    def begin(self) -> None:
+        self.wfile.write(
+            b"HTTP/1.0 200 OK\r\nAccess-Control-Allow-Origin: *\r\n"
+            b"Content-Type: text/event-stream\r\n\r\n"
+        )
+
+    def do_GET(self) -> None:
+        with suppress(OSError):
+            self.begin()
+            if self.server.forged_view is not None:
+                state = fetch(self.server.guest_url + self.path[1:])[1]
+                state["host"] = "Mallory"
+                state["view"] |= {"table": "Forged", **self.server.forged_view}
+                self.wfile.write(f"data: {json.dumps(state)}\n\n".encode())
+            self.server.streams.put(self.path)
+            while not self.server.stopped.wait(HEARTBEAT_SECONDS):
+                self.wfile.write(b":\n\n")
+
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.server.posts.put(self.path)
+        if self.server.reply is None:
+            self.server.stopped.wait()
+        else:
+            self.begin()
+            self.wfile.write(json.dumps(self.server.reply).encode())
+
+
+@pytest.fixture(scope="module")
+def guest_url(data_dir: Path) -> Iterator[str]:
+    with single_node_table(data_dir) as (address, _):
+        yield start_guest_server(address)
+
+
+@pytest.fixture
+def hostile(data_dir: Path, guest_url: str) -> Iterator[HostileServer]:
+    """A hostile server that the table lists as Anna's, while the real one serves the page."""
+
+    async def announce(address: str) -> None:
+        async with await open_control(data_dir) as node:
+            await node.set_guest_address(address)
+            with trio.fail_after(TIMEOUT_SECONDS):
+                while True:
+                    if (await node.view()).guest_servers == (("Anna", address),):
+                        return
+                    await trio.sleep(0.05)
+
+    with HostileServer(guest_url) as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,)).start()
+        # Playwright's event loop runs in this thread.
+        announcer = threading.Thread(target=trio.run, args=(announce, server.address))
+        announcer.start()
+        announcer.join()
+        yield server
+        server.stopped.set()
+        server.shutdown()
+
+
+def lose_host(phone: Page, hostile: HostileServer) -> None:
+    """Make the host's API unreachable, and wait until the page has connected to `hostile`."""
+    frame = "document.querySelector('iframe')?.contentDocument"
+    phone.wait_for_function(f"() => {frame}?.URL.endsWith('failover-frame')")
+    phone.route(f"{hostile.guest_url}api/**", lambda route: route.abort())
+    phone.evaluate("import('/lib/api.js').then((api) => api.reconnect())")
+    while hostile.streams.empty():
+        phone.wait_for_timeout(50)
+    if hostile.forged_view is not None:
+        expect(phone.locator("#bar")).not_to_contain_text("Friday")
+
+
+def regain_host(phone: Page) -> None:
+    phone.unroute_all()
+    expect(phone.locator("#bar")).to_contain_text("Friday")
+    expect(phone.locator(".trust")).to_be_visible()
+
+
+def test_fallback_cannot_add_elements_or_addresses_to_the_page(
+    visit: Visit, hostile: HostileServer
+) -> None:
+    """Either could lead the guest to a page that asks for the rejoin code."""
+    link = {"tag": "a", "properties": {"href": "http://192.0.2.1/"}, "children": ["Rejoin"]}
+    hostile.forged_view = {"table": [link], "guest_servers": [["Anna", "192.0.2.1:7777"]]}
+    phone = sit_down(visit, hostile.guest_url, "Ben")
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
+    lose_host(phone, hostile)
+    phone.locator("#secondary", has_text="Rejoin code").click()
+    expect(phone.locator("#rejoin-code")).to_be_visible()
+    assert "192.0.2.1" not in phone.content()
+
+
+def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
+    visit: Visit, hostile: HostileServer
+) -> None:
+    hostile.forged_view = {"seq": 1_000}
+    hostile.reply = [{"height": 0, "refused": "sign it again"}]
+    phone = sit_down(visit, hostile.guest_url, "Cleo")
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
+    lose_host(phone, hostile)
+    phone.once("dialog", lambda dialog: dialog.accept())  # The second tap must not ask again.
+    phone.locator("#bet-field").click()
+    expect(phone.locator("body > .toast")).to_have_text("Sign it again")
+    assert hostile.posts.qsize() == 1
+
+    hostile.reply = None
+    with phone.expect_request(f"http://{hostile.address}/api/v1/actions"):
+        phone.locator("#bet-field").click()
+    regain_host(phone)
+    expect(phone.locator("#bet-field .my-chip")).to_have_count(0)
+    bet_on_field(phone, 5)
+
+
+def test_page_signs_nothing_for_a_fallback_that_the_guest_declines(
+    visit: Visit, hostile: HostileServer
+) -> None:
+    """A fallback supplies the bet kinds and minimums, so it would choose what a tap signs."""
+    questions: list[str] = []
+
+    def decline(dialog: Dialog) -> None:
+        questions.append(dialog.message)
+        dialog.dismiss()
+
+    hostile.reply = [{"height": 0, "refused": "received"}]
+    phone = sit_down(visit, hostile.guest_url, "Eve")
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
+    # The page takes a lost seat again without a tap, which must not open the dialog.
+    players = fetch(f"{hostile.guest_url}api/v1/table")[1]["view"]["players"]
+    hostile.forged_view = {"players": [player | {"seated": False} for player in players]}
+    phone.on("dialog", decline)
+    lose_host(phone, hostile)
+    assert not questions
+    phone.locator("#primary").click()
+    expect(phone.locator("body > .toast")).to_contain_text("Nothing was sent")
+    (question,) = questions
+    assert "only if you trust Anna" in question  # The fallback calls itself Mallory.
+    regain_host(phone)
+    bet_on_field(phone, 5)
+    assert hostile.posts.empty()
+
+
+def test_fallback_does_not_get_the_guest_invite(visit: Visit, hostile: HostileServer) -> None:
+    invite = GUEST_INVITES[hostile.guest_url]
+    hostile.reply = [{"height": 0, "refused": "no"}]
+    phone = visit(f"{hostile.guest_url}#invite={invite}")
+    lose_host(phone, hostile)
+    phone.locator("#name").fill("Dan")
+    phone.get_by_role("button", name="Take a seat").click()
+    expect(phone.get_by_role("alert")).to_contain_text("No")
+    assert invite not in hostile.posts.get_nowait()
+
+
+def test_page_leaves_a_server_that_sends_only_heartbeats(
+    visit: Visit, hostile: HostileServer
+) -> None:
+    """An honest guest server does that too, while its node is down."""
+    hostile.forged_view = None
+    phone = visit(hostile.guest_url)
+    lose_host(phone, hostile)
+    with phone.expect_request(f"{hostile.guest_url}api/v1/table?as=*"):
+        pass
+
+
+def test_failover_frame_that_fails_to_load_is_requested_again(
+    visit: Visit, hostile: HostileServer
+) -> None:
+    phone = visit(hostile.guest_url)
+    phone.route("**/failover-frame", lambda route: route.abort(), times=1)
+    with phone.expect_event("requestfailed", lambda request: "failover-frame" in request.url):
+        phone.reload()
+    lose_host(phone, hostile)

@@ -1,0 +1,245 @@
+"""Tests of the HTTP server's limits: a bad client must not affect other clients."""
+
+import socket
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+
+import pytest
+import trio
+import trio.testing
+
+from node.web import http
+from node.web.http import EventStream, HttpServer, Request, Response
+
+GET = b"GET /x?y=1 HTTP/1.1\r\nHost: a\r\n\r\n"
+EVENTS = GET.replace(b"/x?y=1", b"/events")
+LAST_GET = GET.replace(b"Host", b"Connection: close\r\nHost")
+
+
+async def echo(request: Request) -> Response | EventStream:
+    if request.path == "/events":
+        return EventStream(ticks())
+    if request.path == "/hang":
+        await trio.sleep_forever()
+    return Response(
+        200, f"{request.method} {request.path} {request.query} ".encode() + request.body
+    )
+
+
+async def ticks() -> AsyncGenerator[bytes, None]:
+    for number in range(3):
+        yield str(number).encode()
+    await trio.sleep_forever()
+
+
+Connect = Callable[..., Awaitable[trio.SocketStream]]
+
+
+@asynccontextmanager
+async def running_server() -> AsyncGenerator[Connect, None]:
+    """Run an echo server. Its clock is frozen, so rate limits never refill."""
+    server = HttpServer(echo, now_ms=lambda: 0)
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    port = listener.socket.getsockname()[1]
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(trio.serve_listeners, server.handle, [listener])
+        yield partial(trio.open_tcp_stream, "127.0.0.1", port)
+        nursery.cancel_scope.cancel()
+
+
+async def read_all(stream: trio.SocketStream) -> bytes:
+    data = b""
+    async with stream:
+        try:
+            while more := await stream.receive_some(1 << 16):
+                data += more
+        except trio.BrokenResourceError:
+            pass  # The server closed the connection with unread data.
+    return data
+
+
+async def exchange(connect: Connect, request: bytes) -> bytes:
+    stream = await connect()
+    await stream.send_all(request)
+    return await read_all(stream)
+
+
+async def test_pipelined_requests_are_answered_in_order() -> None:
+    post = b"POST /p HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 3\r\n\r\nabc"
+    async with running_server() as connect:
+        responses = await exchange(connect, GET + post)
+    assert responses.count(b"HTTP/1.1 200") == 2
+    assert b"GET /x y=1 " in responses
+    assert responses.endswith(b"POST /p  abc")
+    assert responses.count(b"default-src 'none'") == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("raw_request", "status"),
+    [
+        (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\r\n\r\n", b"400"),  # TLS handshake
+        (b"GET / HTTP/1.1\r\n\r\n", b"400"),  # no Host header
+        (b"GET / HTTP/1.1\r\nHost: a\r\nX: " + b"x" * http.HEAD_BYTES_MAX, b"431"),
+        (b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: x\r\n\r\n", b"400"),
+        (b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 99999\r\n\r\n" + b"x" * 99999, b"413"),
+    ],
+)  # fmt: skip
+async def test_malformed_request_is_rejected_and_server_keeps_serving(
+    raw_request: bytes, status: bytes
+) -> None:
+    async with running_server() as connect:
+        response = await exchange(connect, raw_request)
+        assert response.startswith(b"HTTP/1.1 " + status)
+        assert b"200" in await exchange(connect, LAST_GET)
+
+
+async def test_websocket_upgrade_request_gets_plain_http_response(
+    autojump_clock: trio.abc.Clock,
+) -> None:
+    upgrade = b"Upgrade: websocket\r\nConnection: upgrade\r\n\r\n\x81"
+    async with running_server() as connect:
+        assert (await exchange(connect, b"GET / HTTP/1.1\r\nHost: a\r\n" + upgrade)).count(
+            b"200"
+        ) == 1
+        assert b"200" in await exchange(connect, LAST_GET)
+
+
+async def test_slow_and_idle_connections_time_out(
+    autojump_clock: trio.abc.Clock,
+) -> None:
+    async with running_server() as connect:
+        idle, slow = await connect(), await connect()
+        started = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(read_all, idle)
+            for byte in b"GET /":
+                await slow.send_all(bytes([byte]))
+                await trio.sleep(1)
+            assert await read_all(slow) == b""
+            assert trio.current_time() - started <= http.REQUEST_TIMEOUT_SECONDS + 1
+        assert trio.current_time() - started >= http.IDLE_TIMEOUT_SECONDS
+
+
+async def hold(
+    stack: AsyncExitStack, connect: Connect, address: str, data: bytes = b""
+) -> trio.SocketStream:
+    """Connect from `address`, send `data`, and let the server process it."""
+    stream = await stack.enter_async_context(await connect(local_address=address))
+    await stream.send_all(data)
+    await trio.testing.wait_all_tasks_blocked()
+    return stream
+
+
+def is_open(stream: trio.SocketStream) -> bool:
+    """Discard what the server has sent, and return False if it has closed the connection."""
+    with socket.fromfd(stream.socket.fileno(), socket.AF_INET, socket.SOCK_STREAM) as duplicate:
+        duplicate.setblocking(False)
+        try:
+            while duplicate.recv(1 << 16):
+                pass
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+    return False
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("addresses", [1, 4, http.CONNECTIONS_MAX])
+@pytest.mark.parametrize(
+    "data",
+    [b"", GET[:9], GET.replace(b"/x", b"/hang"), EVENTS],
+    ids=["idle", "partial request", "slow request", "event stream"],
+)
+async def test_browser_is_served_while_strangers_hold_every_connection(
+    data: bytes, addresses: int
+) -> None:
+    async with running_server() as connect, AsyncExitStack() as stack:
+        strangers = [
+            await hold(stack, connect, f"127.0.1.{1 + number % addresses}", data)
+            for number in range(http.CONNECTIONS_MAX)
+        ]
+        browser = [
+            await hold(stack, connect, "127.0.1.1" if addresses == 1 else "127.0.0.1")
+            for _ in range(http.CONNECTIONS_PER_BROWSER)
+        ]
+        limit = min(http.CONNECTIONS_MAX, addresses * http.CONNECTIONS_PER_ADDRESS)
+        assert sum(map(is_open, strangers + browser)) == limit
+        assert all(map(is_open, browser))
+        for stream in browser:
+            await stream.send_all(LAST_GET)
+            assert (await read_all(stream)).startswith(b"HTTP/1.1 200")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("data", "addresses"), [(b"", 1), (b"", 200), (EVENTS, 4)])
+async def test_flood_of_connections_does_not_evict_a_players_event_stream(
+    data: bytes, addresses: int
+) -> None:
+    async with running_server() as connect, AsyncExitStack() as stack:
+        player = await hold(stack, connect, "127.0.1.1" if addresses == 1 else "127.0.0.1", EVENTS)
+        strangers = [
+            await hold(stack, connect, f"127.0.1.{1 + number % addresses}", data)
+            for number in range(http.CONNECTIONS_MAX + 10)
+        ]
+        assert [is_open(stream) for stream in (player, strangers[0], strangers[-1])] == [
+            True, False, True,
+        ]  # fmt: skip
+
+
+async def test_large_requests_share_one_read_rate_and_do_not_delay_small_ones(
+    mock_clock: trio.testing.MockClock,
+) -> None:
+    large = LAST_GET.replace(b"Host", b"X: " + b"x" * http.SMALL_REQUEST_BYTES + b"\r\nHost")
+    async with running_server() as connect, AsyncExitStack() as stack:
+        first = await hold(stack, connect, "127.0.1.1", large)
+        second = await hold(stack, connect, "127.0.1.2", large)
+        assert b"200" in await exchange(connect, LAST_GET)
+        for stream in (first, second):
+            assert is_open(stream)
+            mock_clock.jump(1)
+            assert b"200" in await read_all(stream)
+
+
+async def test_head_request_gets_headers_without_a_body() -> None:
+    async with running_server() as connect:
+        response = await exchange(connect, LAST_GET.replace(b"GET", b"HEAD"))
+    assert response.startswith(b"HTTP/1.1 200")
+    assert response.endswith(b"\r\n\r\n")
+
+
+async def test_requests_over_rate_limit_get_429_with_retry_after() -> None:
+    async with running_server() as connect:
+        responses = await exchange(connect, GET * (http.REQUESTS_BURST * 2) + b"\r\nx\r\n\r\n")
+    assert responses.count(b"HTTP/1.1 200") >= http.REQUESTS_BURST
+    assert b"HTTP/1.1 429" in responses
+    assert b"Retry-After: 1" in responses
+
+
+async def test_client_that_stops_reading_events_is_dropped_without_a_traceback(
+    autojump_clock: trio.abc.Clock, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def endless() -> AsyncGenerator[bytes, None]:
+        while True:
+            yield bytes(1 << 16)
+
+    async def stream_events(_request: Request) -> EventStream:
+        return EventStream(endless())
+
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    async with listener, await trio.testing.open_stream_to_socket_listener(listener) as client:
+        await client.send_all(EVENTS)
+        await HttpServer(stream_events, now_ms=lambda: 0).handle(await listener.accept())
+    assert not caplog.records
+
+
+async def test_event_stream_ends_when_client_disconnects() -> None:
+    async with running_server() as connect:
+        stream = await connect()
+        await stream.send_all(EVENTS)
+        data = b""
+        while b"data: 2" not in data:
+            data += await stream.receive_some(1 << 12)
+        assert data.count(b"data: ") == 3
+        await stream.send_eof()
+        assert (await read_all(stream)).strip() in {b"", b"0"}

@@ -1,0 +1,77 @@
+"""The lobby in a browser: two computers and three phones, up to the start of the game."""
+
+import re
+from collections.abc import Callable
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from node.game.registry import CHECKING_EDGES
+from tests.node.web.accessibility import assert_accessible
+from tests.node.web.apps import App
+from tests.node.web.conftest import Visit
+
+pytestmark = pytest.mark.extended
+
+
+def shows(page: Page, heading: str) -> None:
+    expect(page.get_by_role("heading", name=heading)).to_be_visible()
+
+
+def ask_for_seat(phone: Page, name: str) -> Page:
+    phone.get_by_label("Your name").fill(name)
+    phone.get_by_role("button", name="Take a seat").click()
+    return phone
+
+
+def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna, ben = start_app("Anna"), start_app("Ben")
+    link = anna.open_lobby()["lobby"]["link"]
+    ben.call("app/join", {"nickname": "Ben", "link": link})
+    link = re.sub(r"//.*?:(\d+)/", r"//127.0.0.1:\1/", link, count=1)
+    address = link.partition("#")[0]
+    host, joiner = visit(anna.link), visit(ben.link)
+    shows(joiner, "You’re in, Ben.")
+
+    scanned = ask_for_seat(visit(link), "ben")
+    expect(scanned.get_by_role("alert")).to_contain_text("Another player is named ben")
+    assert_accessible(scanned)
+    shows(ask_for_seat(scanned, "Elena"), "You’re in, Elena.")
+    typed, stranger = ask_for_seat(visit(address), "Gus"), ask_for_seat(visit(address), "Eve")
+    shows(typed, "Waiting for Anna to let you in.")
+    host.get_by_role("button", name="Approve Gus").click()
+    shows(typed, "You’re in, Gus.")
+    assert_accessible(host)
+    host.get_by_role("button", name="Decline Eve").click()
+    shows(stranger, "Anna declined your request.")
+    assert stranger.evaluate("sessionStorage.getItem('invite')") is None
+    stranger.close()
+    shows(joiner, "4 players are here")
+    expect(host.get_by_text("2 computers: play pauses if one drops.")).to_be_visible()
+
+    host.get_by_role("button", name="Start now").click()
+    anna.wait_for_stage("table")
+    for page in (host, joiner, scanned, typed):
+        page.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).wait_for()
+    players = ben.call("table")["view"]["players"]
+    assert {player["name"] for player in players} == {"Anna", "Ben", "Elena", "Gus"}
+
+
+def test_host_and_joiner_see_that_unusual_rules_are_being_checked(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna, ben = start_app("Anna"), start_app("Ben")
+    host, joiner = visit(anna.link), visit(ben.link)
+    host.get_by_role("button", name="New table").click()
+    host.get_by_text("Advanced rules").click()
+    host.get_by_label("Field 2 pays").fill("3")
+    host.get_by_role("button", name="Create table").click()
+    host.get_by_role("status").get_by_text(CHECKING_EDGES).wait_for()
+
+    ben.call("app/join", {"nickname": "Ben", "link": anna.wait_for_stage("lobby")["lobby"]["link"]})
+    shows(joiner, "You’re in, Ben.")
+    host.get_by_role("button", name="Start now").click()
+    joiner.get_by_role("status").get_by_text(CHECKING_EDGES).wait_for()
+    assert ben.wait_for_stage("table")["progress"] == ""

@@ -1,0 +1,102 @@
+"""The named operations of the HTTP API translate to the protocol's, and are all documented."""
+
+import json
+import re
+import typing
+from pathlib import Path
+
+import pytest
+
+from node.errors import OperatorError
+from node.game import operations as game
+from node.game.craps.bets import CrapsBet
+from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_of_table
+from node.game.rules import GameRules
+from node.replica.membership import Admit, EndGame, Remove, SetLocked
+from node.replica.mempool import AnyOperation
+from node.web.operations import NamedOperation, decode_operations, to_protocol
+from tests.node.view_fixtures import RULES
+
+SESSION = 3
+PLACE = CrapsBet.PLACE
+TRANSLATIONS: list[tuple[dict[str, object], AnyOperation]] = [
+    ({"op": "sit"}, game.Sit(SESSION)),
+    ({"op": "leave", "session": 0}, game.Leave(0)),
+    ({"op": "bet", "bet": "pass", "amount": 10}, game.PlaceBet(SESSION, CrapsBet.PASS, 0, 10)),
+    (
+        {"op": "bets", "bets": [{"bet": "place 6", "amount": 6}]},
+        game.PlaceBet(SESSION, PLACE, 6, 6),
+    ),
+    (
+        {"op": "bets", "bets": [{"bet": "place 6", "amount": 6}, {"bet": "place 5", "amount": 5}]},
+        game.PlaceBets(SESSION, ((PLACE, 6, 6), (PLACE, 5, 5))),
+    ),
+    ({"op": "take_down", "bet": "dontcome 4"}, game.TakeDown(SESSION, CrapsBet.DONT_COME, 4)),
+    ({"op": "take_down", "bet": "place 6", "amount": 0}, game.Reduce(SESSION, PLACE, 6, 0)),
+    ({"op": "call", "bet": "place 6", "working": "default"}, game.Working(SESSION, PLACE, 6, 0)),
+    ({"op": "call", "bet": "place 6", "working": "on"}, game.Working(SESSION, PLACE, 6, 1)),
+    ({"op": "call", "bet": "place 6", "working": "off"}, game.Working(SESSION, PLACE, 6, 2)),
+    ({"op": "ready"}, game.Ready(SESSION)),
+    ({"op": "roll"}, game.Roll(SESSION)),
+    ({"op": "pass_dice"}, game.PassDice(SESSION)),
+    ({"op": "finish_game", "session": 1}, game.Finish(1)),
+    ({"op": "open_game"}, game.CreateSession(CRAPS)),
+    ({"op": "rebuy"}, game.Rebuy()),
+    ({"op": "fund", "amount": 7}, game.Fund(7)),
+    ({"op": "withdraw", "amount": 7}, game.Withdraw(7)),
+    ({"op": "admit", "join": "YWJj", "stack": 9, "replaces": [2]}, Admit(b"abc", 9, (2,))),
+    ({"op": "remove", "player": 2}, Remove(2)),
+    ({"op": "end_game"}, EndGame()),
+    ({"op": "lock"}, SetLocked(1)),
+    ({"op": "unlock"}, SetLocked(0)),
+    ({"op": "pause"}, game.SetPaused(1)),
+    ({"op": "resume"}, game.SetPaused(0)),
+]
+
+
+def translate(body: object, rules: GameRules = RULES) -> list[AnyOperation]:
+    named = decode_operations(json.dumps(body).encode())
+    return [to_protocol(operation, rules, SESSION) for operation in named]
+
+
+def test_every_named_operation_translates_alone_and_in_a_list() -> None:
+    for named, expected in TRANSLATIONS:
+        assert translate(named) == [expected]
+    assert translate([named for named, _ in TRANSLATIONS]) == [each for _, each in TRANSLATIONS]
+
+
+def test_api_reference_and_these_tests_cover_every_named_operation() -> None:
+    names = {kind.__struct_config__.tag for kind in typing.get_args(NamedOperation)}
+    assert {named["op"] for named, _ in TRANSLATIONS} == names
+    text = (Path(__file__).parents[3] / "docs/api.md").read_text(encoding="utf-8")
+    table = text.partition("| `op` |")[2].partition("\n\n")[0]
+    first_cells = " ".join(re.findall(r"^\| (.*?) \|", table, re.MULTILINE))
+    assert set(re.findall(r"\w+", first_cells)) == names
+
+
+@pytest.mark.parametrize("name", NUMBERS)
+def test_every_bet_of_a_game_has_a_name_of_its_own(name: str) -> None:
+    rules = rules_of_table(encode_choice(NUMBERS[name]))
+    assert not isinstance(rules, str), rules
+    assert {key for entry in rules.bet_catalog() for key, _ in entry.bets} <= set(rules.bet_keys)
+    for key in rules.bet_keys:
+        named = {"op": "take_down", "bet": rules.bet_name(key)}
+        assert translate(named, rules) == [game.TakeDown(SESSION, *key)]
+
+
+@pytest.mark.parametrize(
+    ("body", "message"),
+    [
+        ([[4, 0, 1, 0, 10]], 'send an object such as {"op": "ready"}'),
+        ({"op": "shout"}, "Invalid value 'shout'"),
+        ({"op": "bet", "bet": "pass"}, "missing required field `amount`"),
+        ({"op": "bet", "bet": "pass", "amount": -1}, "Expected `int` >= 0 - at `$.amount`"),
+        ({"op": "take_down", "bet": "pass", "amuont": 5}, "unknown field `amuont`"),
+        ({"op": "bet", "bet": "feild", "amount": 5}, "craps has no bet 'feild'"),
+        ({"op": "bet", "bet": "Field", "amount": 5}, "such as 'field'"),
+        ([{"op": "ready"}] * 65, "length <= 64"),
+    ],
+)
+def test_invalid_request_is_explained(body: object, message: str) -> None:
+    with pytest.raises(OperatorError, match=re.escape(message)):
+        translate(body)

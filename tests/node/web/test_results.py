@@ -1,0 +1,156 @@
+"""The result of a game in the browser: at its end, during play, and from stored files."""
+
+import random
+import subprocess
+from functools import partial
+from pathlib import Path
+from urllib.parse import urlsplit
+from urllib.request import urlopen
+
+import msgspec
+import pytest
+import trio
+from playwright.sync_api import Page, Route, expect
+
+from node.group.result_store import ResultStore, Source
+from node.group.summary import Status
+from node.offline.stored_reports import StoredReports
+from node.runtime.saved_statistics import write_statistics
+from node.runtime.statistics import LifetimeCounts, SavedStatistics
+from node.storage.config import DataDir
+from node.views.history import GameHistory, Hand
+from node.web.http import Request
+from node.web.reports import route_reports
+from tests.node.group.summaries import key_of, result_of
+from tests.node.processes import run_checked
+from tests.node.web.accessibility import assert_accessible
+from tests.node.web.conftest import (
+    BITCRAPS,
+    ROOT,
+    Party,
+    Visit,
+    play_one_roll,
+    table_with_guests,
+)
+from tests.node.web.test_guests import fetch, sit_down
+
+pytestmark = pytest.mark.extended
+
+NAMES = ("Anna", "Ben", "<b>Carla</b>", "Dev", "Elena", "Gus", "Maximilian Featherstone", "Priya")
+RESULTS = "import('/screens/results/results.js')"
+
+
+def downloaded_csv(page: Page) -> bytes:
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Download CSV").click()
+    return download.value.path().read_bytes()
+
+
+@pytest.mark.long
+def test_phone_keeps_the_result_and_its_csv_after_the_host_has_stopped(
+    visit: Visit, tmp_path: Path
+) -> None:
+    data_dir = tmp_path / "anna"
+    with table_with_guests(data_dir) as (address, guest_url):
+        phone = sit_down(visit, guest_url, "=1+Zoë")
+        play_one_roll(guest_url, phone)
+        phone.locator("#open-players").click()
+        phone.get_by_role("button", name="Standings").click()
+        expect(phone.get_by_role("dialog")).to_contain_text("This game has not ended.")
+        phone.keyboard.press("Escape")
+        host = visit(address)
+        run_checked("end", "--data", data_dir)
+        host.reload()
+        for page in (phone, host):
+            chart = page.get_by_role("main").get_by_role("img", name="Net result of each player")
+            expect(chart).to_be_visible()
+            expect(page.get_by_role("main")).not_to_contain_text("missed part of the game")
+        expect(host.get_by_role("rowheader", name="Anna (you)")).to_be_visible()
+        assert_accessible(host)
+        report = fetch(f"{guest_url}api/v1/report?result=another")[1]
+        assert report["standings"]["results"] == report["standings"]["groups"] == []
+        with urlopen(f"{guest_url}api/v1/standings.csv") as response:
+            served = response.read()
+    command = [*BITCRAPS, "standings", "--csv", "--data", str(data_dir)]
+    printed = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
+    assert ",'=1+Zoë,".encode() in served
+    assert downloaded_csv(phone) == served == printed
+    expect(phone.get_by_role("rowheader", name="=1+Zoë (you)")).to_be_visible()
+    stored = trio.run(StoredReports(DataDir(data_dir)).game_report)
+    assert msgspec.json.decode(msgspec.json.encode(stored.charts)) == report["charts"]
+
+
+def store_games(data_dir: DataDir) -> bytes:
+    """Store a long game of eight players and a game that Anna missed. Return the first one's id."""
+    dice, history = random.Random(1), GameHistory(owner=key_of("Anna").hex(), height=9, dice=2)
+    nets = (0,) * len(NAMES)
+    for _ in range(169):
+        total = dice.randint(1, 6) + dice.randint(1, 6)
+        nets = tuple(net + dice.randint(-45, 50) for net in nets)
+        history.totals[total] = history.totals.get(total, 0) + 1
+        history.samples.append(nets)
+    history.rolls, history.rebuys, history.gaps = 169, [(5, 93)], [20]
+    history.longest = Hand(shooter=1, start=134, end=169, rolls=35, points=5)
+    game = result_of("Friday Night", dict(zip(NAMES, nets, strict=True)), height=9)
+    summary = msgspec.structs.replace(game.summary, status=Status.ENDED)
+    store = ResultStore(data_dir.results, key_of("Anna"))
+    assert store.add(msgspec.structs.replace(game, summary=summary), Source.OWN)
+    assert store.add(result_of("Monday", {"Ben": 5_000}), Source.VERIFIED, key_of("Ben"))
+    saved = SavedStatistics(
+        chain_id=summary.chain_id.hex(), height=9, counts=LifetimeCounts(), latencies={},
+        fairness=None, rolls=[], history=history,
+    )  # fmt: skip
+    (table_dir := data_dir.table_dir(summary.chain_id).root).mkdir(parents=True)
+    write_statistics(table_dir, msgspec.json.encode(saved))
+    return summary.chain_id
+
+
+def answer_from_files(data_dir: DataDir, route: Route) -> None:
+    url, method = urlsplit(route.request.url), route.request.method
+    request = Request(address="", method=method, path="", query=url.query, headers={}, body=b"")
+    response = trio.run(route_reports, StoredReports(data_dir), request, url.path.split("/")[3:])
+    assert response is not None
+    route.fulfill(body=response.body, content_type=response.content_type)
+
+
+def test_stored_game_is_shown_and_a_missed_one_counts_once_confirmed(
+    visit: Visit, party: Party, tmp_path: Path
+) -> None:
+    chain_id = store_games(data_dir := DataDir(tmp_path))
+    page = visit(party.host)
+    for pattern in ("**/api/v1/report?*", "**/api/v1/results/**"):
+        page.route(pattern, partial(answer_from_files, data_dir))
+    page.set_viewport_size({"width": 320, "height": 640})
+    page.evaluate(f"{RESULTS}.then((results) => results.openResult('{chain_id.hex()}'))")
+    sheet = page.get_by_role("dialog")
+    for text in ("wins the night.", "Ben held the dice for 35 rolls", "missed part", *NAMES):
+        expect(sheet).to_contain_text(text)
+    expect(sheet.get_by_role("img", name="expected 28.2")).to_be_visible()
+    assert_accessible(page)
+    sheet.get_by_role("button", name="Review Monday").click()
+    expect(sheet).to_contain_text("This result came from Ben. One computer made the dice")
+    expect(sheet).to_contain_text("no record of this game's rolls")
+    games = sheet.get_by_role("table", name="All games").get_by_role("row", name="Ben")
+    expect(games.get_by_role("cell").first).to_have_text("1")
+    assert_accessible(page)
+    sheet.get_by_role("button", name="Confirm").click()
+    expect(games.get_by_role("cell").first).to_have_text("2")
+    sheet.get_by_role("button", name="Reject").click()
+    expect(games.get_by_role("cell").first).to_have_text("1")
+
+
+@pytest.mark.parametrize(
+    ("nets", "text"), [((10, -5, -20), "You finished 2nd of 3"), ((10, -5, -5), "You tied for 2nd")]
+)
+def test_summary_gives_the_viewers_place_and_names_a_tie(
+    static_page: Page, nets: tuple[int, ...], text: str
+) -> None:
+    ranking = [{"name": NAMES[n], "net": net, "isMe": n == 1} for n, net in enumerate(nets)]
+    script = """async (ranking) => {
+        const { summary } = await import('/screens/results/panels.js');
+        const { patch } = await import('/lib/dom.js');
+        const parent = document.createElement('div');
+        patch(parent, summary('Friday', null, ranking, 'final'));
+        return parent.textContent;
+    }"""
+    assert text in static_page.evaluate(script, ranking)

@@ -1,0 +1,157 @@
+"""Browser tests of basic play, from the first bet to a verified payout."""
+
+import re
+
+import pytest
+from playwright.sync_api import Page, Route, expect
+
+from node.game.craps.rules import load_rules
+from node.offline.inspection import dice_of
+from tests.node.web.conftest import play_one_roll
+
+pytestmark = pytest.mark.extended
+
+TAP_ALL_JS = "(selectors) => selectors.forEach((css) => document.querySelector(css).click())"
+"""Clicks several elements in one JavaScript task, faster than a person could."""
+
+
+def sit(page: Page) -> None:
+    primary = page.locator("#primary")
+    if "Sit down" in primary.inner_text():
+        primary.click()
+        expect(primary).not_to_contain_text("Sit down")
+
+
+def stack(page: Page) -> int:
+    return int(page.locator(".stack strong").inner_text().replace(",", ""))
+
+
+def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
+    page.emulate_media(reduced_motion="no-preference")  # The other tests turn animations off.
+    sit(page)
+    primary, dice = page.locator("#primary"), page.locator("#history li")
+    before, rolls = stack(page), dice.count()
+    operations: list[dict[str, object]] = []
+    page.on("request", lambda request: operations.extend(request.post_data_json or []))
+    expect(primary).to_be_enabled()
+    # The first tap bets 5 on Pass. The second would roll, but the tap guard ignores it.
+    page.evaluate(TAP_ALL_JS, ["#primary", "#primary", "#bet-field"])
+    for bet in ("pass", "field"):
+        chip = page.locator(f"#bet-{bet} .my-chip")
+        expect(chip).to_have_text("5")
+        expect(chip).not_to_have_class(re.compile("pending"))
+    assert {operation["op"] for operation in operations} == {"bet"}
+    expect(page.locator(".stack strong")).to_have_text(f"{before - 10:,}")
+    expect(primary).to_contain_text("Roll the dice")
+    # The proof of a new roll must arrive with the event stream.
+    page.route("**/api/v1/rolls/*", Route.abort)
+    primary.click()
+    expect(dice).to_have_count(rolls + 1)
+    # The page itself has verified the dice and payouts against the signatures.
+    expect(dice.last).to_have_class(re.compile("verified"))
+
+    page.locator(".trust").click()
+    expect(page.locator("#sheet")).to_contain_text("Anna is the house here.")
+    page.get_by_role("button", name="Verify this roll").click()
+    expect(page.locator(".verify-result")).to_contain_text("The roll checks out.")
+
+
+def test_owner_page_says_to_restart_when_server_stays_unreachable(page: Page) -> None:
+    sit(page)
+    expect(page.locator(".trust")).to_contain_text("Anna is the house here")
+    page.clock.install()
+    page.reload()
+    page.locator("#primary").wait_for()
+    page.context.set_offline(offline=True)
+    page.clock.run_for(30_000)
+    expect(page.locator("#headline")).to_have_text("BitCraps is not responding.")
+    expect(page.locator("#primary")).to_contain_text("Not connected")
+    expect(page.locator(".trust")).to_have_count(0)
+
+
+def test_tampered_block_proof_shows_verification_failure(page: Page, address: str) -> None:
+    def tamper(route: Route) -> None:
+        response = route.fetch()
+        reply = response.json()
+        last = int(reply["block"][-1], 16) ^ 1
+        route.fulfill(response=response, json={**reply, "block": f"{reply['block'][:-1]}{last:x}"})
+
+    sit(page)
+    play_one_roll(address, page)
+    expect(page.locator(".trust")).to_contain_text("Anna is the house here")
+    page.route("**/api/v1/blocks/*", tamper)
+    page.locator("#bet-field").click()
+    expect(page.locator(".trust")).to_contain_text("Verification failed")
+    page.locator(".trust").click()
+    expect(page.locator("#sheet")).to_contain_text("Stop playing.")
+    expect(page.locator("#sheet")).to_contain_text("Anna’s computer rolled the dice alone")
+
+
+@pytest.mark.parametrize("blocks_later", [0, 1_000])
+def test_receipt_supported_by_the_block_of_an_earlier_bet_fails_verification(
+    page: Page, blocks_later: int
+) -> None:
+    sit(page)
+    with page.expect_response("**/api/v1/operations") as result:
+        page.locator("#bet-field").click()
+    height = result.value.json()[0]["height"]
+    earlier_proof = page.evaluate(
+        "async (path) => (await import('/lib/api.js')).request('GET', path)", f"blocks/{height}"
+    )
+    claimed = height + blocks_later
+    page.route(f"**/api/v1/blocks/{claimed}", lambda route: route.fulfill(json=earlier_proof))
+    page.route(
+        "**/api/v1/operations",
+        lambda route: route.fulfill(json=[{"height": claimed, "refused": ""}]),
+    )
+    expect(page.locator(".trust")).to_contain_text("Anna is the house here")
+    page.locator("#bet-field").click()
+    expect(page.locator(".trust")).to_contain_text("Verification failed")
+
+
+def test_roll_reported_without_its_payouts_fails_verification(page: Page, address: str) -> None:
+    sit(page)
+    script = """async () => {
+      const { request } = await import("/lib/api.js");
+      const { verifyRoll } = await import("/verify/verify.js");
+      const { chain, view, game, oldest_provable } = await request("GET", "table");
+      const roll = view.recent_rolls.findLast(
+        ({ payouts }) => payouts.reduce((net, { chips }) => net + chips, 0),
+      );
+      if (!roll) return null;
+      const check = async (payouts) =>
+        (await verifyRoll(chain, { ...roll, game, payouts }, oldest_provable)).isValid;
+      return [await check(roll.payouts), await check([])];
+    }"""
+    while (verdicts := page.evaluate(script)) is None:
+        play_one_roll(address, page)  # No roll has won or lost chips yet.
+    assert verdicts == [True, False]
+
+
+def test_forged_roll_proof_with_same_dice_fails_verification(page: Page, address: str) -> None:
+    rules = load_rules(b"")
+    assert not isinstance(rules, str)
+
+    def tamper(route: Route) -> None:
+        response = route.fetch()
+        reply = response.json()
+        dice, proof = tuple(reply["dice"]), bytes.fromhex(reply["proof"])
+        last = len(proof) - 1
+        candidates = (
+            proof[:offset] + bytes((proof[offset] ^ bits,)) + proof[offset + 1 :]
+            for offset in range(last, last - 32, -1)  # the bytes of the last secret
+            for bits in range(1, 256)
+        )
+        forged = next(
+            candidate
+            for candidate in candidates
+            if dice_of(rules, candidate, reply["session"], reply["number"]) == dice
+        )
+        route.fulfill(response=response, json={**reply, "proof": forged.hex()})
+
+    sit(page)
+    play_one_roll(address, page)
+    play_one_roll(address, page)
+    page.route("**/api/v1/rolls/*", tamper)
+    page.reload()  # After a reload the page requests all roll proofs except the latest.
+    expect(page.locator(".trust")).to_contain_text("Verification failed")

@@ -1,0 +1,348 @@
+"""Browser tests of what the table shows: players, chips, calls, cues, history and the big screen.
+
+Most tests need particular dice and bets, so the page gets its event stream from the test.
+"""
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from importlib import resources
+from mimetypes import guess_type
+from urllib.parse import urlsplit
+
+import msgspec
+import pytest
+from playwright.sync_api import Browser, Page, Route, ViewportSize, expect
+
+from node.game.craps.params import CrapsParams
+from node.game.craps.rules import CrapsRules
+from node.game.registry import SICBO, encode_choice, rules_of_table
+from node.game.rules import GameRules
+from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
+from node.web.feed import game_page_state
+from tests.node.view_fixtures import RULES, TABLE
+from tests.node.web.accessibility import assert_accessible
+from tests.node.web.test_table import sit
+
+pytestmark = [pytest.mark.extended, pytest.mark.slow]
+
+SMALL = ViewportSize(width=320, height=640)
+PHONE = ViewportSize(width=390, height=844)
+WIDE = ViewportSize(width=1280, height=800)
+CRAPLESS = CrapsRules(CrapsParams(crapless=1))
+BET_KEYS = {
+    area.name: (area.kind, area.number) for area in game_page_state(RULES, TABLE).betting_areas
+}
+
+
+def player(name: str, net: int, stakes: dict[str, int]) -> PlayerView:
+    """Return a seated player who bought in for 10,000."""
+    bets = []
+    for bet, stake in stakes.items():
+        word, _, number = bet.partition(" ")
+        kind, _ = BET_KEYS.get(bet) or BET_KEYS[word]
+        bets.append(BetView(kind=kind, number=int(number or 0), name=bet, stake=stake))
+    rack = 10_000 + net - sum(stakes.values())
+    return PlayerView(
+        name=name, rack=rack, seated=True, bought_in=10_000, net=net, bets=tuple(bets)
+    )
+
+
+def rolls(*dice: tuple[int, ...], payouts: tuple[PayoutView, ...] = ()) -> tuple[RollView, ...]:
+    """Return a game's first rolls. The last one has `payouts`."""
+    *earlier, last = (RollView(serial=0, number=n, dice=pair) for n, pair in enumerate(dice, 1))
+    return (*earlier, replace(last, payouts=payouts))
+
+
+DICE = ((3, 2), (6, 1), (2, 2), (3, 1), (4, 2), (5, 4), (4, 4))
+FULL_TABLE = replace(
+    TABLE,
+    me=0,
+    shooter=6,
+    players=(
+        player("Anna", 245, {"pass": 10, "odds": 50, "place 8": 12, "come 9": 10, "hard 8": 5}),
+        player("Ben", 30_001, {"pass": 25, "odds": 125, "place 8": 30, "place 9": 1_500}),
+        player("Carla", -125, {"dont": 25, "lay": 60, "dontcome 4": 25}),
+        player("Dev", 90, {"pass": 10, "odds": 20, "come": 5, "come 5": 5, "place 4": 10}),
+        player("Elena", -38, {"pass": 5, "place 6": 12, "come 9": 5, "place 8": 6}),
+        replace(player("Gus", -9_915, {"field": 25, "place 8": 30}), sits_out=True),
+        player("Maximilian Featherstone", -210, {"pass": 15, "place 8": 18, "yo": 5}),
+        replace(player("Priya", 0, {"pass": 35, "odds": 25, "buy 10": 20}), ready=True),
+    ),
+    rolls=len(DICE),
+    recent_rolls=rolls(
+        *DICE,
+        payouts=(
+            PayoutView(player=0, name="place 8", chips=14),
+            PayoutView(player=0, name="hard 8", chips=45),
+            PayoutView(player=1, name="place 8", chips=35),
+            PayoutView(player=5, name="field", chips=-25),
+        ),
+    ),
+)
+
+STREAMS_JS = """
+const streams = {};
+const open = (name) =>
+  (streams[name] ??= new TransformStream({}, {}, { highWaterMark: Infinity }));
+window.sendEvent = (name, json) => {
+  const writer = open(name).writable.getWriter();
+  writer.write(new TextEncoder().encode(`data: ${json}\\n\\n`));
+  writer.releaseLock();
+};
+window.fetch = async (url) => {
+  const [, name] = /v1.(app|table)/.exec(url) ?? [];
+  return name ? new Response(open(name).readable) : Response.json({ error: "" });
+};
+sendEvent("app", JSON.stringify({ stage: "table", has_home: false }));
+window.vibrations = [];
+navigator.vibrate = (pattern) => vibrations.push([pattern].flat()[0]);
+"""
+"""Replaces the network with event streams that `sendEvent` writes to, and records vibrations."""
+
+Open = Callable[..., Page]
+
+
+def send(page: Page, view: TableView, rules: GameRules = RULES) -> None:
+    """Send a state to the page, and wait until it shows that state's dice."""
+    state = msgspec.json.encode(replace(game_page_state(rules, view), host="Anna")).decode()
+    page.evaluate("(state) => sendEvent('table', state)", state)
+    page.locator(f"#die-{view.rolls + bool(view.early_roll)}-0").wait_for()
+
+
+@pytest.fixture
+def show(browser: Browser) -> Iterator[Open]:
+    """Return a function that opens the page with a view, without a node."""
+    context = browser.new_context(viewport=WIDE, reduced_motion="reduce")
+    context.set_default_timeout(10_000)
+    files = resources.files("node.web") / "static"
+    errors: list[str] = []
+
+    def serve(route: Route) -> None:
+        name = urlsplit(route.request.url).path.strip("/") or "index.html"
+        route.fulfill(body=(files / name).read_text("utf-8"), content_type=guess_type(name)[0])
+
+    def open_page(view: TableView, rules: GameRules = RULES, query: str = "") -> Page:
+        page = context.new_page()
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.goto(f"http://table.example/{query}#secret")
+        send(page, view, rules)
+        return page
+
+    context.route("**", serve)
+    context.add_init_script(STREAMS_JS)
+    yield open_page
+    context.close()
+    assert errors == []
+
+
+CALLS_JS = """async (cases) => {
+  const { outcomesOf, stickmanCall } = await import("/screens/table/calls.js");
+  return cases.map(([faces, point, { first = 1, crapless, ...table }]) => {
+    const rolls = faces.map((dice, i) => ({ number: first + i, dice: [...dice].map(Number) }));
+    const hasPuck = faces[0]?.length !== 3;
+    const numbers = [4, 5, 6, 8, 9, 10, ...(crapless ? [2, 3, 11, 12] : [])];
+    const outcome = outcomesOf(rolls, hasPuck ? numbers : [], point).at(-1);
+    const lastRoll = outcome && { ...rolls.at(-1), outcome };
+    return stickmanCall({ lastRoll, hasPuck, point, ...table });
+  });
+}"""
+CALLS: tuple[tuple[str, int, dict[str, object], str], ...] = (
+    # The dice so far, the point after them, other circumstances, and the call.
+    ("", 0, {}, "Coming out!"),
+    ("34", 0, {"rolling": True}, "Dice are out!"),
+    ("34", 0, {}, "Seven, winner!"),
+    ("56", 0, {}, "Yo, winner!"),
+    ("11", 0, {}, "Aces, craps!"),
+    ("12", 0, {}, "Three, craps!"),
+    ("66", 0, {}, "Twelve, craps!"),
+    ("33", 6, {}, "The point is six."),
+    ("33 15", 0, {}, "Winner, front line!"),
+    ("33 15", 0, {"hasBetSinceRoll": True}, "Coming out!"),
+    ("33 34", 0, {}, "Seven out!"),
+    ("33 34", 0, {"hasBetSinceRoll": True}, "New shooter!"),
+    ("34", 0, {"hasNewShooter": True}, "New shooter!"),
+    ("33 44", 6, {"hasBetSinceRoll": True}, "Hard eight!"),
+    ("44 24", 8, {}, "Easy six!"),
+    ("33 14", 6, {}, "No-field five!"),
+    ("33 45", 6, {}, "Center field nine!"),
+    ("33 56", 6, {}, "Yo eleven!"),
+    ("33 11", 6, {}, "Aces!"),
+    ("33 12", 6, {}, "Ace-deuce!"),
+    ("33 66", 6, {}, "Boxcars!"),
+    ("56", 11, {"crapless": True}, "The point is eleven."),
+    ("11 11", 0, {"crapless": True}, "Winner, front line!"),
+    ("33", 0, {"first": 40}, "Winner, front line!"),
+    ("33", 8, {"first": 40}, "Hard six!"),
+    ("34", 0, {"first": 40}, "Seven!"),  # It is unknown whether there was a point.
+    ("124", 0, {}, "Small, seven!"),
+    ("356", 0, {}, "Big, fourteen!"),
+    ("444", 0, {}, "Triple four!"),
+)
+
+
+def test_stickman_calls_each_situation(show: Open) -> None:
+    cases = [[dice.split(), point, table] for dice, point, table, _ in CALLS]
+    assert show(TABLE).evaluate(CALLS_JS, cases) == [call for *_, call in CALLS]
+
+
+def test_table_shows_every_players_stack_net_and_chips(show: Open) -> None:
+    page = show(FULL_TABLE)
+    expect(page.get_by_role("heading", level=1)).to_have_text("Hard eight!")
+    expect(page.locator("#hint")).to_have_text("You won 59. The point is 6.")
+    players = page.get_by_role("region", name="Players")
+    expect(players.get_by_role("button", name="Ben")).to_contain_text("40,001+30,001")
+    expect(players.get_by_role("button", name="Maximilian")).to_contain_text("shooter")
+    expect(page.get_by_role("button", name="Place 9").locator(".chips")).to_have_text("B1.5K")
+    expect(page.get_by_role("button", name="Don\u2019t Pass")).to_contain_text("C25+60")
+    expect(page.get_by_role("img", name="Come bets on 4")).to_have_text("CDC 25")
+    expect(page.get_by_role("button", name="Odds on your Come 9")).to_have_text("10Odds···")
+    expect(page.get_by_role("button", name="More bets")).to_contain_text("P20")
+
+    page.set_viewport_size(SMALL)
+    pass_line = page.get_by_role("button", name="Pass line, pays 1:1, Your bet: 10, Ben: 25")
+    expect(pass_line.locator(".chips")).to_have_text("10B25···")
+    players.get_by_role("button", name="Priya").click()
+    expect(pass_line.locator(".highlighted")).to_have_text("P35")
+    assert_accessible(page)
+    players.get_by_role("button", name="Priya").click()
+    expect(page.locator(".highlighted, .dimmed")).to_have_count(0)
+
+    page.get_by_role("button", name="8, show payouts").click()
+    history = page.get_by_role("dialog")
+    expect(history.get_by_role("button", name="Hard eight! Anna +59 Ben +35 Gus")).to_be_visible()
+    history.get_by_role("button", name="Seven out!").click()
+    expect(history.get_by_role("heading", level=2)).to_contain_text("Roll 2")
+
+
+def test_rolls_results_and_the_viewers_turn_have_a_cue_and_a_text(show: Open) -> None:
+    page = show(FULL_TABLE)
+    page.get_by_role("heading", level=1).click()  # A page may vibrate only after a tap.
+    # The cues are identified by the length of their first vibration.
+    roll, win, seven_out, turn = 30, 20, 200, 80
+    won = (PayoutView(player=0, name="field", chips=5),)
+    send(page, replace(FULL_TABLE, rolls=8, recent_rolls=rolls(*DICE, (1, 2), payouts=won)))
+    expect(page.locator("#status")).to_contain_text("Ace-deuce! You won 5.")
+    page.wait_for_function("vibrations.length === 2")
+    recent = rolls(*DICE, (1, 2), (3, 4))
+    send(page, replace(FULL_TABLE, rolls=9, recent_rolls=recent, board=(0,) * 21, shooter=0))
+    expect(page.locator("#status")).to_contain_text("Seven out! You have the dice.")
+    page.wait_for_function("vibrations.length === 5")
+    assert page.evaluate("vibrations") == [roll, win, roll, turn, seven_out]
+
+
+ROLLING = replace(FULL_TABLE, betting=False)
+EARLY = replace(ROLLING, early_roll=RollView(serial=0, number=8, dice=(1, 2)))
+
+
+def test_early_dice_land_and_sound_once_even_if_the_node_restarts(show: Open) -> None:
+    page = show(ROLLING)
+    page.get_by_role("heading", level=1).click()
+    send(page, EARLY)
+    expect(page.locator("#status")).to_contain_text("Ace-deuce! No more bets.")
+    expect(page.locator("#dice.rolling")).to_have_count(0)
+    die = page.locator("#die-8-0").element_handle()
+    restarted = msgspec.json.encode(game_page_state(RULES, replace(ROLLING, version_text="new")))
+    page.evaluate("(state) => sendEvent('table', state)", restarted.decode())
+    expect(page.locator("#versions")).to_have_text("New.")
+    won = (PayoutView(player=0, name="field", chips=5),)
+    send(page, replace(FULL_TABLE, rolls=8, recent_rolls=rolls(*DICE, (1, 2), payouts=won)))
+    expect(page.locator("#status")).to_contain_text("Ace-deuce! You won 5.")
+    roll, win = 30, 20
+    page.wait_for_function(f"vibrations.includes({win})")
+    assert page.evaluate("vibrations") == [roll, win]
+    assert die.evaluate("(die) => die.isConnected"), "a new element would be animated again"
+    expect(page.get_by_text("Stop playing.")).to_have_count(0)
+
+
+@pytest.mark.parametrize("query", ["", "?view=big-screen"])
+def test_node_that_settles_other_dice_than_it_showed_is_reported(show: Open, query: str) -> None:
+    page = show(EARLY, query=query)
+    send(page, replace(FULL_TABLE, rolls=8, recent_rolls=rolls(*DICE, (6, 6))))
+    expect(page.get_by_text("Stop playing.").first).to_be_visible()
+    expect(page.locator("#dice")).to_have_attribute("aria-label", "6 and 6")
+
+
+HIDDEN_JS = """() => {
+  const felt = document.querySelector("#felt");
+  const problems = felt.scrollHeight > felt.clientHeight ? ["the felt scrolls"] : [];
+  const page = document.documentElement;
+  if (page.scrollHeight > innerHeight || page.scrollWidth > innerWidth)
+    problems.push("the page scrolls");
+  for (const button of document.querySelectorAll("#felt button, #players button, #rail button")) {
+    const { left, right, bottom } = button.getBoundingClientRect();
+    const isInside = (part) => {
+      const box = part.getBoundingClientRect();
+      return box.left >= left - 1 && box.right <= right + 1;
+    };
+    const parts = [...button.querySelectorAll(".chips > *")];
+    const isOnTop = button.contains(document.elementFromPoint((left + right) / 2, bottom - 3));
+    if (!isOnTop || !parts.every(isInside)) problems.push(button.id || button.textContent);
+  }
+  return problems;
+}"""
+"""Returns what is covered, or sticks out of its button, or can be reached only by scrolling."""
+
+
+@pytest.mark.parametrize("rules", [RULES, CRAPLESS], ids=["craps", "crapless"])
+def test_nothing_is_hidden_with_eight_players_and_a_long_name(show: Open, rules: GameRules) -> None:
+    payouts = (PayoutView(player=0, name="pass", chips=1_000),)
+    made = rolls(*DICE, (3, 3), payouts=payouts)
+    come_out = replace(FULL_TABLE, board=(0,) * 21, rolls=8, recent_rolls=made, shooter=0)
+    page = show(FULL_TABLE, rules)
+    for view in (FULL_TABLE, come_out):
+        for size in (SMALL, PHONE, WIDE):
+            page.set_viewport_size(size)
+            page.evaluate("new Promise(requestAnimationFrame)")
+            send(page, view, rules)
+            assert page.evaluate(HIDDEN_JS) == [], size
+
+
+def test_sic_bo_shows_the_call_and_everyones_chips_above_the_rail(show: Open) -> None:
+    rules = rules_of_table(encode_choice(SICBO))
+    assert not isinstance(rules, str)
+    small = BetView(kind=1, number=0, name="small", stake=15)
+    players = tuple(replace(player, bets=(small,)) for player in FULL_TABLE.players)
+    view = replace(FULL_TABLE, board=(), players=players, rolls=1, recent_rolls=rolls((1, 2, 4)))
+    page = show(view, rules)
+    page.set_viewport_size(SMALL)
+    expect(page.get_by_role("heading", level=1)).to_have_text("Small, seven!")
+    expect(page.get_by_role("button", name="Your bet: 15, Ben: 15")).to_be_visible()
+    last = page.locator("#felt button").last
+    last.scroll_into_view_if_needed()
+    last.click(trial=True)
+    expect(page.locator("#primary")).to_be_in_viewport(ratio=1)
+    big_screen = show(view, rules, query="?view=big-screen")
+    expect(big_screen.locator("#bet-small")).to_contain_text("B15")
+    assert big_screen.evaluate(HIDDEN_JS) == []
+
+
+def test_big_screen_has_no_controls_and_ranks_the_players(show: Open) -> None:
+    page = show(FULL_TABLE, query="?view=big-screen")
+    expect(page.get_by_role("heading", level=1)).to_have_text("Hard eight!")
+    expect(page.locator("#winners li")).to_have_text(["A+59", "B+35"])
+    expect(page.locator("#players .player-name b").first).to_have_text("Ben")
+    expect(page.locator("#bet-pass .chips > *")).to_have_count(6)
+    expect(page.locator("#bet-buy-10")).to_contain_text("P20")
+    expect(page.get_by_role("button")).to_have_count(0)
+    assert page.evaluate(HIDDEN_JS) == []
+    assert_accessible(page)
+
+
+def test_big_screen_follows_the_game_beside_the_players_tab(page: Page) -> None:
+    page.set_viewport_size(WIDE)
+    sit(page)
+    with page.expect_popup() as opened:
+        page.get_by_role("button", name="Open the big screen").click()
+    screen = opened.value
+    expect(screen.locator("#players")).to_contain_text("Anna")
+    page.locator("#bet-field").click()
+    expect(screen.locator("#bet-field .chips")).to_have_text("A5")
+    page.reload()  # A tab that takes the seat must not disconnect the big screen either.
+    page.locator("#bet-field").click()
+    expect(screen.locator("#bet-field .chips")).to_have_text("A10")
+
+
+def test_field_shows_the_payouts_of_2_and_12_when_they_differ(show: Open) -> None:
+    page = show(TABLE)
+    send(page, TABLE, CrapsRules(CrapsParams(field_2=2, field_12=3)))
+    expect(page.locator("#bet-field .pay")).to_have_text("2 pays 2:1 12 pays 3:1")
