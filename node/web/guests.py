@@ -46,6 +46,7 @@ from node.web.routes import (
     json_response,
     query_parameter,
 )
+from node.web.static_files import is_static_path
 
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
@@ -252,7 +253,7 @@ class GuestServer(BaseServer):
             self.handle_request,
             now_ms=lambda: round(trio.current_time() * 1000),
             # A page loads dozens of files from memory, and eight people may share an address.
-            is_rate_limited=lambda request: request.path not in self._files,
+            is_rate_limited=lambda request: not is_static_path(request.path),
             allows_address=self._allows_address,
         )
         await trio.serve_listeners(server.handle, listeners)

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import TypeAlias
 
 import h11
@@ -47,7 +48,8 @@ LARGE_REQUEST_BYTES_PER_SECOND = 128 << 10
 chunks or headers takes up to 3 microseconds per byte, during which the node can do nothing else.
 """
 
-SECURITY_HEADERS = (
+DEFAULT_HEADERS = (
+    ("Cache-Control", "no-store"),
     ("X-Content-Type-Options", "nosniff"),
     ("Referrer-Policy", "no-referrer"),
     ("Cross-Origin-Resource-Policy", "same-origin"),
@@ -58,8 +60,8 @@ SECURITY_HEADERS = (
         "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
     ),
 )
-"""Default headers of every response. They allow only same-origin scripts and styles, and forbid
-framing.
+"""Headers of every response that does not override them. They allow only same-origin scripts and
+styles, and forbid framing and caching.
 """
 
 
@@ -83,7 +85,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """An HTTP response with a complete body."""
+    """An HTTP response with a complete body, which must be empty for status 304."""
 
     status: int
     body: bytes = b""
@@ -309,12 +311,13 @@ class _Connection:
         return event
 
     async def _send_response(self, response: Response) -> None:
-        headers = [
-            ("Content-Type", response.content_type),
-            ("Content-Length", str(len(response.body))),
-            ("Cache-Control", "no-store"),
-            *_with_security_headers(response.headers),
-        ]
+        headers = list(_with_default_headers(response.headers))
+        # In a 304, these headers would describe the body that the client has stored.
+        if response.status != HTTPStatus.NOT_MODIFIED:
+            headers += [
+                ("Content-Type", response.content_type),
+                ("Content-Length", str(len(response.body))),
+            ]
         head = h11.Response(status_code=response.status, headers=headers)
         parts = [self._http.send(head)]
         if response.body and not self._omits_body:
@@ -326,9 +329,8 @@ class _Connection:
         """Send events until the stream ends or the client disconnects."""
         headers = [
             ("Content-Type", "text/event-stream"),
-            ("Cache-Control", "no-store"),
             ("Connection", "close"),
-            *_with_security_headers(response.headers),
+            *_with_default_headers(response.headers),
         ]
         await self._send(self._http.send(h11.Response(status_code=200, headers=headers)))
         async with trio.open_nursery() as nursery:
@@ -354,7 +356,7 @@ class _Connection:
             )
 
 
-def _with_security_headers(headers: Headers) -> Headers:
-    """Return `headers` plus each of the `SECURITY_HEADERS` that they do not override."""
+def _with_default_headers(headers: Headers) -> Headers:
+    """Return `headers` plus each of the `DEFAULT_HEADERS` that they do not override."""
     overridden = {name for name, _ in headers}
-    return (*(header for header in SECURITY_HEADERS if header[0] not in overridden), *headers)
+    return (*(header for header in DEFAULT_HEADERS if header[0] not in overridden), *headers)

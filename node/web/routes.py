@@ -6,15 +6,12 @@ same-origin or come from an allowed origin, which keeps out other sites' scripts
 
 import secrets
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from functools import lru_cache, partial
-from importlib import resources
-from importlib.resources.abc import Traversable
 from io import BytesIO
-from pathlib import PurePosixPath
 from urllib.parse import parse_qs
 
 import msgspec
@@ -30,19 +27,13 @@ from node.replica.effects import SubmissionResult
 from node.web.app_state import AppFeed
 from node.web.feed import TableFeed
 from node.web.http import WRONG_HOST, EventStream, Request, Response, is_local_host
+from node.web.static_files import CONTENT_TYPES, static_response
 
 API = f"/api/{API_VERSION}"
 PROOFS_KEPT = 32
 """Number of proof responses that are cached."""
 ODDS_KEPT = 1_024
 """Number of bets whose odds are cached. That is enough for the catalogs of several tables."""
-_STATIC_FILES = resources.files("node.web") / "static"
-_CONTENT_TYPES = {
-    ".html": "text/html; charset=utf-8",
-    ".css": "text/css; charset=utf-8",
-    ".js": "text/javascript; charset=utf-8",
-    ".svg": "image/svg+xml",
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +64,6 @@ class BaseServer(ABC):
         """Create a server for the table whose updates `feed` supplies."""
         self.feed = feed
         self.app = AppFeed()
-        self._files = dict(read_static_files())
         self._proof_cache: dict[str, Response] = {}
 
     @abstractmethod
@@ -128,13 +118,13 @@ class BaseServer(ABC):
         if request.path == "/guests.svg" and (link := query_parameter(request, "link")):
             # The request must contain the link, because that holds a secret.
             if secrets.compare_digest(link.encode(), self.feed.site_link.encode()):
-                return Response(200, _qr_svg(link), _CONTENT_TYPES[".svg"])
+                return Response(200, _qr_svg(link), CONTENT_TYPES[".svg"])
         elif request.path == "/guests.svg" and self.feed.guest_address:
             # Anyone can request this file, so it contains the invite only if the request does.
             invite = self.feed.guest_invite if self.has_guest_invite(request) else ""
             link = guest_link(self.feed.guest_address, invite)
-            return Response(200, _qr_svg(link), _CONTENT_TYPES[".svg"])
-        return self._files.get(request.path) or Response(404, b"not found\n")
+            return Response(200, _qr_svg(link), CONTENT_TYPES[".svg"])
+        return static_response(request) or Response(404, b"not found\n")
 
     def has_guest_invite(self, request: Request) -> bool:
         """Return True if the request's `invite` parameter is this node's guest invite."""
@@ -259,15 +249,3 @@ def json_response(value: object, status: int = 200) -> Response:
 def error_response(status: int, text: str) -> Response:
     """Return a JSON response of the form `{"error": text}`."""
     return json_response({"error": text}, status)
-
-
-def read_static_files(
-    directory: Traversable = _STATIC_FILES, prefix: str = "/"
-) -> Iterator[tuple[str, Response]]:
-    """Yield the URL path and the response for each static file in `directory` and below."""
-    for file in directory.iterdir():
-        if file.is_dir():
-            yield from read_static_files(file, f"{prefix}{file.name}/")
-        elif content_type := _CONTENT_TYPES.get(PurePosixPath(file.name).suffix):
-            path = prefix + file.name.removesuffix("index.html")
-            yield path, Response(200, file.read_bytes(), content_type)

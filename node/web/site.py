@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 
 from node.errors import OperatorError
 from node.network.site_link import API_VERSION
-from node.web.routes import read_static_files
+from node.web.static_files import read_static_files
 
 _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -42,8 +42,8 @@ def write_site(directory: Path) -> Path:
         OperatorError: The folder exists with other contents.
         OSError: The files cannot be written.
     """
-    files = {path.lstrip("/"): response.body for path, response in read_static_files()}
-    files["index.html"] = files.pop("").replace(b'<html lang="en">', _HEAD.encode())
+    files = dict(read_static_files())
+    files["index.html"] = files["index.html"].replace(b'<html lang="en">', _HEAD.encode())
     files["manifest.json"] = json.dumps(_MANIFEST).encode()
     folder = directory / API_VERSION
     if folder.exists() or folder.is_symlink():

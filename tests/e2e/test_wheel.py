@@ -16,7 +16,7 @@ from packaging.requirements import Requirement
 
 from tests.node.processes import ROOT, TIMEOUT_SECONDS
 
-LIST_ASSETS = "import node.web.routes as r; print(sorted(dict(r.read_static_files())))"
+LIST_ASSETS = "import node.web.static_files as s; print(sorted(s.read_static_files()))"
 
 
 def copy_dependencies(requirements: Iterable[str], site_packages: Path) -> None:

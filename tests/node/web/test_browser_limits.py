@@ -3,6 +3,8 @@
 import json
 from contextlib import closing
 from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
 from urllib.request import urlopen
 
 import pytest
@@ -84,6 +86,36 @@ def test_hidden_guest_tab_and_replaced_owner_tab_close_their_event_streams(
     with page.expect_event("requestfailed", lambda request: "/table" in request.url):
         page.context.new_page().goto(party.host)
     expect(page.locator("#headline")).to_have_text("You’re playing in another tab.")
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("is_owner", [True, False])
+def test_reload_revalidates_the_files_and_fetches_the_state_again(
+    visit: Visit, party: Party, *, is_owner: bool
+) -> None:
+    page = visit(party.host if is_owner else party.guest_url)
+    # Playwright reports a revalidated response as 200. These events have the status as it was sent.
+    network = page.context.new_cdp_session(page)
+    urls: dict[str, str] = {}
+    responses: dict[str, dict[str, Any]] = {}
+    network.on(
+        "Network.requestWillBeSent",
+        lambda event: urls.update({event["requestId"]: event["request"]["url"]}),
+    )
+    network.on(
+        "Network.responseReceivedExtraInfo",
+        lambda event: responses.update({event["requestId"]: event}),
+    )
+    network.send("Network.enable")
+    page.reload()
+    page.locator("#primary:visible, #screen > *").wait_for()
+
+    by_path = {urlsplit(urls[key]).path: responses[key] for key in responses.keys() & urls.keys()}
+    files = {path: by_path[path]["statusCode"] for path in by_path if path.endswith(("js", "css"))}
+    assert {"/main.js", "/base.css", "/lib/dom.js"} <= files.keys()
+    assert {by_path["/"]["statusCode"], *files.values()} == {304}
+    state = by_path["/api/v1/app"]
+    assert (state["statusCode"], state["headers"]["Cache-Control"]) == (200, "no-store")
 
 
 @pytest.mark.process

@@ -20,6 +20,8 @@ LAST_GET = GET.replace(b"Host", b"Connection: close\r\nHost")
 async def echo(request: Request) -> Response | EventStream:
     if request.path == "/events":
         return EventStream(ticks())
+    if request.path == "/stored":
+        return Response(304, headers=(("Cache-Control", "no-cache"),))
     if request.path == "/hang":
         await trio.sleep_forever()
     return Response(
@@ -73,6 +75,18 @@ async def test_pipelined_requests_are_answered_in_order() -> None:
     assert b"GET /x y=1 " in responses
     assert responses.endswith(b"POST /p  abc")
     assert responses.count(b"default-src 'none'") == 2
+
+
+async def test_status_304_describes_no_body_and_other_responses_stay_uncacheable() -> None:
+    async with running_server() as connect:
+        responses = await exchange(connect, GET.replace(b"/x", b"/stored") + LAST_GET)
+    stored, other, _ = responses.split(b"\r\n\r\n")
+    assert stored.startswith(b"HTTP/1.1 304")
+    assert b"Cache-Control: no-cache" in stored
+    for text in (b"no-store", b"Content-Length", b"Content-Type:", b"Transfer-Encoding"):
+        assert text not in stored
+    assert other.startswith(b"HTTP/1.1 200")
+    assert b"Cache-Control: no-store" in other
 
 
 @pytest.mark.slow
