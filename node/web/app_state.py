@@ -47,6 +47,8 @@ class AppState:
         error: One sentence on why the app has returned to Home, or "".
         progress: One sentence on what the app is waiting for, or "".
         internet_notice: In the stage `joining`, which servers the invite names, or "".
+        warnings: The node's warnings for its owner, as complete sentences. In the stage `table`,
+            the page shows those of the `PageState` instead.
         lobby: The lobby, in the stage `lobby`.
         nearby: The tables on the local network, in the stage `home`.
         games: The earlier games, newest first, in the stage `home`.
@@ -59,6 +61,7 @@ class AppState:
     error: str = ""
     progress: str = ""
     internet_notice: str = ""
+    warnings: tuple[str, ...] = ()
     lobby: LobbyState | None = None
     nearby: tuple[NearbyTable, ...] = ()
     games: tuple[EarlierGame, ...] = ()

@@ -77,6 +77,7 @@ class PageState:
         guest_invite: The secret in the guests' QR code. It is "" for every viewer but the owner.
         site_link: The https link for phones, or "" without a site. Only the owner gets it.
         internet_notice: For the owner, which servers internet play uses, or "" if it is off.
+        warnings: For the owner, the node's warnings as complete sentences.
         full: True if the table has as many guests as this node offers seats.
         node_error: Why the node is unreachable, or "". If set, the other fields are the last known
             values.
@@ -101,6 +102,7 @@ class PageState:
     guest_invite: str = ""
     site_link: str = ""
     internet_notice: str = ""
+    warnings: tuple[str, ...] = ()
     full: bool = False
     node_error: str = ""
     proof: "BlockReply | None" = None

@@ -12,6 +12,7 @@ import * as home from "./screens/home/home.js";
 import * as lobby from "./screens/lobby/lobby.js";
 import { greeting, guestScreen } from "./screens/lobby/parts.js";
 import * as manage from "./screens/manage/manage.js";
+import { warningList } from "./screens/manage/notices.js";
 import * as results from "./screens/results/results.js";
 import { connectBigScreen } from "./screens/table/big_screen.js";
 import { connect, drawTable, updateModel } from "./screens/table/table.js";
@@ -28,7 +29,10 @@ function draw() {
     if (!isBigScreen) patch($("bar"), manage.render(state));
     drawTable();
   }
-  if (!isBigScreen) patch($("overlay"), manage.renderOverlay(state));
+  if (!isBigScreen) {
+    patch($("warnings"), warningList(state));
+    patch($("overlay"), manage.renderOverlay(state));
+  }
   refreshSheet();
   keepAwake(app.stage !== "home" && !game?.hasEnded);
 }

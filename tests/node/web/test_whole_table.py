@@ -17,8 +17,10 @@ from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
 from node.game.registry import SICBO, encode_choice, rules_of_table
 from node.game.rules import GameRules
-from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
-from node.web.feed import game_page_state
+from node.views.table import BetView, JoinRequestView, PayoutView, PlayerView, RollView, TableView
+from node.web.app_state import AppState
+from node.web.feed import PageState, game_page_state
+from node.web.lobby import LobbyPlayer, LobbyState
 from tests.node.view_fixtures import RULES, TABLE
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.test_table import sit
@@ -93,7 +95,6 @@ window.fetch = async (url) => {
   const [, name] = /v1.(app|table)/.exec(url) ?? [];
   return name ? new Response(open(name).readable) : Response.json({ error: "" });
 };
-sendEvent("app", JSON.stringify({ stage: "table", has_home: false }));
 window.vibrations = [];
 navigator.vibrate = (pattern) => vibrations.push([pattern].flat()[0]);
 """
@@ -102,16 +103,21 @@ navigator.vibrate = (pattern) => vibrations.push([pattern].flat()[0]);
 Open = Callable[..., Page]
 
 
-def send(page: Page, view: TableView, rules: GameRules = RULES) -> None:
+def send_event(page: Page, stream: str, state: AppState | PageState) -> None:
+    page.evaluate("(event) => sendEvent(...event)", [stream, msgspec.json.encode(state).decode()])
+
+
+def send(
+    page: Page, view: TableView, rules: GameRules = RULES, warnings: tuple[str, ...] = ()
+) -> None:
     """Send a state to the page, and wait until it shows that state's dice."""
-    state = msgspec.json.encode(replace(game_page_state(rules, view), host="Anna")).decode()
-    page.evaluate("(state) => sendEvent('table', state)", state)
+    send_event(page, "table", replace(game_page_state(rules, view), host="Anna", warnings=warnings))
     page.locator(f"#die-{view.rolls + bool(view.early_roll)}-0").wait_for()
 
 
 @pytest.fixture
 def show(browser: Browser) -> Iterator[Open]:
-    """Return a function that opens the page with a view, without a node."""
+    """Return a function that opens the page at a table or on another screen, without a node."""
     context = browser.new_context(viewport=WIDE, reduced_motion="reduce")
     context.set_default_timeout(10_000)
     files = resources.files("node.web") / "static"
@@ -121,11 +127,15 @@ def show(browser: Browser) -> Iterator[Open]:
         name = urlsplit(route.request.url).path.strip("/") or "index.html"
         route.fulfill(body=(files / name).read_text("utf-8"), content_type=guess_type(name)[0])
 
-    def open_page(view: TableView, rules: GameRules = RULES, query: str = "") -> Page:
+    def open_page(state: TableView | AppState, rules: GameRules = RULES, query: str = "") -> Page:
         page = context.new_page()
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.goto(f"http://table.example/{query}#secret")
-        send(page, view, rules)
+        if isinstance(state, AppState):
+            send_event(page, "app", state)
+        else:
+            send_event(page, "app", AppState())
+            send(page, state, rules)
         return page
 
     context.route("**", serve)
@@ -346,3 +356,65 @@ def test_field_shows_the_payouts_of_2_and_12_when_they_differ(show: Open) -> Non
     page = show(TABLE)
     send(page, TABLE, CrapsRules(CrapsParams(field_2=2, field_12=3)))
     expect(page.locator("#bet-field .pay")).to_have_text("2 pays 2:1 12 pays 3:1")
+
+
+STACKS_WARNING = (
+    "Warning: by your own results, the stacks should be Anna 10,245 instead of 9,000, Ben 40,001 "
+    "instead of 41,246. You or the host may have missed a game."
+)
+PORT_WARNING = "Port 7777 is in use by another program. Your guests' phones cannot reconnect."
+WARNINGS = (STACKS_WARNING, PORT_WARNING)
+LOBBY = LobbyState(
+    table="Friday", host="Anna", is_host=True, terms="Craps", tolerated=0,
+    players=(LobbyPlayer("Anna", "computer", is_you=True, is_host=True),),
+)  # fmt: skip
+
+
+def assert_warning_covers_nothing(page: Page, text: str) -> None:
+    """Check on a phone and a computer that the screen fills exactly the room below the warning."""
+    warning = page.get_by_role("group", name=text)
+    for size in (WIDE, PHONE):
+        page.set_viewport_size(size)
+        expect(warning).to_be_in_viewport(ratio=1)
+        above = page.locator("#warnings").bounding_box()
+        screen = page.locator("#table:visible, #screen > *").bounding_box()
+        assert above is not None
+        assert screen is not None
+        assert screen["y"] == pytest.approx(above["height"], abs=1)
+        assert screen["y"] + screen["height"] == pytest.approx(size["height"], abs=1)
+    assert_accessible(page)
+
+
+@pytest.mark.parametrize(
+    "state",
+    [AppState(stage="joining"), AppState(stage="lobby", lobby=LOBBY)],
+    ids=["wait", "lobby"],
+)
+def test_warning_that_is_dismissed_before_the_game_stays_dismissed(
+    show: Open, state: AppState
+) -> None:
+    page = show(replace(state, warnings=WARNINGS))
+    assert_warning_covers_nothing(page, STACKS_WARNING)
+    page.get_by_role("button", name="Dismiss").click()
+    expect(page.locator("#warnings p")).to_have_text([PORT_WARNING])
+    send_event(page, "app", AppState())
+    send(page, TABLE)
+    expect(page.locator("#warnings p")).to_have_count(0)
+    send(page, TABLE, warnings=WARNINGS)
+    expect(page.locator("#warnings p")).to_have_text([PORT_WARNING])
+
+
+def test_warnings_at_the_table_take_turns_and_leave_room_for_a_join_request(show: Open) -> None:
+    page = show(FULL_TABLE)
+    request = JoinRequestView(name="Zoe", approvals=0, needed=1, approved=False, join=b"z", stack=9)
+    send(page, replace(FULL_TABLE, join_requests=(request,)), warnings=WARNINGS)
+    expect(page.get_by_role("button", name="Approve")).to_be_visible()
+    for text in WARNINGS:
+        assert_warning_covers_nothing(page, text)
+        notice = page.locator("#overlay .request").bounding_box()
+        bar = page.locator("#bar").bounding_box()
+        assert notice is not None
+        assert bar is not None
+        assert notice["y"] >= bar["y"] + bar["height"] - 1
+        page.get_by_role("button", name="Dismiss").click()
+    expect(page.locator("#warnings p")).to_have_count(0)

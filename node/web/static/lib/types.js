@@ -68,6 +68,7 @@
  * @property {string} error
  * @property {string} progress
  * @property {string} internet_notice
+ * @property {string[]} warnings
  * @property {any} lobby
  * @property {any[]} nearby
  * @property {any[]} games

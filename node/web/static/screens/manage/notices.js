@@ -1,4 +1,4 @@
-/** @file Join requests, votes and other notices that appear above every screen and dialog. */
+/** @file Notices that appear on every screen: join requests, votes, and the node's warnings. */
 
 import { isOwner } from "../../lib/api.js";
 import { cue } from "../../lib/cues.js";
@@ -29,6 +29,7 @@ const PAGE_TITLE = document.title;
 
 let dismissed = new Set();
 let announced = new Set();
+const dismissedWarnings = new Set(); // Unlike other notices, these stay dismissed if they return.
 
 /** @returns {Notice} */
 function requestNotice(request) {
@@ -127,7 +128,7 @@ function noticeRow({ key, subject, text, seat, count, accept, refuse }) {
     );
   return h(
     "div.request",
-    { role: "group", "aria-label": `${subject} ${text}` },
+    { role: "group", "aria-label": `${subject} ${text}`.trim() },
     seat !== undefined && avatar(game.view.players[seat]?.name ?? subject, seat),
     h("p", h("b", subject), ` ${text} `, count && h("span.tag", count)),
     refuse ? button("plain", refuse[0], refuse[1]) : button("plain", WORDS.dismiss, dismiss),
@@ -143,4 +144,20 @@ function noticeRow({ key, subject, text, seat, count, accept, refuse }) {
 export function noticeList(isInConfirmation = false) {
   const shown = openNotices().filter((notice) => !(isInConfirmation && notice.needsConfirmation));
   return h("div.notices", { "aria-live": "polite" }, shown.map(noticeRow));
+}
+
+/** Return the node's warnings that the owner has not dismissed, as a live region. */
+export function warningList({ app, game }) {
+  // The page may stop following the app's state while it is at a table.
+  const warnings = (isOwner && (game ?? app).warnings) || [];
+  const rows = warnings
+    .filter((text) => !dismissedWarnings.has(text))
+    .map((text) => {
+      const dismiss = () => {
+        dismissedWarnings.add(text);
+        redraw();
+      };
+      return noticeRow({ key: text, subject: "", text, refuse: [WORDS.dismiss, dismiss] });
+    });
+  return h("div.notices", { "aria-live": "polite" }, rows);
 }
