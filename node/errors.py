@@ -10,16 +10,6 @@ class OperatorError(Exception):
     """An error in the configuration, files or environment. Its message is shown to the user."""
 
 
-FORGED_DATA_ERRORS = (
-    ArithmeticError, AssertionError, LookupError, RecursionError, TypeError, ValueError
-)  # fmt: skip
-"""Exceptions that code raises on well-formed data that no real node can have written.
-
-The checksums of a recording or a store detect only accidents, and the creator of a fake table can
-sign any state. Commands that inspect such files report these exceptions as a damaged file.
-"""
-
-
 class LeftTableError(OperatorError):
     """Raised when a node exits normally because the validators have removed its member."""
 

@@ -90,7 +90,7 @@ class RollsLeaf(Record, frozen=True):
 
     next_roll: Uint
     dealings: tuple[tuple[_DealingCursor, ...], ...]
-    pending: tuple[PendingRoll, ...]
+    pending: Annotated[tuple[PendingRoll, ...], msgspec.Meta(max_length=PENDING_ROLLS_MAX)]
 
     def open_newest(
         self, context: BeaconContext, close_hash: bytes, settle: Settle
@@ -99,13 +99,18 @@ class RollsLeaf(Record, frozen=True):
         roll = self.pending[-1] if self.pending else None
         if roll is None or roll.close_hash or roll.roll != settle.roll:
             return f"roll {settle.roll} was not closed in that block"
+        return open_roll(context, roll.with_close_hash(close_hash), self.roots_of(roll), settle)
+
+    def roots_of(self, roll: PendingRoll) -> list[bytes]:
+        """Return the dealing root of each secret of a roll, or raise `DecodeError`."""
         roots = {
             (dealer, entry.batch): entry.root
             for dealer, dealings in enumerate(self.dealings)
             for entry in dealings
         }
-        dealing_roots = [roots[position.dealer, position.batch] for position in roll.positions]
-        return open_roll(context, roll.with_close_hash(close_hash), dealing_roots, settle)
+        if any((position.dealer, position.batch) not in roots for position in roll.positions):
+            raise DecodeError(f"a secret of roll {roll.roll} has no dealing")
+        return [roots[position.dealer, position.batch] for position in roll.positions]
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,6 +197,8 @@ class BeaconState:
             len(leaf.published) for leaf in dealers
         ]:
             raise DecodeError("the dealings in the rolls leaf do not match the dealer leaves")
+        for roll in rolls.pending:
+            rolls.roots_of(roll)
         slots = tuple(
             _DealerState(leaf.next_batch, leaf.faulty, tuple(
                 CertifiedDealing(dealing.batch, dealing.root, published)

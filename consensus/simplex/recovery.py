@@ -5,7 +5,7 @@ node's stored votes are counted again and retransmitted byte for byte; they are 
 """
 
 from consensus.crypto.signing import parse_envelope
-from consensus.encoding import Digest
+from consensus.encoding import DecodeError, Digest
 from consensus.protocol.effects import BlockLogged, Recovered, VoteLogged
 from consensus.protocol.messages import FrameType, Proposal, VoteKind, frame
 from consensus.protocol.validators import ValidatorIndex
@@ -22,11 +22,19 @@ def resume(
     epoch: int,
     me: ValidatorIndex,
 ) -> str:
-    """Restore `chain` and `views` from the journal. Return a reason to halt, or ""."""
+    """Restore `chain` and `views` from the journal. Return a reason to halt, or "".
+
+    Raises:
+        DecodeError: A record is malformed, or refers to a block that the journal lacks.
+    """
     logged = {record.hash: record for record in recovered.blocks}
     for final in sorted(recovered.finals, key=lambda record: record.height):
         if final.height == chain.final.height + 1:
+            if final.hash not in logged:
+                raise DecodeError(f"the journal lacks the final block at height {final.height}")
             block = _parse(logged[final.hash])
+            if block.parent != chain.final.hash:
+                raise DecodeError(f"the final block at height {final.height} has the wrong parent")
             block.certificate = final.certificate
             chain.add(block)
             if problem := chain.execute(block):
@@ -81,7 +89,8 @@ def _restore_vote(chain: Chain, views: Views, record: VoteLogged, me: ValidatorI
         case VoteKind.NOTARIZE:
             view_state.notarize = vote
             block = chain.get(record.digest)
-            assert block is not None, f"the journal lacks the block voted for in view {record.view}"
+            if block is None:
+                raise DecodeError(f"the journal lacks the block voted for in view {record.view}")
             view_state.proposal = block
             if block.header.proposer == me:
                 proposal = Proposal(block.header_bytes, block.body_bytes, record.envelope)

@@ -128,7 +128,7 @@ class _BetTimeline:
                     pass
 
     def _record_action(self, frame: bytes) -> None:
-        if self._tracker is None and frame[0] == FrameType.ACTION:
+        if self._tracker is None and frame[:1] == bytes((FrameType.ACTION,)):
             self._first_seen_ms.setdefault(frame[1:], self._ms)
 
     def _format_line(self, text: str) -> str:

@@ -165,6 +165,8 @@ def signed_text(data: bytes) -> str:
     """Describe a signed message, given as its domain number followed by its payload."""
     if not data:
         return "nothing"
+    if data[0] not in {*Domain}:
+        return "a message of an unknown kind"
     domain, payload = Domain(data[0]), data[1:]
     if domain is not Domain.VOTE:
         return f"a message of kind {domain.name}"

@@ -7,7 +7,7 @@ from functools import cached_property
 
 from node.analysis.traffic import Traffic
 from node.recording.run_summary import NodeReport
-from node.views.wording import join_names
+from node.views.wording import join_names, name_at
 
 
 class Kind(enum.StrEnum):
@@ -104,7 +104,7 @@ class Table:
 
     def name(self, slot: int | None) -> str:
         """Return a member's nickname."""
-        return self.names[slot] if slot is not None and slot < len(self.names) else "a new player"
+        return name_at(self.names, slot)
 
     def join(self, slots: Sequence[int]) -> str:
         """Return the nicknames of members as a phrase, such as "anna, ben and carla"."""

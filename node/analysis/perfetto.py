@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 
 from node.analysis.timeline import TimelineEvent
+from node.views.wording import name_at
 
 TRACKS: Mapping[str, int] = {"block": 1, "message": 2, "event": 3}
 MESSAGE_US = 200
@@ -38,7 +39,7 @@ def trace_events(
             if event.kind != "deadline":
                 yield _bar(event.kind, process, TRACKS["event"], now_us, MESSAGE_US, event.text)
         elif event.kind in _ARROW_KINDS:
-            peer_name = "all" if event.peer < 0 else names[event.peer]
+            peer_name = "all" if event.peer < 0 else name_at(names, event.peer)
             text = f"{event.direction} {peer_name}: {event.text}"
             yield _bar(event.kind, process, TRACKS["message"], now_us, MESSAGE_US, text)
             yield from _arrow(event, names, process, now_us)

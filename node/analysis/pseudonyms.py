@@ -23,7 +23,7 @@ from node.analysis.run_cache import RecordedRun, map_runs_cached
 from node.analysis.sources import replay_entries
 from node.errors import OperatorError
 from node.game.params import PLAYERS_MAX
-from node.recording.entries import INPUT, RUN_REPORT, RUN_START
+from node.recording.entries import INPUT, RUN_REPORT, RUN_START, RunReportEntry
 from node.recording.hash_substitution import observe_hashes, substituting_sha256
 from node.recording.ring_buffer import Gap, RingSegment
 from node.recording.run_summary import RunReport, decode_reports
@@ -67,10 +67,17 @@ class Pseudonyms:
 
         Returns None for a run report that cannot be rewritten, for example because its stall
         explanations mention players. A reader then replays the run to rebuild the report.
+
+        Raises:
+            OperatorError: The segment is malformed, so its names and paths cannot be found.
         """
+        if any(isinstance(entry, Gap) for entry in segment.read()):
+            raise OperatorError(
+                f"{segment.path.name} is damaged or from another version, so its names cannot be "
+                "replaced: use --names to keep the real names"
+            )
         if segment.kind == RUN_REPORT:
-            ((_, encoded_reports),) = decode(segment.content())
-            return self._rewrite_reports(encoded_reports)
+            return self._rewrite_reports(segment.content())
         entries = decode(self.apply(segment.content()))
         for entry in entries:
             if entry[0] == RUN_START:
@@ -80,9 +87,10 @@ class Pseudonyms:
                 entry[-1] = self._redact_error(entry[-1])
         return encode(entries)
 
-    def _rewrite_reports(self, encoded_reports: bytes) -> bytes | None:
+    def _rewrite_reports(self, content: bytes) -> bytes | None:
         try:
-            run_reports = decode_reports(encoded_reports, list[RunReport])
+            (entry,) = decode(content, type=tuple[RunReportEntry])
+            run_reports = decode_reports(entry.reports, list[RunReport])
         except DecodeError:  # Written by another version.
             return None
         for report in (run_report.report for run_report in run_reports):
@@ -252,7 +260,9 @@ def _players_in(content: bytes) -> Iterator[_Player]:
         # A `Join` request.
         elif offset >= 2 * _KEY_SIZE and content.startswith(_KEY, offset - 2 * _KEY_SIZE):
             identity = content[offset - 2 * _KEY_SIZE + len(_KEY) : offset - _KEY_SIZE]
-            addresses, _ = _texts_at(content, end + 1, content[end] - _ARRAY)
+            addresses, _ = _texts_at(
+                content, end + 1, int.from_bytes(content[end : end + 1]) - _ARRAY
+            )
             yield _Player(identity, key, names[0], addresses)
 
 

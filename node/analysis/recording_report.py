@@ -14,7 +14,7 @@ from node.analysis.stalls import SharedStall
 from node.analysis.summary import RecordingSummary, incident_text, stall_text, summarize_recordings
 from node.analysis.time_format import local_time
 from node.analysis.timeline import EventFilter, TimelineEvent
-from node.views.wording import join_names
+from node.views.wording import join_names, name_at
 
 DELIVERY_MS_MAX = 60_000
 """A message that has not arrived after this long is lost; a link times out much earlier."""
@@ -51,7 +51,9 @@ def report_of_recordings(
     log = converter.finish()
 
     notes = list(summary.notes)
-    if unrecorded := [summary.names[slot] for slot in sorted(converter.nodes - spans.keys())]:
+    if unrecorded := [
+        name_at(summary.names, slot) for slot in sorted(converter.nodes - spans.keys())
+    ]:
         notes.append(
             f"There is no recording of {join_names(unrecorded)}. A dotted line is a message of "
             "which only one end was recorded, so its delay is unknown and it may have been lost."
@@ -184,7 +186,7 @@ class _TimelineConverter:
             case _:
                 # A peer can cause an event with every frame, so keep one copy for each second.
                 second = event.ms // 1_000
-                text = f"{names[event.peer]}: {text}" if event.peer >= 0 else text
+                text = f"{name_at(names, event.peer)}: {text}" if event.peer >= 0 else text
         if (event.kind, event.text) == ("link", "up"):
             self._link_up_ms[slot, event.peer] = event.ms
         if (key := (second, host, event.kind, text)) not in self._seen:

@@ -14,7 +14,7 @@ from node.analysis.traffic import Traffic, read_traffic
 from node.errors import OperatorError
 from node.recording.run_summary import SLOW_ROUND_MS, NodeReport
 from node.storage.files import is_locked
-from node.views.wording import join_names, plural
+from node.views.wording import join_names, name_at, plural
 
 LABEL_WIDTH = max(map(len, Kind))
 
@@ -154,10 +154,6 @@ def summarize(
     )
 
 
-def _name(names: Sequence[str], slot: int | None) -> str:
-    return names[slot] if slot is not None and slot < len(names) else "a new player"
-
-
 def _header_lines(reports: Sequence[NodeReport], names: Sequence[str]) -> tuple[str, ...]:
     newest = max(reports, key=lambda report: report.height)
     runs = [run for report in reports for run in report.runs]
@@ -165,8 +161,8 @@ def _header_lines(reports: Sequence[NodeReport], names: Sequence[str]) -> tuple[
         local_time(min(run.since_ms for run in runs)),
         local_time(max(run.until_ms for run in runs)),
     )
-    recorded_names = sorted({_name(names, report.me) for report in reports})
-    validator_names = join_names([names[slot] for slot in newest.validators])
+    recorded_names = sorted({name_at(names, report.me) for report in reports})
+    validator_names = join_names([name_at(names, slot) for slot in newest.validators])
     rolls = _count_rolls(reports)
     return (
         f"{since:%a %d %b %Y, %H:%M:%S} to {until:%H:%M:%S}, recorded by the "
@@ -236,7 +232,7 @@ def _fault_notes(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterato
         frequency = "once" if peer_faults.total() == 1 else f"{peer_faults.total()} times"
         mostly = "" if len(peer_faults) == 1 else "mostly "
         yield (
-            f"fault     {_name(names, slot)}'s node violated the protocol {frequency}: "
+            f"fault     {name_at(names, slot)}'s node violated the protocol {frequency}: "
             f"{mostly}{commonest}"
         )
 
@@ -248,7 +244,7 @@ def summary_to_dict(summary: RecordingSummary) -> Mapping[str, object]:
         "incidents": [_incident_to_dict(incident, summary.names) for incident in summary.incidents],
         "stalls": [
             {
-                "nodes": [_name(summary.names, slot) for slot in stall.nodes],
+                "nodes": [name_at(summary.names, slot) for slot in stall.nodes],
                 "start": stall.start_ms,
                 "end": stall.end_ms,
                 "is_table_wide": stall.is_table_wide,
@@ -262,10 +258,10 @@ def summary_to_dict(summary: RecordingSummary) -> Mapping[str, object]:
 
 
 def _incident_to_dict(incident: Incident, names: Sequence[str]) -> Mapping[str, object]:
-    sides = [[_name(names, slot) for slot in side] for side in incident.sides]
+    sides = [[name_at(names, slot) for slot in side] for side in incident.sides]
     return {
         "kind": incident.kind.value,
-        "nodes": [_name(names, slot) for slot in incident.nodes],
+        "nodes": [name_at(names, slot) for slot in incident.nodes],
         "slots": list(incident.nodes),
         "start": incident.start_ms,
         "end": incident.end_ms,

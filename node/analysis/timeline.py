@@ -62,7 +62,7 @@ from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncComplete
 from node.replica.membership import offence_text
 from node.replica.mempool import ActionBody
 from node.replica.replica import Replica
-from node.views.wording import plural
+from node.views.wording import name_at, plural
 
 HASH_CHARS = 8
 """Hex digits shown of a block hash: enough to distinguish the blocks of one play session."""
@@ -343,7 +343,7 @@ class EventFilter:
         """Return True if the event passes the filter; `names` are the members' names by slot."""
         return (
             self.is_in_time(event)
-            and (not self.peer or (event.peer >= 0 and names[event.peer] == self.peer))
+            and (not self.peer or (event.peer >= 0 and name_at(names, event.peer) == self.peer))
             and (not self.kinds or event.kind in self.kinds)
             and _overlaps(self.blocks, event.block, event.block)
             and _overlaps(self.views, event.view, event.view)
@@ -442,7 +442,7 @@ def format_event(event: TimelineEvent, names: Sequence[str]) -> str:
     peer_name = (
         "all"
         if event.direction and event.peer < 0
-        else names[event.peer]
+        else name_at(names, event.peer)
         if event.peer >= 0
         else ""
     )
@@ -464,7 +464,7 @@ def event_to_dict(event: TimelineEvent, names: Sequence[str]) -> dict[str, objec
         "ms": event.ms,
         "node": event.node,
         "direction": event.direction,
-        "peer": names[event.peer] if event.peer >= 0 else "",
+        "peer": name_at(names, event.peer) if event.peer >= 0 else "",
         "kind": event.kind,
         "view": event.view,
         "block": event.block,

@@ -31,9 +31,8 @@ from node.analysis.timeline import EVENT_KINDS, EventFilter, event_to_dict, form
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.options import data_option
 from node.cli.proofs import CheckUsageError, to_bet_id
-from node.errors import FORGED_DATA_ERRORS, OperatorError, printable
+from node.errors import OperatorError, printable
 from node.proofs.bet_outcome import BetId
-from node.recording.entries import describe_error
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
@@ -69,10 +68,6 @@ def _inconclusive_on_error() -> Iterator[None]:
         ) from None
     except (OperatorError, DivergenceError, DecodeError) as error:
         raise InconclusiveError(str(error)) from None
-    except FORGED_DATA_ERRORS as error:
-        raise InconclusiveError(
-            f"the recording is damaged or from another version ({describe_error(error)})"
-        ) from None
 
 
 def _print_sanitized(text: str) -> None:

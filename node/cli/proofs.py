@@ -16,9 +16,10 @@ import click
 import msgspec
 
 from consensus.crypto.signing import PublicKey
+from consensus.encoding import DecodeError
 from node.cli.exit_codes import EXIT_USAGE
 from node.cli.options import data_option, select_table, table_option
-from node.errors import FORGED_DATA_ERRORS, OperatorError, printable_line
+from node.errors import OperatorError, printable_line
 from node.game.operations import Fund, Rebuy, SetPaused, Withdraw
 from node.offline.inspection import open_store
 from node.proofs.audit import (
@@ -294,8 +295,8 @@ def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, o
         return EXIT_REFUTED, {"verdict": "refuted", "reason": printable_line(str(error))}
     except (MissingError, OperatorError) as error:
         reason = str(error)
-    except FORGED_DATA_ERRORS as error:
-        reason = f"the data is damaged: {error!r}"
+    except DecodeError as error:
+        reason = f"the data is damaged: {error}"
     return EXIT_INCONCLUSIVE, {"verdict": "inconclusive", "reason": printable_line(reason)}
 
 

@@ -1,8 +1,7 @@
 """`bitcraps status`: report a node's state without changing anything."""
 
 import json
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from typing import Any
 
 import click
@@ -12,7 +11,7 @@ from consensus.crypto.signing import PublicKey, key_id
 from consensus.protocol.validators import faults_tolerated
 from node.cli.options import data_option, input_validation, select_table, table_option
 from node.control.control_socket import open_control
-from node.errors import FORGED_DATA_ERRORS, OperatorError
+from node.errors import OperatorError
 from node.network.address_book import load_address_book
 from node.offline.inspection import (
     SettledRoll,
@@ -34,17 +33,6 @@ from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
 from transport.base import BROKER_PATH
 
 
-@contextmanager
-def _reporting_forged_data() -> Iterator[None]:
-    """Convert the errors from a store with valid checksums but impossible content."""
-    try:
-        yield
-    except FORGED_DATA_ERRORS as error:
-        raise OperatorError(
-            f"the data directory is damaged ({type(error).__name__}): run `bitcraps verify` on it"
-        ) from None
-
-
 @click.command()
 @data_option
 @table_option
@@ -62,7 +50,6 @@ def _reporting_forged_data() -> Iterator[None]:
     help="With --roll: the serial number of the game. Default: the newest game.",
 )
 @click.option("--why", is_flag=True, help="Explain what the table is waiting for.")
-@_reporting_forged_data()
 def status(
     data_dir: DataDir,
     *,

@@ -57,10 +57,7 @@ class _Outcome(NamedTuple):
 
 
 def cash_out(game: SharedState) -> CashOut:
-    """Return the closing stacks of a state between two blocks. The state is not modified.
-
-    A forged state can raise any of `FORGED_DATA_ERRORS`.
-    """
+    """Return the closing stacks of a state between two blocks. The state is not modified."""
     params = game.params
     sessions = [session for session in game.sessions if session is not None and session.layout]
     outcomes = [_outcomes(session, params.rake_bp) for session in sessions]
@@ -136,13 +133,7 @@ def _value(rules: GameRules, rake_bp: int, board: Board, bets: Bets) -> int:
 
 
 def bet_value(rules: GameRules, rake_bp: int, board: Board, key: BetKey, bet: Bet) -> int:
-    """Return the whole chips for which one bet is cashed out, after vig and rake.
-
-    Raises:
-        ValueError: The bet's on or off call is invalid, which only a forged state can cause.
-    """
-    if not 0 <= bet.working <= 2:
-        raise ValueError(f"a bet has the invalid call {bet.working}")
+    """Return the whole chips for which one bet is cashed out, after vig and rake."""
     state = _BetState(rules.visible_board(board, (key,)), key, bet.working)
     expected = _expected_chips(rules, rake_bp, state, bet.stake, bet.vig)
     return expected if rules.is_contract(board, key) else max(expected, bet.stake + bet.vig)

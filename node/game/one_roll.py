@@ -131,6 +131,13 @@ class OneRollRules:
         """Return an empty board, because the game keeps no state between rolls."""
         return ()
 
+    def is_valid(self, board: Board, bets: Bets) -> bool:
+        """Return True if the board is empty, and each bet exists and pays in whole chips."""
+        return not board and all(
+            key in self._lines and not bet.stake % self._exposures[key].unit and not bet.vig
+            for key, bet in bets.items()
+        )
+
     def board_labels(self, board: Board) -> tuple[str, ...]:
         """Return no labels, because the board is always empty."""
         del board

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from consensus.encoding import INT_MAX, Uint, decode_as, encode_values
+from consensus.encoding import INT_MAX, DecodeError, Uint, decode_as, encode_values
 from node.game.params import Chips
 
 HISTORY_ROLLS = 16
@@ -102,6 +102,9 @@ class Account(msgspec.Struct, gc=False):
 
 def parse_account(leaf: bytes) -> Account:
     """Decode an account from its Merkle leaf; raises `DecodeError`."""
-    return Account(
+    account = Account(
         *decode_as(leaf, tuple[Chips, Uint, Uint, Uint, Uint, Uint, Uint, Uint, bytes, Chips, Uint])
     )
+    if len(account.history) % _ENTRY.size:
+        raise DecodeError(f"a roll history has {len(account.history)} bytes")
+    return account

@@ -249,6 +249,14 @@ class GameRules(Hashable, Protocol):
         """
         ...
 
+    def is_valid(self, board: Board, bets: Bets) -> bool:
+        """Return True if the other methods are defined for this board and these bets of one seat.
+
+        Decoders call this on any integers, because the founder of a fake table can sign any state.
+        It must accept every position that play can reach.
+        """
+        ...
+
     def outcome(self, seed: bytes) -> tuple[int, tuple[int, ...]]:
         """Derive the outcome index and the dice from a 32-byte seed, by rejection sampling."""
         ...

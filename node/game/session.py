@@ -752,10 +752,9 @@ def parse_session(
 ) -> GameSession:
     """Decode a session from its Merkle leaf and the leaves of its seats.
 
-    Only the format is checked, because the caller has verified the leaves against a certified root.
-
     Raises:
-        DecodeError: A leaf is malformed, or has an unknown game or an invalid phase.
+        DecodeError: A leaf is malformed, or has an unknown game, an invalid phase, or a board or
+            bet for which the rules are not defined.
     """
     fields = decode_as(leaf, _SessionLeaf)
     if fields.game not in rules or not Phase.OPEN <= fields.phase <= Phase.CLOSED:
@@ -781,5 +780,8 @@ def parse_session(
     session.seat_of = {
         seat.player: index for index, seat in enumerate(session.seats) if seat is not None
     }
+    for bets in ({}, *(seat.bets for seat in session.seats if seat is not None)):
+        if not session.rules.is_valid(session.board, bets):
+            raise DecodeError(f"the rules cannot produce the board or bets of game {fields.serial}")
     session.recompute_totals()
     return session

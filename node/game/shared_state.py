@@ -365,6 +365,8 @@ class SharedState:
             session = parse_session(rules, leaf, seats) if leaf else None
             state._put_session(slot, session)
             if session is not None:
+                if max(session.seat_of, default=0) >= len(state.accounts):
+                    raise DecodeError(f"a player in game {session.serial} has no account")
                 treasury.layout += session.layout
                 treasury.prizes += session.prizes
         racks = sum(account.chips for account in state.accounts)

@@ -7,10 +7,11 @@ If the state has pending rolls, the evidence also lists the known shares of thos
 these lists. When they suffice, the roll is settled with the code that a block would have used, so a
 closed roll is never voided or rolled again. Shares of any other roll are dropped.
 
-This module does no I/O. A `ProvedState` shares no mutable data with a running replica, so a worker
-thread may process it.
+This module does no I/O, apart from logging a bug. A `ProvedState` shares no mutable data with a
+running replica, so a worker thread may process it.
 """
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated
@@ -44,6 +45,8 @@ from node.replica.state import (
 )
 from node.storage.table_file import Table
 
+log = logging.getLogger(__name__)
+
 WORK_MAX = 1 << 16
 """The most work that a proved state may need. A unit is one share, or one bet in one outcome.
 
@@ -52,6 +55,7 @@ limit allows 16 players with 100 bets each on a pending roll.
 """
 ACCOUNTS_PER_UNIT = 16
 """Dividing a pool among this many accounts costs about as much as valuing one bet."""
+_BUG = "a bug in BitCraps; the log has the details"
 
 
 class ResultEvidence(Record, frozen=True):
@@ -148,13 +152,10 @@ def verify_result(result: Result, verify: Verify) -> ProvedState | str:
             return "the summary does not follow from the evidence"
     except (DecodeError, MissingError, RefutedError) as error:
         return f"invalid evidence: {error}"
-    except Exception as error:  # noqa: BLE001  (the founder of a fake table can sign any state)
-        return _impossible_state(error)
+    except Exception:  # A check is missing, but no peer may crash the node.
+        log.exception("verifying a result failed")
+        return _BUG
     return proved
-
-
-def _impossible_state(error: Exception) -> str:
-    return f"the evidence has a state that the rules cannot produce: {type(error).__name__}"
 
 
 def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> ProvedState:
@@ -189,13 +190,8 @@ def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> P
         raise RefutedError(f"the snapshot is not the state after block {header.height}")
     if state.height != header.height:
         raise RefutedError(f"the state of block {header.height} has height {state.height}")
-    if (pending := len(state.beacon.pending)) > PENDING_ROLLS_MAX:
-        raise RefutedError(f"{pending} rolls are pending, but the limit is {PENDING_ROLLS_MAX}")
     if (work := _work_of(state)) > WORK_MAX:
         raise RefutedError(f"the state needs {work} units of work, but the limit is {WORK_MAX}")
-    for session in filter(None, state.game.sessions):
-        # This raises on an impossible point, before the rules would cache anything for it.
-        session.rules.settle(session.board, {}, 0)
     seals: list[bytes] = [epoch.hash for epoch in epochs[1:]]
     if header.flags == BlockFlag.SEAL:
         seals.append(block_hash(block.header))
@@ -232,8 +228,7 @@ def merge_result(
 
     Returns:
         The best result, which equals `stored` if nothing is new. An error message if the two
-        results are on different branches, or if the merged shares reveal an impossible state. Both
-        take a quorum of cheating validators.
+        results are on different branches, which takes a quorum of cheating validators.
     """
     if stored is not None and stored.evidence:
         verify = proved.state.beacon.context.verify
@@ -247,8 +242,9 @@ def merge_result(
         proved = higher.with_shares((*known.evidence.shares, *proved.evidence.shares))
     try:
         return result_of(proved, _own_shares(proved, identity, load_own_shares))
-    except Exception as error:  # noqa: BLE001  (a forged state may fail only with more shares)
-        return _impossible_state(error)
+    except Exception:  # As in `verify_result`. Some states are reached only with more shares.
+        log.exception("merging a result failed")
+        return _BUG
 
 
 def _own_shares(

@@ -113,10 +113,7 @@ def summary_id(summary: Summary) -> Digest:
 
 
 def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
-    """Return the result of the table that `descriptor` created, at the final block of `state`.
-
-    A forged state can raise any of `FORGED_DATA_ERRORS`.
-    """
+    """Return the result of the table that `descriptor` created, at the final block of `state`."""
     game, membership = state.game, state.membership
     members, closing = membership.members, cash_out(game)
     status = Status.ENDED if membership.has_ended else Status.OPEN

@@ -9,6 +9,7 @@ from functools import partial
 import trio
 
 from consensus.crypto.signing import SigningKey, key_id, verify
+from consensus.encoding import DecodeError
 from consensus.protocol.effects import NOTHING_RECOVERED, Now, Recovered
 from consensus.vss.keys import BoxKey
 from node.admission.join import Admitted
@@ -150,7 +151,7 @@ def load_results(data_dir: DataDir, keys: Keys, running: bytes = b"") -> ResultS
                 is_behind = stored is not None and stored.summary.height > height
                 if not (is_behind or is_stored(results, chain_id, height)):
                     _write_result(results, load_table(table_dir.table), store, data_dir, keys)
-        except OperatorError as error:
+        except (OperatorError, DecodeError) as error:
             log.info("result not updated table=%s reason=%s", chain_id[:4].hex(), error)
     return results
 
@@ -259,7 +260,10 @@ async def serve_node(
         def resume() -> Replica:
             setup = replica_setup(table, keys, slots=len(book.members))
             signing_floor = watermark.signing_floor(store.newest_vote())
-            return RecordedReplica(tape, setup, journal.load(), store.block, signing_floor)
+            try:
+                return RecordedReplica(tape, setup, journal.load(), store.block, signing_floor)
+            except DecodeError as error:
+                raise OperatorError(f"{store.path} is damaged: {error}") from None
 
         replica = resume()
         restored = load_statistics(table_dir.root, store, rules_of(table), replica.pop_replayed())

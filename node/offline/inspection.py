@@ -73,6 +73,8 @@ def open_store(table_dir: TableDir) -> Iterator[Store]:
     store = open_for_reading(table_dir.root)
     try:
         yield store
+    except DecodeError as error:  # The checksums detect only accidents, not a forged record.
+        raise OperatorError(f"{store.path} is damaged: {error}") from None
     finally:
         store.close()
 

@@ -2,7 +2,7 @@
 
 import trio
 
-from node.errors import FORGED_DATA_ERRORS, OperatorError
+from node.errors import OperatorError
 from node.group.game_report import GameReport, build_game_report
 from node.group.report import StandingsReport, build_report, find_result
 from node.group.result_store import ResultStore
@@ -54,7 +54,7 @@ class StoredReports:
         try:
             table_dir = self._data_dir.current()
             current = None if table_dir is None else read_result_summary(table_dir)
-        except (OperatorError, *FORGED_DATA_ERRORS) as error:
+        except OperatorError as error:
             problems.append(f"the current table cannot be read: {error}")
         if problems and current is None and not store.groups():
             raise OperatorError(problems[0])

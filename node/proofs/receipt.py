@@ -272,8 +272,7 @@ def operation_text(operation: AnyOperation, rules: GameRules, names: Mapping[int
 
 
 def _bet_name(operation: PlaceBet | Reduce | TakeDown | Working, rules: GameRules) -> str:
-    try:
-        return rules.bet_name(BetKey(operation.kind, operation.number))
     # A signed operation may name a bet that the game does not have.
-    except (LookupError, ValueError):
-        return f"a bet of kind {operation.kind} and number {operation.number}"
+    if (key := BetKey(operation.kind, operation.number)) in rules.bet_keys:
+        return rules.bet_name(key)
+    return f"a bet of kind {operation.kind} and number {operation.number}"

@@ -47,12 +47,6 @@ BUNDLE_BYTES_MAX = 8 << 20
 ROLLS_MAX = 64
 """Limit on the rolls in one bundle. Most bets need one roll, and a come bet needs two."""
 
-_IMPOSSIBLE_STATE_ERRORS = (AssertionError, ArithmeticError, LookupError)
-"""Exceptions that the game rules raise on a state that is unreachable in real play.
-
-The creator of a fake table holds all its keys and can therefore sign such a state.
-"""
-
 
 class GamePart(Record, frozen=True):
     """Proof of one session's state after a block: the session leaf and all its seats.
@@ -180,11 +174,6 @@ def check_bundle(data: bytes, verify: Verify) -> VerifiedBundle:
         return _BundleVerifier(bundle, verify).run()
     except DecodeError as error:
         raise RefutedError(f"a part of the proof is malformed: {error}") from None
-    except _IMPOSSIBLE_STATE_ERRORS as error:
-        cause = f"{type(error).__name__}: {error}"
-        raise MissingError(
-            f"the proof contains a state that is impossible under the rules: {cause}"
-        ) from None
 
 
 def read_table_params(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, GameRules]]:
@@ -306,7 +295,8 @@ class _BundleVerifier:
                 f"the result is not under the receipts root of block {settle.height}"
             )
         result = decode_as(part.result.content, RollResult)
-        assert game.session is not None, "a session with a pending roll exists"
+        if game.session is None:
+            raise RefutedError(f"the game had ended in block {game.height}, which closed its roll")
         self._check_result(game.slot, game.session, seed, result)
         return ProvedRoll(height=settle.height, result=result, game=game)
 

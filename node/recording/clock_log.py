@@ -44,7 +44,7 @@ class SteadyClock:
         if not -CLOCK_JUMP_MS_MIN < jump_ms < CLOCK_JUMP_MS_MIN:
             self.jump_ms = jump_ms
             self.set_back_ms += max(0, -jump_ms)
-        return wall_ms + self.set_back_ms
+        return min(wall_ms + self.set_back_ms, TIME_MS_MAX - 1)
 
 
 class ClockSample(msgspec.Struct, array_like=True, frozen=True):

@@ -74,6 +74,12 @@ class InputKind(enum.IntEnum):
     """A slow write to the disk, dated at its start. The argument is its duration in ms."""
 
 
+_PEER_KINDS = {InputKind.PEER_UP, InputKind.PEER_DOWN, InputKind.RECEIVE}
+_SINGLE_ARGUMENT_KINDS = {
+    InputKind.PEER_UP, InputKind.PEER_DOWN, InputKind.ENTROPY, InputKind.SLOW_SYNC
+}  # fmt: skip
+
+
 def describe_error(error: BaseException | None) -> str:
     """Format an exception for storage in an entry; return "" for None."""
     return "" if error is None else f"{type(error).__name__}: {error}"
@@ -120,6 +126,13 @@ class Input(Record, frozen=True, tag=INPUT):
     overrides: Overrides
     error: str
     """The exception that the call raised, which stopped the node, or ""."""
+
+    def __post_init__(self) -> None:
+        """Raise `msgspec.ValidationError` if the arguments do not fit the kind."""
+        if (self.kind in _SINGLE_ARGUMENT_KINDS and len(self.arguments) != 1) or (
+            self.kind in _PEER_KINDS and any(peer >= PLAYERS_MAX for peer, _ in self.arguments)
+        ):
+            raise msgspec.ValidationError(f"invalid arguments for an input of kind {self.kind}")
 
 
 class BareInput(Record, frozen=True, tag=BARE_INPUT):

@@ -65,7 +65,8 @@ _STATUS = bytes((FrameType.STATUS,))
 _LINK_KINDS = frozenset(map(int, (InputKind.START, InputKind.PEER_UP, InputKind.PEER_DOWN)))
 _OBSERVED_EFFECTS = frozenset({Committed, BlockExecuted, PeerFault, Halt, StateSyncCompleted})
 _NEVER_MS = 1 << 63
-_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
+_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=1, lt=1 << 32)]
+_Slot: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
 _Decoded = TypeVar("_Decoded")
 _Arrival: TypeAlias = tuple[int, Sequence[tuple[int, bytes]]]
 """A monotonic arrival time in ms, and the (sender, frame) pairs received at that time."""
@@ -94,7 +95,7 @@ class NodeRun(msgspec.Struct, array_like=True):
 class ClockLead(msgspec.Struct, array_like=True, frozen=True):
     """A period in which a member's clock was `lead_ms` ± `error_ms` ahead of the table's."""
 
-    slot: int
+    slot: _Slot
     since_ms: WallMs
     until_ms: WallMs
     lead_ms: OffsetMs
@@ -108,7 +109,7 @@ class NodeReport(msgspec.Struct, array_like=True):
     `node/analysis/clocks.py` converts it from this node's clock to the common timeline.
     """
 
-    me: int | None = None
+    me: _Slot | None = None
     names: tuple[str, ...] = ()
     validators: tuple[int, ...] = ()
     quorum: int = 0
@@ -194,7 +195,9 @@ def _decode_counter(kind: type, value: object) -> Counter[object]:
 
 
 def is_valid_report(report: NodeReport) -> bool:
-    """Return True if a report's names and slots are valid, so it is safe to display."""
+    """Return True if a report has a run and valid names and slots, so it is safe to analyze."""
+    if not report.runs or not all(report.leaders.values()):
+        return False
     slots = {
         *report.validators, *report.slow_rounds_by_slot,
         *report.late_ms, *(slot for slot, _ in report.faults),

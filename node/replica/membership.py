@@ -366,7 +366,16 @@ class Membership:
         if not leaves:
             raise DecodeError("the members tree has no leaves")
         *members, epoch_leaf = leaves
-        return cls([decode_as(leaf, Member) for leaf in members], decode_as(epoch_leaf, _EpochLeaf))
+        records = [decode_as(leaf, Member) for leaf in members]
+        epoch = decode_as(epoch_leaf, _EpochLeaf)
+        for record in records:
+            if problem := validate_name("nickname", record.nickname):
+                raise DecodeError(problem)
+        slots = epoch.validator_slots
+        keys = sorted({records[slot].consensus_key for slot in slots if slot < len(records)})
+        if not keys or len(keys) < len(slots) or keys != [records[s].consensus_key for s in slots]:
+            raise DecodeError("the validators are not distinct members in the order of their keys")
+        return cls(records, epoch)
 
     def fork(self) -> "Membership":
         """Return a copy that can be changed without affecting this membership."""

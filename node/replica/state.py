@@ -17,6 +17,7 @@ from consensus.crypto.merkle import merkle_root
 from consensus.crypto.signing import Verify
 from consensus.encoding import (
     Bytes32,
+    DecodeError,
     Digest,
     Record,
     Uint,
@@ -30,6 +31,7 @@ from consensus.encoding import (
 from consensus.protocol.messages import BlockFlag, BlockHash
 from node.game.params import GameParams
 from node.game.receipts import BlockResult, Receipt
+from node.game.session import Phase
 from node.game.snapshot import GameLeaves
 from node.game.state import GameState
 from node.replica.membership import EPOCH_MS_MIN, Membership
@@ -181,14 +183,16 @@ def decode_snapshot(data: bytes, context: ChainContext, *, is_trusted: bool = Fa
     """
     record = decode_as(data, Snapshot, is_trusted=is_trusted)
     membership = Membership.from_leaves(record.membership)
-    beacon_context = context.beacon_context(membership)
-    return _state_without_result(
-        record.position,
-        dict(record.closed),
-        GameState.from_leaves(context.params, record.game),
-        membership,
-        BeaconState.from_leaves(beacon_context, record.beacon),
-    )
+    game, closed = GameState.from_leaves(context.params, record.game), dict(record.closed)
+    beacon = BeaconState.from_leaves(context.beacon_context(membership), record.beacon)
+    if len(game.accounts) != len(membership.members):
+        raise DecodeError(f"{len(game.accounts)} accounts for {len(membership.members)} members")
+    waiting = [slot for slot, s in enumerate(game.sessions) if s and s.phase == Phase.CLOSED]
+    if [*closed] != [roll.roll for roll in beacon.pending] or waiting != sorted(
+        slot for slots in closed.values() for slot in slots
+    ):
+        raise DecodeError("the pending rolls do not match the games in which betting is closed")
+    return _state_without_result(record.position, closed, game, membership, beacon)
 
 
 def _state_without_result(

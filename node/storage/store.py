@@ -38,7 +38,7 @@ from consensus.protocol.effects import (
     SnapshotLogged,
     VoteLogged,
 )
-from consensus.protocol.messages import Body, Header
+from consensus.protocol.messages import Body, Header, VoteKind
 from node import system
 from node.errors import OperatorError
 from node.storage.files import lock_data_dir
@@ -461,12 +461,16 @@ class Store:
                 self._raise_damaged(f"a row of {table.name} does not match its hash")
             if tuple(map(type, content)) != table.kinds or type(position) is not int:
                 self._raise_damaged(f"a row of {table.name} has a value of the wrong type")
+            if any(type(value) is int and value < 0 for value in content):
+                self._raise_damaged(f"a row of {table.name} has a negative number")
             if checksum is not None:
                 checksum.add(row_hash)
             yield position, table.record(**dict(zip(table.columns, content, strict=True)))
 
     def _resumable(self, recovered: Recovered) -> Recovered:
         """Return `recovered` without the votes and certificates at or below the final view."""
+        if not {each.kind for each in recovered.votes + recovered.certificates} <= {*VoteKind}:
+            self._raise_damaged("a vote or certificate has an unknown kind")
         final = max(recovered.finals, key=lambda record: record.height, default=None)
         if final is None:
             return recovered

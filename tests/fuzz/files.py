@@ -1,4 +1,4 @@
-"""Targets: proofs, results, bundles of recordings and seat files, and the commands for them."""
+"""Targets: proofs, results, stores, bundles of recordings and seat files, with their commands."""
 
 import io
 import re
@@ -11,7 +11,7 @@ from typing import Annotated, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec import msgpack
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from consensus.beacon.block_items import BeaconContext, Settle
 from consensus.beacon.state import RollsLeaf
@@ -54,6 +54,7 @@ LOG_COMMANDS = (
     "summary", "summary --replay --json", "show", "explain 1.0", "diff BUNDLE", "bundle OUT",
     "export --perfetto OUT", "report --out OUT",
 )  # fmt: skip
+STORE_COMMANDS = ("status", "status --why", "status --roll 1", "standings", "verify")
 CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 CHECKSUM_TAGS = ("identity-file", "table-file", "address-book", "result-file")
 
@@ -263,7 +264,34 @@ def _feed_seat(seat: Seat, sandbox: Sandbox) -> bool:
     return is_imported
 
 
+StoreChanges: TypeAlias = list[tuple[int, bytes]]
+"""Indices of records in the game's journal, and the encoded fields that replace theirs."""
+
+
+def _store_seeds() -> Iterator[StoreChanges]:
+    """Yield the last record of each type."""
+    records = played_game().records
+    for index in {type(record): index for index, record in enumerate(records)}.values():
+        yield [(index, msgpack.encode(astuple(records[index])))]
+
+
+def _feed_store(changes: StoreChanges, sandbox: Sandbox) -> bool:
+    """Inspect someone else's data directory, whose store has valid checksums."""
+    game, root = played_game(), sandbox.directory / "data"
+    records = list(game.records)
+    try:
+        for index, fields in changes:
+            kind = type(records[index])
+            values = dict(zip(kind.__struct_fields__, msgpack.decode(fields), strict=True))
+            records[index] = msgspec.convert(values, kind)
+        game.write(root, records)
+    except Exception:  # noqa: BLE001  (the store cannot hold these records)
+        return False
+    return not any([_run_command(*command.split(), "--data", root) for command in STORE_COMMANDS])  # noqa: C419  (runs all)
+
+
 PROOFS = Target(bytes, _proof_seeds, _feed_proof, weight=2)
 RESULTS = Target(bytes, _result_seeds, _feed_result)
+STORES = Target(StoreChanges, _store_seeds, _feed_store)
 BUNDLES = Target(Recording, _bundle_seeds, _feed_bundle, weight=3)
 SEAT_FILES = Target(Seat, _seat_seeds, _feed_seat, weight=2)

@@ -28,6 +28,7 @@ TARGETS: dict[str, Target[Any]] = {
     "discovery": invites.DISCOVERY,
     "proofs": files.PROOFS,
     "results": files.RESULTS,
+    "stores": files.STORES,
     "bundles": files.BUNDLES,
     "seat-files": files.SEAT_FILES,
 }

@@ -38,6 +38,9 @@ _COUNTER_MAX = (
     *(REPEAT_TIMES[number] for number in CRAPLESS_POINTS),
 )
 """The value at which each counter saturates; 0 for entries that are not counters."""
+HIGHEST: Board = (max(CRAPLESS_POINTS), 1, *_COUNTER_MAX[WINS:DOUBLES], 2**SIDES - 1,
+                  *_COUNTER_MAX[TIMES_ROLLED])  # fmt: skip
+"""The highest value of each entry."""
 _DOUBLE_BITS = tuple(1 << low - 1 if low == high else 0 for low, high in PAIRS)
 """The `DOUBLES` bit of each outcome, or 0 if it is not a double."""
 _AFTER_SEVEN = (0,) * (SIZE - ROLLS)

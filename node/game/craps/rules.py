@@ -25,6 +25,7 @@ from node.game.craps.bets import (
 )
 from node.game.craps.board import (
     HAND_STARTED,
+    HIGHEST,
     OPENING,
     POINT,
     ROLLS,
@@ -192,6 +193,20 @@ class CrapsRules:
     def board_key(self, board: Board) -> int:
         """Return the point as the cache key, because most bets depend on no other game state."""
         return board[POINT]
+
+    def is_valid(self, board: Board, bets: Bets) -> bool:
+        """Return True if the board is in range, and each bet is offered and pays in whole chips."""
+        if len(board) != len(HIGHEST) or project_board(board, HIGHEST) != board:
+            return False
+        return board[POINT] in self._verdict_cache and all(
+            key in self._limits
+            and (key.number or board[POINT] or key not in self._flats)  # Odds need a number.
+            and bet.stake >= self._limits[key].vig_minimum_stake
+            and not bet.stake % (self._limits[key].unit or 1)
+            and not bet.stake % self.exposure(board, key, bet.working).unit
+            and bet.vig == self.vig(key, bet.stake)
+            for key, bet in bets.items()
+        )
 
     def outcome(self, seed: bytes) -> tuple[int, tuple[int, ...]]:
         """Derive the outcome index and the two dice, in rolled order, from a 32-byte seed."""

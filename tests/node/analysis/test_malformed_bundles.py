@@ -15,9 +15,21 @@ from msgspec.structs import replace
 
 from node.analysis import run_cache
 from node.analysis.bundle import write_bundle
+from node.analysis.divergence import signed_text
+from node.analysis.pseudonyms import generate_pseudonyms
+from node.analysis.run_cache import runs_of
 from node.analysis.run_summaries import slow_validators
 from node.analysis.sources import find_sources
-from node.recording.entries import BARE_INPUT, RUN_REPORT, RUN_START, RunStart
+from node.recording.clock_log import SteadyClock
+from node.recording.entries import (
+    BARE_INPUT,
+    RUN_REPORT,
+    RUN_START,
+    TIME_MS_MAX,
+    Input,
+    InputKind,
+    RunStart,
+)
 from node.recording.ring_buffer import (
     DAMAGED_SEGMENTS_MAX,
     READ_BYTES_MAX,
@@ -164,8 +176,19 @@ def test_recorder_ignores_files_that_it_did_not_name(tmp_path: Path) -> None:
     assert ring_files(tmp_path) == []
 
 
-def test_input_with_an_impossible_date_is_a_gap(tmp_path: Path) -> None:
-    ((name, content),) = build_ring_files([encode([(BARE_INPUT, 0, 1, 1 << 62, ())])])
+@pytest.mark.parametrize(
+    "fields",
+    [
+        (InputKind.START, 1, 1 << 62, ()),
+        (InputKind.SLOW_SYNC, 1, 1, ()),
+        (InputKind.PEER_UP, 1, 1, ((1, b""), (2, b""))),
+        (InputKind.RECEIVE, 1, 1, ((1 << 40, b""),)),
+    ],
+)
+def test_input_with_an_impossible_date_or_argument_is_a_gap(
+    fields: tuple[object, ...], tmp_path: Path
+) -> None:
+    ((name, content),) = build_ring_files([encode([(BARE_INPUT, *fields)])])
     (tmp_path / name).write_bytes(content)
     assert [type(entry) for entry in read_entries([tmp_path / name])] == [Gap]
 
@@ -228,3 +251,43 @@ def test_text_from_a_recording_cannot_add_a_line_to_the_summary(
     report = report_segment(me=0, faults=Counter({(0, "x\nforged line"): 1}))
     code, text = log(bundle_of([start_segment("0"), report], tmp_path))
     assert (code, "x forged line" in text) == (1, True)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"runs": []}, {"leaders": {0: ()}}, {"me": -9}, {"faults": {(0, "fault"): 0}}],
+)
+def test_impossible_report_is_not_used(fields: dict[str, Any], tmp_path: Path) -> None:
+    for changes, is_used in (({}, True), (fields, False)):
+        ((name, content),) = build_ring_files([start_segment("0"), report_segment(**changes)])
+        (tmp_path / name).write_bytes(content)
+        (run,) = runs_of([tmp_path / name])
+        assert (run.saved_reports() is not None) == is_used
+
+
+def test_clock_that_is_set_back_again_and_again_stays_within_the_calendar() -> None:
+    clock = SteadyClock()
+    assert max(clock.read(0, ms) for ms in (TIME_MS_MAX - 1, 0) * 3) < TIME_MS_MAX
+
+
+def test_signed_message_of_an_unknown_domain_is_described() -> None:
+    assert signed_text(b"\xff") == "a message of an unknown kind"
+
+
+def test_join_request_that_is_cut_off_gets_a_pseudonym() -> None:
+    assert [*generate_pseudonyms([(b"\x58\x20" + bytes(32)) * 3 + b"\x63ann"]).names] == ["ann"]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_empty_frame_and_link_to_a_member_without_a_name_are_analyzed(
+    healthy_table: Path, log: LogCommand, tmp_path: Path
+) -> None:
+    (source,) = find_sources([healthy_table / "node-0"])
+    start, first, *_ = read_entries(source.files)
+    assert isinstance(start, RunStart)
+    assert isinstance(first, Input)
+    empty_frame = (BARE_INPUT, InputKind.RECEIVE, first.mono_ms, first.wall_ms, ((9, b""),))
+    bundle = bundle_of([encode([replace(start, slots=10), first, empty_frame])], tmp_path)
+    assert "< a new player" in log("show", bundle)[1]
+    assert "is not in this recording" in log("explain", "1.0", bundle)[1]

@@ -80,12 +80,6 @@ def test_side_bet_in_progress_matches_inclusion_exclusion() -> None:
     assert value == floor(wins * 35_000)
 
 
-def test_forged_call_is_refused_so_that_it_cannot_grow_the_cache() -> None:
-    rules = rules_named("craps")
-    with pytest.raises(ValueError, match="invalid call 3"):
-        bet_value(rules, 0, rules.opening_board(), bet_key(CrapsBet.FIELD), Bet(5, 0, 3))
-
-
 class AllContracts:
     """A game in which no bet can be taken down, so that no refund hides an expected value."""
 

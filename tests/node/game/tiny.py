@@ -59,6 +59,9 @@ class TinyGame:
     def opening_board(self) -> Board:
         return (0, 0)
 
+    def is_valid(self, board: Board, bets: Bets) -> bool:
+        return len(board) == 2 and all(key in self.bet_keys for key in bets)
+
     def board_key(self, board: Board) -> bool:
         return board[0] > 0
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from consensus.beacon.block_items import Settle
 from consensus.crypto.merkle import MerkleTree
 from consensus.crypto.signing import Domain, parse_envelope, sign_envelope, verify
-from consensus.encoding import DecodeError, decode_as, digest, encode
+from consensus.encoding import DecodeError, decode, decode_as, digest, encode
 from consensus.protocol.effects import NOTHING_RECOVERED, Recovered
 from consensus.protocol.messages import Certificate
 from consensus.vss.dealing import DealHeader, HeldShares, parse_plaintext
@@ -35,7 +35,7 @@ from node.group.evidence import (
 )
 from node.group.summary import Result, Status, Summary
 from node.replica.membership import SetVote
-from node.replica.state import Snapshot
+from node.replica.state import Snapshot, decode_snapshot
 from tests.node.group.stalled_tables import ResultTable
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
@@ -334,7 +334,9 @@ def test_branch_signed_by_former_validators_replaces_nothing_and_gets_no_shares(
 
 
 def test_two_states_at_one_height_conflict(withheld: Withheld) -> None:
-    first, second = forged_branch(withheld, 50), forged_branch(withheld, 50, closed={})
+    position = read_evidence(withheld.stalled[0].evidence, verify).state.position
+    later = replace(position, time_ms=position.time_ms + 1)
+    first, second = forged_branch(withheld, 50), forged_branch(withheld, 50, position=later)
     assert "conflicts with block" in str(as_observer(first, second))
 
 
@@ -343,8 +345,8 @@ def test_signed_state_that_the_rules_cannot_produce_is_refused(withheld: Withhel
     [roll] = beacon.pending
     unknown = replace(roll.positions[0], batch=99)
     for pending, problem in (
-        ((roll,) * 65, "65 rolls are pending"),
-        ((replace(roll, positions=(unknown,)),), "the rules cannot produce"),
+        ((roll,) * 65, "length <= 64"),
+        ((replace(roll, positions=(unknown,)),), "has no dealing"),
     ):
         forged = type(beacon).from_leaves(beacon.context, beacon.leaves())
         forged.pending = pending
@@ -352,14 +354,49 @@ def test_signed_state_that_the_rules_cannot_produce_is_refused(withheld: Withhel
     assert "has height 50" in str(verify_result(forged_branch(withheld, 50, claimed=60), verify))
 
 
-def test_signed_state_that_fails_only_with_merged_shares_is_refused(withheld: Withheld) -> None:
-    stalled = read_evidence(withheld.stalled[0].evidence, verify)
-    beacon = stalled.state.beacon
-    bound = type(beacon).from_leaves(beacon.context, beacon.leaves())
-    bound.pending = tuple(stalled.pending_rolls())
-    forged = read_evidence(forged_branch(withheld, 50, beacon=bound, closed={}).evidence, verify)
-    parts = [result_of(forged.with_shares(evidence_of(own).shares)) for own in withheld.stalled]
-    assert "the rules cannot produce" in str(as_observer(parts[2], merged(*parts[:2])))
+def changed(value: Any, path: tuple[int, ...], change: Callable[[Any], object]) -> object:
+    """Apply `change` to the item at `path` in nested arrays, which may be encoded."""
+    if not path:
+        return change(value)
+    items: Any = decode(value) if isinstance(value, bytes) else list(value)
+    items[path[0]] = changed(items[path[0]], path[1:], change)
+    return encode(items) if isinstance(value, bytes) else items
+
+
+@pytest.mark.parametrize(
+    ("path", "change", "problem"),
+    [
+        ((1,), lambda _closed: [], "pending rolls do not match"),
+        ((1, 0, 0), lambda roll: roll + 1, "pending rolls do not match"),
+        ((1, 0, 1), lambda _sessions: [7], "pending rolls do not match"),
+        ((2, 1, 0, -3), lambda _history: b"x", "a roll history has 1 bytes"),
+        ((2, 2, 0, 0, 3), lambda _board: [], "the rules cannot produce"),
+        ((2, 2, 0, 1, 0, 0), lambda _player: 99, "has no account"),
+        ((3,), lambda leaves: [*leaves[:-1], *leaves], "accounts for"),
+        ((3, 0, 1), lambda _nickname: "\x1b[2J", "nickname"),
+        ((3, -1, 2), lambda _slots: [], "not distinct members"),
+        ((3, -1, 2), lambda slots: [*slots, 99], "not distinct members"),
+        ((3, -1, 2), lambda slots: [*slots, slots[-1]], "not distinct members"),
+        ((3, -1, 2), lambda slots: slots[::-1], "not distinct members"),
+    ],
+)
+def test_snapshot_whose_parts_do_not_fit_together_is_refused(
+    withheld: Withheld, path: tuple[int, ...], change: Callable[[Any], object], problem: str
+) -> None:
+    snapshot = changed(evidence_of(withheld.stalled[0]).snapshot, path, change)
+    assert isinstance(snapshot, bytes)
+    with pytest.raises(DecodeError, match=problem):
+        decode_snapshot(snapshot, withheld.table.context)
+
+
+def test_bug_while_verifying_a_result_is_logged_and_does_not_crash_the_node(
+    withheld: Withheld, caplog: pytest.LogCaptureFixture
+) -> None:
+    def failing_verify(*_: object) -> bool:
+        raise KeyError
+
+    assert "a bug" in str(verify_result(withheld.stalled[0], failing_verify))
+    assert "KeyError" in caplog.text
 
 
 def with_game(withheld: Withheld, change: Callable[[GameState, GameSession], object]) -> Result:
@@ -369,7 +406,10 @@ def with_game(withheld: Withheld, change: Callable[[GameState, GameSession], obj
     # Decoding rebuilds the Merkle trees, so that the root covers the change.
     leaves, context = state.game.leaves(), withheld.table.context
     game = GameState.from_leaves(context.params, leaves)
-    return withheld.table.forge(replace(state, game=game), 50, summary=withheld.settled)
+    closed = dict.fromkeys(state.closed, tuple(range(len(game.sessions))))
+    return withheld.table.forge(
+        replace(state, game=game, closed=closed), 50, summary=withheld.settled
+    )
 
 
 def test_signed_state_that_would_take_long_or_fill_the_caches_is_refused(
@@ -384,8 +424,8 @@ def test_signed_state_that_would_take_long_or_fill_the_caches_is_refused(
         session.board = (77, *session.board[1:])
 
     assert "units of work" in str(verify_result(with_game(withheld, add_sessions), verify))
-    with pytest.raises(KeyError):
-        read_evidence(with_game(withheld, set_point).evidence, verify)
+    with pytest.raises(DecodeError, match="the rules cannot produce"):
+        with_game(withheld, set_point)
     with pytest.raises(DecodeError):
         parse_seat(encode((0, 0, 0, 0, 0, ((1, 0, 10, 1, 77, 0),))))
 

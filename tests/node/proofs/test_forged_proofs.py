@@ -23,6 +23,7 @@ from consensus.protocol.effects import (
     BlockLogged,
     FinalLogged,
     LogRecord,
+    Recovered,
     RollLogged,
     SealLogged,
     SnapshotLogged,
@@ -35,6 +36,7 @@ from node.cli.proofs import EXIT_INCONCLUSIVE, _run_check
 from node.game.params import decode_params
 from node.game.receipts import BetResult, Receipt, ReceiptCode, RollResult
 from node.game.rules import BetKey
+from node.lifecycle.startup import replica_setup
 from node.proofs.audit import AuditResult, audit_data_dir, audit_file
 from node.proofs.bet_outcome import is_decided
 from node.proofs.prover import PlacedBet
@@ -42,7 +44,9 @@ from node.proofs.replay import MissingError, RefutedError, StoredChain, finality
 from node.proofs.verifier import BUNDLE_BYTES_MAX, MAGIC, Bundle, check_bundle
 from node.replica.epoch_change import Leaf, member_leaves
 from node.replica.membership import Member
+from node.replica.replica import Replica
 from node.replica.state import ActionReceipts
+from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE, FinalBlock, _put_meta
 from node.storage.table_file import Table
 from tests.node.processes import table_root
@@ -552,9 +556,7 @@ def test_signed_impossible_game_state_is_reported_without_a_crash(
     monkeypatch.setattr(
         Leaf, "is_in_tree", lambda self, root: self.content == content or real_is_under(self, root)
     )
-    with pytest.raises(
-        MissingError, match=r"impossible under the rules: KeyError: BetKey\(kind=99"
-    ):
+    with pytest.raises(RefutedError, match="the rules cannot produce the board or bets"):
         check_bundle(MAGIC + encode(bundle), verify)
 
 
@@ -808,7 +810,63 @@ def test_status_of_a_store_with_forged_blocks_fails_in_one_line(
     ]
     root = example.cluster.write(tmp_path / "node", records)
     assert run_command(["status", "--data", str(root)]) == 1
-    assert "the data directory is damaged" in capsys.readouterr().err
+    assert "store.db is damaged: " in capsys.readouterr().err
+
+
+def _vote(kind: int, digest: bytes = bytes(32)) -> VoteLogged:
+    return VoteLogged(kind=kind, epoch=0, view=999, digest=digest, envelope=b"")
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize(
+    ("forge", "problem"),
+    [
+        (lambda _, records: [*records, _vote(7)], "unknown kind"),
+        (lambda _, records: [*records, _vote(1)], "lacks the block voted for"),
+        (
+            lambda first, records: [
+                with_fields(r, header=first.header.replace(items_of(first.header)[7], bytes(32)))
+                if r is first
+                else r
+                for r in records
+            ],
+            "has the wrong parent",
+        ),
+        (
+            lambda _, records: [*records, RollLogged(session=-1, number=1, height=1, proof=b"")],
+            "a negative number",
+        ),
+    ],
+)
+def test_status_names_the_impossible_record_in_a_store(
+    example: ProofSamples,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    forge: Callable[[BlockLogged, list[LogRecord]], list[LogRecord]],
+    problem: str,
+) -> None:
+    records: list[LogRecord] = [
+        record
+        for record in example.cluster.records
+        if isinstance(record, BlockLogged | FinalLogged) and record.height <= 2
+    ]
+    root = example.cluster.write(tmp_path / "node", forge(records[0], records))  # type: ignore[arg-type]
+    assert run_command(["status", "--data", str(root)]) == 1
+    assert problem in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_journal_without_a_final_block_is_refused(example: ProofSamples) -> None:
+    finals = [record for record in example.cluster.records if isinstance(record, FinalLogged)]
+    with pytest.raises(DecodeError, match="lacks the final block at height 1"):
+        Replica(replica_setup(example.table, Keys(bytes(32))), Recovered.of(finals))
+
+
+def test_bug_in_a_check_is_not_reported_as_damaged_data() -> None:
+    with pytest.raises(KeyError):
+        _run_check(lambda: dict[str, dict[str, object]]()["missing"])
 
 
 def test_forged_certificate_of_a_seal_is_inconclusive() -> None:

@@ -276,3 +276,45 @@ def test_side_bets_settle_by_the_history_of_the_hand_and_not_only_by_the_point()
     assert rules.settle(tuple(long_hand), {small: Bet(10, 1)}, SUMS.index(6))[0].profit > 0
     assert rules.settle(OPENING, {hot: Bet(10, 1)}, SUMS.index(7))[0].lost == 10
     assert rules.settle(tuple(long_hand), {hot: Bet(10, 1)}, SUMS.index(7))[0].profit > 0
+
+
+@pytest.mark.slow
+@given(hands())
+def test_every_reachable_position_is_valid(
+    hand: tuple[CrapsRules, Board, dict[BetKey, Bet]],
+) -> None:
+    rules, board, bets = hand
+    assert rules.is_valid(board, bets)
+
+
+@pytest.mark.slow
+@given(
+    st.sampled_from(RULE_VARIANTS),
+    st.tuples(st.sampled_from((0, 2, 4, 6, 9)), *(st.integers(0, top) for top in BOARD_MAX[1:])),
+    st.lists(st.tuples(st.sampled_from(KEYS), st.integers(0, 60), st.integers(0, 2)), max_size=20),
+)
+def test_every_valid_position_can_be_settled_even_if_it_is_unreachable(
+    rules: CrapsRules, board: Board, stakes: list[tuple[BetKey, int, int]]
+) -> None:
+    for key, stake, working in stakes:
+        for bets in ({key: Bet(stake, 1, working, vig)} for vig in range(4)):
+            for outcome in OUTCOMES if rules.is_valid(board, bets) else ():
+                rules.settle(board, bets, outcome)
+
+
+@pytest.mark.parametrize(
+    ("board", "bets"),
+    [
+        ((), {}),
+        ((7, *OPENING[1:]), {}),
+        ((0, 1, 11, *OPENING[3:]), {}),
+        (OPENING, {bet_key(CrapsBet.PLACE, 2): Bet(60, 1)}),
+        (OPENING, {bet_key(CrapsBet.PASS_ODDS): Bet(60, 1)}),
+        (OPENING, {bet_key(CrapsBet.PLACE, 6): Bet(7, 1)}),
+        (OPENING, {bet_key(CrapsBet.BUY, 4): Bet(20, 1, vig=99)}),
+    ],
+)
+def test_position_that_the_rules_cannot_settle_is_invalid(
+    board: Board, bets: dict[BetKey, Bet]
+) -> None:
+    assert not RULE_VARIANTS[0].is_valid(board, bets)

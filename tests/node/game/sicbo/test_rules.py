@@ -290,3 +290,11 @@ def test_game_choice_with_default_values_has_exactly_one_valid_encoding() -> Non
     assert encode_choice(SICBO, SicboParams()) == encode_choice(SICBO)
     assert encode_choice(CRAPS, CrapsParams()) == b""
     assert decode_choice(b"") == GameChoice(CRAPS)
+
+
+def test_only_the_games_own_bets_on_an_empty_board_are_valid() -> None:
+    key = next(iter(RULES.bet_keys))
+    assert RULES.is_valid(BOARD, {key: Bet(10, 1)})
+    assert not RULES.is_valid((1,), {})
+    assert not RULES.is_valid(BOARD, {BetKey(99, 0): Bet(10, 1)})
+    assert not RULES.is_valid(BOARD, {key: Bet(10, 1, vig=1)})
