@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import ParamSpec, TypeVar
 
 import click
+import msgspec
 import platformdirs
 import trio
 
@@ -18,7 +19,7 @@ from node.errors import OperatorError
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, lan_address
 from node.storage.config import DataDir, TableDir, require_no_links, require_not_exported
-from node.storage.internet import INTERNET_KEYS, parse_internet_options
+from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys, is_encrypted, load_keys
 from node.storage.table_file import Table, load_table
 from node.system import is_terminal
@@ -85,9 +86,9 @@ def internet_options(command: Callable[..., R]) -> Callable[..., R]:
 
     @wraps(command)
     def with_internet(*args: object, **values: object) -> R:
-        given = {key: values.pop(key) for key in INTERNET_KEYS}
+        given = {key: values.pop(key) for key in InternetOptions.__struct_encode_fields__}
         with input_validation():
-            options = parse_internet_options(given)
+            options = msgspec.convert(given, InternetOptions).validated()
         return command(*args, internet=options, **values)
 
     for option in (

@@ -22,7 +22,6 @@ from node.network.address_book import is_guest_address
 from node.replica.effects import SubmissionResult
 from node.replica.membership import JOIN_BYTES_MAX
 from node.replica.mempool import AnyOperation
-from node.replica.rate_limit import TokenBucket
 from node.runtime.events import EVENTS, VIEW_EVENTS, BlockFinalized, Event, EventSource
 from node.runtime.guest_actions import RELAYED_BYTES_MAX
 from node.runtime.reporting import diagnose, game_report, node_status, standings_report, table_view
@@ -30,6 +29,7 @@ from node.runtime.runtime import ProtocolRuntime
 from node.views.diagnosis import diagnosis_to_dict
 from node.views.next_game import NextGameView
 from node.views.table import TableView
+from transport.rate_limit import TokenBucket
 
 log = logging.getLogger(__name__)
 

@@ -20,7 +20,7 @@ from collections.abc import Collection, Hashable, Mapping, Sequence, Set as Abst
 from functools import lru_cache
 from typing import NamedTuple, Protocol, TypeAlias, final
 
-from consensus.encoding import Record
+from consensus.encoding import Record, digest
 from node.game.packed_vector import pack
 
 Board: TypeAlias = tuple[int, ...]
@@ -359,3 +359,13 @@ class GameRules(Hashable, Protocol):
         rolls. This keeps the odds analyzer's state space small in a game with a long history.
         """
         ...
+
+
+def derive_roll(
+    rules: GameRules, seed: bytes, serial: int, number: int
+) -> tuple[int, tuple[int, ...]]:
+    """Return the outcome and the dice of roll `number` in session `serial` (PROTOCOL 11.6).
+
+    Sessions that close in one block share the beacon's 32-byte `seed`, but get independent dice.
+    """
+    return rules.outcome(digest("dice", seed + serial.to_bytes(8) + number.to_bytes(8)))

@@ -8,7 +8,7 @@ from typing import Any, ClassVar, TypeAlias, get_args
 
 from msgspec.structs import replace
 
-from consensus.encoding import Record, digest
+from consensus.encoding import Record
 from node.game import operations as op
 from node.game.params import CHIPS_MAX, BankMode
 from node.game.position_cache import StakeChange
@@ -21,7 +21,7 @@ from node.game.receipts import (
     ReturnedBet,
     RollResult,
 )
-from node.game.rules import Bet, BetKey, Refusal, intern_key, ordinal
+from node.game.rules import Bet, BetKey, Refusal, derive_roll, intern_key, ordinal
 from node.game.seat import Seat
 from node.game.session import NOBODY, GameSession, Phase, SessionEvent
 from node.game.shared_state import SharedState
@@ -806,9 +806,7 @@ class GameState(SharedState):
 
 
 def _roll_dice(session: GameSession, seed: bytes) -> DiceRoll:
-    number = (session.rolls + 1).to_bytes(8, "big")
-    session_seed = digest("dice", seed + session.serial.to_bytes(8, "big") + number)
-    return (seed, *session.rules.outcome(session_seed))
+    return (seed, *derive_roll(session.rules, seed, session.serial, session.rolls + 1))
 
 
 def _combined_refusal(refusal: Receipt, operation: op.PlaceBets, chips: int, left: int) -> Receipt:

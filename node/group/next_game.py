@@ -43,7 +43,6 @@ from node.replica.genesis import (
     build_descriptor,
     validate_members,
 )
-from node.replica.rate_limit import TokenBucket
 from node.storage.keystore import Keys
 from node.storage.table_file import (
     Table,
@@ -52,6 +51,7 @@ from node.storage.table_file import (
     sign_accept,
     validate_addresses,
 )
+from transport.rate_limit import TokenBucket
 
 NEXT_GAME_FRAME = 141
 FRAME_BYTES_MAX = 64 << 10

@@ -10,8 +10,8 @@ import trio
 from node.network.channel import Channel, PathRank, PeerCounters
 from node.network.dial_schedule import DialSchedule
 from node.replica.effects import PeerId
-from node.replica.rate_limit import TokenBucket
 from transport.base import Address
+from transport.rate_limit import TokenBucket
 
 INBOX_FRAMES_MAX = 200
 INBOX_BYTES_MAX = 1 << 20

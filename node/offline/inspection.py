@@ -8,8 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 
-from consensus.beacon.block_items import recompute_seed
-from consensus.encoding import DecodeError, decode_as, digest
+from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import Header
 from node.errors import OperatorError
@@ -18,6 +17,7 @@ from node.group.summary import Summary, summarize
 from node.lifecycle.startup import replica_setup
 from node.replica.membership import member_to_dict
 from node.replica.replica import Replica
+from node.runtime.saved_statistics import recompute_roll
 from node.storage.config import TableDir
 from node.storage.encryption import without_secrets
 from node.storage.journal import open_for_reading
@@ -165,26 +165,13 @@ def read_rolls(store: Store, rules: GameRules) -> Iterator[SettledRoll]:
 
 
 def _settled_roll(record: RollLogged, rules: GameRules) -> SettledRoll:
-    try:
-        dice = dice_of(rules, record.proof, record.session, record.number)
-    except DecodeError as error:
-        raise OperatorError(f"roll {record.number} has an invalid proof: {error}") from None
     return SettledRoll(
         session=record.session,
         number=record.number,
         height=record.height,
-        dice=dice,
+        dice=recompute_roll(rules, record)[1],
         proof=record.proof,
     )
-
-
-def dice_of(rules: GameRules, proof: bytes, serial: int, number: int) -> tuple[int, ...]:
-    """Compute the dice of roll `number` in session `serial`.
-
-    Raises `DecodeError` on a bad proof.
-    """
-    seed = recompute_seed(proof) + serial.to_bytes(8, "big") + number.to_bytes(8, "big")
-    return rules.outcome(digest("dice", seed))[1]
 
 
 def verification_command(roll: SettledRoll) -> str:

@@ -21,14 +21,14 @@ from consensus.beacon.block_items import BeaconContext, Settle
 from consensus.beacon.state import RollsLeaf
 from consensus.crypto.merkle import merkle_root
 from consensus.crypto.signing import PublicKey, Verify
-from consensus.encoding import DecodeError, Record, Uint, decode_as, digest
+from consensus.encoding import DecodeError, Record, Uint, decode_as
 from consensus.light_client import FinalHeader, TrustedEpoch, check_final, trust_genesis
 from consensus.protocol.messages import Header, block_hash
 from node.game.operations import bets_of
 from node.game.params import GameParams, decode_params, validate_params
 from node.game.receipts import DONE, BetResult, RollResult
 from node.game.registry import load_games
-from node.game.rules import BetKey, GameRules
+from node.game.rules import BetKey, GameRules, derive_roll
 from node.game.session import GameSession, parse_session, seats_root_of
 from node.game.treasury import bet_result
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
@@ -335,8 +335,7 @@ class _BundleVerifier:
             raise RefutedError("the result belongs to another roll")
         if result.failure and not result.bets:
             return
-        roll_id = session.serial.to_bytes(8, "big") + number.to_bytes(8, "big")
-        outcome, dice = rules.outcome(digest("dice", seed + roll_id))
+        outcome, dice = derive_roll(rules, seed, session.serial, number)
         if (result.outcome, result.dice) != (outcome, dice):
             raise RefutedError(f"the opened secrets give the dice {dice}, not {result.dice}")
         rows = tuple(

@@ -16,7 +16,7 @@ import trio
 from node.errors import OperatorError
 from node.game.receipts import BlockResult, Receipt, ReceiptCode
 from node.replica.mempool import ACTIONS_AHEAD_MAX, Action
-from node.replica.rate_limit import TokenBucket
+from transport.rate_limit import TokenBucket
 
 RESULT_TIMEOUT_SECONDS = 20
 """How long a request waits for its result. The guest may have disconnected, and it can retry."""

@@ -15,10 +15,11 @@ import msgspec
 import trio
 
 from consensus.beacon.block_items import recompute_seed
-from consensus.encoding import INT_MAX, DecodeError, digest
+from consensus.encoding import INT_MAX, DecodeError
+from consensus.protocol.effects import RollLogged
 from node.errors import OperatorError
 from node.game.receipts import BlockResult, RollResult
-from node.game.rules import GameRules
+from node.game.rules import GameRules, derive_roll
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import FORMAT_VERSION, LifetimeCounts, RuntimeCounters, SavedStatistics
 from node.storage.config import DataDir
@@ -88,15 +89,15 @@ def outcomes_above(store: Store, rules: GameRules, height: int) -> list[int]:
     Raises:
         OperatorError: The store is corrupt, or a roll has an invalid proof.
     """
-    outcomes = []
-    for roll in store.rolls_above(height):
-        roll_id = roll.session.to_bytes(8, "big") + roll.number.to_bytes(8, "big")
-        try:
-            seed = digest("dice", recompute_seed(roll.proof) + roll_id)
-        except DecodeError as error:
-            raise OperatorError(f"roll {roll.number} has an invalid proof: {error}") from None
-        outcomes.append(rules.outcome(seed)[0])
-    return outcomes
+    return [recompute_roll(rules, roll)[0] for roll in store.rolls_above(height)]
+
+
+def recompute_roll(rules: GameRules, roll: RollLogged) -> tuple[int, tuple[int, ...]]:
+    """Return the outcome and the dice of a stored roll. Raises `OperatorError` on a bad proof."""
+    try:
+        return derive_roll(rules, recompute_seed(roll.proof), roll.session, roll.number)
+    except DecodeError as error:
+        raise OperatorError(f"roll {roll.number} has an invalid proof: {error}") from None
 
 
 def read_history(data_dir: DataDir, chain_id: bytes) -> GameHistory | None:

@@ -16,19 +16,14 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+import msgspec
+
 from node import system
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from node.replica.names import normalize_name, validate_name
 from node.storage.files import open_regular, read_status_file, require_regular, write_file
-from node.storage.internet import (
-    INTERNET_KEYS,
-    NO_OPTIONS,
-    InternetOptions,
-    InternetSettings,
-    parse_internet_options,
-    read_internet,
-)
+from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings, read_internet
 from node.storage.toml import parse_toml
 from transport.base import Address, parse_address
 from transport.features import ignore_closing_connections
@@ -255,6 +250,18 @@ class Config:
     internet: InternetOptions = NO_OPTIONS
 
 
+class _ConfigFile(InternetOptions, frozen=True):
+    """The settings in `bitcraps.toml`, with their types and defaults."""
+
+    nickname: str = ""
+    listen: str = DEFAULT_LISTEN
+    public: tuple[str, ...] = ()
+
+
+_SETTING_TYPES = {field.encode_name: field.type for field in msgspec.structs.fields(_ConfigFile)}
+_TYPE_NAMES = {str: "a string", bool | None: "true or false", tuple[str, ...]: "a list of strings"}
+
+
 def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
     """Raise `OperatorError` if a node in this directory would overwrite a file that is there now.
 
@@ -335,35 +342,28 @@ def parse_config(settings: dict[str, object]) -> Config:
     Raises:
         OperatorError: A setting is missing, unknown or invalid. The message names the setting.
     """
-    valid_keys = ("nickname", "listen", "public", *INTERNET_KEYS)
-    for key in settings:
-        if key not in valid_keys:
-            matches = difflib.get_close_matches(key, valid_keys, 1)
-            hint = (
-                f"did you mean {matches[0]!r}?"
-                if matches
-                else f"the settings are {', '.join(valid_keys)}"
-            )
+    for key, value in settings.items():
+        if (kind := _SETTING_TYPES.get(key)) is None:
+            hint = f"the settings are {', '.join(_SETTING_TYPES)}"
+            if matches := difflib.get_close_matches(key, _SETTING_TYPES, 1):
+                hint = f"did you mean {matches[0]!r}?"
             raise OperatorError(f"unknown setting {key!r}; {hint}")
+        try:
+            msgspec.convert(value, kind)
+        except msgspec.ValidationError:
+            shown = re.sub("[^/]*@", "", repr(value)[:1_000])[:80]  # A URL may contain a password.
+            raise OperatorError(f"{key} = {shown} must be {_TYPE_NAMES[kind]}") from None
     if "nickname" not in settings:
         raise OperatorError('nickname is missing: add a line such as `nickname = "anna"`')
-    nickname = settings["nickname"]
-    if not isinstance(nickname, str):
-        raise OperatorError(f"nickname = {nickname!r} must be a string")
-    nickname = normalize_name(nickname)
+    file = msgspec.convert(settings, _ConfigFile)
+    nickname = normalize_name(file.nickname)
     if error_message := validate_name("nickname", nickname):
         raise OperatorError(error_message)
-    listen = settings.get("listen", DEFAULT_LISTEN)
-    if not isinstance(listen, str):
-        raise OperatorError(f"listen = {listen!r} must be a string such as {DEFAULT_LISTEN!r}")
-    public = settings.get("public", [])
-    if not isinstance(public, list) or not all(isinstance(host, str) for host in public):
-        raise OperatorError(f"public = {public!r} must be a list of host names or IP addresses")
     return Config(
         nickname=nickname,
-        listen=parse_listen(listen),
-        public=parse_public(public),
-        internet=parse_internet_options(settings),
+        listen=parse_listen(file.listen),
+        public=parse_public(file.public),
+        internet=file.validated(),
     )
 
 

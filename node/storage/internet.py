@@ -7,8 +7,7 @@ contacts no server.
 
 import os
 import re
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated
 from urllib.parse import urlsplit
@@ -37,8 +36,6 @@ NO_PUBLIC_SERVERS_VARIABLE = "BITCRAPS_NO_PUBLIC_SERVERS"
 SERVERS_MAX = BROKERS_MAX
 """Most relays, and most STUN servers. An invite names them all, and must fit a QR code."""
 SERVER_CHARS_MAX = 128
-INTERNET_KEYS = ("internet", "relays", "stun", "site", "relay_only")
-"""The keys of the configuration file that `parse_internet_options` reads."""
 SETTINGS_BYTES_MAX = 4 << 10
 _TAG = "internet-settings"
 _VISIBLE_ASCII = re.compile(r"[!-~]+")
@@ -94,11 +91,10 @@ class InternetSettings(Record, frozen=True):
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class InternetOptions:
+class InternetOptions(msgspec.Struct, frozen=True, kw_only=True):
     """A player's choices on the command line or in the configuration file. Empty means unset."""
 
-    enabled: bool | None = None
+    enabled: bool | None = msgspec.field(default=None, name="internet")
     relays: tuple[str, ...] = ()
     stun: tuple[str, ...] = ()
     site: str = ""
@@ -114,6 +110,21 @@ class InternetOptions:
             site=self.site or saved.site,
             relay_only=saved.relay_only if self.relay_only is None else self.relay_only,
         )
+
+    def validated(self) -> "InternetOptions":
+        """Return the options without repeated servers. Raises `OperatorError` if one is invalid."""
+        relays, stun = tuple(dict.fromkeys(self.relays)), tuple(dict.fromkeys(self.stun))
+        if problem := validate_servers(relays, stun):
+            raise OperatorError(problem)
+        if self.site and not _is_site(self.site):
+            raise OperatorError(
+                f"site {self.site[:80]!r} must be an https address of at most {SERVER_CHARS_MAX} "
+                "characters, without `@`, `?` or `#`"
+            )
+        return InternetOptions(
+            enabled=self.enabled, relays=relays, stun=stun, site=self.site,
+            relay_only=self.relay_only,
+        )  # fmt: skip
 
 
 NO_OPTIONS = InternetOptions()
@@ -137,34 +148,6 @@ def validate_servers(relays: Sequence[str], stun: Sequence[str]) -> str | None:
             except ValueError as error:
                 return f"invalid {kind}: {error}"
     return None
-
-
-def parse_internet_options(settings: Mapping[str, object]) -> InternetOptions:
-    """Validate the values of `INTERNET_KEYS`, which are all optional. Raises `OperatorError`."""
-
-    def flag(key: str) -> bool | None:
-        if not isinstance(value := settings.get(key), bool | None):
-            raise OperatorError(f"{key} = {value!r} must be true or false")
-        return value
-
-    def texts(key: str) -> tuple[str, ...]:
-        value = settings.get(key, ())
-        if not isinstance(value, list | tuple) or not all(isinstance(v, str) for v in value):
-            raise OperatorError(f"{key} must be a list of strings")
-        return tuple(dict.fromkeys(value))
-
-    relays, stun, site = texts("relays"), texts("stun"), settings.get("site", "")
-    if problem := validate_servers(relays, stun):
-        raise OperatorError(problem)
-    if not isinstance(site, str) or (site and not _is_site(site)):
-        raise OperatorError(
-            f"site {str(site)[:80]!r} must be an https address of at most {SERVER_CHARS_MAX} "
-            "characters, without `@`, `?` or `#`"
-        )
-    return InternetOptions(
-        enabled=flag("internet"), relays=relays, stun=stun, site=site,
-        relay_only=flag("relay_only"),
-    )  # fmt: skip
 
 
 def _is_site(text: str) -> bool:
@@ -246,9 +229,7 @@ def read_internet(path: Path) -> InternetSettings | None:
         return None
     try:
         settings = decode_as(read_checksummed(path, _TAG, SETTINGS_BYTES_MAX), InternetSettings)
-        parse_internet_options(
-            {"relays": settings.relays, "stun": settings.stun, "site": settings.site}
-        )
+        InternetOptions(relays=settings.relays, stun=settings.stun, site=settings.site).validated()
     except (DecodeError, OperatorError) as error:
         raise OperatorError(
             f"the internet settings cannot be used ({error}): delete {path}, then `join` with a "

@@ -21,7 +21,6 @@ import trio
 
 from consensus.encoding import digest
 from node.network.site_link import guest_secret
-from node.replica.rate_limit import TokenBucket
 from node.web.event_delta import EventEncoder
 from node.web.http import (
     REQUESTS_BURST,
@@ -31,12 +30,12 @@ from node.web.http import (
     Request,
     Response,
 )
-from transport.broker import session as broker
 from transport.broker.mqtt import connect_broker
 from transport.broker.session import BrokerError, BrokerSession, BrokerUrl, ConnectBroker
 from transport.link import Credentials
 from transport.noise import KEY_BYTES, NoiseError
 from transport.noise_psk import AesCipher, PskResponder
+from transport.rate_limit import TokenBucket
 
 log = logging.getLogger(__name__)
 
@@ -292,9 +291,9 @@ class Gateway:
 
     async def _publish(self, session: BrokerSession, publisher: trio.lowlevel.ParkingLot) -> None:
         """Publish the links' output. Callers take turns, and so do the links of each caller."""
-        budget = broker.TokenBucket(PUBLISHES_PER_SECOND, PUBLISHES_BURST)
+        budget = TokenBucket(PUBLISHES_PER_SECOND, PUBLISHES_BURST)
         while True:
-            await budget.take()
+            await budget.pace()
             while not (
                 ready := [
                     (self._caller(link.key).last_turn, link.last_turn, link_id)
@@ -314,10 +313,10 @@ class Gateway:
     async def _receive(
         self, session: BrokerSession, publisher: trio.lowlevel.ParkingLot, nursery: trio.Nursery
     ) -> None:
-        budget = broker.TokenBucket(RECEIVES_PER_SECOND, RECEIVES_PER_SECOND)
+        budget = TokenBucket(RECEIVES_PER_SECOND, RECEIVES_PER_SECOND)
         while True:
             _, datagram = await session.receive()
-            await budget.take(1 + len(datagram) // RECEIVE_COST_BYTES)
+            await budget.pace(1 + len(datagram) // RECEIVE_COST_BYTES)
             if not GUEST_HEADER.size <= len(datagram) <= RECORD_BYTES_MAX:
                 continue
             link_id, sequence = GUEST_HEADER.unpack_from(datagram)

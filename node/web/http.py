@@ -19,7 +19,7 @@ from typing import TypeAlias
 import h11
 import trio
 
-from node.replica.rate_limit import TokenBucket
+from transport.rate_limit import TokenBucket
 
 log = logging.getLogger(__name__)
 

@@ -21,8 +21,8 @@ from transport.broker.session import (
     BrokerError,
     BrokerSession,
     BrokerUrl,
-    TokenBucket,
 )
+from transport.rate_limit import TokenBucket
 
 PACKET_BYTES_MAX = PAYLOAD_BYTES_MAX + 256
 """Maximum size of a received packet's body: a payload and its topic."""
@@ -153,7 +153,7 @@ class _MqttSession:
             self._stream = trio.SSLStream(tcp, tls, server_hostname=url.host, https_compatible=True)
         self._websocket = WSConnection(ConnectionType.CLIENT)
         self._packets = PacketReader()
-        self._read_limit = TokenBucket(READ_BYTES_PER_SECOND, READ_BYTES_PER_SECOND / 16)
+        self._read_limit = TokenBucket(READ_BYTES_PER_SECOND, READ_BYTES_PER_SECOND // 16)
         self._unsent = bytearray()
         self._has_unsent = trio.Event()
         self._is_closing = False
@@ -238,10 +238,10 @@ class _MqttSession:
     async def _read(self) -> None:
         try:
             while data := await self._stream.receive_some():
-                await self._read_limit.take(len(data) + ITEM_COST_BYTES)
+                await self._read_limit.pace(len(data) + ITEM_COST_BYTES)
                 self._websocket.receive_data(bytes(data))
                 for event in self._websocket.events():
-                    await self._read_limit.take(ITEM_COST_BYTES)
+                    await self._read_limit.pace(ITEM_COST_BYTES)
                     await self._handle_event(event)
             self._fail("it closed the connection")
         except BrokerError as error:
@@ -255,7 +255,7 @@ class _MqttSession:
                 self._send(events.BytesMessage(_connect_packet(self._url)))
             case events.BytesMessage():
                 for first_byte, body in self._packets.feed(bytes(event.data)):
-                    await self._read_limit.take(ITEM_COST_BYTES)
+                    await self._read_limit.pace(ITEM_COST_BYTES)
                     await self._handle_packet(first_byte, body)
             case events.Ping():
                 self._send(event.response())

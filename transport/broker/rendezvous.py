@@ -35,10 +35,10 @@ from transport.broker.session import (
     BrokerSession,
     BrokerUrl,
     ConnectBroker,
-    TokenBucket,
 )
 from transport.broker.stream import HEARTBEAT_SECONDS, OPEN_TIMEOUT_SECONDS, BrokeredStream
 from transport.link import Credentials
+from transport.rate_limit import TokenBucket
 from transport.stream_carrier import StreamCarrier
 
 __all__ = ["SECRET_BYTES", "BrokerStatus", "Rendezvous"]
@@ -318,7 +318,7 @@ class Rendezvous:
             with broker.scope:
                 while True:
                     _, payload = await session.receive()
-                    await limit.take(1 + self._handle_payload(broker, payload, accept))
+                    await limit.pace(1 + self._handle_payload(broker, payload, accept))
         except trio.Cancelled:  # `run` is ending. Tell the peers, so that they need no timeout.
             for stream in self._streams.values():
                 stream.close()
@@ -424,7 +424,7 @@ class Rendezvous:
 
     async def _send(self) -> NoReturn:
         """Publish whenever a stream or the heartbeat is due, and run all timers."""
-        pacing = TokenBucket(PUBLISHES_PER_SECOND, PUBLISH_BURST)
+        limit = TokenBucket(PUBLISHES_PER_SECOND, PUBLISH_BURST)
         while True:
             now = trio.current_time()
             for broker in self._brokers:
@@ -434,7 +434,7 @@ class Rendezvous:
             for stream in [s for s in self._streams.values() if now >= s.expires_at]:
                 self._remove(stream)
             if (due_at := self._due_at()) <= now:
-                await pacing.take()
+                await limit.pace()
                 await trio.sleep(COALESCE_SECONDS)
                 self._publish()
                 continue

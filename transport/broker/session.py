@@ -3,14 +3,11 @@
 `mqtt.connect_broker` implements the interface over a network. The simulator has its own version.
 """
 
-import math
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Protocol
 from urllib.parse import quote, unquote, urlsplit
-
-import trio
 
 from transport.base import Address, parse_address
 
@@ -109,19 +106,3 @@ class BrokerSession(Protocol):
 
 ConnectBroker = Callable[[BrokerUrl], AbstractAsyncContextManager[BrokerSession]]
 """Opens a session. Entering the context raises `BrokerError` if that fails."""
-
-
-class TokenBucket:
-    """Rate limit that delays its caller. Any `t` seconds admit `burst + rate * t` tokens."""
-
-    def __init__(self, rate: float, burst: float) -> None:
-        """Start with a full bucket. `rate` is in tokens per second."""
-        self._rate, self._burst = rate, burst
-        self._full_at = -math.inf
-
-    async def take(self, tokens: float = 1) -> None:
-        """Take `tokens`, and sleep until the bucket has covered them. Otherwise do not yield."""
-        now = trio.current_time()
-        self._full_at = max(self._full_at, now) + tokens / self._rate
-        if (covered_at := self._full_at - self._burst / self._rate) > now:
-            await trio.sleep_until(covered_at)

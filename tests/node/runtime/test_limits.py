@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import trio.testing
 from click.testing import CliRunner, Result
 from hypothesis import given, strategies as st
 
@@ -23,7 +24,6 @@ from node.game.receipts import Receipt, ReceiptCode, describe
 from node.lifecycle.startup import replica_setup
 from node.replica.effects import PeerId
 from node.replica.peer_budget import Stopwatch
-from node.replica.rate_limit import TokenBucket
 from node.replica.replica import Replica
 from node.runtime.personal_limits import (
     COOLING_OFF_MS,
@@ -41,6 +41,7 @@ from tests.node.fake_replicas import ScriptedReplica
 from tests.node.runtime.test_runtime import running_table, wait_until_idle
 from tests.node.runtime.test_saved_statistics import data_dir, running_node  # noqa: F401  (a fixture)
 from tests.node.tables import make_table
+from transport.rate_limit import TokenBucket
 
 NOW = 1_700_000_000_000
 MINUTE = 60_000
@@ -59,6 +60,16 @@ def test_token_bucket_allows_its_burst_and_then_its_rate() -> None:
     assert bucket.take(1, 1_099) == 1
     assert bucket.take(1, 1_100) == 0
     assert bucket.take(20, 1_100 + 2_000) == 0
+
+
+async def test_token_bucket_delays_a_paced_caller_even_for_more_than_its_burst(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    bucket, times = TokenBucket(10, 2), []
+    for count in (1, 1, 1, 5):
+        await bucket.pace(count)
+        times.append(autojump_clock.current_time())
+    assert times == pytest.approx([0, 0, 0.1, 0.6])
 
 
 def test_idle_replica_sets_a_deadline_to_process_a_throttled_peers_frames() -> None:

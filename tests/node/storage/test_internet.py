@@ -85,7 +85,7 @@ def test_notice_names_servers_and_their_operators_but_no_password() -> None:
     ("settings", "message"),
     [
         ({"internet": "yes"}, "must be true or false"),
-        ({"relays": "wss://a.invalid"}, "must be a list of strings"),
+        ({"relays": "wss://ann:secret@a.invalid"}, "relays = 'wss://a.invalid' must be a list of"),
         ({"relays": [443]}, "must be a list of strings"),
         ({"relays": ["ws://a.invalid"]}, "invalid relay"),
         ({"relays": [f"wss://{n}.invalid" for n in "abcde"]}, "5 relays; the limit is 4"),
@@ -97,7 +97,7 @@ def test_notice_names_servers_and_their_operators_but_no_password() -> None:
         ({"site": "https://a.invalid/a b"}, "must be an https address"),
         ({"site": "https:///page"}, "must be an https address"),
         ({"site": "https://a.invalid:0"}, "must be an https address"),
-        ({"site": 443}, "must be an https address"),
+        ({"site": 443}, "site = 443 must be a string"),
     ],
 )
 def test_invalid_setting_is_refused(settings: dict[str, object], message: str) -> None:

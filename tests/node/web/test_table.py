@@ -5,8 +5,9 @@ import re
 import pytest
 from playwright.sync_api import Page, Route, expect
 
+from consensus.beacon.block_items import recompute_seed
 from node.game.craps.rules import load_rules
-from node.offline.inspection import dice_of
+from node.game.rules import derive_roll
 from tests.node.web.conftest import play_one_roll
 
 pytestmark = pytest.mark.extended
@@ -145,7 +146,8 @@ def test_forged_roll_proof_with_same_dice_fails_verification(page: Page, address
         forged = next(
             candidate
             for candidate in candidates
-            if dice_of(rules, candidate, reply["session"], reply["number"]) == dice
+            if derive_roll(rules, recompute_seed(candidate), reply["session"], reply["number"])[1]
+            == dice
         )
         route.fulfill(response=response, json={**reply, "proof": forged.hex()})
 
