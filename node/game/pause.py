@@ -7,6 +7,12 @@ AUTOMATIC_ROLLS_MAX = 2
 """The table pauses after this many automatic rolls in a row without a player's operation. One such
 roll may be a slow shooter's; two mean that nobody is watching.
 """
+TICK_LATE_MS_MAX = 30_000
+"""A tick that comes more than this after its timer expired restarts the timers instead.
+
+Block time has then jumped, or the table has stood still, so the players did not have that time to
+act. The limit is three message delays on the slowest link.
+"""
 
 
 class Pause(Record, frozen=True):
@@ -15,7 +21,8 @@ class Pause(Record, frozen=True):
     Attributes:
         manual: 1 if the last player in `pausers` has paused the table and nobody has resumed it.
         automatic_rolls: The number of automatic rolls since a player's last operation.
-        resumed_ms: The block time at which a pause last ended.
+        resumed_ms: The block time at which the end of a pause or a late tick last restarted the
+            timers.
         pausers: The players who have used their pause for the coming roll, oldest first.
     """
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from consensus.encoding import Record
 from node.game import operations as op
 from node.game.params import CHIPS_MAX, BankMode
+from node.game.pause import TICK_LATE_MS_MAX
 from node.game.position_cache import StakeChange
 from node.game.receipts import (
     DONE,
@@ -521,7 +522,10 @@ class GameState(SharedState):
         return DONE
 
     def _tick(self, player: int, operation: op.Tick, _index: int) -> Receipt:
-        """Fire the expired timers: remove absent players, then roll automatically."""
+        """Fire the expired timers: remove absent players, then roll automatically.
+
+        A late tick first restarts the timers of all sessions, like the end of an automatic pause.
+        """
         slot = operation.session
         session = self._session(slot)
         if session is None:
@@ -532,13 +536,18 @@ class GameState(SharedState):
         if due_ms is not None and due_ms > self.time_ms:
             # The session caches its deadline, so a flood of early ticks is cheap to refuse.
             return Receipt(ReceiptCode.NOT_DUE, (due_ms - self.time_ms,))
-        absent = session.absent_seats(self.time_ms, self.params)
+        # Without dice, the automatic roll has to wait, which does not make a tick late.
+        expired_ms = due_ms if self.can_close else session.first_absent_ms(self.params)
+        is_late = expired_ms is not None and self.time_ms - expired_ms > TICK_LATE_MS_MAX
+        if is_late:
+            self._restart_timers()
+        absent = () if is_late else session.absent_seats(self.time_ms, self.params)
         for index in absent:
             self._vacate(slot, index)
         refusal = self._fire(slot, SessionEvent.WINDOW_OVER)
         if refusal is None:
             self.pause = replace(self.pause, automatic_rolls=self.pause.automatic_rolls + 1)
-        if refusal is None or absent:
+        if refusal is None or absent or is_late:
             return Receipt(ReceiptCode.DONE, (len(absent),))
         return Receipt(refusal.code, refusal.values)
 
@@ -597,13 +606,18 @@ class GameState(SharedState):
             self.pause = replace(self.pause, automatic_rolls=0)
 
     def _resume(self) -> None:
-        """End a pause, and restart the timers.
+        """End a pause, and restart the timers."""
+        self._restart_timers()
+        self.pause = replace(self.pause, manual=0, automatic_rolls=0)
 
-        Any player can cause automatic pauses with sessions of their own. These restart a window
-        only once, or that player could postpone another session's roll forever.
+    def _restart_timers(self) -> None:
+        """Restart the timers of all sessions after a pause or at a late tick.
+
+        Except after a manual pause, a window restarts only once. Otherwise a player could postpone
+        a roll forever, by causing automatic pauses with other sessions or by delaying ticks.
         """
         pause = self.pause
-        self.pause = replace(pause, manual=0, automatic_rolls=0, resumed_ms=self.time_ms)
+        self.pause = replace(pause, resumed_ms=self.time_ms)
         for slot, session in enumerate(self.sessions):
             if session is not None and session.layout:
                 with_window = bool(pause.manual) or session.since_ms > pause.resumed_ms

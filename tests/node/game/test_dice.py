@@ -1,11 +1,12 @@
 """Choosing the shooter, calling a roll, and the session timers (R2, R4, R5, R7)."""
 
 import pytest
+from msgspec.structs import replace
 
 from node.game.operations import Leave, PassDice, PlaceBet, Ready, Roll, Sit, TakeDown, Tick
 from node.game.receipts import ReceiptCode
 from node.game.session import Phase
-from tests.node.game.tables import GameHarness
+from tests.node.game.tables import SHORT_TIMERS, GameHarness
 from tests.node.game.tiny import FIELD, MOVE, RIDE, STAY
 
 
@@ -262,7 +263,8 @@ def test_absence_timer_does_not_run_while_no_bets_are_placed() -> None:
 
 
 def test_session_reopens_without_a_roll_when_an_absence_removes_its_last_bet() -> None:
-    game = GameHarness().open_session(0)
+    params = replace(SHORT_TIMERS, betting_max_ms=SHORT_TIMERS.absent_ms)
+    game = GameHarness(params=params).open_session(0)
     game.bet(0, FIELD, 1)
     state = game.state
     # The absence timer and the window timer are both due. The absence is processed first.

@@ -78,6 +78,7 @@ class ModelSession:
     closed: bool = False
     window_start_ms: int = 0
     first_bet_ms: int = 0
+    idle_ms: int = 0
     shooter_missed: bool = False
 
     def find_seat(self, player: int) -> ModelSeat | None:
@@ -213,13 +214,17 @@ class ReferenceModel:
 
     def create(self, player: int) -> bool:
         free = [i for i, table in enumerate(self.tables) if table is None]
-        if not free and len(self.tables) == SLOTS:
-            return False
-        if not free:
+        if not free and len(self.tables) < SLOTS:
             self.tables.append(None)
             free = [len(self.tables) - 1]
-        self.tables[free[0]] = ModelSession(player)
-        return True
+        free = free or [i for i, table in enumerate(self.tables) if table and self.is_idle(table)]
+        if free:
+            self.tables[free[0]] = ModelSession(player, idle_ms=self.now)
+        return bool(free)
+
+    def is_idle(self, table: ModelSession) -> bool:
+        last_ms = max([table.idle_ms, *(seat.last_active_ms for seat in table.seats if seat)])
+        return not table.all_bets() and self.now - last_ms >= PARAMS.absent_ms
 
     def table(self, slot: int) -> ModelSession | None:
         return self.tables[slot] if slot < len(self.tables) else None
@@ -270,6 +275,7 @@ class ReferenceModel:
             if not RULES.is_contract(table.board, key):
                 self.refund(table, index, key)
         seat.has_left, seat.ready, seat.sitting_out = True, False, False
+        table.idle_ms = self.now
         self.free_empty_seats(table)
 
     def bet(self, player: int, slot: int, key: BetKey, amount: int) -> bool:
@@ -380,6 +386,14 @@ class ReferenceModel:
         table = self.table(slot)
         if not table or table.closed or not table.all_bets() or self.is_paused():
             return False
+        deadlines_ms = [table.window_start_ms + PARAMS.betting_max_ms] + [
+            max(seat.last_active_ms, table.first_bet_ms) + PARAMS.absent_ms
+            for seat in table.seats
+            if seat and not seat.has_left
+        ]
+        is_late = self.now - min(deadlines_ms) > 30_000
+        if is_late:
+            self.restart_timers()
         absent = [
             index
             for index, seat in enumerate(table.seats)
@@ -395,7 +409,7 @@ class ReferenceModel:
             table.close()
             self.automatic_rolls += 1
             return True
-        return bool(absent)
+        return bool(absent) or is_late
 
     def is_paused(self) -> bool:
         return self.is_paused_manually or self.automatic_rolls == 2
@@ -608,7 +622,7 @@ class ModelComparison(RuleBasedStateMachine):
             self.wait(0, slot, PARAMS.betting_max_ms)
             self.settle(face)
 
-    @rule(player=Players, slot=Slots, ms=st.sampled_from([300, 2_500, 10_000, 31_000]))
+    @rule(player=Players, slot=Slots, ms=st.sampled_from([300, 2_500, 10_000, 31_000, 61_000]))
     def wait(self, player: int, slot: int, ms: int) -> None:
         self.step(player, Tick(slot), lambda: self.model.tick(slot), ms)
 

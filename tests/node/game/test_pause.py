@@ -14,6 +14,7 @@ from node.game.operations import (
     Tick,
     place,
 )
+from node.game.pause import TICK_LATE_MS_MAX
 from node.game.receipts import DONE, ReceiptCode
 from tests.node.game.tables import SHORT_TIMERS, GameHarness
 from tests.node.game.tiny import FIELD, GAME, RIDE
@@ -147,3 +148,35 @@ def test_batch_of_bets_is_left_to_the_path_that_ends_an_automatic_pause(game: Ga
     assert game.state.fork().apply_batch(1, [FIELD_BET], 0) == [DONE]
     roll_automatically(game, 2)
     assert game.state.fork().apply_batch(1, [FIELD_BET], 0) is None
+
+
+def test_tick_at_the_limit_of_lateness_still_rolls(game: GameHarness) -> None:
+    game.expect_ok((2, Tick(0)), ms=MAX_MS + TICK_LATE_MS_MAX)
+    assert game.closed == (0,)
+
+
+@pytest.mark.parametrize("late_ms", [TICK_LATE_MS_MAX + 1, HOUR_MS])
+def test_late_tick_restarts_the_timers_of_all_sessions(game: GameHarness, late_ms: int) -> None:
+    game.expect_ok((1, CreateSession(GAME)), (1, Sit(1)), (1, PlaceBet(1, RIDE, 0, 1)), ms=0)
+    assert game.expect_ok((2, Tick(0)), ms=MAX_MS + late_ms) == [(0,)]
+    assert game.closed == ()
+    assert game.state.due() == (game.state.time_ms + MAX_MS, 0)
+
+
+def test_late_ticks_restart_a_window_only_once_and_still_pause_an_unattended_table(
+    game: GameHarness,
+) -> None:
+    for _ in range(2):
+        game.expect_ok((2, Tick(0)), ms=HOUR_MS)
+        assert not game.closed
+        assert game.expect_ok((2, Tick(0)), ms=HOUR_MS) == [(0,)], "nobody counts as absent"
+        assert list(game.closed) == [0]
+        game.run_block(outcomes=[(0, 2)])
+    assert game.state.pause.is_paused
+
+
+def test_jump_of_block_time_while_the_dice_are_out_costs_no_seat(game: GameHarness) -> None:
+    game.expect_ok((0, Roll(0)), ms=MIN_MS)
+    game.run_block(outcomes=[(0, 2)], ms=HOUR_MS)
+    assert game.expect_ok((2, Tick(0))) == [(0,)]
+    assert game.state.due() == (game.state.time_ms + MAX_MS, 0)

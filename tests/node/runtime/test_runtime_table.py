@@ -18,6 +18,7 @@ from node.control.control import Control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit, TakeDown
 from node.game.params import GameParams, encode_params
+from node.game.receipts import ReceiptCode
 from node.lifecycle.startup import replica_setup
 from node.network.mesh import LocalLinkProvider
 from node.replica.replica import Replica
@@ -81,9 +82,10 @@ class MemberNode:
         assert [result.receipt.code for result in results] == [0] * len(operations)
 
     async def roll(self) -> None:
-        """Retry a roll until it is accepted, then wait until it is settled."""
+        """Roll as soon as the dice have been dealt, then wait until the roll is settled."""
         before = table_view(self.runtime).rolls
-        while (await self.runtime.submit([Roll(0)]))[0].receipt.code:  # noqa: ASYNC110  (no event to wait for)
+        while code := (await self.runtime.submit([Roll(0)]))[0].receipt.code:
+            assert code == ReceiptCode.NO_DICE, ReceiptCode(code).name
             await trio.sleep(0.05)
         await wait_for_view(self, lambda view: view.rolls > before)
 
