@@ -31,11 +31,14 @@ async def test_peer_ends_with_the_last_of_many_quick_address_changes(
     assert peer_book.guest_address_of(ANNOUNCER) == addresses[-1]
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_waking_from_sleep_ends_the_dial_backoff(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_waking_from_sleep_ends_the_dial_backoff(
+    monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
+) -> None:
     slept_ms = 0
     monkeypatch.setattr(
-        announcer_module, "wall_clock_ms", lambda: round(1000 * trio.current_time()) + slept_ms
+        announcer_module,
+        "wall_clock_ms",
+        lambda: round(1000 * autojump_clock.current_time()) + slept_ms,
     )
     mesh = make_mesh(TABLE, KEYS[1], lambda: None)
     announcer, peer = AddressAnnouncer(make_book(), mesh), mesh.other_peers[0]
