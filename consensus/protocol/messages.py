@@ -51,6 +51,13 @@ A validator requests the nullifications of older skipped views separately (PROTO
 """
 ACTION_BYTES_MAX = 64 << 10
 """Maximum size of one signed action, including all its operations."""
+BLOCK_TIME_MS_MAX = 2**46
+"""The latest block time, in the year 4199. It is a valid date, and no timer added to it overflows.
+
+Clocks alone do not limit block time: a sole validator can finalize any time, and other nodes follow
+its chain later. A header with a later time is therefore malformed, whoever has signed it.
+"""
+BlockTimeMs: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=BLOCK_TIME_MS_MAX)]
 HEADERS_PER_REQUEST_MAX = 128
 CERTIFIED_EVERY = 16
 """Block sync includes the finalization of each block whose height is a multiple of this.
@@ -126,7 +133,7 @@ class Header(Record, frozen=True):
     epoch: Uint
     view: Uint
     height: Uint
-    time_ms: Uint
+    time_ms: BlockTimeMs
     parent_view: Uint
     parent_hash: Bytes32
     proposer: Annotated[int, msgspec.Meta(ge=0, le=127)]

@@ -30,6 +30,7 @@ from consensus.protocol.effects import (
     VoteLogged,
 )
 from consensus.protocol.messages import (
+    BLOCK_TIME_MS_MAX,
     BODY_BYTES_MAX,
     NO_DIGEST,
     BlockFlag,
@@ -718,7 +719,10 @@ class Engine:
             parent = self._chain.tip_of(parent_certificate.digest)
         if parent is None:
             return False
-        block = self._build(parent, parent_certificate)
+        time_ms = max(self.timing.table_clock(self._now), parent.time_ms + 1)
+        if time_ms > BLOCK_TIME_MS_MAX:
+            return False
+        block = self._build(parent, parent_certificate, time_ms)
         view_state = self._views.get_or_create(view)
         view_state.proposal, view_state.justified = block, True
         self._records.append(block.to_record())
@@ -726,7 +730,9 @@ class Engine:
         self._vote(NOTARIZE, view_state, block.hash)
         return True
 
-    def _build(self, parent: Tip, parent_certificate: QuorumCertificate | None) -> Block:
+    def _build(
+        self, parent: Tip, parent_certificate: QuorumCertificate | None, time_ms: int
+    ) -> Block:
         skips = []
         for view in justified_views(parent.view, self._views.view):
             skipped = self._views.get_or_create(view).nullification
@@ -737,7 +743,7 @@ class Engine:
             parent,
             self._vote_verifier,
             view=self._views.view,
-            time_ms=max(self.timing.table_clock(self._now), parent.time_ms + 1),
+            time_ms=time_ms,
             proposer=self.me,
             justification=(parent_cert, tuple(skips)),
         )

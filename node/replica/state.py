@@ -28,7 +28,7 @@ from consensus.encoding import (
     encode_cached,
     encode_uint,
 )
-from consensus.protocol.messages import BlockFlag, BlockHash
+from consensus.protocol.messages import BlockFlag, BlockHash, BlockTimeMs
 from node.game.params import GameParams
 from node.game.receipts import BlockResult, Receipt
 from node.game.session import Phase
@@ -62,7 +62,7 @@ class BlockPosition(Record, frozen=True):
 
     height: Uint
     view: Uint
-    time_ms: Uint
+    time_ms: BlockTimeMs
     flags: Annotated[int, msgspec.Meta(ge=0, le=2)]
     leader_seed: Bytes32
 

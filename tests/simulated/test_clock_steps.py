@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus.protocol.messages import FrameType
+from consensus.protocol.messages import BLOCK_TIME_MS_MAX, FrameType
 from consensus.protocol.timing import CLOCK_STEP_MS_MAX
 from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from node.game.craps.bets import CrapsBet
@@ -122,3 +122,14 @@ def test_players_keep_their_seats_after_an_hour_without_a_quorum() -> None:
     for player in range(2):
         receipt = table.submit_and_wait(player, PlaceBet(0, CrapsBet.FIELD, 0, 5))
         assert receipt.code == ReceiptCode.DONE
+
+
+def test_lone_node_waits_while_its_clock_is_beyond_the_last_block_time() -> None:
+    table = betting_table([0])
+    height = len(table.results)
+    table.network.hosts[0].clock.shift(BLOCK_TIME_MS_MAX)
+    table.submit(0, Roll(0))
+    table.network.run(table.network.now_ms + ROLL_MS)
+    assert len(table.results) == height
+    table.network.hosts[0].clock.shift(-BLOCK_TIME_MS_MAX)
+    table.run_until(lambda: bool(table.rolls))

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.encoding import decode_as, encode
+from consensus.encoding import INT_MAX, decode_as, encode
 from consensus.protocol.effects import (
     BlockLogged,
     Committed,
@@ -13,6 +13,7 @@ from consensus.protocol.effects import (
     VoteLogged,
 )
 from consensus.protocol.messages import (
+    BLOCK_TIME_MS_MAX,
     NO_DIGEST,
     BlockFlag,
     Blocks,
@@ -820,3 +821,29 @@ def test_notarized_block_replaces_candidate_block_of_an_equivocating_leader() ->
     harness.advance()
     assert harness.sent_votes() == [(FINALIZE, 1)]
     assert harness.engine.tip.hash == certified.hash
+
+
+@pytest.mark.parametrize("time_ms", [BLOCK_TIME_MS_MAX + 1, INT_MAX])
+def test_block_with_a_time_beyond_the_limit_is_refused_although_it_is_certified(
+    time_ms: int,
+) -> None:
+    harness = EngineHarness(leads_view=2)
+    harness.add_action(b"y")
+    harness.finalize_block(harness.make_block(1, time_ms=time_ms))
+    assert harness.sent_proposals() == []
+    assert harness.engine.final.height == 0
+    assert harness.peer_faults() == [(harness.validators.leader(1), "malformed proposal")]
+
+
+@pytest.mark.parametrize(
+    ("parent_ms", "proposed_ms"),
+    [(BLOCK_TIME_MS_MAX - 1, [BLOCK_TIME_MS_MAX]), (BLOCK_TIME_MS_MAX, [])],
+)
+def test_leader_proposes_no_block_with_a_time_beyond_the_limit(
+    parent_ms: int, proposed_ms: list[int]
+) -> None:
+    harness = EngineHarness(leads_view=2)
+    harness.add_action(b"y")
+    harness.finalize_block(harness.make_block(1, time_ms=parent_ms))
+    assert harness.engine.final.height == 1
+    assert [header.time_ms for header, _ in harness.sent_proposals()] == proposed_ms
