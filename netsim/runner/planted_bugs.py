@@ -91,7 +91,7 @@ class Finding:
     @property
     def is_expected(self) -> bool:
         """True if the bug was found through the rule that it is meant to violate."""
-        return self.text.partition(" ")[0].rstrip(":") == EXPECTED_RULES[self.bug.name]
+        return self.text.partition(" ")[0].rstrip(":") == EXPECTED_RULES.get(self.bug.name)
 
 
 # Consensus.
@@ -974,21 +974,29 @@ def _search_for_gain(bug: Bug, seeds: int) -> Finding:
 
 
 def _search(bug: Bug, seeds: int) -> Finding:
-    """Run seeds until one violates a rule, or until the accumulated dice show a bias."""
+    """Run seeds until one violates the expected rule, or until the accumulated dice show a bias.
+
+    A bug can also violate other rules. If it violates only those, return the first violation.
+    """
     if bug.scenario in STRATEGIES:
         return _search_for_gain(bug, seeds)
     scenario = load_selftest_scenario(bug.scenario)
     dice: Sums = {}
+    unexpected = None
     for seed in range(seeds):
         outcome, _ = simulate(scenario, seed)
         if outcome.violations:
-            return Finding(bug, seed, outcome.violations[0].text)
+            finding = Finding(bug, seed, outcome.violations[0].text)
+            if finding.is_expected:
+                return finding
+            unexpected = unexpected or finding
+            continue
         dice = combine_sums((dice, outcome.dice))
         if dice and (
             alarm_text := validate_dice(dice[ALL_TABLES]["rolls"]) or validate_edges(dice)
         ):
             return Finding(bug, seed, alarm_text)
-    return Finding(bug, None, "")
+    return unexpected or Finding(bug, None, "")
 
 
 def _digest_in_subprocess(bug: Bug, seed: int, hash_seed: int) -> str:

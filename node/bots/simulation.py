@@ -222,8 +222,6 @@ def _simulation_params(plan: SimulationPlan, game: int, players: int) -> GamePar
         plan.params,
         buy_in=plan.buy_in,
         bank=CHIPS_MAX // 2,
-        bank_mode=GameParams().bank_mode,
-        banker=0,
         betting_min_ms=0,
         betting_max_ms=0,
         absent_ms=TIMER_MS_MAX,

@@ -20,7 +20,7 @@ from consensus.encoding import DecodeError
 from node.cli.exit_codes import EXIT_USAGE
 from node.cli.options import data_option, select_table, table_option
 from node.errors import OperatorError, printable_line
-from node.game.operations import Fund, Rebuy, SetPaused, Withdraw
+from node.game.operations import Rebuy, SetPaused
 from node.offline.inspection import open_store
 from node.proofs.audit import (
     STANDARD_INPUT,
@@ -57,7 +57,7 @@ from node.storage.table_file import load_table, rules_of
 from node.system import is_terminal
 
 EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
-LISTED_OPERATIONS = (Rebuy, Fund, Withdraw, SetPaused, Admit, Remove, SetLocked, EndGame, SetVote)
+LISTED_OPERATIONS = (Rebuy, SetPaused, Admit, Remove, SetLocked, EndGame, SetVote)
 """The operations that `--list-operations` shows. The others are routine, and would bury them."""
 PROGRESS_BLOCKS_MIN = 2_000
 """Chains of this length get a progress bar, because replaying them takes a second or more."""

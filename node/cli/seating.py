@@ -35,7 +35,6 @@ from node.offline.stored_games import StoredGame, list_games
 from node.replica.genesis import MEMBERS_MAX, Descriptor, lobby_id_of
 from node.runtime.clock import wall_clock_ms
 from node.storage.config import (
-    OLD_LAYOUT,
     Config,
     DataDir,
     load_internet,
@@ -92,8 +91,6 @@ def read_games(data_dir: DataDir, keys: Keys | None) -> tuple[ResultStore, list[
             results = load_results(data_dir, keys)
     games = list_games(data_dir, results)
     problems = [str(game.error) for game in games if game.is_current and game.error]
-    if data_dir.has_old_layout():
-        problems.append(f"{data_dir.root} {OLD_LAYOUT}")
     for problem in problems:
         click.echo(f"Note: {printable_line(problem)}.", err=True)
     return results, games

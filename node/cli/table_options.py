@@ -14,7 +14,7 @@ import click
 
 from node.cli.options import print_progress
 from node.errors import OperatorError
-from node.game.params import BankMode, GameParams, encode_params, validate_params
+from node.game.params import GameParams, encode_params, validate_params
 from node.game.registry import NUMBERS, rules_of_table, validate_edges
 from node.game.rules import GameRules
 from node.settings.table_rules import inherited_rules, parse_params
@@ -42,7 +42,7 @@ class TableArguments:
     def with_defaults(self, previous: GameParams) -> "TableArguments":
         """Return these options, with everything that they do not set taken from an earlier game.
 
-        The house rules of another game are dropped. The bank is always the table's own.
+        The house rules of another game are dropped.
 
         Raises:
             OperatorError: The earlier game's house rules are invalid.
@@ -52,11 +52,10 @@ class TableArguments:
             raise OperatorError(f"house rules of the previous game: {old_rules}")
         game = self.game if "game" in self.given else old_rules.name
         inherited = inherited_rules(previous, old_rules, game, self.rules)
-        keeps_bank = "bank" not in self.given and previous.bank_mode == BankMode.TABLE
         return TableArguments(
             game=game,
             buy_in=self.buy_in if "buy_in" in self.given else previous.buy_in,
-            bank=previous.bank if keeps_bank else self.bank,
+            bank=self.bank if "bank" in self.given else previous.bank,
             rules=(*inherited, *self.rules),
         )
 

@@ -20,12 +20,10 @@ from math import floor
 from typing import NamedTuple, TypeAlias
 
 from node.game.odds import components_of, eliminate
-from node.game.params import BankMode
 from node.game.position_cache import CACHES_MAX, apply_settlement, rake_of
 from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Settlement
 from node.game.session import GameSession, Phase
 from node.game.shared_state import SharedState
-from node.game.treasury import apportion
 
 VALUES_CACHED_MAX = 1 << 14
 """The number of bet values that are cached; a few MiB."""
@@ -38,9 +36,8 @@ class CashOut:
     """The owners of all chips of a table. The three fields add up to the chips minted.
 
     Attributes:
-        stacks: The closing stack of each player. It includes the bank of a banker, and a player's
-            share of a pool.
-        bank: The chips of the bank that belong to no player.
+        stacks: The closing stack of each player.
+        bank: The closing balance of the bank.
         on_hold: The chips whose owner depends on a closed roll that is not settled yet.
     """
 
@@ -62,44 +59,12 @@ def cash_out(game: SharedState) -> CashOut:
     sessions = [session for session in game.sessions if session is not None and session.layout]
     outcomes = [_outcomes(session, params.rake_bp) for session in sessions]
     bank = game.bank + sum(min(case.bank for case in cases) for cases in outcomes)
-    parts = [account.pooled for account in game.accounts]
-    closed = [session for session in sessions if session.phase == Phase.CLOSED]
-    shares: Sequence[Fraction | int] = [0] * len(parts)
     stacks = [account.chips for account in game.accounts]
-    if params.bank_mode == BankMode.BANKER:
-        stacks[params.banker] += bank
-        bank = 0
-    elif any(parts):
-        if closed:
-            shares = _lowest_shares(game, closed)
-        else:
-            stacks = [sum(chips) for chips in zip(stacks, apportion(parts, bank), strict=True)]
-        bank = 0
     # Sessions roll independently, so an account's worst case is the sum of its worst cases.
-    for player, share in enumerate(shares):
-        stacks[player] += floor(
-            share * game.bank
-            + sum(
-                min(case.players.get(player, 0) + share * case.bank for case in cases)
-                for cases in outcomes
-                if share or player in cases[0].players
-            )
-        )
+    for cases in outcomes:
+        for player in cases[0].players:
+            stacks[player] += min(case.players[player] for case in cases)
     return CashOut(tuple(stacks), bank, game.minted - sum(stacks) - bank)
-
-
-def _lowest_shares(game: SharedState, closed: Sequence[GameSession]) -> list[Fraction]:
-    """Return a lower bound of each player's fraction of the pool after the closed rolls.
-
-    Each roll rounds the shares to whole chips. That changes a fraction by less than one chip of the
-    smallest pool that the rolls can leave. A pool that is emptied has no owners.
-    """
-    smallest = game.bank - sum(session.worst_case for session in closed)
-    if smallest <= 0:
-        return [Fraction(0)] * len(game.accounts)
-    rounding = Fraction(len(closed), smallest)
-    shares = (Fraction(account.pooled, game.bank) for account in game.accounts)
-    return [share if share == 1 else max(share - rounding, Fraction(0)) for share in shares]
 
 
 def _outcomes(session: GameSession, rake_bp: int) -> list[_Outcome]:

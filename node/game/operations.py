@@ -98,18 +98,6 @@ class Finish(Record, frozen=True, tag=12):
     session: Session
 
 
-class Fund(Record, frozen=True, tag=13):
-    """Move chips from the player's rack into the pool, at a table with a player-funded bank."""
-
-    amount: Amount
-
-
-class Withdraw(Record, frozen=True, tag=14):
-    """Move chips from the player's share of the pool back to their rack."""
-
-    amount: Amount
-
-
 class PlaceBets(Record, frozen=True, tag=15):
     """Make several bets atomically: all or none. Each part is [kind, number, amount] (R27)."""
 
@@ -121,7 +109,7 @@ class PlaceBets(Record, frozen=True, tag=15):
 
 
 class Rebuy(Record, frozen=True, tag=16):
-    """Top the player's stack, bets and pool share up to the buy-in. It counts as a buy-in."""
+    """Top the player's stack and bets up to the buy-in. It counts as a buy-in."""
 
 
 class SetPaused(Record, frozen=True, tag=26):
@@ -143,8 +131,6 @@ Operation: TypeAlias = (
     | PassDice
     | Tick
     | Finish
-    | Fund
-    | Withdraw
     | PlaceBets
     | Rebuy
     | SetPaused

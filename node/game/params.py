@@ -36,17 +36,6 @@ Chips = Annotated[int, msgspec.Meta(ge=0, le=CHIPS_MAX)]
 Timer = Annotated[int, msgspec.Meta(ge=0, le=TIMER_MS_MAX)]
 
 
-class BankMode(enum.IntEnum):
-    """The source of the chips that pay winning bets."""
-
-    TABLE = 1
-    """The table has its own bank, minted at genesis."""
-    BANKER = 2
-    """The buy-in of player `GameParams.banker` is the bank. That player cannot bet."""
-    POOL = 3
-    """Players fund the bank as a pool, and share its gains and losses in proportion."""
-
-
 class JoinRule(enum.IntEnum):
     """The approval that a new player needs to join a running table."""
 
@@ -63,10 +52,7 @@ class GameParams(Record, frozen=True):
     buy_in: Chips = 10_000
     """The chips that a new player starts with, and to which a rebuy tops a player up."""
     bank: Chips = 1_000_000
-    """The chips that the bank starts with. Must be 0 unless the bank mode is TABLE."""
-    bank_mode: Annotated[int, msgspec.Meta(ge=1, le=3)] = BankMode.TABLE
-    banker: Annotated[int, msgspec.Meta(ge=0, lt=PLAYERS_MAX)] = 0
-    """The player who acts as the bank in mode BANKER. Must be 0 in the other modes."""
+    """The chips that the bank starts with."""
     reserve_bp: Annotated[
         int,
         msgspec.Meta(ge=BASIS, le=RESERVE_BP_MAX),
@@ -175,12 +161,6 @@ def validate_params(params: GameParams, players: int) -> str | None:
     total = params.bank + players * params.buy_in
     if not 1 <= total <= CHIPS_MAX:
         return f"{total} chips in total; a table must have 1 to {CHIPS_MAX}"
-    if params.bank_mode != BankMode.TABLE and params.bank:
-        return f"bank is {params.bank} chips, but must be 0 when players fund the bank"
-    if params.banker >= players:
-        return f"player {params.banker} is the bank, but there are only {players} players"
-    if params.banker and params.bank_mode != BankMode.BANKER:
-        return f"player {params.banker} is named as the banker, but this bank mode has no banker"
     if params.betting_min_ms > params.betting_max_ms:
         return (
             f"betting_max_ms is {params.betting_max_ms}, but the automatic roll cannot come before "

@@ -48,8 +48,6 @@ class Account(msgspec.Struct, gc=False):
     """The number of settled rolls that affected one of the player's bets."""
     won: int = 0
     lost: int = 0
-    pooled: int = 0
-    """The player's share of the bank in mode POOL. These chips are not in the rack."""
     owed_ms: int = 0
     """The block time at which the player's rate-limit debt is paid off (PROTOCOL 11.9)."""
     history: bytes = b""
@@ -68,7 +66,6 @@ class Account(msgspec.Struct, gc=False):
                 self.rolls,
                 self.won,
                 self.lost,
-                self.pooled,
                 self.owed_ms,
                 self.history,
                 self.bought_in,
@@ -103,7 +100,7 @@ class Account(msgspec.Struct, gc=False):
 def parse_account(leaf: bytes) -> Account:
     """Decode an account from its Merkle leaf; raises `DecodeError`."""
     account = Account(
-        *decode_as(leaf, tuple[Chips, Uint, Uint, Uint, Uint, Uint, Uint, Uint, bytes, Chips, Uint])
+        *decode_as(leaf, tuple[Chips, Uint, Uint, Uint, Uint, Uint, Uint, bytes, Chips, Uint])
     )
     if len(account.history) % _ENTRY.size:
         raise DecodeError(f"a roll history has {len(account.history)} bytes")

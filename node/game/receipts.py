@@ -55,12 +55,7 @@ class ReceiptCode(enum.IntEnum):
     NOT_DUE = 28
     NOT_EMPTY = 29
     NOT_IDLE = 30
-    BANKER = 31
-    NO_POOL = 32
-    EXCEEDS_POOL_SHARE = 33
     NO_TIMER = 34
-    POOL_RESERVED = 35
-    POOL_LOCKED = 36
     EXCEEDS_BANK_SHARE = 37
     PAUSED = 45
     NOT_PAUSED = 46
@@ -69,7 +64,6 @@ class ReceiptCode(enum.IntEnum):
     NO_REBUYS_LEFT = 50
     REBUY_NOT_NEEDED = 51
     TOO_MANY_CHIPS = 52
-    BANK_LOCKED = 53
     STACK_TOO_LARGE = 54
     CHEATED = 60
     KEYS_FOR_WRONG_EPOCH = 62
@@ -87,7 +81,6 @@ class ReceiptCode(enum.IntEnum):
     LOCKED = 76
     NO_SUCH_PLAYER = 77
     VOTE_IS_NEEDED = 78
-    BANKER_IS_NEEDED = 79
     DICE_ARE_OUT = 80
     NOT_A_GUEST = 81
     LOSS_LIMIT = 90
@@ -260,16 +253,6 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.NOT_IDLE: (
         "only the player who opened this game can end it now; anyone can in {} ms"
     ),
-    ReceiptCode.BANKER: "you are the banker at this table, so you can't bet",
-    ReceiptCode.NO_POOL: "this table has no pool: its bank is not funded by the players",
-    ReceiptCode.EXCEEDS_POOL_SHARE: (
-        "you can't withdraw {0} chips: your share of the pool is {1}, so enter 1 to {1}"
-    ),
-    ReceiptCode.POOL_RESERVED: (
-        "the pool is covering bets and has only {} chips available: withdraw less, or wait for "
-        "bets to be decided"
-    ),
-    ReceiptCode.POOL_LOCKED: "the pool is locked while the dice are out: wait for the roll",
     ReceiptCode.NO_REBUYS_LEFT: (
         "you have no rebuys left, as this table allows {}: start a new game for more chips"
     ),
@@ -277,7 +260,6 @@ _MESSAGES: Mapping[int, str] = {
         "you have {} chips, counting your bets: rebuy when you have fewer than {}"
     ),
     ReceiptCode.TOO_MANY_CHIPS: "the table has reached its limit of {} chips: start a new game",
-    ReceiptCode.BANK_LOCKED: "the banker can't rebuy while the dice are out: wait for the roll",
     ReceiptCode.STACK_TOO_LARGE: (
         "an opening stack of {} chips is over the limit of {}: admit the player with fewer"
     ),
@@ -316,9 +298,6 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.VOTE_IS_NEEDED: (
         "with fewer than four voting players, none of them can be removed: end the game and start "
         "a new one without that player"
-    ),
-    ReceiptCode.BANKER_IS_NEEDED: (
-        "the banker can't be removed: end the game and start a new one without that player"
     ),
     ReceiptCode.DICE_ARE_OUT: (
         "that player is waiting for the dice: try again after the roll, or pause the table first"

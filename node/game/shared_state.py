@@ -15,7 +15,7 @@ from msgspec.structs import astuple, replace
 
 from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import DecodeError, Digest, Uint, decode_as, encode_values
-from node.game.params import CHIPS_MAX, PLAYERS_MAX, BankMode, Chips, GameParams, validate_params
+from node.game.params import CHIPS_MAX, PLAYERS_MAX, Chips, GameParams, validate_params
 from node.game.pause import Pause
 from node.game.players import Account, parse_account
 from node.game.position_cache import PositionCache, position_cache_for
@@ -162,7 +162,7 @@ class SharedState:
         if not self.has_room(stack):
             return None
         player, account = len(self.accounts), Account(0)
-        self.treasury.buy_in(account, stack, is_banker=self.is_banker(player))
+        self.treasury.buy_in(account, stack)
         self.accounts.append(account)
         self._seqs = None
         self._touched_accounts[player] = None
@@ -170,18 +170,9 @@ class SharedState:
 
     # Queries.
 
-    def is_banker(self, player: int) -> bool:
-        """Return True if the bank is this player's stack."""
-        return self.params.bank_mode == BankMode.BANKER and player == self.params.banker
-
     def chips_of(self, player: int) -> int:
-        """Return all chips that a player owns, with bets and their vig at face value.
-
-        They are the rack, the bets in all sessions and the pool share. A banker owns the bank.
-        """
-        account = self.accounts[player]
-        bank_share = self.bank if self.is_banker(player) else account.pooled
-        return account.chips + self.chips_at_stake(player) + bank_share
+        """Return a player's stack plus their bets in all sessions, with vig, at face value."""
+        return self.accounts[player].chips + self.chips_at_stake(player)
 
     def chips_at_stake(self, player: int) -> int:
         """Return the total of a player's bets in all sessions, including vig."""

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import Record
 from node.game import operations as op
-from node.game.params import CHIPS_MAX, BankMode
+from node.game.params import CHIPS_MAX
 from node.game.pause import TICK_LATE_MS_MAX
 from node.game.position_cache import StakeChange
 from node.game.receipts import (
@@ -26,7 +26,7 @@ from node.game.rules import Bet, BetKey, Refusal, derive_roll, intern_key, ordin
 from node.game.seat import Seat
 from node.game.session import NOBODY, GameSession, Phase, SessionEvent
 from node.game.shared_state import SharedState
-from node.game.treasury import FIRST_RACK, LAYOUT, Payment, apportion
+from node.game.treasury import FIRST_RACK, LAYOUT, Payment
 
 INDEX_MAX = 0xFFFF
 """The highest operation index in a block; `ordinal` has 16 bits for it."""
@@ -199,8 +199,6 @@ class GameState(SharedState):
 
     def _sit(self, player: int, operation: op.Sit, index: int) -> Receipt:
         slot = operation.session
-        if self.is_banker(player):
-            return Receipt(ReceiptCode.BANKER)
         if slot == 0 and not any(self.sessions):
             # Open session 0 here, so that players who sit down at the same time share one game.
             (game,) = self._games
@@ -220,24 +218,16 @@ class GameState(SharedState):
         return Receipt(ReceiptCode.DONE, (self._vacate(operation.session, seat_or_refusal[1]),))
 
     def awaits_dice(self, player: int) -> bool:
-        """Return True if a roll keeps the player from leaving a seat or the pool now (R7)."""
-        if self.accounts[player].pooled and self._check_pool_open():
-            return True
+        """Return True if a roll keeps the player from leaving a seat now (R7)."""
         slots = range(len(self.sessions))
         return any(
             self._seat_for_change(player, slot) in (_NO_MORE_BETS, _OWN_ROLL) for slot in slots
         )
 
     def evict(self, player: int) -> None:
-        """Vacate all seats of a player as `Leave` would (R30), and withdraw their pool share.
-
-        Whatever waits for dice stays, and so does the part of the share that covers bets.
-        """
+        """Vacate a player's seats as `Leave` would (R30), except those that wait for dice."""
         for slot in range(len(self.sessions)):
             self._leave(player, op.Leave(slot), 0)
-        if share := self.accounts[player].pooled:
-            amount = min(share, self.treasury.withdrawable(self.total_exposure()))
-            self._withdraw(player, op.Withdraw(amount), 0)
 
     def _vacate(self, slot: int, index: int) -> int:
         """Remove a seat's player, and return the number of chips refunded to their stack (R30)."""
@@ -398,7 +388,7 @@ class GameState(SharedState):
         player, key = seat.player, change.key
         before = 0 if change.bets else seat.bets[key].stake
         added_reserve = session.excess_prize(key, change.stake) - session.excess_prize(key, before)
-        members = self._count_bettors()
+        members = len(self.accounts)
         if not added_reserve or members == 1:
             return None
         reserved = added_reserve + self.reserved_by(player)
@@ -408,9 +398,6 @@ class GameState(SharedState):
         return (
             Receipt(ReceiptCode.EXCEEDS_BANK_SHARE, (reserved, share)) if reserved > share else None
         )
-
-    def _count_bettors(self) -> int:
-        return len(self.accounts) - (self.params.bank_mode == BankMode.BANKER)
 
     def reserved_by(self, player: int) -> int:
         """Return how much of the player's bank share their bets in all sessions use (R29)."""
@@ -425,7 +412,7 @@ class GameState(SharedState):
 
         The only player of a table has no limit, which is returned as `CHIPS_MAX`.
         """
-        if self._count_bettors() == 1:
+        if len(self.accounts) == 1:
             return CHIPS_MAX
         # Seats in a session without bets never expire, so their players may have gone home.
         players = {
@@ -563,9 +550,6 @@ class GameState(SharedState):
             return Receipt(ReceiptCode.REBUY_NOT_NEEDED, (owned, params.buy_in))
         if self.minted + params.buy_in - owned > CHIPS_MAX:
             return Receipt(ReceiptCode.TOO_MANY_CHIPS, (CHIPS_MAX,))
-        if self.is_banker(player) and self._are_dice_out():
-            # The bank's size decides which winning bets stay up, and the dice may be known.
-            return Receipt(ReceiptCode.BANK_LOCKED)
         return Receipt(ReceiptCode.DONE, (params.buy_in - owned,))
 
     def _rebuy(self, player: int, _operation: op.Rebuy, _index: int) -> Receipt:
@@ -573,11 +557,8 @@ class GameState(SharedState):
         if receipt.code == ReceiptCode.DONE:
             account = self._writable_account(player)
             account.rebuys += 1
-            self.treasury.buy_in(account, receipt.values[0], is_banker=self.is_banker(player))
+            self.treasury.buy_in(account, receipt.values[0])
         return receipt
-
-    def _are_dice_out(self) -> bool:
-        return any(s is not None and s.phase == Phase.CLOSED for s in self.sessions)
 
     # Pauses.
 
@@ -635,48 +616,6 @@ class GameState(SharedState):
         ):
             self.pause = replace(self.pause, pausers=())
 
-    # The pool.
-
-    def _fund(self, player: int, operation: op.Fund, _index: int) -> Receipt:
-        if code := self._check_pool_open():
-            return Receipt(code)
-        amount, chips = operation.amount, self.accounts[player].chips
-        if not 0 < amount <= CHIPS_MAX:
-            return Receipt(ReceiptCode.INVALID_AMOUNT, (max(amount, 0), CHIPS_MAX))
-        if amount > chips:
-            return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (amount, chips))
-        self.treasury.fund(self._writable_account(player), amount)
-        self._distribute_pool()
-        return DONE
-
-    def _withdraw(self, player: int, operation: op.Withdraw, _index: int) -> Receipt:
-        if code := self._check_pool_open():
-            return Receipt(code)
-        amount, part = operation.amount, self.accounts[player].pooled
-        if not 0 < amount <= part:
-            return Receipt(ReceiptCode.EXCEEDS_POOL_SHARE, (max(amount, 0), part))
-        idle = self.treasury.withdrawable(self.total_exposure())
-        if amount > idle:
-            return Receipt(ReceiptCode.POOL_RESERVED, (idle,))
-        self.treasury.fund(self._writable_account(player), -amount)
-        return DONE
-
-    def _check_pool_open(self) -> ReceiptCode | None:
-        if self.params.bank_mode != BankMode.POOL:
-            return ReceiptCode.NO_POOL
-        return ReceiptCode.POOL_LOCKED if self._are_dice_out() else None
-
-    def _distribute_pool(self) -> None:
-        """Distribute the pool's gains or losses among its owners, in proportion to their shares."""
-        if self.params.bank_mode != BankMode.POOL:
-            return
-        parts = [account.pooled for account in self.accounts]
-        if sum(parts) in {0, self.bank}:
-            return
-        for player, part in enumerate(apportion(parts, self.bank)):
-            if part != parts[player]:
-                self._writable_account(player).pooled = part
-
     _HANDLERS: ClassVar[Mapping[type, Callable[["GameState", int, Any, int], Receipt]]] = {
         op.CreateSession: _create_session,
         op.Sit: _sit,
@@ -692,8 +631,6 @@ class GameState(SharedState):
         op.Tick: _tick,
         op.SetPaused: _set_paused,
         op.Finish: _finish,
-        op.Fund: _fund,
-        op.Withdraw: _withdraw,
         op.Rebuy: _rebuy,
     }
 
@@ -748,7 +685,6 @@ class GameState(SharedState):
         for bet in returned:
             payment.post(LAYOUT, FIRST_RACK + bet.player, bet.chips)
         assert self.is_solvent(), f"{rules.name} paid more than its declared exposure"
-        self._distribute_pool()
         if ended:
             session.end_hand()
         self._force(slot, SessionEvent.PAID if session.layout else SessionEvent.EMPTIED)

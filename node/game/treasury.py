@@ -1,8 +1,8 @@
 """The table's chip ledger, and the reserve that the bank must hold (R29).
 
 Ledger. Chips only move between racks, layouts and the bank, in double entry. They are minted only
-for the table's own bank and for buy-ins, which are opening stacks and rebuys. Every block asserts
-that racks + layouts + bank = minted = the table's initial bank + all buy-ins.
+for the bank and for buy-ins, which are opening stacks and rebuys. Every block asserts that
+racks + layouts + bank = minted = the table's initial bank + all buy-ins.
 Vig and rake go to the bank, and their totals are also tracked separately.
 
 Reserve. A session's worst case is the most that any one outcome would cost the bank, and at least
@@ -21,15 +21,8 @@ Shortfall. Only a roll can leave the bank short. Winning bets that stay up count
 the bank may not cover them after paying the roll. The newest of them that adds to the worst case is
 refunded, with its vig, until the rest are covered. All other prizes were reserved before the roll,
 so no other bet, and no contract bet, is ever refunded.
-
-Pool. In mode POOL, the bank belongs to the players who funded it. Its gain or loss on each roll is
-divided in proportion to their shares by the largest remainder method, with ties going to the lowest
-player number. Chips won while the pool has no owner go to its next owner. Deposits and withdrawals
-are refused between the close of betting and the payout, because the dice can be known before the
-block that pays them.
 """
 
-from collections.abc import Sequence
 from typing import Final
 
 from node.game.params import BASIS
@@ -75,10 +68,6 @@ class TreasuryManager:
         """Return how much exposure the bank can accept beyond `exposed`; negative if short."""
         return self.bank * BASIS // self.reserve_bp - exposed
 
-    def withdrawable(self, exposed: int) -> int:
-        """Return the chips that can leave the bank while it still covers `exposed` chips."""
-        return self.bank + -exposed * self.reserve_bp // BASIS
-
     def covers(self, exposed: int) -> bool:
         """Return True if the bank holds the required reserve for `exposed` chips of exposure."""
         return exposed * self.reserve_bp <= self.bank * BASIS
@@ -110,20 +99,11 @@ class TreasuryManager:
         self.bank += collected - won
         account.chips += stakes + won
 
-    def fund(self, account: Account, chips: int) -> None:
-        """Move chips from a player to the pooled bank, or the other way if `chips` is negative."""
-        account.chips -= chips
-        account.pooled += chips
-        self.bank += chips
-
-    def buy_in(self, account: Account, chips: int, *, is_banker: bool = False) -> None:
-        """Mint chips for a player and record them as a buy-in. A banker's go to the bank."""
+    def buy_in(self, account: Account, chips: int) -> None:
+        """Mint chips for a player and record them as a buy-in."""
         self.minted += chips
         account.bought_in += chips
-        if is_banker:
-            self.bank += chips
-        else:
-            account.chips += chips
+        account.chips += chips
 
     def check(self, racks: int, layouts: int, prizes: int) -> None:
         """Assert that the ledger matches the given totals and that chips are conserved."""
@@ -132,19 +112,6 @@ class TreasuryManager:
         assert self.bank >= 0, f"bank is negative: {self.bank}"
         total = racks + layouts + self.bank
         assert total == self.minted, f"{total} chips exist, but {self.minted} were minted"
-
-
-def apportion(parts: Sequence[int], total: int) -> list[int]:
-    """Divide `total` chips in proportion to `parts` by the largest remainder method.
-
-    At least one part must be positive. Ties go to the lowest index.
-    """
-    parts_total = sum(parts)
-    shares = [part * total // parts_total for part in parts]
-    by_remainder = sorted(range(len(parts)), key=lambda i: (-(parts[i] * total % parts_total), i))
-    for index in by_remainder[: total - sum(shares)]:
-        shares[index] += 1
-    return shares
 
 
 def bet_result(player: int, row: Settlement, rake_bp: int) -> BetResult:

@@ -53,8 +53,6 @@ WORK_MAX = 1 << 16
 The founder of a fake table could otherwise sign a state that takes many minutes to evaluate. The
 limit allows 16 players with 100 bets each on a pending roll.
 """
-ACCOUNTS_PER_UNIT = 16
-"""Dividing a pool among this many accounts costs about as much as valuing one bet."""
 _BUG = "a bug in BitCraps; the log has the details"
 
 
@@ -205,7 +203,7 @@ def _work_of(state: ChainState) -> int:
     for session in filter(None, state.game.sessions):
         bets = sum(len(seat.bets) for seat in session.seats if seat is not None)
         cases = len(session.rules.outcome_weights) if session.phase == Phase.CLOSED else 1
-        work += cases * (1 + bets + len(state.game.accounts) // ACCOUNTS_PER_UNIT)
+        work += cases * (1 + bets)
     return work
 
 

@@ -26,7 +26,6 @@ from consensus.encoding import Bytes32, DecodeError, Record, decode_as, digest, 
 from node.game.params import (
     CHIPS_MAX,
     PLAYERS_MAX,
-    BankMode,
     decode_params,
     encode_params,
     validate_params,
@@ -47,7 +46,6 @@ from node.storage.keystore import Keys
 from node.storage.table_file import (
     Table,
     is_accepted_by,
-    params_of,
     sign_accept,
     validate_addresses,
 )
@@ -79,7 +77,7 @@ _PER_FOUNDER = msgspec.Meta(max_length=MEMBERS_MAX)
 
 
 class Terms(Record, frozen=True):
-    """What the players agree to. A banker in `params` is a slot of the old table."""
+    """What the players agree to."""
 
     keeps_stacks: _Flag
     params: ParamsBytes
@@ -184,9 +182,6 @@ def validate_terms(table: Table, terms: Terms) -> str | None:
         params = decode_params(terms.params)
     except DecodeError as error:
         return f"the rules cannot be decoded: {error}"
-    old = params_of(table)
-    if (params.bank_mode, params.banker) != (old.bank_mode, old.banker):
-        return "the next game must have the same kind of bank"
     if params.buy_in < 1:
         return "the buy-in must be at least 1, or nobody could bet"
     rules = rules_of_table(params.rules)
@@ -198,20 +193,12 @@ def next_descriptor(
 ) -> Descriptor | None:
     """Return the descriptor that follows `table`, or None if the chips do not fit its limits.
 
-    The founders who want a vote are the validators, or all of them if none does. If the banker is
-    not a founder, the table gets a bank of its own: the banker's stack, but at least the buy-in.
+    The founders who want a vote are the validators, or all of them if none does.
     """
     params = decode_params(terms.params)
     opening = stacks if terms.keeps_stacks else {}
     members = sorted((entry.member for entry in founders.values()), key=lambda m: m.consensus_key)
     identities = [member.identity for member in members]
-    if params.bank_mode == BankMode.BANKER:
-        banker = table.descriptor.members[params.banker].identity
-        if banker in founders:
-            params = replace(params, banker=identities.index(banker))
-        else:
-            bank = max(opening.get(banker, 0), params.buy_in)
-            params = replace(params, bank_mode=BankMode.TABLE, banker=0, bank=bank)
     room = CHIPS_MAX - sum(opening.get(identity, params.buy_in) for identity in identities)
     params = replace(params, bank=min(params.bank, room))
     if room < 0 or validate_params(params, len(members)):

@@ -64,7 +64,7 @@ class Summary(Record, frozen=True):
         status: Whether the game has ended, or waits for a roll.
         founders: The identities of the validators of the first epoch.
         validators: The identities of the validators at this block.
-        bank_opening: The chips that the table's own bank started with.
+        bank_opening: The chips that the bank started with.
         bank_closing: The chips of the bank that belong to no player, after the cash-out.
         on_hold: The chips whose owner depends on a pending roll.
         players: The result of each member, in slot order.
@@ -86,7 +86,7 @@ class Summary(Record, frozen=True):
 
     @property
     def bank_result(self) -> int:
-        """The chips that the bank has won. The result of a banker or pool is in players' nets."""
+        """The chips that the bank has won."""
         return self.bank_closing - self.bank_opening
 
     def player(self, identity: bytes) -> PlayerResult | None:

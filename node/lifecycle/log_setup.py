@@ -99,9 +99,6 @@ class _LogFile(RotatingFileHandler):
 
     def emit(self, record: logging.LogRecord) -> None:  # type: ignore[explicit-override]
         """Write a record, or only count it if a similar one was written recently."""
-        if record.levelno < logging.INFO:  # A debug trace must be complete.
-            super().emit(record)
-            return
         now, text = time.monotonic(), record.getMessage()
         self._write_repeats(now, now - REPEAT_SECONDS)
         key = record.name, _VARIABLE_PARTS.sub("", text)

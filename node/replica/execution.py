@@ -404,13 +404,11 @@ class _Transition:
             self._roll_proofs.append(RollRecord(result.serial, result.number, settled.proof))
 
     def _finish_removals(self) -> None:
-        """Evict the removed members whose seat or pool share was held by this block's rolls."""
+        """Evict the removed members whose seat was held by this block's rolls."""
         game = self.game
         sessions = [session for roll in self._rolls if (session := game.sessions[roll.session])]
         for slot, member in enumerate(self.membership.members):
-            if member.removed and (
-                game.accounts[slot].pooled or any(slot in session.seat_of for session in sessions)
-            ):
+            if member.removed and any(slot in session.seat_of for session in sessions):
                 game.evict(slot)
 
     def apply_actions(self, actions: Sequence[Action]) -> str | None:
@@ -495,9 +493,6 @@ class _Transition:
     def _remove(self, player: int, motion: Remove) -> Receipt:
         if refusal := self.membership.validate_removal(player, motion.slot):
             return refusal
-        if self.game.is_banker(motion.slot):
-            # The others could otherwise go on betting against a bank whose owner is shut out.
-            return Receipt(ReceiptCode.BANKER_IS_NEEDED)
         if self.membership.would_pass(player, motion, self.time_ms):
             self.game.evict(motion.slot)
         self.membership.approve_motion(player, motion, self.time_ms)
@@ -622,7 +617,7 @@ def approvals_needed(params: GameParams, validator_count: int, stack: int) -> in
     """Return the number of validators that must approve a join request with this opening stack.
 
     A stack other than the buy-in always needs a majority. Otherwise one validator could give an
-    accomplice enough chips to outlast a banker, or admit a rival with none.
+    accomplice enough chips to break the bank, or admit a rival with none.
     """
     is_one_enough = params.join_rule == JoinRule.ANY_VOTER and stack == params.buy_in
     return 1 if is_one_enough else majority(validator_count)

@@ -16,7 +16,7 @@ from node.game.options import Bit
 from node.game.params import CHIPS_MAX, Chips, GameParams, decode_params
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
-RULES_VERSION = 5
+RULES_VERSION = 6
 """Version of all rules that determine a table's state. Descriptors and invites contain it, so nodes
 with different versions report the mismatch instead of diverging.
 """
@@ -59,7 +59,7 @@ class Descriptor(Record, frozen=True):
     Attributes:
         members: The genesis members, sorted by consensus key.
         validators: The validators of the first epoch, as indices into `members`.
-        stacks: Each member's opening stack, which counts as a buy-in. A banker's is the bank.
+        stacks: Each member's opening stack, which counts as a buy-in.
         group: The id that all games of the same group of players share.
         keeps_stacks: 1 if a player who returns gets their last closing stack, 0 for the buy-in.
     """

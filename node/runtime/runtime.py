@@ -68,7 +68,6 @@ from node.runtime.personal_limits import PersonalLimits
 from node.runtime.result_keeper import ResultKeeper
 from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
-from node.runtime.tracing import describe_effect, trace_inputs
 from node.storage.table_file import Table
 from node.views.history import GameHistory
 from node.views.next_game import NextGameView
@@ -262,7 +261,6 @@ class ProtocolRuntime:
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         self.player_views = PlayerViews()
         self._scope = trio.CancelScope()
-        self._is_traced = log.isEnabledFor(logging.DEBUG)
         self._last_membership: tuple[object, ...] = (None, None, None)
 
     async def run(
@@ -498,8 +496,6 @@ class ProtocolRuntime:
         if self.mesh.changes:
             effects += self._handle_link_changes(now)
         if frames := self.mesh.take(BATCH_FRAMES_MAX):
-            if self._is_traced:
-                trace_inputs(frames, ())
             effects += replica.receive(frames, now)
         if self.submissions.queued:
             effects += self._submit(self.submissions.take(), now)
@@ -526,8 +522,6 @@ class ProtocolRuntime:
         return effects
 
     def _submit(self, batch: list[Submission], now: Now) -> list[ReplicaEffect]:
-        if self._is_traced:
-            trace_inputs((), batch)
         self.counters.counts.submitted += len(batch)
         if self._limits is not None:
             batch = self._limits.filter_submissions(
@@ -556,9 +550,6 @@ class ProtocolRuntime:
                 self._written.set()
                 self.counters.commits += 1
                 self.counters.records += len(records)
-            if self._is_traced:
-                for effect in effects:
-                    log.debug("effect %s", describe_effect(effect))
             if answers:
                 self.submissions.answer(answers)
             follow_up: list[ReplicaEffect] = []

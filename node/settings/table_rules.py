@@ -30,7 +30,7 @@ BETS_PER_BUY_IN = 5
 _TABLE_RULES = {name: getattr(GameParams(), name) for name in rule_help(GameParams)}
 """Default of each field of `GameParams` that `--rule` can set, by name.
 
-The other fields have options of their own, or cannot be chosen before the seats are filled.
+The other fields have options of their own, or are not for players to choose.
 """
 
 
@@ -265,5 +265,4 @@ def change_params(params: GameParams, assignments: Sequence[str]) -> GameParams:
     )
     kept = inherited_rules(params, rules, game, assignments)
     new = [text for text in assignments if text.partition("=")[0] not in {"game", "buy_in", "bank"}]
-    changed, _ = parse_params(game, (*kept, *new), buy_in=buy_in, bank=bank)
-    return msgspec.structs.replace(changed, bank_mode=params.bank_mode, banker=params.banker)
+    return parse_params(game, (*kept, *new), buy_in=buy_in, bank=bank)[0]

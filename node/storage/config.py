@@ -55,7 +55,6 @@ TABLE_FILES = (
 """The files of a table directory that move with a seat."""
 LOCAL_TABLE_FILES = ("store.db-shm", "store.db-journal", "store.lock")
 """The other files of a table directory, apart from the recording."""
-OLD_LAYOUT = "has a table from an earlier version of BitCraps, which this version cannot read"
 CHAIN_ID_HEX = re.compile("[0-9a-f]{64}")
 
 
@@ -195,10 +194,6 @@ class DataDir:
         table_dir = self.table_dir(bytes.fromhex(name))
         return table_dir if table_dir.table.exists() else None
 
-    def has_old_layout(self) -> bool:
-        """Return True if the only table is from a version that kept it directly in the root."""
-        return TableDir(self.root).table.exists() and not self.table_ids()
-
     def require_current(self) -> TableDir:
         """Return the current table's directory.
 
@@ -210,8 +205,6 @@ class DataDir:
         if (table_dir := self.current()) is not None:
             return table_dir
         problem = "has no current table" if self.table_ids() else "has no table yet"
-        if self.has_old_layout():
-            problem = OLD_LAYOUT
         raise OperatorError(
             f"{self.root} {problem}: open one with `host`, or use an invite with `join`"
         )

@@ -79,8 +79,7 @@ class GameHistory(msgspec.Struct, kw_only=True):
         Args:
             block: The block's result.
             game: The state after exactly this block. A node that catches up no longer has it. The
-                net results then follow the payouts, which leaves out the result of a banker or a
-                pool until the next sample with a state.
+                net results then follow the payouts.
         """
         if block.height <= self.height:
             return

@@ -36,7 +36,6 @@ class ReplicatedPlayer:
     cheated: bool
     left: bool
     balance: int
-    pooled: int
     open_bets: int
     at_stake: int
     games: tuple[int, ...]
@@ -87,7 +86,6 @@ def replicated_player(state: GameState, membership: Membership, slot: int) -> Re
         cheated=bool(member.offence),
         left=bool(member.removed),
         balance=account.chips,
-        pooled=account.pooled,
         open_bets=account.open_bets,
         at_stake=state.chips_at_stake(slot),
         games=tuple(games),

@@ -343,8 +343,6 @@ class PlayerViews:
         else:
             for slot in compress(count(), map(is_not, state.accounts, self._accounts)):
                 self._unseated[slot] = unseated(slot)
-            if state.is_banker(banker := state.params.banker):  # The bank is not in the account.
-                self._unseated[banker] = unseated(banker)
         self._accounts, players = state.accounts, self._unseated.copy()
         if session is not None:
             for seat in filter(None, session.seats):

@@ -114,18 +114,6 @@ class RebuyOperation(_Named, frozen=True, tag="rebuy"):
     """Top the player's chips up to the buy-in."""
 
 
-class FundOperation(_Named, frozen=True, tag="fund"):
-    """Move chips from the stack into the bank, at a table whose bank the players fund."""
-
-    amount: Chips
-
-
-class WithdrawOperation(_Named, frozen=True, tag="withdraw"):
-    """Move chips from the player's share of the bank back to the stack."""
-
-    amount: Chips
-
-
 class AdmitOperation(_Named, frozen=True, tag="admit"):
     """Approve a request to join. Copy the fields from its entry in the view's `join_requests`."""
 
@@ -165,7 +153,7 @@ _GameOperation: TypeAlias = (
     | CallOperation | ReadyOperation | RollOperation | PassDiceOperation | FinishGameOperation
 )  # fmt: skip
 _TableOperation: TypeAlias = (
-    OpenGameOperation | RebuyOperation | FundOperation | WithdrawOperation | AdmitOperation
+    OpenGameOperation | RebuyOperation | AdmitOperation
     | RemoveOperation | EndGameOperation | LockOperation | UnlockOperation | PauseOperation
     | ResumeOperation
 )  # fmt: skip
@@ -240,10 +228,6 @@ def _table_operation(operation: _TableOperation, rules: GameRules) -> AnyOperati
             return game.CreateSession(NUMBERS[rules.name])
         case RebuyOperation():
             return game.Rebuy()
-        case FundOperation(amount=amount):
-            return game.Fund(amount)
-        case WithdrawOperation(amount=amount):
-            return game.Withdraw(amount)
         case AdmitOperation(join=join, stack=stack, replaces=replaces):
             return membership.Admit(join, stack, replaces)
         case RemoveOperation(player=player):

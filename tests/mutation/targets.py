@@ -95,7 +95,6 @@ AREAS = {
             "tests/node/game/test_pause.py",
             "tests/node/game/test_sitting_out.py",
             "tests/node/game/test_sessions.py",
-            "tests/node/game/test_pool.py",
             "tests/node/game/test_rebuy.py",
             "tests/node/game/test_edge_cases.py",
             "tests/node/game/test_craps_table.py",

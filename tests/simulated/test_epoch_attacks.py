@@ -95,10 +95,11 @@ def test_replayed_messages_from_earlier_epochs_are_harmless(seed: int) -> None:
     table.play(2, limit_ms=300_000)
 
     def replay() -> None:
-        # Resend each frame from its original sender, and also from member 3. Only its dealer
-        # may send a dealing, so a replayed one would rightly be a fault of that honest member.
+        # Resend each frame from its original sender, and also from member 3. A dealing or a
+        # draft is never forwarded, so that would rightly count as a fault of this honest member.
         for frame, host in network.rng.sample(list(sent_frames.items()), min(len(sent_frames), 40)):
-            for sender in dict.fromkeys((host, host if frame[0] == FrameType.DEAL else 3)):
+            is_direct = frame[0] in {FrameType.DEAL, FrameType.DRAFT}
+            for sender in dict.fromkeys((host, host if is_direct else 3)):
                 for index, replica in enumerate(table.replicas):
                     if index != sender:
                         batch = [(PeerId(sender), frame)]

@@ -8,8 +8,7 @@ from consensus.protocol.messages import FrameType, VoteKind
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
-from node.game.operations import Fund, PlaceBet, Roll, Sit
-from node.game.params import BankMode, GameParams
+from node.game.operations import PlaceBet, Roll, Sit
 from node.game.receipts import DONE, ReceiptCode
 from node.replica.membership import EndGame, Remove, SetVote
 from tests.cases import long_cases
@@ -131,21 +130,6 @@ def test_member_who_calls_a_roll_in_the_block_of_the_removal_keeps_that_roll() -
     table.run_until(lambda: bool(table.rolls))
     assert CrapsBet.FIELD in [bet.kind for bet in table.rolls[0].bets]
     assert table.replicas[0].final.membership.is_removed(3)
-
-
-def test_pool_share_of_a_member_removed_during_a_roll_is_paid_out_after_it() -> None:
-    params = GameParams(bank_mode=BankMode.POOL, bank=0)
-    table = CrapsCluster(4, seed=1, params=params)
-    for slot in (2, 3):
-        assert table.submit_and_wait(slot, Fund(1_000)) == DONE
-    close_roll_without_settling(table, 0, PlaceBet(0, CrapsBet.FIELD, 0, 100))
-    assert [table.submit_and_wait(slot, Remove(3)) for slot in range(3)] == [DONE] * 3
-    assert table.replicas[2].final.game.accounts[3].pooled == 1_000
-    table.network.should_drop = None
-    table.run_until(lambda: not table.replicas[0].final.closed)
-    _, _, stays, removed = table.replicas[0].final.game.accounts
-    assert removed.pooled == 0
-    assert removed.chips == stays.chips + stays.pooled != params.buy_in
 
 
 def test_table_ends_only_after_the_pending_roll_is_settled_and_then_executes_nothing() -> None:

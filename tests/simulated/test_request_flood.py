@@ -24,24 +24,31 @@ BASE_SCENARIO = (
 )
 
 
-def run_with_adversary(strategy: str) -> CoreTierRun:
-    """Run four nodes for `UNTIL_MS`. The last node is Byzantine and uses `strategy`."""
+def run_with_adversary(strategy: str) -> tuple[CoreTierRun, list[set[int]]]:
+    """Run four nodes for `UNTIL_MS`. The last node is Byzantine and uses `strategy`.
+
+    Also return the peers that each honest node has throttled at any time.
+    """
     text = f'{BASE_SCENARIO}[[byzantine]]\nnodes = [3]\nstrategy = "{strategy}"\n'
     run = CoreTierRun(resolve(parse_scenario(text), 1), 1)
+    throttled: list[set[int]] = [set(), set(), set()]
     while run.network.now_ms < UNTIL_MS:
-        run.advance(run.network.now_ms + 500)
+        run.advance(run.network.now_ms + 20)
+        for peers, replica in zip(throttled, run.cluster.replicas[:3], strict=True):
+            peers.update(replica.budget.postponed)
     assert run.violation is None, run.violation
-    return run
+    return run, throttled
 
 
 @pytest.mark.slow
 def test_table_keeps_half_its_block_rate_during_request_flood() -> None:
-    baseline, flooded = (run_with_adversary(strategy) for strategy in ("silent", "request-flooder"))
+    baseline, _ = run_with_adversary("silent")
+    flooded, throttled = run_with_adversary("request-flooder")
     heights = [run.cluster.replicas[0].final.height for run in (baseline, flooded)]
     assert 2 * heights[1] >= heights[0] > 10, heights
     for replica in flooded.cluster.replicas[:3]:
         assert replica.budget.total_us <= 600 * UNTIL_MS, "requests may use at most 60% of the time"
-        assert list(replica.budget.postponed) == [3], "only the flooder should be throttled"
+    assert throttled == [{3}] * 3, "only the flooder should be throttled"
 
 
 @pytest.mark.slow

@@ -575,6 +575,8 @@ class LaggingHost:
 def test_state_sync_resumes_after_each_crash_without_requesting_stored_leaves(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    # The others play on. If they dropped the snapshot, the download would rightly start again.
+    monkeypatch.setattr(state_sync, "SNAPSHOTS_SERVED", 1_000)
     lagging = LaggingHost(11, monkeypatch)
     table, network = lagging.table, lagging.table.network
     network.boot(3)

@@ -55,7 +55,6 @@ from netsim.cluster.genesis import build_signed_table, member_keys
 from node.game.operations import (
     CreateSession,
     Finish,
-    Fund,
     Leave,
     PassDice,
     PlaceBet,
@@ -68,7 +67,6 @@ from node.game.operations import (
     Sit,
     TakeDown,
     Tick,
-    Withdraw,
     Working,
 )
 from node.game.receipts import DONE, Receipt, ReceiptCode
@@ -336,8 +334,6 @@ OPERATIONS = (
     PassDice(17),
     Tick(18),
     Finish(1023),
-    Fund(300),
-    Withdraw(70_000),
     PlaceBets(3, ((20, 2, 5), (20, 12, 5))),
     Rebuy(),
     SetPaused(1),

@@ -12,7 +12,6 @@ from node.game.operations import (
     Roll,
     Sit,
     TakeDown,
-    Withdraw,
     Working,
 )
 from node.game.params import CHIPS_MAX
@@ -98,7 +97,6 @@ class RandomIllegal(_RandomStrategy):
             CreateSession(_NO_KIND),
             Sit(_NO_SESSION),
             Roll(_NO_SESSION),
-            Withdraw(1),
         ]
         if view.own.seated:
             moves.append(Sit(session))

@@ -17,7 +17,6 @@ from node.analysis.sources import find_sources
 from node.analysis.timeline import EventFilter, TimelineEvent
 from node.recording.run_summary import Stall
 from tests.node.analysis.recordings import (
-    FAULTY_SCENARIO,
     HEALTHY_SCENARIO,
     LogCommand,
     record_scenario,
@@ -163,22 +162,31 @@ def test_log_explain_traces_a_bet_from_submission_to_payout(
 def test_log_explain_attributes_the_delay_of_a_bet_to_the_phase_in_which_the_table_stalled(
     tmp_path: Path, log: LogCommand
 ) -> None:
-    # The pause must include the leader of the current view, or that view still gets a block.
-    table = record_scenario(FAULTY_SCENARIO.replace("[1, 2]", "[2, 3]"), tmp_path)
-    node = table / "node-0"
-    output = log("show", node, "--kind", "receipt", "--since", "22:13:33", "--json")[1]
-    height = next(
-        event["block"] for event in map(json.loads, output.splitlines()) if event["block"]
-    )
-    outputs = (log("explain", f"{height}.{index}", table / "node-3", node)[1] for index in range(9))
-    output = next(output for output in outputs if "player 0 submitted" in output)
-    assert "as seen by player 0's node" in output
-    phases = {text: float(s) for s, text in re.findall(r"([\d.]+) s  (.*)", output)}
-    assert next(iter(phases)) == "queued at the player's node"
-    longest = max(list(phases)[:3], key=phases.__getitem__)
-    assert 5 < phases[longest] < 10
-    assert "\nduring this time: " in output
-    assert re.search(r"view \d+ \(led by player [23]\) ended without a block", longest)
+    # The runs are the same up to the pause, so one of them pauses the leader of the current view.
+    explanations = []
+    for player, other, paused in ((0, 3, [2, 3]), (2, 1, [0, 1])):
+        pause = f'[[fault]]\nkind = "pause"\nat = "4s"\nfor = "9s"\nnodes = {paused}\n'
+        table = record_scenario(
+            HEALTHY_SCENARIO.replace("9s", "18s") + pause, tmp_path / f"{player}"
+        )
+        nodes = table / f"node-{other}", table / f"node-{player}"
+        output = log("show", nodes[1], "--kind", "receipt", "--since", "22:13:33", "--json")[1]
+        height = next(
+            event["block"] for event in map(json.loads, output.splitlines()) if event["block"]
+        )
+        outputs = (log("explain", f"{height}.{index}", *nodes)[1] for index in range(9))
+        output = next(output for output in outputs if f"player {player} submitted" in output)
+        assert f"as seen by player {player}'s node" in output
+        phases = {text: float(s) for s, text in re.findall(r"([\d.]+) s  (.*)", output)}
+        assert next(iter(phases)) == "queued at the player's node"
+        longest = max(list(phases)[:3], key=phases.__getitem__)
+        assert 5 < phases[longest] < 10
+        assert "\nduring this time: " in output
+        explanations.append(longest)
+    assert any(
+        re.search(rf"view \d+ \(led by player {leaders}\).* ended without a block", explanation)
+        for leaders, explanation in zip(("[23]", "[01]"), explanations, strict=True)
+    ), explanations
 
 
 @pytest.mark.slow

@@ -118,14 +118,6 @@ def test_player_that_joins_a_running_table_from_a_backup_needs_the_recovery_chec
     assert watermark_of(data_dir, table).signing_floor((0, 0)).view == (None if is_backup else 0)
 
 
-def test_directory_of_an_earlier_version_is_explained(
-    anna: DataDir, capsys: pytest.CaptureFixture[str]
-) -> None:
-    (anna.root / "table.bin").write_bytes(b"old")
-    assert run_command(["status", "--data", str(anna.root)]) == 2
-    assert "has a table from an earlier version of BitCraps" in capsys.readouterr().err
-
-
 def test_hint_has_the_data_option_only_if_the_directory_is_not_the_default(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from consensus.crypto.merkle import merkle_root
 from consensus.encoding import Digest, decode_as, digest
 from node.game.operations import CreateSession, Operation, PlaceBet, Ready, Roll, Sit
-from node.game.params import BankMode, GameParams
+from node.game.params import GameParams
 from node.game.pause import Pause
 from node.game.receipts import Receipt, RollResult
 from node.game.registry import GameFactory
@@ -242,8 +242,3 @@ def seed_for(state: GameState, slot: int, outcome: int) -> bytes:
         if session.rules.outcome(digest("dice", seed + roll_id))[0] == outcome:
             return seed
     raise AssertionError(f"no seed gives outcome {outcome}")
-
-
-def banker_params(banker: int = 0) -> GameParams:
-    """Return table parameters under which one player is the bank."""
-    return GameParams(bank=0, bank_mode=BankMode.BANKER, banker=banker)

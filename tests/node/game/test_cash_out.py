@@ -12,8 +12,8 @@ from node.game.cash_out import CashOut, bet_value, cash_out
 from node.game.craps.bets import CrapsBet, bet_key
 from node.game.craps.params import VIG_UP, CrapsParams
 from node.game.odds import entry_statistics
-from node.game.operations import Fund, Operation, PlaceBet, Tick, Working
-from node.game.params import BankMode, GameParams
+from node.game.operations import Operation, PlaceBet, Tick, Working
+from node.game.params import GameParams
 from node.game.registry import CRAPS, GAMES, SICBO, encode_choice, rules_of_table
 from node.game.rules import Bet, BetKey, Board, GameRules
 from node.game.state import GameState
@@ -112,43 +112,19 @@ def close_rolls(game: GameHarness, *slots: int) -> None:
     game.run_block(*ticks, ms=game.state.params.betting_max_ms)
 
 
-def table_params(mode: BankMode, **changes: int | bytes) -> GameParams:
-    bank = 1_000_000 if mode == BankMode.TABLE else 0
-    return GameParams(bank=bank, bank_mode=mode, absent_ms=86_400_000, **changes)  # type: ignore[arg-type]
+def table_params(**changes: int | bytes) -> GameParams:
+    return GameParams(absent_ms=86_400_000, **changes)  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize(
-    ("mode", "at_the_point", "roll_pending"),
-    [
-        (
-            BankMode.TABLE,
-            CashOut((10_000, 9_990, 10_000), 1_000_010, 0),
-            CashOut((10_000, 9_970, 9_900), 999_810, 320),
-        ),
-        (
-            BankMode.BANKER,
-            CashOut((10_010, 9_990, 10_000), 0, 0),
-            CashOut((9_810, 9_970, 9_900), 0, 320),
-        ),
-        (
-            BankMode.POOL,
-            CashOut((10_010, 9_990, 10_000), 0, 0),
-            CashOut((9_810, 9_970, 9_900), 0, 320),
-        ),
-    ],
-)
-def test_each_account_counts_its_own_worst_outcome_of_a_closed_roll(
-    mode: BankMode, at_the_point: CashOut, roll_pending: CashOut
-) -> None:
-    game = GameHarness(3, table_params(mode), GAMES).open_session(1, 2, game=CRAPS)
-    game.run_block((0, Fund(5_000)))
+def test_each_account_counts_its_own_worst_outcome_of_a_closed_roll() -> None:
+    game = GameHarness(3, table_params(), GAMES).open_session(1, 2, game=CRAPS)
     game.bet(1, CrapsBet.PASS, 30)
     game.roll(outcome_of(4))
-    assert cash_out(game.state) == at_the_point
+    assert cash_out(game.state) == CashOut((10_000, 9_990, 10_000), 1_000_010, 0)
     game.bet(2, CrapsBet.FIELD, 100)
     close_rolls(game, 0)
     # A 7 is worst for both players. A 2 is worst for the bank: it pays 200, and Pass is worth 20.
-    assert cash_out(game.state) == roll_pending
+    assert cash_out(game.state) == CashOut((10_000, 9_970, 9_900), 999_810, 320)
 
 
 def settled(state: GameState, outcomes: list[tuple[int, int]]) -> GameState:
@@ -171,19 +147,17 @@ def assert_balanced(state: GameState) -> CashOut:
 @settings(max_examples=20, deadline=None)
 @given(
     st.sampled_from(list(CHOICES)),
-    st.sampled_from(BankMode),
     st.sampled_from([0, 333]),
     st.integers(1, 2),
     st.randoms(use_true_random=True),
 )
 def test_no_provisional_stack_exceeds_the_settled_one_and_all_chips_are_counted(
-    name: str, mode: BankMode, rake_bp: int, sessions: int, random: Random
+    name: str, rake_bp: int, sessions: int, random: Random
 ) -> None:
-    game = GameHarness(4, table_params(mode, rules=CHOICES[name], rake_bp=rake_bp), GAMES)
+    game = GameHarness(4, table_params(rules=CHOICES[name], rake_bp=rake_bp), GAMES)
     rules, slots = rules_named(name), range(sessions)
     for _ in slots:
         game.open_session(1, 2, 3, game=SICBO if name == "sic bo" else CRAPS)
-    game.run_block(*((player, Fund(random.choice([1, 77, 3_001]))) for player in range(4)))
     offers: list[tuple[BetKey, Bet]] = [bet for entry in rules.bet_catalog() for bet in entry.bets]
     outcomes = range(len(rules.outcome_weights))
     for _ in range(4):
@@ -204,14 +178,6 @@ def test_no_provisional_stack_exceeds_the_settled_one_and_all_chips_are_counted(
         worst = [*map(min, zip(*((*final.stacks, final.bank) for final in finals), strict=True))]
         counted = [*provisional.stacks, provisional.bank]
         assert all(map(int.__le__, counted, worst))
-        if len(closed) == 1 and mode != BankMode.POOL:
+        if len(closed) == 1:
             assert counted == worst
         game.run_block(outcomes=[(slot, random.choice(outcomes)) for slot in closed])
-
-
-def test_pool_that_a_roll_can_empty_is_on_hold() -> None:
-    game = GameHarness(2, table_params(BankMode.POOL), GAMES).open_session(1, game=CRAPS)
-    game.expect_ok((0, Fund(20)))
-    game.bet(1, CrapsBet.FIELD, 10)
-    close_rolls(game, 0)
-    assert cash_out(game.state) == CashOut((9_980, 9_990), 0, 30)

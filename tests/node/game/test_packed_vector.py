@@ -6,26 +6,23 @@ from hypothesis import example, given, settings, strategies as st
 from node.game.operations import (
     CreateSession,
     Finish,
-    Fund,
     Leave,
     Operation,
     PlaceBet,
     Reduce,
     Sit,
     TakeDown,
-    Withdraw,
     Working,
 )
 from node.game.packed_vector import LANE_BYTES, max_entry, pack, unpack
-from node.game.params import BankMode, GameParams
+from node.game.params import GameParams
 from node.game.state import GameState
-from tests.node.game.tables import SHORT_TIMERS, GameHarness, roots
+from tests.node.game.tables import GameHarness, roots
 from tests.node.game.test_treasury import with_bank
 from tests.node.game.tiny import ACE, FIELD, GAME, LAY, OFF, RIDE, SIDE, STAY
 
 HUGE_PRIZE = 10**12
 LANE_MAX = 2 ** (8 * LANE_BYTES - 1) - 1
-POOL = GameParams(bank=0, bank_mode=BankMode.POOL, absent_ms=SHORT_TIMERS.absent_ms)
 
 vectors = st.lists(st.integers(-(2**70), 2**70), min_size=1, max_size=40)
 
@@ -69,8 +66,6 @@ other_operations = st.one_of(
     slots.map(Sit),
     slots.map(Finish),
     st.just(CreateSession(GAME)),
-    chips.map(Withdraw),
-    chips.map(Fund),
 )
 
 
@@ -82,8 +77,6 @@ def state_with_two_sessions(params: GameParams) -> GameState:
     game = GameHarness(3, params)
     game.run_block(*[(0, CreateSession(GAME))] * 2)
     game.run_block(*[(player, Sit(slot)) for player in range(3) for slot in range(2)])
-    if params.bank_mode == BankMode.POOL:
-        game.run_block((0, Fund(60)))
     state = game.state.fork()
     state.begin_block(state.height + 1, state.time_ms + 1_000, can_close=False)
     return state
@@ -92,7 +85,7 @@ def state_with_two_sessions(params: GameParams) -> GameState:
 @pytest.mark.slow
 @settings(max_examples=300)
 @given(
-    st.sampled_from([with_bank(60), with_bank(7), with_bank(0), POOL]),
+    st.sampled_from([with_bank(60), with_bank(7), with_bank(0)]),
     st.lists(st.tuples(players, st.one_of(bets, bets, other_operations)), max_size=40),
 )
 @example(with_bank(60), [*BET_AND_TAKE_DOWN, (1, PlaceBet(1, RIDE, 0, 60))])
@@ -105,7 +98,6 @@ def state_with_two_sessions(params: GameParams) -> GameState:
         (1, PlaceBet(1, RIDE, 0, 60)),
     ],
 )
-@example(POOL, [*BET_AND_TAKE_DOWN, (0, Withdraw(60))])
 @example(with_bank(44), [
     (0, PlaceBet(1, STAY, 5, 24)), (1, PlaceBet(1, ACE, 0, 5)), (2, PlaceBet(1, RIDE, 0, 10)),
     *[(0, PlaceBet(0, ACE, 0, 1)), (0, TakeDown(0, ACE, 0))] * 2,

@@ -9,7 +9,6 @@ from node.game.craps.params import CrapsParams
 from node.game.options import StakeLimits
 from node.game.params import (
     CHIPS_MAX,
-    BankMode,
     GameParams,
     decode_params,
     encode_params,
@@ -39,7 +38,6 @@ def test_table_parameters_with_omitted_fields_are_rejected_as_non_canonical() ->
     [
         {"version": 2},
         {"buy_in": CHIPS_MAX + 1},
-        {"bank_mode": 4},
         {"reserve_bp": 9_999},
         {"rake_bp": 1_001},
         {"max_sessions": 0},
@@ -62,10 +60,6 @@ def test_table_parameters_out_of_bounds_fail_to_decode(changes: dict[str, object
         ({}, 1_025, "1025 players"),
         ({"bank": CHIPS_MAX - 10, "buy_in": 6}, 2, "chips in total"),
         ({"bank": 0, "buy_in": 0}, 2, "0 chips in total"),
-        ({"bank_mode": BankMode.BANKER}, 2, "must be 0 when players fund"),
-        ({"bank_mode": BankMode.POOL}, 2, "must be 0 when players fund"),
-        ({"bank_mode": BankMode.BANKER, "bank": 0, "banker": 2}, 2, "only 2"),
-        ({"banker": 1}, 2, "bank mode has no banker"),
         ({"betting_min_ms": 30_001}, 2, "betting_max_ms is 30000"),
     ],
 )
@@ -83,8 +77,6 @@ def test_invalid_table_parameters_return_an_error_message(
         ({}, 1),
         ({}, 1_024),
         ({"bank": CHIPS_MAX - 12, "buy_in": 6}, 2),
-        ({"bank_mode": BankMode.BANKER, "bank": 0, "banker": 1}, 2),
-        ({"bank_mode": BankMode.POOL, "bank": 0}, 3),
         ({"betting_min_ms": 20_000, "betting_max_ms": 20_000}, 2),
     ],
 )

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.encoding import DecodeError, Digest
-from node.game.operations import Fund, Rebuy, Roll
-from node.game.params import CHIPS_MAX, BankMode
+from node.game.operations import Rebuy, Roll
+from node.game.params import CHIPS_MAX
 from node.game.receipts import Receipt, ReceiptCode
 from node.game.state import GameState
 from node.views.table import PlayerViews, build_view
@@ -26,13 +26,12 @@ def nets(game: GameHarness) -> list[int]:
     return [state.chips_of(slot) - account.bought_in for slot, account in enumerate(state.accounts)]
 
 
-def test_rebuy_tops_up_stack_bets_in_all_sessions_and_pool_share_to_the_buy_in() -> None:
-    game = table(60, 500, bank=0, bank_mode=BankMode.POOL).open_session(0).open_session(0)
-    game.expect_ok((1, Fund(500)), (0, Fund(7)))
+def test_rebuy_tops_up_stack_and_bets_in_all_sessions_to_the_buy_in() -> None:
+    game = table(60, 500, bank=500).open_session(0).open_session(0)
     game.bet(0, FIELD, 10)
     game.bet(0, FIELD, 20, slot=1)
     assert game.expect_ok((0, Rebuy())) == [(40,)]
-    assert (game.racks, game.state.minted, nets(game)) == ([63, 0], 600, [0, 0])
+    assert (game.racks, game.state.minted, nets(game)) == ([70, 500], 1_100, [0, 0])
     assert game.expect_refusal(0, Rebuy()) == Receipt(ReceiptCode.REBUY_NOT_NEEDED, (100, 100))
 
 
@@ -55,19 +54,8 @@ def test_rebuy_beyond_the_chip_limit_is_refused() -> None:
     assert game.expect_refusal(1, Rebuy()).code == ReceiptCode.TOO_MANY_CHIPS
 
 
-def test_bankers_rebuy_goes_to_the_bank_but_not_while_the_dice_are_out() -> None:
-    game = table(70, 100, bank=0, bank_mode=BankMode.BANKER).open_session(1)
-    game.bet(1, RIDE, 10)
-    game.expect_ok((1, Roll(0)))
-    assert game.expect_refusal(0, Rebuy()).code == ReceiptCode.BANK_LOCKED
-    game.run_block(outcomes=[(0, 0)])
-    before = nets(game)
-    game.expect_ok((0, Rebuy()))
-    assert (game.state.bank, game.racks[0], nets(game)) == (100, 0, before)
-
-
-def test_view_shows_buy_ins_nets_and_rebuys_also_for_the_banker() -> None:
-    game = table(70, 30, bank=0, bank_mode=BankMode.BANKER).open_session(1)
+def test_view_shows_buy_ins_nets_and_rebuys() -> None:
+    game = table(70, 30, bank=70).open_session(1)
     views = PlayerViews()
 
     def shown() -> list[tuple[int, int, int]]:
@@ -82,7 +70,7 @@ def test_view_shows_buy_ins_nets_and_rebuys_also_for_the_banker() -> None:
     game.roll(0)
     won = game.state.bank - 70
     assert won
-    assert shown() == [(70, won, 30 - won), (30, -won, 70 + won)]
+    assert shown() == [(70, 0, 30), (30, -won, 70 + won)]
 
 
 def test_state_whose_buy_ins_do_not_match_the_minted_chips_is_rejected() -> None:

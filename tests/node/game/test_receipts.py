@@ -39,8 +39,6 @@ VALUES: dict[ReceiptCode, tuple[int, ...]] = {
     ReceiptCode.NOT_DUE: (700,),
     ReceiptCode.NOT_EMPTY: (2, 50),
     ReceiptCode.NOT_IDLE: (9_000,),
-    ReceiptCode.EXCEEDS_POOL_SHARE: (30, 20),
-    ReceiptCode.POOL_RESERVED: (70,),
 }
 
 

@@ -14,7 +14,6 @@ from consensus.encoding import INT_MAX, DecodeError, decode, digest, encode
 from node.game.operations import (
     CreateSession,
     Finish,
-    Fund,
     Leave,
     Operation,
     PassDice,
@@ -25,10 +24,9 @@ from node.game.operations import (
     Sit,
     TakeDown,
     Tick,
-    Withdraw,
     Working,
 )
-from node.game.params import CHIPS_MAX, PLAYERS_MAX, BankMode, GameParams
+from node.game.params import CHIPS_MAX, PLAYERS_MAX, GameParams
 from node.game.players import Account, RollHistoryEntry, parse_account
 from node.game.receipts import ReceiptCode
 from node.game.rules import intern_key
@@ -38,7 +36,6 @@ from node.game.state import GameState
 from tests.node.game.tables import (
     SHORT_TIMERS,
     GameHarness,
-    banker_params,
     count_chips,
     roots,
     roots_from_scratch,
@@ -68,17 +65,6 @@ def test_genesis_mints_the_bank_and_a_buy_in_for_each_player() -> None:
     assert [account.chips for account in state.accounts] == [50] * 3
 
 
-def test_bankers_buy_in_becomes_the_bank_and_the_banker_cannot_sit() -> None:
-    game = GameHarness(players=3, params=banker_params(1))
-    assert game.racks == [10_000, 0, 10_000]
-    assert (game.state.bank, game.state.minted) == (10_000, 30_000)
-    game.open_session(0)
-    assert game.expect_refusal(1, Sit(0)).code == ReceiptCode.BANKER
-    game.bet(0, RIDE, 100)
-    game.roll(0)
-    assert (game.racks[0], game.state.bank) == (9_900, 10_100)
-
-
 ALL_OPERATIONS: list[Operation] = [
     CreateSession(GAME),
     Sit(0),
@@ -93,12 +79,9 @@ ALL_OPERATIONS: list[Operation] = [
     Tick(0),
     Finish(0),
 ]
-POOL_OPERATIONS: list[Operation] = [Fund(5), Withdraw(5)]
 
 
-@pytest.mark.parametrize(
-    "operation", ALL_OPERATIONS + POOL_OPERATIONS, ids=lambda op: type(op).__name__
-)
+@pytest.mark.parametrize("operation", ALL_OPERATIONS, ids=lambda op: type(op).__name__)
 @pytest.mark.parametrize("player", [-1, 4, 2**62])
 def test_every_operation_from_a_non_member_is_refused(operation: Operation, player: int) -> None:
     game = GameHarness().open_session(0)
@@ -158,8 +141,7 @@ def test_unknown_bets_games_operations_and_calls_are_refused() -> None:
 
 
 def test_players_who_sit_down_in_one_block_with_no_open_session_share_a_new_one() -> None:
-    game = GameHarness(players=4, params=banker_params(3))
-    assert game.expect_refusal(3, Sit(0)).code == ReceiptCode.BANKER
+    game = GameHarness(players=4)
     assert game.expect_refusal(0, Sit(1)).code == ReceiptCode.NO_SESSION
     assert not any(game.state.sessions)
     receipts = game.run_block((0, Sit(0)), (1, Sit(0)), (2, Sit(0)))
@@ -209,7 +191,7 @@ def test_next_sequence_number_counts_a_players_actions_without_changing_parent_s
 
 
 def test_account_round_trips_through_its_merkle_leaf() -> None:
-    account = Account(5, 6, 7, 8, 9, 10, 11, 12, bytes(64), 13, 14)
+    account = Account(5, 6, 7, 8, 9, 10, 12, bytes(64), 13, 14)
     assert parse_account(account.leaf()) == account
     with pytest.raises(DecodeError):
         parse_account(encode((1, 2, 3)))
@@ -348,8 +330,6 @@ OPERATIONS = st.one_of(
     st.builds(Reduce, st.integers(0, 1), KIND, HOSTILE, HOSTILE),
     st.builds(TakeDown, st.integers(0, 1), KIND, HOSTILE),
     st.builds(Working, st.integers(0, 1), KIND, HOSTILE, HOSTILE),
-    st.builds(Fund, HOSTILE),
-    st.builds(Withdraw, HOSTILE),
 )  # fmt: skip
 
 
@@ -366,19 +346,12 @@ OPERATIONS = st.one_of(
         max_size=8,
     )
 )
-@pytest.mark.parametrize("mode", BankMode)
 def test_hostile_operations_never_raise_or_break_chip_conservation(
-    mode: BankMode, blocks: list[tuple[list[tuple[int, Operation]], int, bool, int]]
+    blocks: list[tuple[list[tuple[int, Operation]], int, bool, int]],
 ) -> None:
-    params = msgspec.structs.replace(
-        SHORT_TIMERS, bank=500 if mode == BankMode.TABLE else 0, buy_in=200, bank_mode=mode
-    )
-    if mode == BankMode.BANKER:
-        params = msgspec.structs.replace(params, banker=2)
+    params = msgspec.structs.replace(SHORT_TIMERS, bank=500, buy_in=200)
     game = GameHarness(players=3, params=params)
     game.open_session(0, 1)
-    if mode == BankMode.POOL:
-        game.expect_ok((2, Fund(150)))
     game.bet(0, RIDE, 5)
     for operations, ms, can_close, face in blocks:
         closed = game.closed

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus.encoding import encode
 from node.errors import OperatorError
 from node.game.craps.params import CrapsParams
-from node.game.params import CHIPS_MAX, BankMode, GameParams, decode_params, encode_params
+from node.game.params import CHIPS_MAX, GameParams, encode_params
 from node.game.registry import rules_of_table
 from node.group.next_game import (
     ALONE_DELAY_MS,
@@ -409,9 +409,8 @@ def test_malformed_frame_is_reported(frame: bytes) -> None:
         encode_params(replace(PARAMS, buy_in=0)),
         encode_params(replace(PARAMS, buy_in=CHIPS_MAX)),
         encode_params(replace(PARAMS, rules=b"\xff")),
-        encode_params(replace(PARAMS, bank_mode=BankMode.BANKER, bank=0)),
     ],
-    ids=["undecodable", "no buy-in", "too many chips", "rules", "banker"],
+    ids=["undecodable", "no buy-in", "too many chips", "rules"],
 )
 def test_invalid_terms_are_never_offered(params: bytes) -> None:
     assert validate_terms(OLD, Terms(0, params))
@@ -419,22 +418,6 @@ def test_invalid_terms_are_never_offered(params: bytes) -> None:
     network.injected = [(ANNA, consent_frame(entry(ANNA), Terms(0, params)))]
     network.run(500)
     assert network.nodes[BEN].offer is None
-
-
-@pytest.mark.parametrize(("closing", "bank"), [(25_000, 25_000), (3, PARAMS.buy_in)])
-def test_absent_banker_is_replaced_by_a_table_bank(closing: int, bank: int) -> None:
-    params = replace(PARAMS, bank_mode=BankMode.BANKER, bank=0, banker=2)
-    old, _, _ = make_table(3, [0, 0, 0], params=encode_params(params))
-    banker = IDS.index(old.descriptor.members[2].identity)
-    stacks = STACKS | {IDS[banker]: closing}
-    others = {IDS[node]: entry(node) for node in range(4) if node != banker}
-    without = next_descriptor(old, same_terms(old), others, stacks)
-    assert without is not None
-    assert decode_params(without.params) == replace(PARAMS, bank=bank)
-    present = next_descriptor(old, same_terms(old), others | {IDS[banker]: entry(banker)}, stacks)
-    assert present is not None
-    slot = decode_params(present.params).banker
-    assert (present.members[slot].identity, present.stacks[slot]) == (IDS[banker], closing)
 
 
 @pytest.mark.parametrize(("votes", "validators"), [((0, 1), {BEN}), ((0, 0), {ANNA, BEN})])

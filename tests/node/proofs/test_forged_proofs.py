@@ -493,7 +493,7 @@ def with_params(example: ProofSamples, **params: Any) -> Table:
     [
         ({"rules": b"\xff"}, MissingError, "^the rules of the table cannot be read: "),
         ({"rules": encode((77, b""))}, MissingError, "does not support game number 77"),
-        ({"bank": 0, "bank_mode": 2, "banker": 9}, RefutedError, "player 9 is the bank"),
+        ({"betting_min_ms": 9, "betting_max_ms": 8}, RefutedError, "betting_max_ms is 8"),
     ],
 )
 def test_unsupported_table_parameters_are_reported_for_proofs_and_audits(

@@ -19,8 +19,8 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from consensus.simplex.engine import genesis
-from node.game.operations import CreateSession, Fund, PlaceBet, Ready, Rebuy, Roll, SetPaused, Sit
-from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, BankMode, GameParams, JoinRule
+from node.game.operations import CreateSession, PlaceBet, Ready, Rebuy, Roll, SetPaused, Sit
+from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.game.receipts import ReceiptCode
 from node.game.session import Phase
@@ -382,18 +382,12 @@ def test_no_block_is_valid_after_the_terminal_seal() -> None:
     assert validator.execute(header, body) == "the table has ended"
 
 
-def test_banker_cannot_be_removed() -> None:
-    params = GameParams(bank_mode=BankMode.BANKER, banker=1, bank=0)
+def test_removal_returns_removable_bets() -> None:
+    params = GameParams()
     validator = ExecutionHarness(2, params=params, validators=1)
-    assert validator.apply(0, Remove(1)) == ReceiptCode.BANKER_IS_NEEDED
-    assert validator.apply(1, Remove(0)) == ReceiptCode.NOT_A_VALIDATOR
-
-
-def test_removal_returns_removable_bets_and_the_pool_share() -> None:
-    params = GameParams(bank_mode=BankMode.POOL, bank=0)
-    validator = ExecutionHarness(2, params=params, validators=1)
-    for operation in (Fund(1_000), Sit(0), PlaceBet(0, 1, 0, 10)):
+    for operation in (Sit(0), PlaceBet(0, 1, 0, 10)):
         assert validator.apply(1, operation) == ReceiptCode.DONE
+    assert validator.apply(1, Remove(0)) == ReceiptCode.NOT_A_VALIDATOR
     assert validator.apply(0, Remove(1)) == ReceiptCode.DONE
     assert validator.execution.final.game.accounts[1].chips == params.buy_in
     assert validator.apply(1, PlaceBet(0, 1, 0, 10)) == ReceiptCode.REMOVED

@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Rebuy
-from node.game.params import BankMode
 from node.game.receipts import BlockResult, RollResult
 from node.game.registry import CRAPS
 from node.group.game_report import DiceTotal, GameCharts, build_game_report
@@ -54,14 +53,14 @@ def test_longest_hand_counts_the_rolls_and_points_up_to_the_seven_out() -> None:
     assert (charts.gaps, charts.dice[5]) == ((), DiceTotal(total=7, count=2, expected=7 / 6))
 
 
-def test_bankroll_shows_a_bankers_result_and_does_not_count_a_rebuy_as_a_win() -> None:
-    game = craps_game(bank_mode=BankMode.BANKER, banker=2, bank=0).open_session(0, game=CRAPS)
+def test_bankroll_does_not_count_a_rebuy_as_a_win() -> None:
+    game = craps_game().open_session(0, game=CRAPS)
     history = GameHistory()
     for _ in range(2):
         game.bet(0, CrapsBet.PASS, 10)
         roll(game, history, 1, 2)
         game.expect_ok((0, Rebuy()))
-    assert (history.samples, history.rebuys) == ([(-10, 0, 10), (-20, 0, 20)], [(0, 1)])
+    assert (history.samples, history.rebuys) == ([(-10, 0, 0), (-20, 0, 0)], [(0, 1)])
 
 
 def test_history_of_ten_thousand_rolls_is_small_and_exact_at_each_sample() -> None:

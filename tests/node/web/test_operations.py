@@ -42,8 +42,6 @@ TRANSLATIONS: list[tuple[dict[str, object], AnyOperation]] = [
     ({"op": "finish_game", "session": 1}, game.Finish(1)),
     ({"op": "open_game"}, game.CreateSession(CRAPS)),
     ({"op": "rebuy"}, game.Rebuy()),
-    ({"op": "fund", "amount": 7}, game.Fund(7)),
-    ({"op": "withdraw", "amount": 7}, game.Withdraw(7)),
     ({"op": "admit", "join": "YWJj", "stack": 9, "replaces": [2]}, Admit(b"abc", 9, (2,))),
     ({"op": "remove", "player": 2}, Remove(2)),
     ({"op": "end_game"}, EndGame()),
