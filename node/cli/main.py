@@ -2,7 +2,7 @@
 
 Exit code 0 is success. 1 means that an operation was attempted and failed, such as listening on a
 port that is in use. 2 means that an argument, setting or file is invalid and nothing was changed.
-130 means Ctrl-C. `verify`, `prove`, `receipt` and `log` use 1 and 2 to report their result, and 64
+130 means Ctrl-C. `verify`, `prove` and `log` use 1 and 2 to report their result, and 64
 for usage errors.
 
 Every error is one line on standard error that names the offending value and the limit.
@@ -20,7 +20,7 @@ from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.exit_codes import EXIT_INTERRUPTED, EXIT_USAGE
 from node.errors import LeftTableError, OperatorError, printable_line
 
-_CHECKING_COMMANDS = frozenset({"log", "prove", "receipt", "verify"})
+_CHECKING_COMMANDS = frozenset({"log", "prove", "verify"})
 """Commands whose exit code 2 means "inconclusive", so that usage errors need another code."""
 COMMAND_GROUPS = (
     ("Playing", ("app", "demo", "host", "join", "start", "play", "status", "standings", "limits")),
@@ -46,7 +46,7 @@ COMMAND_GROUPS = (
         ("tables", "init", "export", "import"),
     ),
     ("Rules, odds and strategies", ("rules", "odds", "simulate")),
-    ("Verifying results", ("fairness", "verify", "prove", "receipt")),
+    ("Verifying results", ("fairness", "verify", "prove")),
     ("Running and debugging a node", ("run", "doctor", "log")),
 )
 """Sections of `bitcraps --help`: a title, and its commands in the order of their typical use."""
@@ -57,7 +57,7 @@ _MODULES = MappingProxyType({
     "admit": "members", "remove": "members", "lock": "members", "unlock": "members",
     "end": "members", "leave": "members", "export": "seat_export",
     "import": "seat_export", "rules": "rules", "odds": "odds", "simulate": "simulate",
-    "fairness": "fairness", "verify": "proofs", "prove": "proofs", "receipt": "proofs",
+    "fairness": "fairness", "verify": "proofs", "prove": "proofs",
     "app": "app", "start": "lobby", "tables": "tables", "standings": "standings",
     "log": "log", "doctor": "doctor", "continue": "next_game", "new-game": "next_game",
 })  # fmt: skip

@@ -1,4 +1,4 @@
-"""`bitcraps verify`, `prove` and `receipt`: create and check proofs that need no trusted node.
+"""`bitcraps verify` and `prove`: create and check proofs that need no trusted node.
 
 Exit codes: 0 proved, 1 refuted, 2 inconclusive, 64 usage error.
 """
@@ -15,7 +15,6 @@ from typing import Any
 import click
 import msgspec
 
-from consensus.crypto.signing import PublicKey
 from consensus.encoding import DecodeError
 from node.cli.exit_codes import EXIT_USAGE
 from node.cli.options import data_option, select_table, table_option
@@ -32,7 +31,6 @@ from node.proofs.audit import (
 )
 from node.proofs.bet_outcome import BetId
 from node.proofs.prover import (
-    find_receipt,
     list_bets,
     list_operations,
     prove_bet,
@@ -40,12 +38,8 @@ from node.proofs.prover import (
     prove_roll,
 )
 from node.proofs.receipt import (
-    check_receipt,
-    names_in,
     operation_text,
     outcome_text,
-    receipt_text,
-    receipt_to_dict,
     when_text,
 )
 from node.proofs.replay import MissingError, RefutedError, StoredChain
@@ -150,7 +144,8 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
     "--operation",
     callback=to_bet_id,
     metavar="HEIGHT.INDEX",
-    help="Prove another operation, such as a rebuy (see --list-operations).",
+    help="Prove the result of another operation, such as a rebuy (see --list-operations) or a "
+    "refused bet.",
 )
 @click.option("--roll", type=click.IntRange(min=1), metavar="N", help="Prove roll N.")
 @click.option(
@@ -229,42 +224,6 @@ def prove(
     sys.stdout.buffer.write(output)
     sys.stdout.buffer.flush()
     return EXIT_PROVED
-
-
-@click.command()
-@click.argument("operation", metavar="HEIGHT.INDEX", callback=to_bet_id)
-@data_option
-@table_option
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def receipt(operation: BetId, data_dir: DataDir, *, table_id: str | None, as_json: bool) -> int:
-    """Show the result of one operation, with its proof.
-
-    The proof is the Merkle path to the receipts root of the operation's block. INDEX counts from 0
-    within the block at HEIGHT. The chain is re-executed up to that block.
-    """
-
-    def build() -> dict[str, object]:
-        table_dir = select_table(data_dir, table_id)
-        table = load_table(table_dir.table)
-        context = chain_context_of(table)
-        with open_store(table_dir) as store, _with_progress_bar(chain_of_store(store)) as chain:
-            trusted, part, member = find_receipt(
-                table, context, chain, operation.height, operation.index
-            )
-        verified = check_receipt(part, trusted, PublicKey(member.identity), context.verify)
-        rules = rules_of(table)
-        if as_json:
-            return receipt_to_dict(verified, member.nickname, part, rules)
-        return {"text": receipt_text(verified, names_in(table.descriptor, part), part, rules)}
-
-    code, result = _run_check(build)
-    if as_json:
-        click.echo(json.dumps(result))
-    elif code == EXIT_PROVED:
-        click.echo(result["text"])
-    else:
-        click.echo(f"bitcraps: {result['reason']}", err=True)
-    return code
 
 
 @contextmanager

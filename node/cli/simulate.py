@@ -1,13 +1,11 @@
 """`bitcraps simulate`: compare betting strategies by playing many hands offline."""
 
-import importlib
 import json
 import sys
 from collections.abc import Sequence
 from contextlib import redirect_stdout
 from fractions import Fraction
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 import click
@@ -17,11 +15,10 @@ from node.bots.strategies import STRATEGIES, check_strategy, is_strategy_file
 from node.bots.strategies.user_file import check_strategy_file
 from node.cli.options import data_option, input_validation
 from node.cli.table_options import game_option, load_or_parse_params, rules_option
-from node.errors import OperatorError, install_hint
+from node.errors import OperatorError
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules
 from node.storage.config import DataDir
-from node.storage.files import atomic_file, require_absent
 from node.views.wording import plural
 
 HANDS_MAX = 1_000_000
@@ -31,7 +28,6 @@ PERCENTS = (5, 25, 50, 75, 95)
 SESSION_HANDS = 20
 """Default length of a simulated session: about two hours, at about eight rolls per hand."""
 BUY_IN = 500
-_PLOT_INCHES = (9.0, 5.0)
 
 
 @click.command()
@@ -61,10 +57,6 @@ _PLOT_INCHES = (9.0, 5.0)
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 @click.option(
-    "--plot", type=click.Path(path_type=Path, dir_okay=False), metavar="FILE.png",
-    help="Plot the range of bankrolls over a session. Needs the `plots` extra.",
-)  # fmt: skip
-@click.option(
     "--table", type=click.Path(path_type=Path, exists=True, dir_okay=False), metavar="FILE",
     help="Use the game and rules of this `table.bin` file from a data directory.",
 )  # fmt: skip
@@ -80,7 +72,6 @@ def simulate(  # noqa: PLR0917  # click passes every option by keyword
     buy_in: int,
     seed: int,
     as_json: bool,
-    plot: Path | None,
     table: Path | None,
 ) -> None:
     """Compare betting strategies over many simulated hands.
@@ -92,17 +83,12 @@ def simulate(  # noqa: PLR0917  # click passes every option by keyword
     # A strategy file may print, and standard output is only for the results.
     with input_validation(), redirect_stdout(sys.stderr):
         params, game_rules = load_or_parse_params(context, data_dir, table, game, rules)
-        if plot is not None:
-            require_absent(plot)
-        plt = None if plot is None else _load_pyplot()
         plan = SimulationPlan(
             params=params, rules=game_rules, names=_parse_strategies(names, game_rules),
             hands=hands, session_hands=session_hands, buy_in=buy_in, seed=seed,
         )  # fmt: skip
     with redirect_stdout(sys.stderr):
         result = play(plan, warn=lambda text: click.echo(text, err=True))
-    if plot is not None and plt is not None:
-        _save_plot(plt, plot, plan, result)
     click.echo(json.dumps(_result_to_dict(plan, result)) if as_json else _result_text(plan, result))
 
 
@@ -166,50 +152,3 @@ def _result_text(plan: SimulationPlan, result: Result) -> str:
             f"{row['p95']:>8}{row['mean']:>10.1f}{row['ruin'] * 100:>8.1f}%"
         )
     return "\n".join(lines)
-
-
-def _load_pyplot() -> ModuleType:
-    """Import `matplotlib.pyplot` with a headless backend, or raise `OperatorError`."""
-    try:
-        plt: ModuleType = importlib.import_module("matplotlib.pyplot")
-    except ImportError:
-        raise OperatorError(
-            f"--plot needs matplotlib, which is not installed: {install_hint('plots')}"
-        ) from None
-    plt.switch_backend("Agg")
-    return plt
-
-
-def _save_plot(plt: ModuleType, path: Path, plan: SimulationPlan, result: Result) -> None:
-    """Save a plot of each strategy's median bankroll by hand, with 50% and 90% bands."""
-    figure, axes = plt.subplots(figsize=_PLOT_INCHES)
-    for outcome in result.outcomes:
-        bands = [
-            [percentile(sorted(bankrolls), percent) for percent in PERCENTS]
-            for bankrolls in zip(*_complete_sessions(outcome, plan), strict=True)
-        ]
-        hands = range(len(bands))
-        low, lower, middle, upper, high = zip(*bands, strict=True)
-        (line,) = axes.plot(hands, middle, label=outcome.name)
-        axes.fill_between(hands, lower, upper, color=line.get_color(), alpha=0.25, linewidth=0)
-        axes.fill_between(hands, low, high, color=line.get_color(), alpha=0.1, linewidth=0)
-    axes.set_xlabel("hands")
-    axes.set_ylabel("chips (median, middle 50 % and 90 %)")
-    axes.set_title(
-        f"{plan.rules.name}, {plural(len(result.outcomes[0].bankrolls), 'session')}, "
-        f"seed {plan.seed}"
-    )
-    axes.legend()
-    try:
-        with atomic_file(path, replace=False) as stream:
-            figure.savefig(stream, format=path.suffix[1:] or "png")
-    except (ValueError, RuntimeError) as error:  # An unknown format, or one that needs LaTeX.
-        raise OperatorError(f"cannot save the plot to {path}: {error}") from None
-    finally:
-        plt.close(figure)
-
-
-def _complete_sessions(outcome: StrategyOutcome, plan: SimulationPlan) -> list[list[int]]:
-    """Return the bankroll histories of the full-length sessions; the last may be shorter."""
-    length = min(plan.session_hands, plan.hands) + 1
-    return [bankrolls for bankrolls in outcome.bankrolls if len(bankrolls) == length]

@@ -46,22 +46,18 @@ class JoinRule(enum.IntEnum):
 
 
 class GameParams(Record, frozen=True):
-    """A table's chips, limits and timers. Times are in milliseconds, rates in basis points."""
+    """A table's chips, limits and timers. Times are in milliseconds, rates in basis points.
+
+    Players see and set a field as a table rule only if it has a `RuleHelp`.
+    """
 
     version: Annotated[int, msgspec.Meta(ge=1, le=1)] = 1
     buy_in: Chips = 10_000
     """The chips that a new player starts with, and to which a rebuy tops a player up."""
     bank: Chips = 1_000_000
     """The chips that the bank starts with."""
-    reserve_bp: Annotated[
-        int,
-        msgspec.Meta(ge=BASIS, le=RESERVE_BP_MAX),
-        RuleHelp(
-            "Bank reserve",
-            "basis points",
-            "Share of its worst possible loss that the bank must hold (R29).",
-        ),
-    ] = BASIS
+    reserve_bp: Annotated[int, msgspec.Meta(ge=BASIS, le=RESERVE_BP_MAX)] = BASIS
+    """The share of its worst possible loss that the bank must hold (R29)."""
     rake_bp: Annotated[
         int,
         msgspec.Meta(ge=0, le=RAKE_BP_MAX),
@@ -76,31 +72,12 @@ class GameParams(Record, frozen=True):
         msgspec.Meta(ge=1, le=SESSIONS_MAX),
         RuleHelp("Open games", "games", "Maximum number of games open at the same time."),
     ] = 100
-    sessions_per_player: Annotated[
-        int,
-        msgspec.Meta(ge=1, le=SESSIONS_MAX),
-        RuleHelp(
-            "Open games per player",
-            "games",
-            "Maximum number of open games that one player has created.",
-        ),
-    ] = 32
-    operations_per_block: Annotated[
-        int,
-        msgspec.Meta(ge=1, le=65_536),
-        RuleHelp(
-            "Operations per block",
-            "operations",
-            "Maximum per player in one block; further ones are rejected.",
-        ),
-    ] = 4_096
-    bets_per_seat: Annotated[
-        int,
-        msgspec.Meta(ge=1, le=256),
-        RuleHelp(
-            "Bets per player", "bets", "Maximum number of bets that one seat has on the layout."
-        ),
-    ] = 64
+    sessions_per_player: Annotated[int, msgspec.Meta(ge=1, le=SESSIONS_MAX)] = 32
+    """The most open sessions that one player may have created."""
+    operations_per_block: Annotated[int, msgspec.Meta(ge=1, le=65_536)] = 4_096
+    """The most game operations by one player in one block. Further ones are refused."""
+    bets_per_seat: Annotated[int, msgspec.Meta(ge=1, le=256)] = 64
+    """The most bets that one seat may have on the layout."""
     betting_min_ms: Annotated[
         Timer,
         RuleHelp(

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from consensus.beacon.block_items import SETTLE_KIND, Settle
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as, encode
-from consensus.light_client import FinalHeader, TrustedEpoch
+from consensus.light_client import FinalHeader
 from consensus.protocol.messages import BlockFlag, body_leaves
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
@@ -21,7 +21,7 @@ from node.proofs.replay import MissingError, ReplayedBlock, StoredChain, finalit
 from node.proofs.verifier import BUNDLE_BYTES_MAX, MAGIC, Bundle, GamePart, RollPart
 from node.replica.epoch_change import EpochChange, build_epoch_change, leaf_of, member_leaves
 from node.replica.execution import item_kind
-from node.replica.membership import Member, genesis_members
+from node.replica.membership import genesis_members
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.state import (
     RECEIPTS_PER_LEAF,
@@ -132,14 +132,16 @@ def prove_operation(
     """Return an encoded proof bundle for the receipt of operation `index` in block `height`.
 
     Raises:
-        OperatorError: The operation does not exist, or is a bet.
+        OperatorError: The operation does not exist, or is a bet that the table accepted.
         RefutedError: The stored chain is invalid.
         MissingError: The stored chain is incomplete.
     """
     prover = _Prover(table, context, chain)
-    part, operation, _ = prover.operation_part(prover.replay_until(height), index)
-    if bets_of(operation):
-        raise OperatorError(f"operation {index} of block {height} is a bet: prove it with --bet")
+    part, operation, receipt = prover.operation_part(prover.replay_until(height), index)
+    if bets_of(operation) and not receipt.code:
+        raise OperatorError(
+            f"operation {index} of block {height} placed a bet: prove it with --bet"
+        )
     return prover.encode_bundle(len(prover.epochs), (part, 0), (), ())
 
 
@@ -197,26 +199,6 @@ def list_operations(
                     operation_id = BetId(block.header.height, index, None)
                     yield AcceptedOperation(operation_id, player, operation, names)
                 index += 1
-
-
-def find_receipt(
-    table: Table, context: ChainContext, chain: StoredChain, height: int, index: int
-) -> tuple[TrustedEpoch, OperationPart, Member]:
-    """Build the proof of the receipt of operation `index` in block `height`.
-
-    Returns:
-        The block's epoch with its verified validator set, the proof, and the member who submitted
-        the operation.
-
-    Raises:
-        OperatorError: The operation does not exist.
-        RefutedError: The stored chain is invalid.
-        MissingError: The stored chain is incomplete.
-    """
-    prover = _Prover(table, context, chain)
-    block = prover.replay_until(height)
-    part, _, _ = prover.operation_part(block, index)
-    return block.trusted, part, block.state.membership.members[part.player]
 
 
 class _Prover:
@@ -289,7 +271,7 @@ class _Prover:
         if not bets:
             raise OperatorError(f"{label} is {type(operation).__name__}, not a bet")
         if receipt.code:
-            raise OperatorError(f"the table refused {label}")
+            raise OperatorError(f"the table refused {label}: prove that with --operation")
         if bet_id.part is None and len(bets) > 1:
             last_id = f"{bet_id.text}.{len(bets) - 1}"
             raise OperatorError(

@@ -1,8 +1,7 @@
 """Proof of one receipt: its Merkle leaf and the path to a final block header (PROTOCOL 9).
 
-A receipt is the agreed result of one operation, including a refusal. A verifier that knows the
-epoch's validator set calls `check_receipt`. One that already trusts the block header needs only
-SHA-256, as `root_check_command` demonstrates. `node/proofs/verifier.py` proves how a bet ended.
+A receipt is the agreed result of one operation, including a refusal.
+`node/proofs/verifier.py` checks that the header is final, and proves how a bet ended.
 """
 
 import re
@@ -15,8 +14,8 @@ import msgspec
 
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
 from consensus.encoding import Record, Uint, decode_as
-from consensus.light_client import FinalHeader, TrustedEpoch, check_final
-from consensus.protocol.messages import Header, block_hash
+from consensus.light_client import FinalHeader
+from consensus.protocol.messages import Header
 from node.game.operations import (
     PlaceBet,
     PlaceBets,
@@ -35,7 +34,6 @@ from node.replica.genesis import Descriptor
 from node.replica.membership import Admit, EndGame, Member, Remove, ReportAbsent, SetLocked, SetVote
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.state import ActionReceipts
-from node.system import PYTHON_COMMAND
 
 SECONDS_MAX = int(datetime.max.replace(tzinfo=UTC).timestamp()) - 1
 """The latest Unix time that `datetime` can represent."""
@@ -78,14 +76,14 @@ class ProvedReceipt:
     receipt: Receipt
 
 
-def check_receipt(
-    part: OperationPart, trusted: TrustedEpoch, identity: PublicKey, verify: Verify
+def read_receipt(
+    part: OperationPart, header: Header, identity: PublicKey, verify: Verify
 ) -> ProvedReceipt:
-    """Verify that a block is final and contains an operation, and return the receipt.
+    """Verify that a block contains an operation, and return the receipt.
 
     Args:
         part: The proof.
-        trusted: The block's epoch and its validator set.
+        header: The block's header, which the caller has verified to be final.
         identity: The player's identity key.
         verify: The signature verification function.
 
@@ -93,16 +91,6 @@ def check_receipt(
         RefutedError: The proof is invalid. The message gives the reason.
         DecodeError: A leaf is malformed.
     """
-    header = check_final(trusted, part.block, verify)
-    if isinstance(header, str):
-        raise RefutedError(header)
-    return read_receipt(part, header, identity, verify)
-
-
-def read_receipt(
-    part: OperationPart, header: Header, identity: PublicKey, verify: Verify
-) -> ProvedReceipt:
-    """Verify a receipt as `check_receipt` does, given a header already known to be final."""
     action, position = part.action, part.position
     if not action.content.startswith(b"a") or not action.is_in_tree(header.body_hash):
         raise RefutedError(f"the action is not in block {header.height}")
@@ -132,56 +120,6 @@ def read_receipt(
     )
 
 
-def receipt_to_dict(
-    proved: ProvedReceipt, nickname: str, part: OperationPart, rules: GameRules
-) -> dict[str, object]:
-    """Return a verified receipt as a JSON object, with all data needed to verify it again."""
-    block, leaf = part.block, part.receipt
-    return {
-        "height": proved.height,
-        "time_ms": proved.time_ms,
-        "block_hash": block_hash(block.header).hex(),
-        "player": nickname,
-        "action": proved.seq,
-        "operation": type(proved.operation).__name__,
-        "fields": msgspec.to_builtins(proved.operation),
-        "code": proved.receipt.code,
-        "values": list(proved.receipt.values),
-        "message": describe(proved.receipt, rules),
-        "header": block.header.hex(),
-        "body_leaf": part.action.content.hex(),
-        "body_path": [sibling.hex() for sibling in part.action.path],
-        "descendants": [header.hex() for header in block.path],
-        "certificate": block.certificate.hex(),
-        "leaf": leaf.content.hex(),
-        "leaf_index": leaf.index,
-        "leaf_count": leaf.count,
-        "path": [sibling.hex() for sibling in leaf.path],
-        "check_command": root_check_command(leaf),
-    }
-
-
-def root_check_command(leaf: Leaf) -> str:
-    """Return a shell command that recomputes the receipts root from `leaf` with SHA-256.
-
-    The command is one line of Python. In it, `<` and `>` mark a sibling hash as left or right of
-    the path. The tree is that of RFC 9162, with BitCraps hash tags.
-    """
-    sides, index, width = "", leaf.index, leaf.count
-    siblings = iter(leaf.path)
-    while width > 1:
-        if index ^ 1 < width:
-            sides += f"{'<' if index & 1 else '>'}{next(siblings).hex()} "
-        index, width = index >> 1, (width + 1) // 2
-    return (
-        f'{PYTHON_COMMAND} -I -c "from functools import reduce; from hashlib import sha256 as s; '
-        "h = lambda tag, data: s(bytes([len(tag)]) + tag + data).digest(); x = bytes.fromhex; "
-        "n = reduce(lambda n, p: h(b'merkle/node', n + x(p[1:]) if p[0] == '>' else x(p[1:]) + n), "
-        f"'{sides}'.split(), h(b'merkle/leaf', x('{leaf.content.hex()}'))); "
-        f"print(h(b'merkle/root', ({leaf.count}).to_bytes(8, 'big') + n).hex())\""
-    )
-
-
 def named_slots(operation: AnyOperation) -> tuple[int, ...]:
     """Return the slot of the member that an operation removes or replaces, if any."""
     match operation:
@@ -206,19 +144,6 @@ def outcome_text(proved: ProvedReceipt, names: Mapping[int, str], rules: GameRul
     return (
         f"{names[proved.player]} asked to {operation_text(proved.operation, rules, names)} "
         f"{when_text(proved.height, proved.time_ms)}: {describe(proved.receipt, rules)}"
-    )
-
-
-def receipt_text(
-    proved: ProvedReceipt, names: Mapping[int, str], part: OperationPart, rules: GameRules
-) -> str:
-    """Format the result of an operation, with a command that checks its Merkle path."""
-    leaf = part.receipt
-    return (
-        f"{outcome_text(proved, names, rules)}\n"
-        f"leaf {leaf.index} of {leaf.count} under the receipts root of block "
-        f"{block_hash(part.block.header).hex()}, which is final\n"
-        f"{root_check_command(leaf)}"
     )
 
 

@@ -232,9 +232,12 @@ class _BundleVerifier:
         rolls = tuple(self._check_roll(part) for part in bundle.rolls)
         operation = self._check_operation(bundle.bet[0]) if bundle.bet else None
         bet = None
-        # The proof of a bet must show how it ended, so that it cannot be cut short.
+        # The proof of an accepted bet must show how it ended, so that it cannot be cut short.
         if operation and (
-            bets_of(operation.proved.operation) or rolls or bundle.down or bundle.part
+            (bets_of(operation.proved.operation) and operation.proved.receipt == DONE)
+            or rolls
+            or bundle.down
+            or bundle.part
         ):
             bet = self._check_bet(operation, rolls)
         if operation is None and (len(rolls) != 1 or bundle.down or bundle.part):

@@ -101,7 +101,7 @@ class ProofSamples:
         self.moved = self.moved_bet()
         placed = next(b for b in self.placed if (b.player, b.key) == (self.name_of(0), FIELD))
         self.first_bet = decode_as(self.prove(placed)[len(MAGIC) :], Bundle).bet[0]
-        _, self.first_operation, _ = self.cluster.find_receipt(1, 0)
+        self.first_operation = self.cluster.operation_part(1, 0)
         self.proofs = (self.data, self.prove_decided_bet(self.number + 1, FIELD))
         self.bets = self.bets_in_proved_blocks()
 

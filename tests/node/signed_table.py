@@ -6,15 +6,13 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from consensus.light_client import TrustedEpoch
 from consensus.protocol.effects import LogRecord
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.lifecycle.startup import store_new_table
 from node.proofs.bet_outcome import BetId
-from node.proofs.prover import PlacedBet, find_receipt, list_bets, prove_bet, prove_roll
+from node.proofs.prover import PlacedBet, _Prover, list_bets, prove_bet, prove_roll
 from node.proofs.receipt import OperationPart
 from node.proofs.replay import ReplayedBlock, StoredChain, chain_of_records, replay
-from node.replica.membership import Member
 from node.storage.config import DataDir
 from node.storage.store import NodeStore
 from node.storage.table_file import Table
@@ -55,8 +53,10 @@ class SignedTable(CrapsCluster):
     def prove_roll(self, number: int, serial: int | None = None) -> bytes:
         return prove_roll(self.signed_table, self.context, self.chain, number, serial)
 
-    def find_receipt(self, height: int, index: int) -> tuple[TrustedEpoch, OperationPart, Member]:
-        return find_receipt(self.signed_table, self.context, self.chain, height, index)
+    def operation_part(self, height: int, index: int) -> OperationPart:
+        """Return the proof of one receipt, also for a bet, which no bundle may contain alone."""
+        prover = _Prover(self.signed_table, self.context, self.chain)
+        return prover.operation_part(prover.replay_until(height), index)[0]
 
     def write(self, root: Path, records: Sequence[LogRecord] | None = None) -> Path:
         """Write a data directory with `records`, by default the first node's, and return it."""

@@ -38,8 +38,8 @@ MARKER_VALUES = {
     "python_full_version": f"{PYTHON_VERSION}.0",
 }
 """The environment against which the markers in the lock file are evaluated (PEP 508)."""
-OMITTED_PACKAGES = ("numpy", "contourpy", "matplotlib", "crapssim")
-"""Importing numpy aborts Wine 8, and the others need it. Tests that use them are skipped."""
+OMITTED_PACKAGES = ("numpy", "crapssim")
+"""Importing numpy aborts Wine 8, and crapssim needs it. Tests that use them are skipped."""
 DISABLED_LIBRARIES = (
     "mscoree",  # Wine would offer to download .NET.
     "mshtml",  # Wine would offer to download a browser engine.

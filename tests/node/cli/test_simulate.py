@@ -1,9 +1,6 @@
 """`bitcraps simulate` is deterministic, and its results match the exact odds."""
 
 import json
-import os
-import subprocess
-import sys
 from collections.abc import Iterable
 from fractions import Fraction
 from pathlib import Path
@@ -14,12 +11,11 @@ import pytest
 from node.bots.simulation import SimulationPlan, simulate
 from node.bots.strategies import STRATEGIES
 from node.cli.simulate import percentile
-from node.errors import install_hint
 from node.game.odds import analyze_wagers
 from node.game.params import GameParams
 from node.game.registry import CRAPS, SICBO, encode_choice, rules_of_table
 from tests.cases import long_cases
-from tests.node.processes import ROOT, run_checked, usage_error
+from tests.node.processes import run_checked, usage_error
 
 
 def make_plan(game: int, names: Iterable[str], **changes: Any) -> SimulationPlan:
@@ -145,37 +141,3 @@ def test_invalid_simulate_arguments_give_a_one_line_error(
     tmp_path: Path, args: list[str], message: str
 ) -> None:
     assert message in usage_error("simulate", *args, BITCRAPS_HOME=tmp_path)
-
-
-@pytest.mark.process
-def test_plot_without_matplotlib_gives_a_one_line_error(tmp_path: Path) -> None:
-    args = ["simulate", "--strategy", "pass", "--hands", "9", "--plot", str(tmp_path / "x.png")]
-    code = "import sys; sys.modules['matplotlib'] = None; from node.__main__ import main; main()"
-    result = subprocess.run(
-        [sys.executable, "-c", code, *args],
-        cwd=ROOT, env={**os.environ, "BITCRAPS_HOME": str(tmp_path)}, stdin=subprocess.DEVNULL,
-        capture_output=True, text=True, timeout=60, check=False,
-    )  # fmt: skip
-    assert (result.returncode, result.stdout) == (2, "")
-    assert result.stderr == (
-        f"bitcraps: --plot needs matplotlib, which is not installed: {install_hint('plots')}\n"
-    )
-
-
-@pytest.mark.process
-def test_plot_option_writes_a_png_file(tmp_path: Path) -> None:
-    path = tmp_path / "x.png"
-    pytest.importorskip("matplotlib")  # It cannot be imported under Wine.
-    args = (
-        "--strategy",
-        "pass,dont",
-        "--hands",
-        "40",
-        "--session-hands",
-        "10",
-        "--plot",
-        str(path),
-    )
-    run_checked("simulate", *args, BITCRAPS_HOME=tmp_path)
-    assert path.read_bytes().startswith(b"\x89PNG")
-    assert "will not be overwritten" in usage_error("simulate", *args, BITCRAPS_HOME=tmp_path)

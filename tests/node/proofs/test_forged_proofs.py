@@ -101,7 +101,7 @@ def bet_placed_after_roll_in_same_block(example: ProofSamples) -> Bundle:
     [result] = next(
         step.state.result.rolls for step in example.replayed_blocks if step.header.height == height
     )
-    _, bet, _ = example.cluster.find_receipt(height, 0)
+    bet = example.cluster.operation_part(height, 0)
     assert bet.player == example.late_player
     rolls = (example.roll_part(result.number),)
     return with_fields(example.bundle, bet=(bet,), rolls=rolls)  # type: ignore[no-any-return]

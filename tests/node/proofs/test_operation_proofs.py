@@ -9,7 +9,7 @@ from node.cli.main import run_command
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Rebuy, SetPaused, Sit
 from node.game.params import GameParams
-from node.game.receipts import DONE
+from node.game.receipts import DONE, ReceiptCode
 from node.proofs.verifier import MAGIC, Bundle
 from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.replica.mempool import AnyOperation
@@ -41,6 +41,7 @@ def ended(tmp_path_factory: pytest.TempPathFactory) -> tuple[SignedTable, Path]:
 
     old, new = (signed_join(name, chain_id=table.chain_id)[1] for name in (b"old", b"new"))
     submit(Admit(old, 777, ()), Admit(new, 0, (1,)), Remove(2))
+    assert table.submit_and_wait(0, PlaceBet(0, CrapsBet.FIELD, 0, 5)).code
     submit(SetPaused(1), SetPaused(0), SetLocked(1), Sit(0))
     while table.replicas[0].final.game.chips_of(0) >= 100:
         submit(PlaceBet(0, CrapsBet.ANY_SEVEN, 0, 50))
@@ -70,7 +71,22 @@ def test_each_operation_is_listed_proved_and_described(
         proof.write_bytes(run(capsysbinary, root, "prove", "--operation", operation))
         expected = f"player 0 asked to {text} in block".encode()
         assert expected in run(capsysbinary, tmp_path, "verify", str(proof))
-        assert expected in run(capsysbinary, root, "receipt", operation)
+
+
+def test_refused_bet_is_proved_with_the_reason(
+    ended: tuple[SignedTable, Path], tmp_path: Path, capsysbinary: pytest.CaptureFixture[bytes]
+) -> None:
+    table, root = ended
+    proof = tmp_path / "proof"
+    height = next(
+        result.height
+        for result in table.results
+        if any(receipts[0].code == ReceiptCode.NO_SESSION for *_, receipts in result.actions)
+    )
+    proof.write_bytes(run(capsysbinary, root, "prove", "--operation", f"{height}.0"))
+    output = run(capsysbinary, tmp_path, "verify", str(proof)).decode()
+    assert f"player 0 asked to bet field 5 in block {height} " in output
+    assert "game 0 has ended or was never opened" in output
 
 
 def test_ended_table_is_verified(
@@ -79,7 +95,7 @@ def test_ended_table_is_verified(
     assert b"ended the game" in run(capsysbinary, ended[1], "verify")
 
 
-def test_bet_cannot_be_proved_without_its_outcome(
+def test_accepted_bet_cannot_be_proved_without_its_outcome(
     ended: tuple[SignedTable, Path], capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     table, root = ended

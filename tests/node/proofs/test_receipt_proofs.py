@@ -1,20 +1,13 @@
 """Merkle proofs of a played table's receipts, and rejection of forged ones."""
 
-import json
-import subprocess
-import sys
-from dataclasses import replace
 from itertools import accumulate, combinations
-from pathlib import Path
 
 import msgspec
 import pytest
 
 from consensus.crypto.signing import PublicKey, verify
 from consensus.encoding import decode_as, encode
-from consensus.light_client import TrustedEpoch
 from consensus.protocol.messages import Header
-from node.cli.main import run_command
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PassDice, PlaceBet, PlaceBets, Ready, Reduce, TakeDown, Working
@@ -23,12 +16,13 @@ from node.game.registry import load_games
 from node.proofs.receipt import (
     OperationPart,
     ProvedReceipt,
-    check_receipt,
-    receipt_text,
-    root_check_command,
+    outcome_text,
+    read_receipt,
 )
 from node.proofs.replay import RefutedError
+from node.proofs.verifier import MAGIC, Bundle, check_bundle
 from node.replica.mempool import AnyOperation
+from tests.node.proof_fixtures import with_fields
 from tests.node.signed_table import SignedTable
 
 
@@ -43,9 +37,9 @@ def table() -> SignedTable:
     return table
 
 
-def verify_part(table: SignedTable, trusted: TrustedEpoch, part: OperationPart) -> ProvedReceipt:
+def verify_part(table: SignedTable, part: OperationPart) -> ProvedReceipt:
     identity = PublicKey(table.signed_table.descriptor.members[part.player].identity)
-    return check_receipt(part, trusted, identity, verify)
+    return read_receipt(part, decode_as(part.block.header, Header), identity, verify)
 
 
 @pytest.mark.slow
@@ -59,17 +53,16 @@ def test_receipts_across_the_chain_verify_with_their_merkle_paths(table: SignedT
             for receipt in action_receipts
         ]
         for index, (player, seq, receipt) in list(enumerate(receipts))[::23]:
-            trusted, part, member = table.find_receipt(result.height, index)
-            verified = verify_part(table, trusted, part)
+            part = table.operation_part(result.height, index)
+            verified = verify_part(table, part)
             assert (verified.player, verified.seq, verified.receipt) == (player, seq, receipt)
             assert (verified.height, verified.index) == (result.height, index)
-            assert member.nickname == table.signed_table.descriptor.members[player].nickname
             checked_count += 1
     assert checked_count > 10
 
 
 @pytest.fixture(scope="module")
-def last_receipt(table: SignedTable) -> tuple[TrustedEpoch, OperationPart]:
+def last_receipt(table: SignedTable) -> OperationPart:
     """The proof of the last receipt in the block with the most receipts."""
     height, count = max(
         (
@@ -78,67 +71,34 @@ def last_receipt(table: SignedTable) -> tuple[TrustedEpoch, OperationPart]:
         ),
         key=lambda pair: pair[1],
     )
-    trusted, part, _ = table.find_receipt(height, count - 1)
+    part = table.operation_part(height, count - 1)
     assert part.receipt.count > 3
-    return trusted, part
-
-
-@pytest.mark.process
-def test_printed_check_command_recomputes_the_receipts_root(
-    last_receipt: tuple[TrustedEpoch, OperationPart],
-) -> None:
-    _, part = last_receipt
-    program, arguments = root_check_command(part.receipt).split(" ", 1)
-    assert program == ("py" if sys.platform == "win32" else "python3")
-    command = f'"{sys.executable}" {arguments}'
-    process = subprocess.run(command, shell=True, capture_output=True, text=True, check=True)
-    root = decode_as(part.block.header, Header).receipts_root
-    assert process.stdout.strip() == root.hex()
+    return part
 
 
 @pytest.mark.slow
 @pytest.mark.simulation
 def test_receipt_is_refuted_if_no_quorum_signed_its_header(
-    table: SignedTable,
-    last_receipt: tuple[TrustedEpoch, OperationPart],
+    table: SignedTable, last_receipt: OperationPart
 ) -> None:
-    trusted, part = last_receipt
-    header = decode_as(part.block.header, Header)
-    other = encode(msgspec.structs.replace(header, receipts_root=bytes(32)))
-    block = msgspec.structs.replace(part.block, header=other)
+    descriptor, accepts = table.signed_table.descriptor, table.signed_table.accepts
+    bundle = Bundle(descriptor, accepts, (), (last_receipt,), 0, (), ())
+    assert check_bundle(MAGIC + encode(bundle), verify).operation
+    header = decode_as(last_receipt.block.header, Header)
+    other = with_fields(header, time_ms=header.time_ms + 1)
+    block = with_fields(last_receipt.block, header=encode(other))
+    forged = with_fields(bundle, bet=(with_fields(last_receipt, block=block),))
     with pytest.raises(RefutedError):
-        verify_part(table, trusted, msgspec.structs.replace(part, block=block))
-    with pytest.raises(RefutedError):
-        verify_part(table, replace(trusted, chain_id=bytes(32)), part)
+        check_bundle(MAGIC + encode(forged), verify)
 
 
 @pytest.mark.slow
 @pytest.mark.simulation
 def test_receipt_lookup_names_the_missing_block_or_operation(table: SignedTable) -> None:
     with pytest.raises(OperatorError, match="has no operation 9999"):
-        table.find_receipt(2, 9_999)
+        table.operation_part(2, 9_999)
     with pytest.raises(OperatorError, match="there is no block 99999; the newest is"):
-        table.find_receipt(99_999, 0)
-
-
-@pytest.mark.slow
-@pytest.mark.simulation
-def test_receipt_command_prints_the_result_the_merkle_path_and_the_verdict(
-    table: SignedTable, tmp_path: Path,
-    capsys: pytest.CaptureFixture[str], last_receipt: tuple[TrustedEpoch, OperationPart],
-) -> None:  # fmt: skip
-    data_dir = table.write(tmp_path / "node")
-    height = decode_as(last_receipt[1].block.header, Header).height
-    operation_id = f"{height}.{0}"
-    assert run_command(["receipt", operation_id, "--data", str(data_dir), "--json"]) == 0
-    output = json.loads(capsys.readouterr().out)
-    assert (output["height"], output["verdict"]) == (height, "proved")
-    assert {"leaf", "path", "header", "certificate", "message", "check_command"} <= output.keys()
-    assert run_command(["receipt", operation_id, "--data", str(data_dir)]) == 0
-    assert "under the receipts root of block" in capsys.readouterr().out
-    assert run_command(["receipt", f"{height}.9999", "--data", str(data_dir)]) == 2
-    assert "has no operation 9999" in capsys.readouterr().err
-    assert run_command(["receipt", "12", "--data", str(data_dir)]) == 64
+        table.operation_part(99_999, 0)
 
 
 @pytest.mark.slow
@@ -154,13 +114,13 @@ def test_action_paired_with_another_receipt_from_its_block_is_refuted(
     )
     shared, first, second = next(pairs)  # Two players whose actions have the same sequence number.
     starts = [0, *accumulate(len(action_receipts) for *_, action_receipts in shared.actions)]
-    trusted, first_part, _ = table.find_receipt(shared.height, starts[first])
-    _, second_part, _ = table.find_receipt(shared.height, starts[second])
+    first_part = table.operation_part(shared.height, starts[first])
+    second_part = table.operation_part(shared.height, starts[second])
     mixed = msgspec.structs.replace(first_part, receipt=second_part.receipt)
     with pytest.raises(RefutedError, match="the receipt belongs to another action"):
-        verify_part(table, trusted, mixed)
+        verify_part(table, mixed)
     with pytest.raises(RefutedError, match="not signed by the player"):
-        verify_part(table, trusted, msgspec.structs.replace(mixed, player=second_part.player))
+        verify_part(table, msgspec.structs.replace(mixed, player=second_part.player))
 
 
 @pytest.mark.slow
@@ -181,13 +141,13 @@ def test_action_paired_with_another_receipt_from_its_block_is_refuted(
         (Ready(0), "be ready"),
     ],
 )
-def test_receipt_text_names_the_player_the_operation_and_the_time(
-    last_receipt: tuple[TrustedEpoch, OperationPart], operation: AnyOperation, text: str
+def test_outcome_text_names_the_player_the_operation_and_the_time(
+    operation: AnyOperation, text: str
 ) -> None:
     verified = ProvedReceipt(
         height=1_200, time_ms=1_797_000_000_000, index=0, player=0, seq=1, operation=operation,
         receipt=DONE,
     )  # fmt: skip
     [rules] = load_games(b"").values()  # type: ignore[union-attr]
-    first_line = receipt_text(verified, {0: "anna"}, last_receipt[1], rules).splitlines()[0]
-    assert first_line == f"anna asked to {text} in block 1,200 (2026-12-11 14:40 UTC): done"
+    line = outcome_text(verified, {0: "anna"}, rules)
+    assert line == f"anna asked to {text} in block 1,200 (2026-12-11 14:40 UTC): done"
