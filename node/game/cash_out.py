@@ -20,10 +20,11 @@ from math import floor
 from typing import NamedTuple, TypeAlias
 
 from node.game.odds import components_of, eliminate
-from node.game.position_cache import CACHES_MAX, apply_settlement, rake_of
+from node.game.position_cache import CACHES_MAX
 from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Settlement
 from node.game.session import GameSession, Phase
 from node.game.shared_state import SharedState
+from node.game.stakes import apply_settlement, rake_of
 
 VALUES_CACHED_MAX = 1 << 14
 """The number of bet values that are cached; a few MiB."""

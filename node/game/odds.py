@@ -17,8 +17,8 @@ from typing import NamedTuple, TypeAlias, TypeVar
 
 from node.game.params import BASIS
 from node.game.parsing import tokenize
-from node.game.position_cache import rake_of
 from node.game.rules import Bet, BetKey, Board, CatalogEntry, GameRules, Refusal
+from node.game.stakes import rake_of
 
 EDGE_MAX = Fraction(1, 4)
 """The highest house edge that a new table may have on any bet."""

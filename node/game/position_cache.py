@@ -21,9 +21,15 @@ from typing import Final
 import msgspec
 
 from node.game.operations import PlaceBet, StakeOperation, TakeDown
-from node.game.params import BASIS, CHIPS_MAX
-from node.game.receipts import DONE, Receipt, ReceiptCode
-from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Refusal, Settlement, intern_key
+from node.game.rules import Bet, Bets, Board, GameRules, Refusal, Settlement, intern_key
+from node.game.seat import Position
+from node.game.stakes import (
+    SeatSettlement,
+    StakeChange,
+    decrease_stake,
+    increase_stake,
+    settle_seat,
+)
 
 CACHE_SIZE_MAX: Final = 1 << 14
 """Capacity, counting bets in positions, results and requests seen once; a few MiB."""
@@ -33,73 +39,8 @@ CACHES_MAX: Final = 8
 """The number of (rules, rake) pairs with a cache. A process runs only a few tables."""
 
 
-class Position:
-    """An interned set of bets with all ids set to 0, compared by identity.
-
-    It never contains `history_dependent_bets`.
-    """
-
-    __slots__ = ("bets",)
-
-    def __init__(self, bets: Bets) -> None:
-        """Create a cacheable set of one seat's bets. `bets` must not be modified afterwards."""
-        self.bets = bets
-
-
-class StakeChange(msgspec.Struct, frozen=True, gc=False):
-    """The effect of adding chips to a bet or removing them: the new stake, and the deltas."""
-
-    key: BetKey
-    stake: int
-    vig: int
-    chips: int
-    """Chips moved from the rack to the layout, including vig; negative for a refund."""
-    prize: int
-    """The change in the seat's maximum possible winnings."""
-    bets: int
-    """The change in the seat's number of bets."""
-    removed: tuple[BetKey, ...] = ()
-    """The bets removed: `key` if it is taken down completely, and its dependents."""
-    receipt: Receipt = DONE
-    after: Position | None = None
-
-    def apply(self, bets: dict[BetKey, Bet], now: int) -> None:
-        """Apply the change to `bets` in place. A new bet gets the ordinal `now` as its id."""
-        if self.removed:
-            for key in self.removed:
-                del bets[key]
-        elif self.bets:
-            bets[self.key] = Bet(self.stake, now, 0, self.vig)
-        else:
-            existing = bets[self.key]
-            bets[self.key] = Bet(self.stake, existing.id, existing.working, self.vig)
-
-
-class SeatSettlement(msgspec.Struct, frozen=True, gc=False):
-    """The result of one roll for all bets of a seat, per bet and as totals."""
-
-    rows: Sequence[Settlement]
-    collected: int
-    """Chips moved from the layout to the bank: lost stakes and vig."""
-    stakes: int
-    """Chips moved from the layout to the rack; negative if a win pays the bet's next vig."""
-    won: int
-    """Chips moved from the bank to the rack, after the rake."""
-    vig: int
-    rake: int
-    chips: int
-    """The change in the seat's chips on the layout, computed from its bets."""
-    prizes: int
-    """The change in the seat's maximum possible winnings."""
-    bets: int
-    """The change in the seat's number of bets."""
-    moves: Sequence[Settlement] = ()
-    """Settlements that the caller must still apply to the seat's bets with `apply_settlement`."""
-    after: Position | None = None
-
-
 class PositionCache:
-    """Computes and caches stake changes and settlements for one set of rules and one rake."""
+    """Caches the results of `node.game.stakes` for one set of rules and one rake."""
 
     def __init__(self, rules: GameRules, rake_bp: int) -> None:
         """Create an empty cache."""
@@ -130,9 +71,9 @@ class PositionCache:
             return cached
         key = intern_key(operation.kind, operation.number)
         if type(operation) is PlaceBet:
-            change = self._increase(bets, board, key, operation.amount)
+            change = increase_stake(self.rules, bets, board, key, operation.amount)
         else:
-            change = self._decrease(bets, board, key, amount)
+            change = decrease_stake(self.rules, bets, board, key, amount)
         if position is None or type(change) is Refusal or key in self.rules.history_dependent_bets:
             return change
         if self._should_cache(cache_key):
@@ -143,54 +84,6 @@ class PositionCache:
             )
             self._size += 1
         return change
-
-    def _increase(
-        self, bets: Bets, board: Board, key: BetKey, amount: int
-    ) -> StakeChange | Refusal:
-        """Compute the effect of adding `amount` chips to a bet."""
-        if not 0 < amount <= CHIPS_MAX:
-            return Refusal(ReceiptCode.INVALID_AMOUNT, (max(amount, 0), CHIPS_MAX))
-        rules, existing = self.rules, bets.get(key)
-        if refusal := rules.check_bet(board, bets, key, amount):
-            return refusal
-        if existing is not None:
-            return self._set_stake(key, existing, existing.stake + amount)
-        vig = rules.vig(key, amount)
-        return StakeChange(key, amount, vig, amount + vig, rules.prize(key, amount), 1)
-
-    def _decrease(
-        self, bets: Bets, board: Board, key: BetKey, amount: int | None
-    ) -> StakeChange | Refusal:
-        """Compute the effect of taking `amount` chips off a bet, or all chips if it is None.
-
-        Removing a whole bet also removes the bets that depend on it.
-        """
-        rules, existing = self.rules, bets.get(key)
-        if existing is None:
-            return Refusal(ReceiptCode.NO_BET)
-        amount = existing.stake if amount is None else amount
-        if not 0 < amount <= existing.stake:
-            return Refusal(ReceiptCode.EXCEEDS_STAKE, (max(amount, 0), existing.stake))
-        if refusal := rules.check_reduce(board, bets, key, amount):
-            return refusal
-        if amount < existing.stake:
-            return self._set_stake(key, existing, existing.stake - amount)
-        removed, chips, prize = (key, *rules.dependents(bets, key)), 0, 0
-        for removed_key in removed:
-            chips += bets[removed_key].stake + bets[removed_key].vig
-            prize += rules.prize(removed_key, bets[removed_key].stake)
-        return StakeChange(
-            key, 0, 0, -chips, -prize, -len(removed), removed, _refund_receipt(chips)
-        )
-
-    def _set_stake(self, key: BetKey, existing: Bet, stake: int) -> StakeChange:
-        """Compute the effect of changing the stake of a bet that stays on the layout."""
-        vig, prize = self.rules.vig(key, stake), self.rules.prize
-        chips = stake + vig - existing.stake - existing.vig
-        receipt = DONE if stake > existing.stake else _refund_receipt(-chips)
-        return StakeChange(
-            key, stake, vig, chips, prize(key, stake) - prize(key, existing.stake), 0, (), receipt
-        )
 
     def cached_settlements(
         self, board: Board, outcome: int
@@ -221,47 +114,11 @@ class PositionCache:
         if not self._should_cache(cache_key):
             return None
         bets = dict(position.bets)
-        settlement = self.apply(bets, rows, 0)
+        settlement = settle_seat(self.rules, self._rake_bp, bets, rows, 0)
         settlement = msgspec.structs.replace(settlement, moves=rows, after=self._intern(bets))
         self._size += 1 + len(rows)
         self.cached_settlements(board, outcome)[position] = settlement
         return settlement
-
-    def apply(
-        self, bets: dict[BetKey, Bet], rows: Sequence[Settlement], now: int
-    ) -> SeatSettlement:
-        """Apply settlements to `bets` in place and return the seat's totals.
-
-        `now` is the ordinal given to bets that stay up or move. The exposure is not updated here,
-        because a roll can change the exposure of every bet.
-        """
-        prize, rake_bp, count = self.rules.prize, self._rake_bp, len(bets)
-        collected = stakes = won = vigs = rakes = chips = prizes = 0
-        for row in rows:
-            before, profit, vig, left = row.before, row.profit, row.vig, row.left
-            bet = bets[before]
-            chips_before, chips_left = bet.stake + bet.vig, left + row.left_vig
-            after = row.returned + row.lost + vig + chips_left
-            assert chips_before + profit == after, (
-                f"{row} of {bet} turns {chips_before} chips into {after}"
-            )
-            collected += row.lost + vig
-            stakes += row.returned - profit
-            vigs += vig
-            if profit:
-                rake = rake_of(row, rake_bp) if rake_bp else 0
-                won += profit - rake
-                rakes += rake
-            apply_settlement(bets, row, now)
-            chips += chips_left - chips_before
-            prizes -= prize(before, bet.stake)
-            if left:
-                merged_stake = bets[row.key].stake
-                prizes += prize(row.key, merged_stake) - prize(row.key, merged_stake - left)
-        bet_count_change = len(bets) - count
-        return SeatSettlement(
-            rows, collected, stakes, won, vigs, rakes, chips, prizes, bet_count_change
-        )
 
     def _intern(self, bets: Bets) -> Position | None:
         """Return the shared `Position` for `bets`, or None if a bet depends on earlier rolls."""
@@ -299,33 +156,6 @@ class PositionCache:
         self._requested_once[cache_key] = None
         self._size += 1
         return False
-
-
-@lru_cache
-def _refund_receipt(chips: int) -> Receipt:
-    return Receipt(DONE.code, (chips,))
-
-
-def apply_settlement(bets: dict[BetKey, Bet], row: Settlement, now: int) -> None:
-    """Apply one settlement to `bets`: remove the bet, and put any remainder at its new key.
-
-    If the seat already has a bet at that key, the two are merged.
-    """
-    bet = bets.pop(row.before)
-    if not row.left:
-        return
-    key, stake, vig, bet_id = row.key, row.left, row.left_vig, now
-    working = bet.working if key == row.before else 0
-    existing = bets.get(key)
-    if existing is not None:
-        stake, vig = stake + existing.stake, vig + existing.vig
-        bet_id, working = existing.id, existing.working
-    bets[key] = Bet(stake, bet_id, working, vig)
-
-
-def rake_of(row: Settlement, rake_bp: int) -> int:
-    """Return the rake on a win. It is charged only on profit that is left after the vig."""
-    return min(row.profit, row.returned) * rake_bp // BASIS
 
 
 @lru_cache(maxsize=CACHES_MAX)

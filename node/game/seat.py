@@ -13,7 +13,6 @@ from consensus.encoding import (
     encode_items,
     encode_uint,
 )
-from node.game.position_cache import Position
 from node.game.rules import Bet, BetKey, Bets
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
@@ -22,6 +21,19 @@ _SIX_FIELDS = array_head(6)
 
 _Call = Annotated[int, msgspec.Meta(ge=0, le=2)]
 """A bet's on or off call. It is part of a key in the rules' caches, so it must be bounded."""
+
+
+class Position:
+    """An interned set of bets with all ids set to 0, compared by identity.
+
+    It never contains `history_dependent_bets`.
+    """
+
+    __slots__ = ("bets",)
+
+    def __init__(self, bets: Bets) -> None:
+        """Create a cacheable set of one seat's bets. `bets` must not be modified afterwards."""
+        self.bets = bets
 
 
 class Seat(msgspec.Struct, gc=False):

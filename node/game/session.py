@@ -35,10 +35,10 @@ from consensus.encoding import (
 )
 from node.game.packed_vector import max_entry, unpack
 from node.game.params import GameParams
-from node.game.position_cache import StakeChange
 from node.game.receipts import ReceiptCode
 from node.game.rules import Bet, BetKey, Board, GameRules, Refusal
 from node.game.seat import Bit, Seat, parse_seat
+from node.game.stakes import StakeChange
 from node.game.state_machine import StateMachine, Transition, Transitions
 
 NOBODY = -1

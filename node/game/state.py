@@ -12,7 +12,6 @@ from consensus.encoding import Record
 from node.game import operations as op
 from node.game.params import CHIPS_MAX
 from node.game.pause import TICK_LATE_MS_MAX
-from node.game.position_cache import StakeChange
 from node.game.receipts import (
     DONE,
     RULES_FAILED,
@@ -26,6 +25,7 @@ from node.game.rules import Bet, BetKey, Refusal, derive_roll, intern_key, ordin
 from node.game.seat import Seat
 from node.game.session import NOBODY, GameSession, Phase, SessionEvent
 from node.game.shared_state import SharedState
+from node.game.stakes import StakeChange, settle_seat
 from node.game.treasury import FIRST_RACK, LAYOUT, Payment
 
 INDEX_MAX = 0xFFFF
@@ -750,7 +750,8 @@ class GameState(SharedState):
                 if position is not None:
                     settlement = game.cache_settlement(position, board, outcome, rows)
                 if settlement is None and rows:
-                    settlement = game.apply(session.writable_seat(index).bets, rows, now)
+                    bets = session.writable_seat(index).bets
+                    settlement = settle_seat(rules, self.params.rake_bp, bets, rows, now)
             if settlement is not None and settlement.rows:
                 payment.pay_seat(session, index, self._writable_account(seat.player), settlement)
 

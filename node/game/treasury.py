@@ -27,10 +27,10 @@ from typing import Final
 
 from node.game.params import BASIS
 from node.game.players import Account
-from node.game.position_cache import SeatSettlement, apply_settlement, rake_of
 from node.game.receipts import BetResult, Posting
 from node.game.rules import BetKey, Settlement
 from node.game.session import GameSession
+from node.game.stakes import SeatSettlement, apply_settlement, rake_of
 
 BANK: Final = 0
 LAYOUT: Final = 1

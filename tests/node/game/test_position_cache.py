@@ -23,11 +23,12 @@ from node.game.operations import (
     Working,
 )
 from node.game.params import TIMER_MS_MAX, GameParams
-from node.game.position_cache import PositionCache, StakeChange
+from node.game.position_cache import PositionCache
 from node.game.receipts import Receipt, RollResult
 from node.game.registry import CRAPS, encode_choice
 from node.game.rules import Bet, BetKey, Board
 from node.game.session import Phase
+from node.game.stakes import StakeChange
 from node.game.state import GameState
 
 PLAYERS, BLOCKS = 6, 400

@@ -19,10 +19,10 @@ from node.game.operations import (
     Working,
 )
 from node.game.params import GameParams
-from node.game.position_cache import PositionCache, apply_settlement
 from node.game.receipts import ReceiptCode
 from node.game.rules import Bet, BetKey, Settlement, ordinal
 from node.game.session import Phase
+from node.game.stakes import apply_settlement, settle_seat
 from tests.node.game.tables import SHORT_TIMERS, GameHarness, roots
 from tests.node.game.tiny import FIELD, GAME, LAY, MOVE, RIDE, SIDE, STAY, TinyGame
 
@@ -393,9 +393,7 @@ def test_bet_turned_on_stays_on_after_a_win_but_resets_when_it_moves_to_a_number
 def test_bet_that_moves_to_a_number_is_merged_with_the_bet_already_there() -> None:
     stay, lay = BetKey(STAY, 4), BetKey(LAY, 0)
     bets = {stay: Bet(6, 70, 1), lay: Bet(20, 71, 2, 1)}
-    settled = PositionCache(TinyGame(), 0).apply(
-        bets, [Settlement(lay, 0, 0, 0, 0, stay, 20, 1)], 99
-    )
+    settled = settle_seat(TinyGame(), 0, bets, [Settlement(lay, 0, 0, 0, 0, stay, 20, 1)], 99)
     assert bets == {stay: Bet(26, 70, 1, 1)}
     # The prizes were 10 for the LAY and 7 for the STAY. The merged stake of 26 has four whole units
     # of 6, so its prize is 28.
@@ -403,9 +401,9 @@ def test_bet_that_moves_to_a_number_is_merged_with_the_bet_already_there() -> No
 
 
 def test_settlement_that_does_not_conserve_chips_fails_an_assertion() -> None:
-    key, cache = BetKey(FIELD, 0), PositionCache(TinyGame(), 0)
+    key = BetKey(FIELD, 0)
     with pytest.raises(AssertionError, match="turns 5 chips into 6"):
-        cache.apply({key: Bet(5, 70)}, [Settlement(key, 0, 0, 0, 6, key, 0, 0)], 99)
+        settle_seat(TinyGame(), 0, {key: Bet(5, 70)}, [Settlement(key, 0, 0, 0, 6, key, 0, 0)], 99)
 
 
 def test_copied_state_shares_unchanged_seats_and_accounts_with_its_parent() -> None:
