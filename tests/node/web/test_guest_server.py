@@ -50,7 +50,7 @@ class GuestHost:
             await nursery.start(serve_control, self.node.runtime, self.node.data_dir)
             nursery.start_soon(self.server.feed.run)
             await self.server.feed.started.wait()
-            self.node.admission.guest_admission.seats = 8
+            self.node.runtime.guest_admission.seats = 8
             yield nursery
 
     async def fetch(
