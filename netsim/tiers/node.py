@@ -333,9 +333,8 @@ class NodeTierRun:
             observed = ObservedJournal(journal, node.process, on_durable)
             runtime = node.runtime = SimulatedRuntime(
                 replica, observed, self.table, credentials_of(keys), node.process,
-                on_long_wait=partial(self.trace.count, "long_waits"),
+                relays=self.relays, on_long_wait=partial(self.trace.count, "long_waits"),
             )  # fmt: skip
-            self.relays.attach(runtime.mesh)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(ring.run)
                 await runtime.run(Address(address_of(node.index), PORT))

@@ -10,6 +10,7 @@ import trio
 
 from consensus.protocol.effects import LogRecord, Now
 from netsim.model.process import Process
+from netsim.tiers.relays import Relays
 from node.recording.recorder import RecordedReplica
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.journal import NodeJournal
@@ -57,13 +58,17 @@ class SimulatedRuntime(ProtocolRuntime):
         credentials: Credentials,
         process: Process,
         *,
+        relays: Relays,
         on_long_wait: Callable[[], None],
     ) -> None:
         """Create the runtime of a node that runs in `process`.
 
         `on_long_wait` is called once for each wait of the player that reaches `LONG_WAIT_SECONDS`.
         """
-        super().__init__(replica, journal, table, credentials, on_sync=replica.tape.record_sync)
+        super().__init__(
+            replica, journal, table, credentials, on_sync=replica.tape.record_sync,
+            internet=relays.internet, connect_broker=relays.brokers.connect,
+        )  # fmt: skip
         self._process = process
         self._on_long_wait = on_long_wait
         self._wait_is_long_at: float | None = None

@@ -9,7 +9,6 @@ import trio
 from netsim.model.broker import BrokerConditions, Publication, SimulatedBrokers
 from netsim.model.distributions import US_PER_S
 from netsim.scenario import schema as s
-from node.network.mesh import Mesh
 from node.storage.internet import InternetSettings
 
 
@@ -20,20 +19,15 @@ class Relays:
         """Create the brokers and the table's rendezvous secret."""
         self._normal = BrokerConditions(latency=section.latency, rate=section.rate)
         self.brokers = SimulatedBrokers(section.count, rng, self._normal)
-        self._secret = rng.randbytes(16)
-        self._is_relay_only = section.only
-
-    def attach(self, mesh: Mesh) -> None:
-        """Make a mesh that is not running yet use the brokers."""
-        if self.brokers:
-            settings = InternetSettings(
-                relays=self.brokers.addresses,
-                stun=(),
-                site="",
-                secret=self._secret,
-                relay_only=int(self._is_relay_only),
-            )
-            mesh.use_internet(settings, connect=self.brokers.connect)
+        settings = InternetSettings(
+            relays=self.brokers.addresses,
+            stun=(),
+            site="",
+            secret=rng.randbytes(16),
+            relay_only=int(section.only),
+        )
+        self.internet = settings if self.brokers else None
+        """The settings with which a node uses the brokers."""
 
     async def inject(self, fault: s.RelayFault) -> None:
         """Inject a fault, and undo it at its end."""

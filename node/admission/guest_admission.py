@@ -20,10 +20,10 @@ import trio
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id, verify
+from node.admission.desk import AdmissionServer
 from node.errors import OperatorError
 from node.game.params import GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe
-from node.network.admission import AdmissionServer
 from node.replica.effects import SubmissionResult
 from node.replica.execution import approvals_needed
 from node.replica.membership import (

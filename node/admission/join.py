@@ -17,16 +17,7 @@ from typing import TypeAlias, TypeVar
 import trio
 
 from consensus.encoding import DecodeError, decode_as
-from node.errors import OperatorError
-from node.network.address_book import (
-    AddressEntry,
-    dialable,
-    genesis_entries,
-    validate_address_entry,
-)
-from node.network.broker_links import dial_brokered, relay_outage
-from node.network.invite import Invite, parse_invite
-from node.network.lobby_messages import (
+from node.admission.lobby_messages import (
     HANDOVER_TIMEOUT_SECONDS,
     JOIN_TIMEOUT_SECONDS,
     LOBBY_FRAME_BYTES_MAX,
@@ -40,6 +31,15 @@ from node.network.lobby_messages import (
     TableMessage,
     lobby_frame,
 )
+from node.errors import OperatorError
+from node.network.address_book import (
+    AddressEntry,
+    dialable,
+    genesis_entries,
+    validate_address_entry,
+)
+from node.network.broker_links import dial_brokered, relay_outage
+from node.network.invite import Invite, parse_invite
 from node.network.mesh import LocalLinkFactory
 from node.replica.genesis import (
     RULES_VERSION,

@@ -17,10 +17,7 @@ import trio
 
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import DecodeError, decode_as
-from node.errors import OperatorError
-from node.network.broker_links import relay_outage
-from node.network.invite import Invite, format_invite
-from node.network.lobby_messages import (
+from node.admission.lobby_messages import (
     HANDOVER_TIMEOUT_SECONDS,
     JOIN_TIMEOUT_SECONDS,
     LOBBY_FRAME_BYTES_MAX,
@@ -35,6 +32,9 @@ from node.network.lobby_messages import (
     TableMessage,
     lobby_frame,
 )
+from node.errors import OperatorError
+from node.network.broker_links import relay_outage
+from node.network.invite import Invite, format_invite
 from node.network.mdns import advertise_table
 from node.network.mesh import LocalLinkFactory
 from node.replica.genesis import (

@@ -10,11 +10,11 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
+from node.admission.desk import admission_refusal
 from node.errors import OperatorError
 from node.game.params import OPENING_STACK_MAX
 from node.group.result_store import ResultStore
 from node.group.summary import PlayerResult
-from node.network.admission import admission_refusal
 from node.replica.membership import Admit, Member, Membership
 from node.replica.names import name_key
 from node.replica.replica import Replica

@@ -10,11 +10,11 @@ import trio
 from consensus.encoding import DecodeError, digest, encode
 from consensus.protocol.validators import faults_tolerated
 from node.admission.lobby import DECLINES_PER_ADDRESS, OpenLobby
+from node.admission.lobby_messages import LOBBY_GUESTS_MAX, LobbyView
 from node.errors import OperatorError
 from node.game.params import JoinRule, decode_params
 from node.game.registry import rules_of_table
 from node.network.invite import TABLE_INVITE, Invite
-from node.network.lobby_messages import LOBBY_GUESTS_MAX, LobbyView
 from node.network.mdns import DiscoveredTable, browse_tables
 from node.network.site_link import internet_notice, site_link
 from node.replica.names import normalize_name

@@ -18,6 +18,7 @@ import trio
 
 from node.admission.join import report_version
 from node.admission.lobby import host as host_lobby
+from node.admission.lobby_messages import LobbyView
 from node.app.app_lobby import HostedLobby, NearbyTables, joined_lobby_state, joining_progress
 from node.app.demo_table import DemoPlan, demo_directory, open_table, practice_plan, prepare
 from node.app.signals import unwrap_operator_error
@@ -37,7 +38,6 @@ from node.control.control_socket import open_control
 from node.errors import OperatorError, printable_line
 from node.group.result_store import ResultStore
 from node.network.invite import Invite, OtherRulesError, parse_invite
-from node.network.lobby_messages import LobbyView
 from node.network.site_link import internet_notice
 from node.offline.stored_games import StoredGame, latest_game
 from node.offline.stored_reports import StoredReports

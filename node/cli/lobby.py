@@ -14,6 +14,7 @@ import trio
 
 from node.admission.join import report_version
 from node.admission.lobby import host as host_lobby
+from node.admission.lobby_messages import LobbyView
 from node.app.signals import run_until_ended
 from node.bots.strategies import check_strategy
 from node.cli.init import player_config, player_keys
@@ -51,7 +52,6 @@ from node.game.registry import rules_of_table
 from node.game.rules import GameRules
 from node.group.result_store import ResultStore
 from node.network.invite import Invite, OtherRulesError, parse_invite
-from node.network.lobby_messages import LobbyView
 from node.network.site_link import site_link
 from node.offline.stored_games import StoredGame, latest_game, previous_params
 from node.replica.genesis import MEMBERS_MAX

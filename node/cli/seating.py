@@ -15,6 +15,7 @@ import trio
 from consensus.protocol.validators import faults_tolerated
 from node import system
 from node.admission.join import join as join_lobby, join_running_table
+from node.admission.lobby_messages import AwaitingApproval, LobbyView
 from node.cli.bluetooth import open_bluetooth
 from node.cli.options import print_notice
 from node.cli.play import SeatOptions
@@ -29,7 +30,6 @@ from node.network.address_book import load_address_book
 from node.network.broker_links import open_rendezvous
 from node.network.interfaces import announced_addresses
 from node.network.invite import TABLE_INVITE, Invite, format_invite
-from node.network.lobby_messages import AwaitingApproval, LobbyView
 from node.network.upnp import add_port_mapping, unreachable_warning
 from node.offline.stored_games import StoredGame, list_games
 from node.replica.genesis import MEMBERS_MAX, Descriptor, lobby_id_of

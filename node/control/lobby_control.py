@@ -12,6 +12,7 @@ from typing import Literal
 import msgspec
 import trio
 
+from node.admission.lobby_messages import LobbyView
 from node.control.control_socket import (
     CLIENTS_MAX,
     WRITE_TIMEOUT_SECONDS,
@@ -20,7 +21,6 @@ from node.control.control_socket import (
 )
 from node.control.local_socket import connect_local, serve_local
 from node.errors import OperatorError
-from node.network.lobby_messages import LobbyView
 
 LOBBY_SOCKET_FILE = "lobby.sock"
 LINE_BYTES_MAX = 16 << 10

@@ -33,6 +33,7 @@ from node.group.next_game import (
 )
 from node.group.standings import progress
 from node.group.summary import Summary, summarize
+from node.network.frames import ServiceFrame
 from node.replica.genesis import ADDRESSES_MAX
 from node.runtime.events import NextGameChanged
 from node.runtime.reporting import absent_validators, diagnose_table
@@ -78,6 +79,9 @@ class NextGameService:
         self._stall_text = ""
         self._stalled_since = self._sampled_at = -math.inf
         self._joins_running_game = False
+        runtime.mesh.register(
+            ServiceFrame.NEXT_GAME, lambda peer, _link, frame: self.receive(peer.identity, frame)
+        )
 
     def view(self, member: bytes = b"") -> NextGameView:
         """Return the state of the agreement, with the cashed-out bets of `member` or the owner."""

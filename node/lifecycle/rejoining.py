@@ -16,24 +16,26 @@ import trio
 
 from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError
+from node.admission.desk import admission_refusal
 from node.admission.join import Admitted, join_running_table
 from node.admission.readmission import known_entry, opening_stack
 from node.errors import OperatorError
-from node.group.next_game import NEXT_GAME_FRAME
 from node.group.standings import Source
+from node.lifecycle.next_game import NextGameService
+from node.lifecycle.result_exchange import ResultExchange
+from node.lifecycle.table_offer import TableOffer, offer_frame, offer_text, parse_offer
 from node.network import mdns
 from node.network.address_book import AddressEntry
-from node.network.admission import admission_refusal
+from node.network.frames import ServiceFrame
 from node.network.invite import EXPIRES_S_MAX, TABLE_INVITE, Invite
 from node.network.mesh import LocalLinkFactory
-from node.network.result_exchange import RESULT_FRAME
-from node.network.table_offer import OFFER_FRAME, TableOffer, offer_frame, offer_text, parse_offer
 from node.replica.genesis import ADDRESSES_MAX, MEMBERS_MAX, SECRET_BYTES
 from node.replica.membership import Member
 from node.runtime.events import OfferChanged
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
+from node.views.next_game import OfferView
 from transport.base import parse_address
 from transport.link import Link
 
@@ -78,21 +80,23 @@ class Rejoining:
         save: Callable[[Admitted], None],
         bluetooth: LocalLinkFactory | None = None,
         *,
-        validate_params: Callable[[bytes], str | None],
+        exchange: ResultExchange,
+        next_game: NextGameService,
     ) -> None:
         """Serve the group links of `runtime`. `save` stores a table and makes it current.
 
-        `validate_params` returns why a table's rules are unacceptable. It runs in a thread.
+        `exchange` and `next_game` get their frames from the group links too.
         """
         self.runtime = runtime
-        self._validate_params = validate_params
+        self.exchange, self.next_game = exchange, next_game
         self._data_dir, self._keys, self._save, self._bluetooth = data_dir, keys, save, bluetooth
         self._held: dict[bytes, _HeldOffer] = {}
         self._ignored_until: dict[bytes, float] = {}
         self._received = trio.Event()
         self._is_joining = False
         self._failure = ""
-        runtime.mesh.group_links.handler = runtime.rejoining = self
+        runtime.rejoining = self
+        runtime.mesh.group_links.register(self)
 
     # Called for group links.
 
@@ -155,9 +159,10 @@ class Rejoining:
         return online >= runtime.replica.validators.q
 
     @property
-    def offers(self) -> tuple[TableOffer, ...]:
+    def offers(self) -> tuple[OfferView, ...]:
         """The offers that the player can accept, best first."""
-        return tuple(held.offer for _, held in self._shown() if held.offer.is_open)
+        offers = (held.offer for _, held in self._shown() if held.offer.is_open)
+        return tuple(OfferView(offer.names, offer.stack, offer.house) for offer in offers)
 
     @property
     def text(self) -> str:
@@ -217,7 +222,7 @@ class Rejoining:
         with trio.move_on_after(JOIN_SECONDS):
             await join_running_table(
                 self._keys, own.nickname, invite, own.addresses, on_wait=lambda _: None, save=save,
-                validate_params=self._validate_params, bluetooth=self._bluetooth,
+                validate_params=self.next_game.validate_params, bluetooth=self._bluetooth,
                 rendezvous=broker_links.rendezvous if broker_links else None,
             )  # fmt: skip
         if not saved:
@@ -307,19 +312,16 @@ class _Session:
 
     def __init__(self, rejoining: Rejoining, link: Link) -> None:
         self._rejoining, self._peer, self._chain_id = rejoining, link.peer, link.peer_chain_id
-        exchange = rejoining.runtime.mesh.results
-        self._results = None if exchange is None else exchange.open(link.peer)
+        self._results = rejoining.exchange.open(link.peer)
 
     async def run(self, send: Callable[[bytes], Awaitable[None]]) -> None:
         """Exchange results, and send this node's offer whenever it changes, until cancelled."""
         admission = self._rejoining.runtime.admission
         try:
             async with trio.open_nursery() as nursery:
-                if self._results is not None:
-                    nursery.start_soon(self._results.run, send)
-                if (next_game := self._rejoining.runtime.mesh.next_game) is not None:
-                    for frame in next_game.hello(self._peer):
-                        await send(frame)
+                nursery.start_soon(self._results.run, send)
+                for frame in self._rejoining.next_game.hello(self._peer):
+                    await send(frame)
                 sent = b""
                 while True:
                     if (offer := self._rejoining.offer_to(self._peer)) is not None:
@@ -333,12 +335,11 @@ class _Session:
 
     def receive(self, frame: bytes) -> bool:
         """Handle a result, an offer or a next table. Return False for anything else."""
-        if frame[0] == RESULT_FRAME:
-            return self._results is None or self._results.receive(frame)
-        if frame[0] == NEXT_GAME_FRAME:
-            next_game = self._rejoining.runtime.mesh.next_game
-            return next_game is None or next_game.receive(self._peer, frame)
-        if frame[0] != OFFER_FRAME:
+        if frame[0] == ServiceFrame.RESULT:
+            return self._results.receive(frame)
+        if frame[0] == ServiceFrame.NEXT_GAME:
+            return self._rejoining.next_game.receive(self._peer, frame)
+        if frame[0] != ServiceFrame.TABLE_OFFER:
             return False
         try:
             self._rejoining.receive_offer(self._peer, self._chain_id, parse_offer(frame))

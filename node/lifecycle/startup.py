@@ -19,10 +19,10 @@ from node.group.result_store import ResultStore
 from node.lifecycle.log_setup import logging_to
 from node.lifecycle.next_game import NextGameService
 from node.lifecycle.rejoining import Rejoining
+from node.lifecycle.result_exchange import ResultExchange
 from node.lifecycle.status_log import CLEAN_SHUTDOWN, is_blocked, log_start, run_status_log
 from node.network.address_book import AddressBook, load_address_book
 from node.network.mesh import LocalLinkFactory
-from node.network.result_exchange import ResultExchange
 from node.network.upnp import maintain_port_mapping
 from node.recording.entries import InputKind, describe_error
 from node.recording.recorder import RecordedReplica, RecordingTape
@@ -176,8 +176,8 @@ def _own_shares(data_dir: DataDir, keys: Keys, chain_id: bytes) -> Recovered:
 
 def _keep_results(
     runtime: ProtocolRuntime, data_dir: DataDir, keys: Keys, store: NodeJournal
-) -> Callable[[], Awaitable[None]]:
-    """Give the runtime its results, write its own, and return the task that keeps it current."""
+) -> tuple[ResultExchange, Callable[[], Awaitable[None]]]:
+    """Give the runtime its results and write its own. Return the exchange and the keeper's task."""
     table, load = runtime.table, partial(_own_shares, data_dir, keys)
     runtime.results = results = load_results(data_dir, keys, running=table.chain_id)
     runtime.read_history = partial(read_history, data_dir)
@@ -185,11 +185,10 @@ def _keep_results(
         results, table, store, lambda: runtime.replica, partial(load, table.chain_id)
     )
     keeper.write_now()
-    runtime.mesh.results = exchange = ResultExchange(
-        results, table.descriptor.group, keys.identity.public_key, load
-    )
+    exchange = ResultExchange(results, table.descriptor.group, keys.identity.public_key, load)
+    exchange.register(runtime.mesh)
     exchange.live_table = table.chain_id
-    return partial(keeper.run, exchange, partial(is_blocked, runtime))
+    return exchange, partial(keeper.run, exchange, partial(is_blocked, runtime))
 
 
 def store_admitted(
@@ -267,22 +266,24 @@ async def serve_node(
 
         replica = resume()
         restored = load_statistics(table_dir.root, store, rules_of(table), replica.pop_replayed())
+        settings, inherited = _choose_internet(table_dir, internet, config)
         runtime = ProtocolRuntime(
             replica, journal, table, credentials_of(keys),
             book=book, limits=PersonalLimits(data_dir.root), resume=resume,
             is_restart_due=ring.is_run_too_long, on_sync=tape.record_sync,
-            counters=restored.counters, rolls=restored.rolls,
+            counters=restored.counters, rolls=restored.rolls, internet=settings,
+            local_links=bluetooth and bluetooth(table.descriptor.group, table.chain_id),
         )  # fmt: skip
-        runtime.mesh.local_links = bluetooth and bluetooth(table.descriptor.group, table.chain_id)
-        inherited = _use_internet(runtime, table_dir, internet, config)
-        public = public_hosts(config.public, runtime.mesh.internet)
-        next_game, rejoining = _follow_group(runtime, data_dir, keys, inherited, bluetooth)
+        public = public_hosts(config.public, settings)
+        exchange, keep_results = _keep_results(runtime, data_dir, keys, store)
+        next_game, rejoining = _follow_group(
+            runtime, data_dir, keys, inherited, bluetooth, exchange=exchange
+        )
         if table.slot_of(keys.identity.public_key) is None:
             # So far only the inviting member has this newcomer's address.
             own_addresses = book.addresses_of(keys.identity.public_key)
             book.announce(keys.identity, own_addresses, wall_clock_ms())
         log_start(runtime, table_dir.root)
-        keep_results = _keep_results(runtime, data_dir, keys, store)
         async with _recording_shutdown(tape, runtime), trio.open_nursery() as nursery:
             nursery.start_soon(ring.run)
             nursery.start_soon(runtime.announcer.run, keys.identity, listen, public)
@@ -302,20 +303,19 @@ async def serve_node(
             nursery.cancel_scope.cancel()
 
 
-def _use_internet(
-    runtime: ProtocolRuntime, table_dir: TableDir, options: InternetOptions, config: Config
-) -> InternetSettings | None:
-    """Apply and store the table's internet settings, and return those for its successors.
+def _choose_internet(
+    table_dir: TableDir, options: InternetOptions, config: Config
+) -> tuple[InternetSettings | None, InternetSettings | None]:
+    """Store the table's internet settings. Return those for this run and for its successors.
 
     Turning internet play off lasts for one run, so that the group's secret is not lost.
     """
     stored = load_internet(table_dir)
     if (internet := choose_internet(options, config.internet, stored)) is None:
-        return stored
+        return None, stored
     if internet != stored:
         write_internet(table_dir.internet, internet)
-    runtime.mesh.use_internet(internet)
-    return internet
+    return internet, internet
 
 
 def _follow_group(
@@ -324,15 +324,17 @@ def _follow_group(
     keys: Keys,
     internet: InternetSettings | None,
     bluetooth: LocalLinkFactory | None,
+    *,
+    exchange: ResultExchange,
 ) -> tuple[NextGameService, Rejoining]:
     """Create the services that move the node to another table, which inherits `internet`."""
     store_next = partial(store_new_table, data_dir, internet=internet)
     next_game = NextGameService(runtime, keys, store_next)
-    runtime.next_game = runtime.mesh.next_game = next_game
+    runtime.next_game = next_game
     runtime.sync_members()
     store_joined = partial(store_admitted, data_dir, keys.identity.public_key, internet=internet)
     rejoining = Rejoining(
-        runtime, data_dir, keys, store_joined, bluetooth, validate_params=next_game.validate_params
+        runtime, data_dir, keys, store_joined, bluetooth, exchange=exchange, next_game=next_game
     )
     return next_game, rejoining
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import trio
 
-from node.network.relay import RELAY_FRAME
+from node.network.frames import ServiceFrame
 from transport.base import BROKER_PATH, LinkClosed, LinkFault
 from transport.link import IDLE_TIMEOUT_SECONDS, TIMEOUT_POLL_SECONDS, Link
 
@@ -176,7 +176,9 @@ class Channel:
             small = []
             for frame in self.queued_frames:
                 # Relayed records must stay in order, whatever their size.
-                is_small = len(frame) <= PRIORITY_FRAME_BYTES_MAX or frame[0] == RELAY_FRAME
+                is_small = (
+                    len(frame) <= PRIORITY_FRAME_BYTES_MAX or frame[0] == ServiceFrame.FORWARDING
+                )
                 (small if is_small else large).append(frame)
         self.queued_frames = large if small else large[1:]
         return small or large[:1]

@@ -59,15 +59,19 @@ class GroupLinks:
 
     def __init__(self) -> None:
         """Start without a handler, and therefore refuse every group link."""
-        self.handler: GroupHandler | None = None
+        self._handler: GroupHandler | None = None
         self.opened = 0
         """The number of group links that have been accepted."""
         self._closed: dict[bytes, trio.Event] = {}
         self._started_at: dict[bytes, float] = {}
 
+    def register(self, handler: GroupHandler) -> None:
+        """Accept the group links that `handler` knows, and let it serve them."""
+        self._handler = handler
+
     def knows(self, identity: bytes) -> bool:
         """Return True if the node with this identity key may have a group link."""
-        return self.handler is not None and self.handler.knows(identity)
+        return self._handler is not None and self._handler.knows(identity)
 
     async def wait_closed(self, identity: bytes) -> bool:
         """Wait until the group link with this node closes. Return False if there is none."""
@@ -78,14 +82,18 @@ class GroupLinks:
 
     async def run(self, link: Link) -> None:
         """Run a group link until it ends, or return at once to refuse it. The caller closes it."""
-        if self.handler is None or not self.handler.knows(link.peer) or not self._admit(link.peer):
+        if (
+            self._handler is None
+            or not self._handler.knows(link.peer)
+            or not self._admit(link.peer)
+        ):
             log.debug("group link refused peer=%s", link.remote)
             return
         log.debug("group link up peer=%s chain=%s", link.remote, link.peer_chain_id[:8].hex())
         self.opened += 1
         self._closed[link.peer] = trio.Event()
         try:
-            session = self.handler.open_session(link)
+            session = self._handler.open_session(link)
             with trio.move_on_after(GROUP_LINK_SECONDS):
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(link.keep_alive)

@@ -10,11 +10,10 @@ import ipaddress
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from node.network.frames import ServiceFrame
 from transport.base import PACKED_ADDRESS_BYTES, Address, pack_address, unpack_address
 from transport.udp.connection import HELLO_ATTEMPTS_MAX, WELCOME_BYTES
 
-OBSERVED_ADDRESSES_FRAME = 129
-"""Frame type with which a member sends the observed addresses of its UDP port."""
 OBSERVED_ADDRESSES_MAX = 2
 _HEADER_BYTES = 28
 """Size of the IPv4 and UDP headers of one probe."""
@@ -44,7 +43,7 @@ class ObservedAddresses:
             f"too many observed addresses: {len(self.addresses)}"
         )
         packed = b"".join(pack_address(*address) for address in self.addresses)
-        return (bytes((OBSERVED_ADDRESSES_FRAME, self.is_request)) + packed).ljust(
+        return (bytes((ServiceFrame.OBSERVED_ADDRESSES, self.is_request)) + packed).ljust(
             OBSERVED_ADDRESSES_FRAME_BYTES, b"\0"
         )
 

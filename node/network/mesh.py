@@ -3,7 +3,8 @@
 The runtime's event loop pulls link changes and received frames, taking frames from all peers in
 turn. It pushes outgoing frames into one bounded queue per peer, and updates the member list. None
 of these calls block. No peer or unauthenticated client can make this node exceed the memory limits
-below, delay other peers, or crash the node. NAT traversal is in `nat_traversal.py`.
+below, delay other peers, or crash the node. NAT traversal is in `nat_traversal.py`. Frames that are
+not for the replica go to the service that has registered their type.
 """
 
 import contextlib
@@ -20,19 +21,16 @@ import trio
 
 from consensus.protocol.messages import FrameType
 from node.errors import OperatorError
-from node.group.next_game import NEXT_GAME_FRAME
 from node.network import backoff
 from node.network.address_book import AddressBook, dialable
-from node.network.admission import DELEGATED_INVITE_FRAME
 from node.network.broker_links import BrokerLinks
 from node.network.channel import FRAME_COST_BYTES, PROBE_TIMEOUT_SECONDS, Channel, PathRank
+from node.network.frames import ServiceFrame
 from node.network.group_links import GroupLinks
-from node.network.hole_punching import OBSERVED_ADDRESSES_FRAME, parse_observed_addresses
 from node.network.invite import Invite
 from node.network.nat_traversal import NatTraversal
 from node.network.peer import INBOX_BYTES_MAX, INBOX_FRAMES_MAX, PeerState, PeerStatus
-from node.network.relay import BYTES_PER_SECOND, QUEUE_BYTES_MAX, RELAY_FRAME
-from node.network.result_exchange import CHUNK_BYTES, RESULT_FRAME, ResultExchange, ResultSession
+from node.network.relay import BYTES_PER_SECOND, QUEUE_BYTES_MAX
 from node.replica.effects import PeerId
 from node.storage.internet import InternetSettings
 from node.storage.table_file import Table
@@ -45,7 +43,7 @@ from transport.base import (
     PathInfo,
     parse_address,
 )
-from transport.broker.mqtt import connect_broker
+from transport.broker import mqtt
 from transport.broker.rendezvous import Rendezvous
 from transport.broker.session import ConnectBroker
 from transport.endpoint import LinkListener, dial, dial_first
@@ -68,36 +66,16 @@ BACKLOG_SECONDS_MAX = 3
 
 Socket buffers hold many minutes of requests, and only closing the link empties them at no cost.
 """
-ANNOUNCEMENT_DELAY_SECONDS = 0.001
-"""Pause in reading from a peer per announcement; several times the processing cost."""
-RESULT_WAIT_SECONDS = 0.05
-"""How long a frame of the result exchange waits before it checks a busy send queue again."""
+FRAME_COST_SECONDS = 0.001
+"""The usual cost of a service's frame; several times what it takes to process an announcement."""
 DEPARTED_LINK_SECONDS = 60.0
 """How long a removed member's link stays open, so that it sees its removal. It gets no new link."""
 
 
 _FRAME_TYPE = operator.itemgetter(0)
-_MESH_FRAME_TYPES = frozenset(
-    {
-        int(FrameType.PEER_ADDRS),
-        RELAY_FRAME,
-        OBSERVED_ADDRESSES_FRAME,
-        DELEGATED_INVITE_FRAME,
-        RESULT_FRAME,
-        NEXT_GAME_FRAME,
-    }
-)
-"""Frame types that the mesh handles itself and does not pass to the replica."""
-_THROTTLED_FRAME_TYPES = frozenset(
-    {
-        int(FrameType.PEER_ADDRS),
-        OBSERVED_ADDRESSES_FRAME,
-        DELEGATED_INVITE_FRAME,
-        RESULT_FRAME,
-        NEXT_GAME_FRAME,
-    }
-)
-"""Mesh frame types that are expensive to process, so each one delays reading from its sender."""
+
+FrameHandler: TypeAlias = Callable[[PeerState, Link, bytes], bool]
+"""Handles a frame from a peer's link without blocking. Returns False if the frame is malformed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,31 +94,15 @@ class Contact:
     is_follower: bool = False
 
 
-class AdmissionHandler(Protocol):
-    """Handles links from newcomers that connect to the table's port in order to join."""
+class VisitorHandler(Protocol):
+    """Serves links that name this table, from nodes that are not running at it yet."""
 
     def expects(self, identity: bytes) -> bool:
-        """Return True if `identity` may connect to request a seat or download the table."""
+        """Return True if the node with this identity key may connect as a visitor."""
         ...
 
     async def receive(self, link: Link) -> list[bytes]:
-        """Serve a newcomer's link until it closes, or return its first frames if it is a member."""
-        ...
-
-    def receive_delegation(self, member: bytes, frame: bytes) -> bool:
-        """Handle a frame about an invite that one member serves for another; False if malformed."""
-        ...
-
-
-class NextGameReceiver(Protocol):
-    """Handles the frames with which members agree on the next game (PROTOCOL 17)."""
-
-    def hello(self, peer: bytes) -> list[bytes]:
-        """Return the frames to send to a member of the group that is at another table."""
-        ...
-
-    def receive(self, peer: bytes, frame: bytes) -> bool:
-        """Handle a frame from the member with this identity key; False if it is malformed."""
+        """Serve a visitor's link until it closes, or return its first frames if it is a member."""
         ...
 
 
@@ -170,25 +132,21 @@ LocalLinkFactory: TypeAlias = Callable[[bytes, bytes], LocalLinkProvider]
 """Creates the local link provider for the given Noise prologue and chain id."""
 
 
-async def _send_when_free(channel: Channel, frame: bytes) -> None:
-    """Send a frame of the result exchange once the send queue is short. It is never dropped."""
-    while channel.queued_bytes > CHUNK_BYTES:  # noqa: ASYNC110  (the queue has no such event)
-        await trio.sleep(RESULT_WAIT_SECONDS)
-    channel.queue(frame)
-    channel.flush()
-
-
 class Mesh:
     """Maintains one link to every other reachable member: the best of those in `PathRank`."""
 
-    def __init__(  # noqa: PLR0917  (independent dependencies)
+    def __init__(
         self,
         table: Table,
         contacts: Sequence[Contact],
         book: AddressBook,
         credentials: Credentials,
         wake: Callable[[], None],
-        counters: Counters | None = None,
+        *,
+        wakeup: Wakeup | None = None,
+        local_links: LocalLinkProvider | None = None,
+        internet: InternetSettings | None = None,
+        connect_broker: ConnectBroker = mqtt.connect_broker,
     ) -> None:
         """Create the mesh. It opens no links until `run` is called.
 
@@ -198,28 +156,24 @@ class Mesh:
             book: The members' addresses.
             credentials: This node's keys for link handshakes.
             wake: Called from any task, possibly often, when frames or link changes are ready.
-            counters: Traffic counters to update; new ones by default.
+            wakeup: The event loop's wakeup. With it, the event loop reads link sockets directly.
+            local_links: Also reaches the members nearby, such as over Bluetooth.
+            internet: Also reaches the members through these brokers.
+            connect_broker: Opens a connection to a broker.
         """
-        self.counters = counters or Counters()
+        self.counters = Counters()
         self.changes: list[tuple[PeerId, bool]] = []
         """Link changes that `take_changes` has not returned yet."""
-        self.admission: AdmissionHandler | None = None
-        """Handles links from newcomers. If None, only members may connect."""
-        self.next_game: NextGameReceiver | None = None
-        self.local_links: LocalLinkProvider | None = None
-        self.internet: InternetSettings | None = None
-        self.broker_links: BrokerLinks | None = None
-        self.results: ResultExchange | None = None
-        """Exchanges the group's results on every link. If None, such frames are dropped."""
-        self._result_sessions: dict[Link, ResultSession] = {}
-        self.wakeup: Wakeup | None = None
-        """The event loop's wakeup. If set, the event loop reads link sockets directly."""
+        self.local_links, self.internet = local_links, internet
         self.group_links = GroupLinks()
         """Runs the links to nodes of the same group that are at another table."""
         self._chain_id, self._group = table.chain_id, table.descriptor.group
         self._book = book
         self._credentials = credentials = replace(credentials, chain_id=table.chain_id)
-        self._wake = wake
+        self._wake, self._wakeup = wake, wakeup
+        self._handlers: dict[int, tuple[FrameHandler, float]] = {}
+        self._link_hooks: list[Callable[[trio.Nursery, Channel], None]] = []
+        self._visitor_handlers: list[VisitorHandler] = []
         self._peers: dict[int, PeerState] = {}
         self.other_peers: list[PeerState] = []
         self.peers_by_identity: dict[bytes, PeerState] = {}
@@ -238,25 +192,51 @@ class Mesh:
             credentials, self._group, self._may_connect, self.counters, self._accept,
             is_member=self.peers_by_identity.__contains__,
         )  # fmt: skip
-        self.nat = NatTraversal(self, self._listener, credentials, self._group)
+        stun_servers = () if internet is None else internet.stun_servers
+        self.nat = NatTraversal(self, self._listener, credentials, self._group, stun_servers)
+        self.broker_links: BrokerLinks | None = None
+        if internet is not None:
+            rendezvous = Rendezvous(
+                internet.brokers,
+                internet.secret,
+                credentials,
+                connect_broker,
+                self.peers_by_identity.__contains__,
+            )
+            self.broker_links = BrokerLinks(
+                rendezvous, self, self.nat, self.group_links, credentials, self._group
+            )
+        self.register(FrameType.PEER_ADDRS, self._receive_announcement)
+        self.register(ServiceFrame.OBSERVED_ADDRESSES, self.nat.receive_addresses)
+        # Forwarding is charged by the byte instead.
+        self.register(ServiceFrame.FORWARDING, self.nat.receive_forwarding, cost_seconds=0)
         self.update(contacts)
 
-    def use_internet(
-        self, internet: InternetSettings, connect: ConnectBroker = connect_broker
+    def register(
+        self,
+        frame_type: int,
+        handler: FrameHandler,
+        cost_seconds: float = FRAME_COST_SECONDS,
+        *,
+        on_link: Callable[[trio.Nursery, Channel], None] | None = None,
+        visitors: VisitorHandler | None = None,
     ) -> None:
-        """Also reach the members through the brokers of `internet`. Call this before `run`."""
-        rendezvous = Rendezvous(
-            internet.brokers,
-            internet.secret,
-            self._credentials,
-            connect,
-            self.peers_by_identity.__contains__,
-        )
-        self.internet = internet
-        self.nat.stun_servers = internet.stun_servers
-        self.broker_links = BrokerLinks(
-            rendezvous, self, self.nat, self.group_links, self._credentials, self._group
-        )
+        """Give the frames of one type to a service instead of the replica. Call this before `run`.
+
+        Args:
+            frame_type: The first byte of the frames. Each type has one service.
+            handler: Handles a frame. The replica counts those that it rejects as faults.
+            cost_seconds: How long each frame pauses reading from its sender.
+            on_link: Called for each new link to a member, before its first frame is handled. The
+                nursery is cancelled when the link closes.
+            visitors: Serves the nodes that connect for this service before they are members.
+        """
+        assert frame_type not in self._handlers, f"frame type {frame_type} already has a service"
+        self._handlers[frame_type] = handler, cost_seconds
+        if on_link is not None:
+            self._link_hooks.append(on_link)
+        if visitors is not None:
+            self._visitor_handlers.append(visitors)
 
     @property
     def is_relay_only(self) -> bool:
@@ -332,7 +312,6 @@ class Mesh:
                     if self.broker_links is not None:
                         nursery.start_soon(self.broker_links.keep_linked, peer)
                 self._new_peers.clear()
-                self.nat.accept_relayed_links(nursery)
                 while self._queued_tasks:
                     nursery.start_soon(self._queued_tasks.popleft())
                 self._tasks_pending = trio.Event()
@@ -488,18 +467,19 @@ class Mesh:
     # Accepting, dialing and running links.
 
     def _may_connect(self, identity: bytes) -> bool:
-        is_newcomer = self.admission is not None and self.admission.expects(identity)
-        return is_newcomer or identity in self.peers_by_identity or self.group_links.knows(identity)
+        is_visitor = any(handler.expects(identity) for handler in self._visitor_handlers)
+        return is_visitor or identity in self.peers_by_identity or self.group_links.knows(identity)
 
     async def _accept(self, link: Link) -> None:
         if link.peer_chain_id != self._chain_id:
             await self.group_links.run(link)
             return
         first_frames: list[bytes] = []
-        if self.admission is not None and self.admission.expects(link.peer):
-            first_frames = await self.admission.receive(link)
-            if not first_frames:
-                return
+        for handler in self._visitor_handlers:
+            if not first_frames and handler.expects(link.peer):
+                first_frames = await handler.receive(link)
+                if not first_frames:
+                    return
         if (peer := self.peers_by_identity.get(link.peer)) is not None:
             await self._run_link(peer, link, dialed=False, first_frames=first_frames)
 
@@ -713,11 +693,11 @@ class Mesh:
                     nursery.start_soon(self.nat.watch_link, peer, channel)
                     if self.broker_links is not None:
                         nursery.start_soon(self.broker_links.watch_link, peer, channel)
-                    self._start_result_session(nursery, channel)
+                    for on_link in self._link_hooks:
+                        on_link(nursery, channel)
                     await self._read_link(peer, link, first_frames)
                     nursery.cancel_scope.cancel()
         finally:
-            self._result_sessions.pop(link, None)
             is_disconnected = peer.channel is channel
             peer.unlinked.set()
             if is_disconnected:
@@ -725,29 +705,22 @@ class Mesh:
                 self._record_link_change(peer, up=False)
             self.nat.relays.on_link_closed(link, is_disconnected=is_disconnected)
 
-    def _start_result_session(self, nursery: trio.Nursery, channel: Channel) -> None:
-        if self.results is not None:
-            session = self.results.open(channel.link.peer, is_at_table=True)
-            self._result_sessions[channel.link] = session
-            nursery.start_soon(session.run, partial(_send_when_free, channel))
-
     async def _read_link(self, peer: PeerState, link: Link, first_frames: Sequence[bytes]) -> None:
         """Move frames from a link into the peer's inbox until it closes, applying backpressure."""
         direct_reader = (
-            DirectReader(self.wakeup, partial(self._receive_fast_path, peer))
-            if self.wakeup
+            DirectReader(self._wakeup, partial(self._receive_fast_path, peer))
+            if self._wakeup
             else None
         )
         try:
             while True:
                 received = first_frames or await link.receive(direct_reader)
                 first_frames = ()
-                frames = self._handle_mesh_frames(peer, link, received)
+                frames, cost_seconds = self._dispatch(peer, link, received)
                 peer.add_to_inbox(frames, sum(map(len, frames)))
                 self._wake()
                 if frames is not received:
-                    throttled_count = sum(frame[0] in _THROTTLED_FRAME_TYPES for frame in received)
-                    await trio.sleep(throttled_count * ANNOUNCEMENT_DELAY_SECONDS)
+                    await trio.sleep(cost_seconds)
                 if peer.relay_cost_bytes > RELAY_BURST_BYTES:
                     await trio.sleep(peer.relay_cost_bytes / BYTES_PER_SECOND)
                     peer.relay_cost_bytes = 0
@@ -767,7 +740,7 @@ class Mesh:
         """
         size = 0
         for frame in frames:
-            if frame[0] in _MESH_FRAME_TYPES:
+            if frame[0] in self._handlers:
                 return False
             size += len(frame)
         if not peer.has_room(len(frames), size):
@@ -776,60 +749,33 @@ class Mesh:
         self._wake()
         return True
 
-    def _handle_mesh_frames(
+    def _dispatch(
         self, peer: PeerState, link: Link, frames: Sequence[bytes]
-    ) -> Sequence[bytes]:
-        """Handle relay, hole-punching, invite and address frames, and return the remaining frames.
-
-        New address announcements are forwarded to the other peers. Invalid frames are returned too,
-        so that the replica counts them as faults like any other malformed frame.
-        """
-        if _MESH_FRAME_TYPES.isdisjoint(map(_FRAME_TYPE, frames)):
-            return frames
-        remaining = []
+    ) -> tuple[Sequence[bytes], float]:
+        """Pass frames to their services. Return the frames for the replica, and the cost in s."""
+        if self._handlers.keys().isdisjoint(map(_FRAME_TYPE, frames)):
+            return frames, 0.0
+        remaining, total_seconds = [], 0.0
         for frame in frames:
-            if frame[0] == RELAY_FRAME:
-                cost = self.nat.relays.handle_frame(link, peer.name, frame)
-                peer.relay_cost_bytes += cost
-                if not cost:
-                    remaining.append(frame)
-                elif self.nat.relays.incoming:
-                    self._tasks_pending.set()
-                continue
-            if (
-                frame[0] == OBSERVED_ADDRESSES_FRAME
-                and (message := parse_observed_addresses(frame)) is not None
-            ):
-                self.nat.receive_addresses(peer, message)
-                continue
-            if (
-                frame[0] == DELEGATED_INVITE_FRAME
-                and self.admission is not None
-                and self.admission.receive_delegation(peer.identity, frame)
-            ):
-                continue
-            if frame[0] == RESULT_FRAME:
-                session = self._result_sessions.get(link)
-                if session is None or session.receive(frame):
-                    continue
-            if frame[0] == NEXT_GAME_FRAME and (
-                self.next_game is None or self.next_game.receive(peer.identity, frame)
-            ):
-                continue
-            if frame[0] != FrameType.PEER_ADDRS:
+            handler, cost_seconds = self._handlers.get(frame[0], (None, 0.0))
+            total_seconds += cost_seconds
+            if handler is None or not handler(peer, link, frame):
                 remaining.append(frame)
-                continue
-            result = self._book.receive_announcement(frame[1:], trio.current_time())
-            if isinstance(result, str):
-                log.info("announcement refused peer=%d reason=%s", peer.index, result)
-                remaining.append(frame)
-            elif result is not None:
-                for other in self.other_peers:
-                    if other.channel is not None and other is not peer:
-                        self.send(other.index, frame)
-                self.flush()
-                self.dial_soon(result)
-        return remaining
+        return remaining, total_seconds
+
+    def _receive_announcement(self, peer: PeerState, _link: Link, frame: bytes) -> bool:
+        """Store a member's addresses and, if they are new, pass them on to the other peers."""
+        result = self._book.receive_announcement(frame[1:], trio.current_time())
+        if isinstance(result, str):
+            log.info("announcement refused peer=%d reason=%s", peer.index, result)
+            return False
+        if result is not None:
+            for other in self.other_peers:
+                if other.channel is not None and other is not peer:
+                    self.send(other.index, frame)
+            self.flush()
+            self.dial_soon(result)
+        return True
 
     def public_peers(self) -> list[tuple[bytes, str]]:
         """Return the identity key and address of each peer dialed at a public address."""

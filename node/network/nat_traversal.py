@@ -16,7 +16,12 @@ import trio
 
 from node.network import backoff
 from node.network.channel import PROBE_TIMEOUT_SECONDS, Channel, PathRank
-from node.network.hole_punching import OBSERVED_ADDRESSES_MAX, ObservedAddresses, public_first
+from node.network.hole_punching import (
+    OBSERVED_ADDRESSES_MAX,
+    ObservedAddresses,
+    parse_observed_addresses,
+    public_first,
+)
 from node.network.peer import PeerState
 from node.network.relay import RelayedCarrier, Relays
 from transport.base import BROKER_PATH, Address, Counters, parse_address
@@ -88,13 +93,18 @@ class NatTraversal:
     """Discovers this node's observed addresses, selects relays and punches holes for a mesh."""
 
     def __init__(
-        self, mesh: LinkOwner, listener: LinkListener, credentials: Credentials, prologue: bytes
+        self,
+        mesh: LinkOwner,
+        listener: LinkListener,
+        credentials: Credentials,
+        prologue: bytes,
+        stun_servers: Sequence[Address],
     ) -> None:
         """Hand new links to `mesh`. All UDP probes leave through the socket of `listener`."""
         self.relays = Relays(mesh.send_now, mesh.peers_by_identity.__contains__)
         self.observed_addresses: tuple[Address, ...] = ()
         """Where peers and STUN servers last saw this node's UDP port, public addresses first."""
-        self.stun_servers: Sequence[Address] = ()
+        self.stun_servers = stun_servers
         self._stun_lock = trio.Lock()
         self._stun_addresses: tuple[Address, ...] = ()
         self._stun_queried_at = -math.inf
@@ -105,10 +115,13 @@ class NatTraversal:
         self._credentials = credentials
         self._prologue = prologue
 
-    def accept_relayed_links(self, nursery: trio.Nursery) -> None:
-        """Start a handshake task for each incoming relayed link that is waiting."""
+    def receive_forwarding(self, peer: PeerState, link: Link, frame: bytes) -> bool:
+        """Handle a relay frame and charge it to `peer`. Return False if it is malformed."""
+        cost = self.relays.handle_frame(link, peer.name, frame)
+        peer.relay_cost_bytes += cost
         while self.relays.incoming:
-            nursery.start_soon(self._accept_relayed, *self.relays.incoming.popleft())
+            self._mesh.spawn(partial(self._accept_relayed, *self.relays.incoming.popleft()))
+        return cost > 0
 
     def on_direct_link(self, peer: PeerState, channel: Channel, *, dialed: bool) -> None:
         """Mark whether a new direct link was hole-punched, and use it for address discovery.
@@ -294,8 +307,13 @@ class NatTraversal:
                 self._stun_addresses = await self._listener.query_stun(self.stun_servers)
                 self._stun_queried_at = trio.current_time()
 
-    def receive_addresses(self, peer: PeerState, message: ObservedAddresses) -> None:
-        """Store a peer's observed addresses, and answer a hole-punching request if allowed."""
+    def receive_addresses(self, peer: PeerState, _link: Link, frame: bytes) -> bool:
+        """Store a peer's observed addresses, and answer a hole-punching request if allowed.
+
+        Return False if the frame is malformed.
+        """
+        if (message := parse_observed_addresses(frame)) is None:
+            return False
         peer.observed_addresses = message.addresses
         peer.addresses_received.set()
         now = trio.current_time()
@@ -306,3 +324,4 @@ class NatTraversal:
         ):
             peer.probed_at = now
             self._mesh.spawn(partial(self._answer_punch, peer))
+        return True

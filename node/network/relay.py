@@ -12,11 +12,10 @@ from collections.abc import Callable, Sequence
 
 import trio
 
+from node.network.frames import ServiceFrame
 from transport.base import LinkClosed, LinkFault, PathInfo
 from transport.link import Link
 
-RELAY_FRAME = 128
-"""Frame type that carries a record between two members through a relay."""
 HEADER_BYTES = 34
 QUEUE_BYTES_MAX = 1 << 20
 """Queue limit for relayed traffic.
@@ -59,7 +58,7 @@ def relay_frame(direction: RelayDirection, other: bytes, record: bytes = b"") ->
     `other` is the recipient's identity key on the way to the relay, and the sender's identity key
     after the relay has forwarded the frame.
     """
-    return bytes((RELAY_FRAME,)) + other + bytes((direction,)) + record
+    return bytes((ServiceFrame.FORWARDING,)) + other + bytes((direction,)) + record
 
 
 class RelayedCarrier:

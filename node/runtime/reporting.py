@@ -21,7 +21,7 @@ from node.runtime.statistics import RuntimeStatistics
 from node.views.diagnosis import Diagnosis, explain
 from node.views.fairness import fairness_to_dict
 from node.views.history import GameHistory
-from node.views.next_game import NextGameView, OfferView
+from node.views.next_game import NextGameView
 from node.views.players import PlayerLink, PlayerSession, replicated_player
 from node.views.table import RollView, TableView, build_view, games_of
 from node.views.versions import versions_text
@@ -83,14 +83,13 @@ def table_view(
         player_views=runtime.player_views,
     )
     returning_name = _returning_name(runtime, member) if member and me is None else ""
-    offers = (OfferView(offer.names, offer.stack, offer.house) for offer in runtime.offers)
     early = runtime.replica.early_dice.by_session.get(view.session)
     return replace(
         view,
         early_roll=RollView(serial=early.serial, number=early.number, dice=early.dice)
         if early is not None and early.dice
         else None,
-        offer=None if member else next(offers, None),
+        offer=None if member else next(iter(runtime.offers), None),
         guest_seats=runtime.guest_admission.seats,
         returning_name=returning_name,
         connections=_connections(runtime),

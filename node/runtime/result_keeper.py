@@ -7,6 +7,7 @@ stalls, and when the node stops.
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Protocol
 
 import trio
 
@@ -18,7 +19,6 @@ from node.errors import OperatorError
 from node.group.evidence import build_evidence, merge_result, read_evidence, result_of
 from node.group.result_store import ResultStore, Source
 from node.group.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summarize
-from node.network.result_exchange import ResultExchange
 from node.proofs.replay import RefutedError, StoredChain, finality_of
 from node.replica.replica import Replica
 from node.replica.state import ChainState
@@ -41,6 +41,16 @@ def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
         and best.summary.height == height
         and best.summary.status != Status.ROLL_PENDING
     )
+
+
+class ResultPublisher(Protocol):
+    """The part of `ResultExchange` that the keeper uses."""
+
+    live_table: bytes
+
+    def announce(self) -> None:
+        """Offer the results that have changed to the peers."""
+        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +109,7 @@ class ResultKeeper:
         assert best is not None, "the store accepts every result of this node's own tables"
         return best.summary
 
-    async def run(self, exchange: ResultExchange, is_blocked: Callable[[], bool]) -> None:
+    async def run(self, exchange: ResultPublisher, is_blocked: Callable[[], bool]) -> None:
         """Write the result whenever that is due, until cancelled. Write errors are only logged.
 
         Args:

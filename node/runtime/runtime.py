@@ -26,17 +26,16 @@ from consensus.protocol.effects import (
     RequestEntropy,
     Send,
 )
+from node.admission.desk import AdmissionServer
 from node.admission.guest_admission import GuestAdmission
 from node.admission.readmission import Readmission, returning_stack
 from node.errors import INVALID_ACTION, LeftTableError, NodeEndedError, OperatorError
 from node.game.receipts import Receipt, ReceiptCode, RollResult
 from node.group.result_store import ResultStore
 from node.network.address_book import AddressBook, genesis_entries
-from node.network.admission import AdmissionServer
 from node.network.invite import Invite, parse_invite
-from node.network.mesh import Contact, Mesh
+from node.network.mesh import Contact, LocalLinkProvider, Mesh
 from node.network.site_link import site_link
-from node.network.table_offer import TableOffer
 from node.replica.effects import (
     BlockExecuted,
     DiceRevealed,
@@ -68,11 +67,14 @@ from node.runtime.personal_limits import PersonalLimits
 from node.runtime.result_keeper import ResultKeeper
 from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
+from node.storage.internet import InternetSettings
 from node.storage.table_file import Table
 from node.views.history import GameHistory
-from node.views.next_game import NextGameView
+from node.views.next_game import NextGameView, OfferView
 from node.views.table import PlayerViews
 from transport.base import Address
+from transport.broker import mqtt
+from transport.broker.session import ConnectBroker
 from transport.link import Credentials
 from transport.wakeup import Wakeup
 
@@ -111,7 +113,7 @@ class OfferHolder(Protocol):
     """Holds the offers to join another table of the group. `rejoining.py` implements it."""
 
     @property
-    def offers(self) -> tuple[TableOffer, ...]:
+    def offers(self) -> tuple[OfferView, ...]:
         """The offers that the player can accept, best first."""
         ...
 
@@ -191,6 +193,9 @@ class ProtocolRuntime:
         on_sync: Callable[[Now, int], None] = lambda _start, _duration_ms: None,
         counters: RuntimeCounters | None = None,
         rolls: Iterable[RollResult] = (),
+        local_links: LocalLinkProvider | None = None,
+        internet: InternetSettings | None = None,
+        connect_broker: ConnectBroker = mqtt.connect_broker,
     ) -> None:
         """Take ownership of a replica. From now on only the runtime passes inputs to it.
 
@@ -208,15 +213,18 @@ class ProtocolRuntime:
             on_sync: Called after each write to the disk, with its start and its duration in ms.
             counters: Counters restored from earlier runs of the node.
             rolls: Rolls settled before this start.
+            local_links: See `Mesh`.
+            internet: See `Mesh`.
+            connect_broker: See `Mesh`.
         """
         self.table = table
         self._wakeup = Wakeup()
         self.book = book or AddressBook(table.chain_id, genesis_entries(table))
-        contacts = [
-            Contact(slot, identity, nickname)
-            for slot, (identity, nickname) in enumerate(self.book.members)
-        ]
-        self.mesh = Mesh(table, contacts, self.book, credentials, self._wakeup.wake)
+        contacts = [Contact(slot, *member) for slot, member in enumerate(self.book.members)]
+        self.mesh = Mesh(
+            table, contacts, self.book, credentials, self._wakeup.wake, wakeup=self._wakeup,
+            local_links=local_links, internet=internet, connect_broker=connect_broker,
+        )  # fmt: skip
         self.events = EventDispatcher()
         self.admission = AdmissionServer(
             table,
@@ -226,7 +234,7 @@ class ProtocolRuntime:
             self.mesh.send_now,
             self.mesh.public_peers,
         )
-        self.mesh.admission, self.mesh.wakeup = self.admission, self._wakeup
+        self.admission.register(self.mesh)
         self.halted: str | None = None
         """The reason why this node halted, or None if it has not."""
         self.bound_addresses: tuple[Address, ...] = ()
@@ -374,7 +382,7 @@ class ProtocolRuntime:
         )
 
     @property
-    def offers(self) -> tuple[TableOffer, ...]:
+    def offers(self) -> tuple[OfferView, ...]:
         """The other tables of the group that this node can join now, best first."""
         return () if self.rejoining is None else self.rejoining.offers
 

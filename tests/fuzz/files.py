@@ -29,8 +29,8 @@ from node.game.session import seats_root_of
 from node.group.evidence import ResultEvidence, build_evidence, read_evidence, result_of
 from node.group.result_store import ResultStore, Source
 from node.group.summary import Result
+from node.lifecycle.result_exchange import ResultExchange
 from node.network.address_book import AddressBook, genesis_entries
-from node.network.result_exchange import ResultExchange
 from node.offline.seat_export import export_seat
 from node.proofs.prover import prove_operation
 from node.proofs.receipt import OperationPart

@@ -13,17 +13,7 @@ from consensus.protocol.messages import FrameType
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.model.host import WALL_MS_START
 from node.admission.join import join, join_running_table
-from node.control.control_socket import open_control
-from node.errors import OperatorError
-from node.game.params import GameParams, encode_params
-from node.game.registry import validate_offered_params
-from node.group.next_game import NEXT_GAME_FRAME, Consent, Founded, Founder, same_terms
-from node.lifecycle.startup import serve_node, store_new_table
-from node.network.address_book import AddressEntry, PeerAddrs, genesis_entries
-from node.network.admission import DELEGATED_INVITE_FRAME
-from node.network.hole_punching import ObservedAddresses
-from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, format_invite, parse_invite
-from node.network.lobby_messages import (
+from node.admission.lobby_messages import (
     AwaitingApproval,
     Contacts,
     LobbyFrameType,
@@ -31,14 +21,24 @@ from node.network.lobby_messages import (
     Saved,
     TableMessage,
 )
-from node.network.relay import RelayDirection, relay_frame
-from node.network.result_exchange import (
+from node.control.control_socket import open_control
+from node.errors import OperatorError
+from node.game.params import GameParams, encode_params
+from node.game.registry import validate_offered_params
+from node.group.next_game import NEXT_GAME_FRAME, Consent, Founded, Founder, same_terms
+from node.lifecycle.result_exchange import (
     GetResult,
     ResultChunk,
     ResultOffer,
     ResultOffers,
     result_frame,
 )
+from node.lifecycle.startup import serve_node, store_new_table
+from node.network.address_book import AddressEntry, PeerAddrs, genesis_entries
+from node.network.frames import ServiceFrame
+from node.network.hole_punching import ObservedAddresses
+from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, format_invite, parse_invite
+from node.network.relay import RelayDirection, relay_frame
 from node.replica.genesis import Descriptor, Join, chain_id_of, lobby_id_of
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir
@@ -117,7 +117,10 @@ def _node_seeds() -> Iterator[NodeAttack]:
     member, absent = MEMBERS[1].identity, MEMBERS[2].identity.public_key
     announcement = encode(PeerAddrs(WALL_MS_START, ("192.0.2.2:7002",), "192.0.2.2:7777"))
     signed = sign_envelope(member, Domain.PEER_ADDRS, TABLE.chain_id, announcement)
-    join_frame, delegated = _join_frame(STRANGER, TABLE.chain_id), bytes((DELEGATED_INVITE_FRAME,))
+    join_frame, delegated = (
+        _join_frame(STRANGER, TABLE.chain_id),
+        bytes((ServiceFrame.DELEGATED_INVITE,)),
+    )
     founders = [Founder(keys, ("192.0.2.2:7002",), 1, b"") for keys in TABLE.descriptor.members]
     consent = Consent(same_terms(TABLE), 1, founders[1], (founders[2],), (absent,))
     founded = Founded(TABLE.descriptor, TABLE.accepts, TABLE.addresses)

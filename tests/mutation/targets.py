@@ -106,10 +106,10 @@ AREAS = {
         {
             "node/replica/membership.py": (),
             "node/replica/names.py": (),
-            "node/network/declines.py": ("reopen", "receive", "refusal"),
+            "node/admission/declines.py": ("reopen", "receive", "refusal"),
         },
         (
-            "tests/node/network/test_declines.py",
+            "tests/node/admission/test_declines.py",
             "tests/node/replica/test_membership.py",
             "tests/node/replica/test_names.py",
             "tests/node/replica/test_execution.py",
@@ -123,13 +123,13 @@ AREAS = {
             "node/group/result_store.py": (),
             "node/group/standings.py": ("merge", "counted"),
             "node/group/summary.py": (),
-            "node/network/result_exchange.py": ("wants", "_check", "_check_timed"),
+            "node/lifecycle/result_exchange.py": ("wants", "_check", "_check_timed"),
             "node/runtime/result_keeper.py": (),
         },
         (
             "tests/node/group/test_evidence.py",
             "tests/node/group/test_result_store.py",
-            "tests/node/network/test_result_exchange.py",
+            "tests/node/lifecycle/test_result_exchange.py",
             "tests/node/game/test_cash_out.py",
         ),
     ),
@@ -137,7 +137,7 @@ AREAS = {
         {
             "node/group/next_game.py": (),
             "node/network/group_links.py": (),
-            "node/network/table_offer.py": (),
+            "node/lifecycle/table_offer.py": (),
             "node/lifecycle/next_game.py": (),
             "node/admission/readmission.py": (),
             "node/lifecycle/rejoining.py": (),
@@ -284,7 +284,7 @@ REASONS: Mapping[str, str] = {
     "node/group/next_game.py NextGameAgreement.receive: len(frame) > FRAME_BYTES_MAX": (
         "it avoids decoding a large frame; every field of a message also has a size limit"
     ),
-    "node/network/result_exchange.py ResultSession.receive: len(frame) > CHUNK_BYTES + 16": (
+    "node/lifecycle/result_exchange.py ResultSession.receive: len(frame) > CHUNK_BYTES + 16": (
         "it avoids decoding a large frame; every field of a message also has a size limit"
     ),
     "transport/broker/mqtt.py _MqttSession._send: not self._error": (

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.network.address_book import AddressBook, genesis_entries
@@ -41,9 +41,9 @@ def make_table(
     return table, keys, ports
 
 
-def make_mesh(table: Table, keys: Keys, wake: Callable[[], None]) -> Mesh:
+def make_mesh(table: Table, keys: Keys, wake: Callable[[], None], **options: Any) -> Mesh:
     """Return a member's mesh, initialized with the addresses in the table file."""
     entries = genesis_entries(table)
     contacts = [Contact(slot, entry.identity, entry.nickname) for slot, entry in enumerate(entries)]
     book = AddressBook(table.chain_id, entries)
-    return Mesh(table, contacts, book, credentials_of(keys), wake)
+    return Mesh(table, contacts, book, credentials_of(keys), wake, **options)

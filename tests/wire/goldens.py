@@ -52,6 +52,15 @@ from consensus.protocol.validators import Validators, bitmap
 from consensus.vss.dealing import AckPayload, Dealing, ack_payload
 from consensus.vss.reveal import RevealPayload, SecretId, secrets_digest
 from netsim.cluster.genesis import build_signed_table, member_keys
+from node.admission.lobby_messages import (
+    AwaitingApproval,
+    Contacts,
+    LobbyFrameType,
+    LobbyRefusal,
+    RoomMessage,
+    Saved,
+    TableMessage,
+)
 from node.game.operations import (
     CreateSession,
     Finish,
@@ -72,19 +81,10 @@ from node.game.operations import (
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.group.evidence import ResultEvidence
 from node.group.next_game import Consent, Founded, Founder, Terms
+from node.lifecycle.result_exchange import GetResult, ResultChunk, ResultOffer, ResultOffers
+from node.lifecycle.table_offer import TableOffer
 from node.network.address_book import AddressEntry, PeerAddrs
 from node.network.invite import Invite
-from node.network.lobby_messages import (
-    AwaitingApproval,
-    Contacts,
-    LobbyFrameType,
-    LobbyRefusal,
-    RoomMessage,
-    Saved,
-    TableMessage,
-)
-from node.network.result_exchange import GetResult, ResultChunk, ResultOffer, ResultOffers
-from node.network.table_offer import TableOffer
 from node.proofs.receipt import OperationPart
 from node.proofs.verifier import Bundle, GamePart, RollPart
 from node.replica.epoch_change import EpochChange, Leaf, MemberLeaves, Tail

@@ -46,9 +46,9 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from consensus.vss.dealing import DealHeader, decrypt_box, header_hash
+from node.admission.lobby_messages import LobbyFrameType, TableMessage
 from node.errors import OperatorError
 from node.network.invite import Invite, format_invite, parse_invite
-from node.network.lobby_messages import LobbyFrameType, TableMessage
 from node.replica.genesis import Descriptor, chain_id_of
 from node.replica.mempool import ActionBody
 from node.storage.keystore import verify_link_signature

@@ -11,9 +11,9 @@ from trio.testing import MockClock
 from consensus.encoding import decode_as, encode
 from node.admission.join import join
 from node.admission.lobby import host
+from node.admission.lobby_messages import LobbyFrameType, LobbyRefusal, LobbyView
 from node.errors import OperatorError
 from node.network.invite import parse_invite
-from node.network.lobby_messages import LobbyFrameType, LobbyRefusal, LobbyView
 from node.replica.genesis import Join
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, member_of, sign_join

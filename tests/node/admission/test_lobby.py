@@ -12,14 +12,14 @@ import trio
 from consensus.encoding import decode_as
 from node.admission.join import join
 from node.admission.lobby import SIGN_TIMEOUT_SECONDS, host
-from node.errors import OperatorError
-from node.network.invite import Invite, format_invite, parse_invite
-from node.network.lobby_messages import (
+from node.admission.lobby_messages import (
     HANDOVER_TIMEOUT_SECONDS,
     JOIN_TIMEOUT_SECONDS,
     LobbyFrameType,
     Saved,
 )
+from node.errors import OperatorError
+from node.network.invite import Invite, format_invite, parse_invite
 from node.replica.genesis import Descriptor, Join, MemberKeys, chain_id_of
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_accept, sign_join

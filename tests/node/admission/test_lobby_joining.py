@@ -12,9 +12,7 @@ import trio
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
 from node.admission.join import HOST_TIMEOUT_SECONDS, SHORT_LINK_SECONDS, _dial_inviter, join
-from node.errors import OperatorError
-from node.network.invite import Invite, format_invite, parse_invite
-from node.network.lobby_messages import (
+from node.admission.lobby_messages import (
     HANDOVER_TIMEOUT_SECONDS,
     JOIN_TIMEOUT_SECONDS,
     LobbyFrameType,
@@ -24,6 +22,8 @@ from node.network.lobby_messages import (
     Saved,
     TableMessage,
 )
+from node.errors import OperatorError
+from node.network.invite import Invite, format_invite, parse_invite
 from node.replica.genesis import (
     Descriptor,
     Join,

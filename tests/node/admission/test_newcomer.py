@@ -8,19 +8,19 @@ import pytest
 from consensus.crypto.signing import Domain, build_envelope, key_id, parse_envelope, sign_envelope
 from consensus.encoding import decode_as, encode
 from node.admission.join import MEMBER_TIMEOUT_SECONDS, Admitted, join_running_table
-from node.errors import OperatorError
-from node.network.address_book import AddressEntry, PeerAddrs
-from node.network.invite import Invite
-from node.network.lobby_messages import (
+from node.admission.lobby_messages import (
     AwaitingApproval,
     Contacts,
     LobbyFrameType,
     TableMessage,
     lobby_frame,
 )
+from node.errors import OperatorError
+from node.network.address_book import AddressEntry, PeerAddrs
+from node.network.invite import Invite
 from node.replica.genesis import Descriptor, chain_id_of
 from tests.node.admission.lobbies import LinkHandler, listening, run_in_virtual_time, timed_outcome
-from tests.node.network.test_admission import NEWCOMERS, AdmissionHarness
+from tests.node.admission.test_desk import NEWCOMERS, AdmissionHarness
 from transport.link import Link
 
 pytestmark = pytest.mark.trio(run=run_in_virtual_time)

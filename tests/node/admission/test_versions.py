@@ -8,9 +8,9 @@ import msgspec
 import pytest
 import trio
 
+from node.admission.lobby_messages import LobbyFrameType, lobby_frame
 from node.cli.main import run_command
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
-from node.network.lobby_messages import LobbyFrameType, lobby_frame
 from node.replica.genesis import RULES_VERSION, Join
 from node.runtime.reporting import diagnose, table_view
 from node.storage.keystore import VERSION, Keys, credentials_of

@@ -21,15 +21,9 @@ from node.group.summary import PlayerResult, Result, Status, Summary
 from node.lifecycle.next_game import NextGameService
 from node.lifecycle.rejoining import Rejoining
 from node.lifecycle.startup import serve_node, store_new_table
+from node.lifecycle.table_offer import OFFER_BYTES_MAX, TableOffer, offer_frame, parse_offer
+from node.network.frames import ServiceFrame
 from node.network.invite import parse_invite
-from node.network.relay import RELAY_FRAME
-from node.network.table_offer import (
-    OFFER_BYTES_MAX,
-    OFFER_FRAME,
-    TableOffer,
-    offer_frame,
-    parse_offer,
-)
 from node.replica.genesis import RULES_VERSION, Join, build_descriptor
 from node.replica.membership import (
     Admit,
@@ -45,6 +39,7 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, member_of, sign_accept, sign_join
 from node.terminal.table_text import member_notices
+from node.views.next_game import OfferView
 from node.views.table import TableView
 from tests.node.tables import HOST, LOOPBACK_CONFIG, free_ports
 from transport.base import Address, Counters, LinkClosed
@@ -174,7 +169,7 @@ async def frames_until_closed(link: Link) -> list[bytes]:
 async def next_offer(link: Link) -> TableOffer | None:
     while True:
         for frame in await link.receive():
-            if frame[0] == OFFER_FRAME:
+            if frame[0] == ServiceFrame.TABLE_OFFER:
                 return parse_offer(frame)
 
 
@@ -282,7 +277,7 @@ async def test_strangers_guests_and_players_removed_earlier_get_nothing(tmp_path
     "frame",
     [
         bytes((FrameType.PEER_ADDRS, 0)),
-        bytes((RELAY_FRAME,)),
+        bytes((ServiceFrame.FORWARDING,)),
         offer_frame(TableOffer(("\x1b[2J",), "", 1, 1, (f"{HOST}:1",))),
     ],
     ids=["table frame", "relay frame", "offer with an invalid name"],
@@ -465,7 +460,7 @@ async def test_players_who_lack_a_quorum_together_still_see_an_offer(tmp_path: P
         carla = await group.start("Carla", table)
         await wait_for(carla, lambda _: any(peer.channel for peer in carla.mesh.other_peers))
         rejoining_of(carla).receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
-        assert carla.offers == (TABLE_OFFER,)
+        assert carla.offers == (OfferView(("Anna",), 8_400, ""),)
 
 
 async def test_player_alone_sees_an_offer_and_joins_only_after_asking_to_continue(
@@ -473,12 +468,12 @@ async def test_player_alone_sees_an_offer_and_joins_only_after_asking_to_continu
 ) -> None:
     async with running_group(tmp_path) as group:
         carla = await group.start("Carla", group.table("Carla"))
-        rejoining, service = rejoining_of(carla), carla.mesh.next_game
+        rejoining, service = rejoining_of(carla), carla.next_game
         assert isinstance(service, NextGameService)
         with pytest.raises(OperatorError, match="no longer available"):
             await rejoining.accept()
         rejoining.receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
-        assert carla.offers == (TABLE_OFFER,)
+        assert carla.offers == (OfferView(("Anna",), 8_400, ""),)
         with pytest.raises(OperatorError, match="that offer has changed"):
             await service.continue_game("an offer that nobody made")
         await service.new_game((), keeps_stacks=False)

@@ -11,6 +11,7 @@ import trio
 
 from node.admission.join import join
 from node.admission.lobby import host
+from node.admission.lobby_messages import LobbyView
 from node.bots.player import Bot
 from node.bots.strategies import STRATEGIES
 from node.cli.main import run_command
@@ -19,7 +20,6 @@ from node.game.params import encode_params
 from node.game.registry import CRAPS
 from node.network.bluetooth import BleLinks, scan_tables
 from node.network.invite import format_invite
-from node.network.lobby_messages import LobbyView
 from node.network.mdns import DiscoveredTable
 from node.storage.keystore import credentials_of
 from node.storage.table_file import Table, rules_of

@@ -9,12 +9,12 @@ import trio
 from netsim.model.broker import SimulatedBrokers
 from node.admission.join import join
 from node.admission.lobby import host
+from node.admission.lobby_messages import LobbyView
 from node.errors import OperatorError
 from node.network import broker_links
 from node.network.broker_links import open_rendezvous
 from node.network.channel import PathRank
 from node.network.invite import Invite, format_invite
-from node.network.lobby_messages import LobbyView
 from node.network.nat_traversal import NatTraversal
 from node.storage.internet import InternetSettings
 from node.storage.keystore import credentials_of
@@ -38,7 +38,7 @@ def use_brokers(peers: Sequence[MeshPeer], relay_only: Sequence[int] = ()) -> Si
         settings = InternetSettings(
             brokers.addresses, (), "", bytes(16), int(peer.index in relay_only)
         )
-        peer.mesh.use_internet(settings, brokers.connect)
+        peer.configure(internet=settings, connect_broker=brokers.connect)
     return brokers
 
 

@@ -26,7 +26,7 @@ class Listener:
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self.links, self.nursery, self.received = GroupLinks(), nursery, 0
-        self.links.handler = self
+        self.links.register(self)
 
     def knows(self, identity: bytes) -> bool:
         return bool(identity)

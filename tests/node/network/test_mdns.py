@@ -12,17 +12,17 @@ import pytest
 import trio
 
 from consensus.encoding import decode_as
+from node.admission.desk import NEARBY_REQUESTS_MAX
 from node.admission.lobby import AWAITING_APPROVAL_MAX, DECLINES_PER_ADDRESS, OpenLobby
-from node.game.params import JoinRule
-from node.network.admission import NEARBY_REQUESTS_MAX
-from node.network.invite import Invite
-from node.network.lobby_messages import (
+from node.admission.lobby_messages import (
     REQUEST_LINGER_SECONDS,
     LobbyFrameType,
     LobbyView,
     RoomMessage,
     lobby_frame,
 )
+from node.game.params import JoinRule
+from node.network.invite import Invite
 from node.network.mdns import DiscoveredTable, _register_service, lan_address
 from node.replica.genesis import Join
 from node.storage.keystore import Keys, credentials_of
@@ -35,7 +35,7 @@ from tests.node.admission.lobbies import (
     refusal_reason,
     run_in_virtual_time,
 )
-from tests.node.network.test_admission import AdmissionHarness, make_join_request, serving
+from tests.node.admission.test_desk import AdmissionHarness, make_join_request, serving
 from tests.node.processes import ROOT
 from transport.base import Address, Counters
 from transport.endpoint import dial

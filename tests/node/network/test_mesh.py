@@ -44,7 +44,8 @@ class MeshPeer:
     """
 
     def __init__(self, table: Table, keys: Keys, index: int, port: int) -> None:
-        self.mesh = make_mesh(table, keys, self.wake)
+        self.wakeup = Wakeup()
+        self.mesh = make_mesh(table, keys, self.wake, wakeup=self.wakeup)
         self.index, self.keys, self.table = index, keys, table
         self.address = Address(HOST, port)
         self.frames: list[tuple[int, bytes]] = []
@@ -53,6 +54,13 @@ class MeshPeer:
         self.raw_links: list[Link] = []  # raw links opened by the test, closed at teardown
         self.changed = trio.Event()
         self.scope = trio.CancelScope()
+
+    def configure(self, **options: Any) -> None:
+        """Before `run`, replace the mesh with one that has these options and the same addresses."""
+        self.mesh = Mesh(
+            self.table, contacts_of(self.table), self.mesh._book, credentials_of(self.keys),
+            self.wake, wakeup=self.wakeup, **options,
+        )  # fmt: skip
 
     def wake(self) -> None:
         if self.is_reading:
@@ -90,12 +98,11 @@ class MeshPeer:
     async def run(
         self, task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED
     ) -> None:
-        wakeup = self.mesh.wakeup = Wakeup()
         with self.scope:
             async with trio.open_nursery() as nursery:
                 task_status.started(await nursery.start(self.mesh.run, self.address))
                 while True:
-                    await wakeup.wait(None)
+                    await self.wakeup.wait(None)
 
 
 @contextlib.asynccontextmanager
@@ -608,7 +615,7 @@ async def test_added_member_can_connect_and_is_disconnected_if_its_number_is_rea
         first.mesh = Mesh(
             first.table, contacts[:2],
             AddressBook(first.table.chain_id, genesis_entries(first.table)[:2]),
-            credentials_of(first.keys), first.wake,
+            credentials_of(first.keys), first.wake, wakeup=first.wakeup,
         )  # fmt: skip
         for peer in peers:
             await nursery.start(peer.run)

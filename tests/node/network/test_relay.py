@@ -3,7 +3,6 @@
 import sys
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import cast
 
 import pytest
 import trio
@@ -12,9 +11,10 @@ from node.cli.status import link_text
 from node.game.params import encode_params
 from node.network import backoff, nat_traversal
 from node.network.channel import PathRank
-from node.network.mesh import LocalLinkProvider, Mesh
+from node.network.frames import ServiceFrame
+from node.network.mesh import Mesh
 from node.network.nat_traversal import NatTraversal
-from node.network.relay import QUEUE_BYTES_MAX, RELAY_FRAME, RelayDirection, Relays, relay_frame
+from node.network.relay import QUEUE_BYTES_MAX, RelayDirection, Relays, relay_frame
 from node.runtime.reporting import table_view
 from tests.namespaces import UNSHARE_PREFIX, assert_recovers_before_timeout
 from tests.node.admission.lobbies import run_in_virtual_time
@@ -97,7 +97,7 @@ async def test_relaying_is_delayed_to_give_bluetooth_time_to_connect(
         block_direct_paths(peers, (0, 2))
         start = trio.current_time()
         for peer in peers:
-            peer.mesh.local_links = cast("LocalLinkProvider", IdleBluetooth())
+            peer.configure(local_links=IdleBluetooth())
             await nursery.start(peer.run)
         await peers[0].until_up(1)
         await peers[0].until_up(2)
@@ -275,9 +275,12 @@ async def test_malformed_relay_frames_are_passed_to_the_event_loop() -> None:
     async with running_meshes(2) as (peers, _):
         await peers[0].until_up(1)
         await peers[1].until_up(0)
-        malformed = [bytes((RELAY_FRAME,)), bytes((RELAY_FRAME,)) + bytes(32) + b"\x04"]
-        stray = bytes((RELAY_FRAME,)) + bytes(32) + b"\x03" + b"unknown link"
-        forged = bytes((RELAY_FRAME,)) + bytes(32) + b"\x02" + b"unknown dialer"
+        malformed = [
+            bytes((ServiceFrame.FORWARDING,)),
+            bytes((ServiceFrame.FORWARDING,)) + bytes(32) + b"\x04",
+        ]
+        stray = bytes((ServiceFrame.FORWARDING,)) + bytes(32) + b"\x03" + b"unknown link"
+        forged = bytes((ServiceFrame.FORWARDING,)) + bytes(32) + b"\x02" + b"unknown dialer"
         peers[0].send(1, *malformed, stray, forged, b"marker")
         await peers[1].until_frames(3)
         assert peers[1].frames == [(0, frame) for frame in (*malformed, b"marker")]

@@ -24,7 +24,7 @@ async def test_brokered_link_becomes_direct_although_one_stun_server_is_down(
     async with running_meshes(2, start=[]) as (peers, nursery):
         block_direct_paths(peers, (0, 1))
         for peer in peers:
-            peer.mesh.use_internet(InternetSettings((mosquitto.url,), stun, "", SECRET))
+            peer.configure(internet=InternetSettings((mosquitto.url,), stun, "", SECRET))
             await nursery.start(peer.run)
         anna, ben = peers
         await anna.until(lambda: anna.mesh.statistics()[1].transport == "punched")
@@ -59,8 +59,8 @@ async def test_relay_only_member_sends_nothing_to_a_stun_server_or_to_a_peers_ad
             await trap.bind((LOOPBACK, 0))
             address = Address(*trap.getsockname())
             relays, stun = (mosquitto.url,), (str(address),)
-            hidden.mesh.use_internet(InternetSettings(relays, stun, "", SECRET, relay_only=1))
-            curious.mesh.use_internet(InternetSettings(relays, (), "", SECRET))
+            hidden.configure(internet=InternetSettings(relays, stun, "", SECRET, relay_only=1))
+            curious.configure(internet=InternetSettings(relays, (), "", SECRET))
             hidden.set_addresses(curious, str(address))
             for peer in peers:
                 await nursery.start(peer.run)

@@ -15,8 +15,8 @@ from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams, encode_params
 from node.group.result_store import ResultStore, Source
 from node.group.summary import Status, Summary
+from node.lifecycle.result_exchange import ResultExchange
 from node.lifecycle.startup import load_results, serve_node, store_new_table
-from node.network.result_exchange import ResultExchange
 from node.replica.effects import PeerId
 from node.runtime.result_keeper import WRITE_INTERVAL_SECONDS, ResultKeeper
 from node.runtime.runtime import ProtocolRuntime

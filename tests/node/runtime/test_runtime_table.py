@@ -69,9 +69,8 @@ class MemberNode:
             replica = Replica(setup, journal.load(), journal.block)
             self._runtime = ProtocolRuntime(
                 replica, journal, self.table, self.credentials,
-                wall_ms=lambda: wall_clock_ms() + self.clock_ahead_ms,
+                wall_ms=lambda: wall_clock_ms() + self.clock_ahead_ms, local_links=self.local_links,
             )  # fmt: skip
-            self._runtime.mesh.local_links = self.local_links
             await self._runtime.run(self.address, task_status)
         finally:
             journal.close()

@@ -1,6 +1,6 @@
 """Declines of join requests: who can turn an applicant away, and what a member can store."""
 
-from node.network.declines import DECLINES_MAX, Declines
+from node.admission.declines import DECLINES_MAX, Declines
 from tests.node.replica.test_membership import key_of, make_membership
 
 ME, SECOND, THIRD, FOURTH = (key_of(f"p{slot}") for slot in range(4))

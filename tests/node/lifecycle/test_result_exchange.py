@@ -22,11 +22,10 @@ from node.group.result_store import (
     Source,
 )
 from node.group.summary import Result, Status
-from node.network.result_exchange import (
+from node.lifecycle.result_exchange import (
     CHUNK_BYTES,
     OFFERS_PER_FRAME,
     OFFERS_QUEUED_MAX,
-    RESULT_FRAME,
     UPLOAD_BYTES_PER_SECOND,
     WORK_BURST_SECONDS,
     WORK_PAUSE_FACTOR,
@@ -38,6 +37,7 @@ from node.network.result_exchange import (
     ResultSession,
     result_frame,
 )
+from node.network.frames import ServiceFrame
 from node.replica.genesis import RULES_VERSION
 from tests.node.group.stalled_tables import ResultTable
 
@@ -254,7 +254,7 @@ async def test_malformed_frames_and_frames_out_of_turn_are_faults(
     assert session.receive(request)
     for frame in (
         request,
-        bytes((RESULT_FRAME,)),
+        bytes((ServiceFrame.RESULT,)),
         result_frame(ResultChunk(b"nobody asked")),
         result_frame(ResultChunk(bytes(2 * CHUNK_BYTES))),
         result_frame(ResultOffers((offer,) * (OFFERS_PER_FRAME + 1))),

@@ -36,7 +36,7 @@ class LobbyFrameType(enum.IntEnum):
     """The first byte of every lobby frame.
 
     JOIN, ACCEPT and DESCRIPTOR have the same values as at a running table. WAITING and CONTACTS are
-    used to join a running table (`node/network/admission.py`).
+    used to join a running table (`node/admission/desk.py`).
     """
 
     JOIN = 6

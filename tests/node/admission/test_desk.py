@@ -10,20 +10,10 @@ import trio
 
 from consensus.encoding import decode_as
 from consensus.protocol.messages import FrameType
+from node.admission import desk
+from node.admission.desk import DELEGATED_INVITES_MAX, INVITE_SECONDS, INVITES_MAX, AdmissionServer
 from node.admission.join import Admitted, join_running_table
-from node.errors import OperatorError
-from node.game.params import GameParams, JoinRule, encode_params
-from node.network import admission
-from node.network.address_book import AddressBook, genesis_entries
-from node.network.admission import (
-    DELEGATED_INVITE_FRAME,
-    DELEGATED_INVITES_MAX,
-    INVITE_SECONDS,
-    INVITES_MAX,
-    AdmissionServer,
-)
-from node.network.invite import Invite, parse_invite
-from node.network.lobby_messages import (
+from node.admission.lobby_messages import (
     CONTACTS_PER_FRAME,
     JOIN_TIMEOUT_SECONDS,
     AwaitingApproval,
@@ -31,6 +21,11 @@ from node.network.lobby_messages import (
     LobbyFrameType,
     lobby_frame,
 )
+from node.errors import OperatorError
+from node.game.params import GameParams, JoinRule, encode_params
+from node.network.address_book import AddressBook, genesis_entries
+from node.network.frames import ServiceFrame
+from node.network.invite import Invite, parse_invite
 from node.replica.genesis import SECRET_BYTES, Join, MemberKeys
 from node.replica.membership import JOIN_BYTES_MAX, Membership, Remove, genesis_members, new_member
 from node.storage.keystore import Keys, credentials_of
@@ -191,7 +186,7 @@ async def test_invite_of_unreachable_member_is_served_by_a_member_with_a_public_
         assert [item.join for item in inviter.pending_requests(1)] == [request]
         third_member = harness.keys[2].identity.public_key
         inviter.receive_delegation(
-            third_member, bytes((DELEGATED_INVITE_FRAME,)) + elena.identity.public_key
+            third_member, bytes((ServiceFrame.DELEGATED_INVITE,)) + elena.identity.public_key
         )
         assert [item.join for item in inviter.pending_requests(1)] == [request], (
             "only the member that the newcomer is connected to may report its disconnection"
@@ -201,7 +196,7 @@ async def test_invite_of_unreachable_member_is_served_by_a_member_with_a_public_
             await trio.testing.wait_all_tasks_blocked(0.01)
         assert inviter.pending_requests(1) == ()
         assert not inviter.receive_delegation(
-            delegate, bytes((DELEGATED_INVITE_FRAME,)) + request[:-1]
+            delegate, bytes((ServiceFrame.DELEGATED_INVITE,)) + request[:-1]
         )
 
 
@@ -220,19 +215,19 @@ async def test_declined_newcomer_is_told_and_can_ask_again() -> None:
 async def test_stored_join_requests_from_delegated_invites_are_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(admission, "REQUESTS_MAX", 3)
+    monkeypatch.setattr(desk, "REQUESTS_MAX", 3)
     async with serving(AdmissionHarness()) as harness:
         harness.server.update_membership(harness.membership)
         member = harness.keys[1].identity.public_key
         for number, keys in enumerate(NEWCOMERS[:6]):
             secret = bytes([number]) * SECRET_BYTES
             assert harness.server.receive_delegation(
-                member, bytes((DELEGATED_INVITE_FRAME,)) + secret
+                member, bytes((ServiceFrame.DELEGATED_INVITE,)) + secret
             )
             member_keys = member_of(keys, f"s{number}")
             request = sign_join(keys, harness.table.chain_id, Join(secret, member_keys, ()))
             assert harness.server.receive_delegation(
-                member, bytes((DELEGATED_INVITE_FRAME,)) + request
+                member, bytes((ServiceFrame.DELEGATED_INVITE,)) + request
             )
             assert pending_summary(harness) == [], (
                 "a newcomer with an invite delegated to this node must connect to this node"

@@ -6,13 +6,12 @@ import msgspec
 
 from consensus.encoding import DecodeError, Record, Uint, decode_as, encode
 from node.game.options import Bit
+from node.network.frames import ServiceFrame
 from node.replica.genesis import ADDRESSES_MAX, MEMBERS_MAX, AddressText, Text
 from node.replica.names import validate_name
 from node.storage.table_file import validate_addresses
 from node.views.wording import join_names
 
-OFFER_FRAME = 142
-"""Frame type of a table offer. A frame without a body withdraws the offer."""
 OFFER_BYTES_MAX = 4096
 
 
@@ -38,7 +37,7 @@ class TableOffer(Record, frozen=True):
 
 def offer_frame(offer: TableOffer | None) -> bytes:
     """Return the frame that makes an offer, or that withdraws it."""
-    return bytes((OFFER_FRAME,)) + (b"" if offer is None else encode(offer))
+    return bytes((ServiceFrame.TABLE_OFFER,)) + (b"" if offer is None else encode(offer))
 
 
 def parse_offer(frame: bytes) -> TableOffer | None:

@@ -26,11 +26,14 @@ from node.errors import OperatorError
 from node.group.evidence import merge_result, verify_result
 from node.group.result_store import FILE_BYTES_MAX, ResultStore, Source
 from node.group.summary import Result, Status, summary_id
+from node.network.channel import Channel
+from node.network.frames import ServiceFrame
+from node.network.mesh import Mesh
 from node.replica.genesis import RULES_VERSION
+from transport.link import Link
 
 log = logging.getLogger(__name__)
 
-RESULT_FRAME = 140
 CHUNK_BYTES = 16 << 10
 """Size of a chunk. On a slow link, a vote waits for at most one chunk."""
 OFFERS_PER_FRAME = 12
@@ -46,6 +49,8 @@ WORK_PAUSE_FACTOR = 10
 """After the burst, a peer waits this many times as long as its results took to process."""
 RESCAN_SECONDS = 5
 """Interval at which a session looks for results that count because the player confirmed them."""
+BUSY_QUEUE_SECONDS = 0.05
+"""How long a frame waits before it checks a member's busy send queue again."""
 
 SendFrame: TypeAlias = Callable[[bytes], Awaitable[None]]
 
@@ -82,7 +87,15 @@ ResultMessage: TypeAlias = ResultOffers | GetResult | ResultChunk
 
 def result_frame(message: ResultMessage) -> bytes:
     """Encode a message of the result exchange as a link frame."""
-    return bytes((RESULT_FRAME,)) + encode(message)
+    return bytes((ServiceFrame.RESULT,)) + encode(message)
+
+
+async def _send_when_free(channel: Channel, frame: bytes) -> None:
+    """Send a frame once the send queue is short. It is never dropped."""
+    while channel.queued_bytes > CHUNK_BYTES:  # noqa: ASYNC110  (the queue has no such event)
+        await trio.sleep(BUSY_QUEUE_SECONDS)
+    channel.queue(frame)
+    channel.flush()
 
 
 @dataclass(slots=True)
@@ -129,6 +142,26 @@ class ResultExchange:
         self._store, self._group, self._identity = store, group, identity
         self._load_own_shares = load_own_shares
         self._worker = trio.CapacityLimiter(1)
+
+    def register(self, mesh: Mesh) -> None:
+        """Run a session on each link of `mesh` to a member of its table."""
+        sessions: dict[Link, ResultSession] = {}
+
+        def start(nursery: trio.Nursery, channel: Channel) -> None:
+            sessions[channel.link] = self.open(channel.link.peer, is_at_table=True)
+            nursery.start_soon(run, channel)
+
+        async def run(channel: Channel) -> None:
+            try:
+                await sessions[channel.link].run(partial(_send_when_free, channel))
+            finally:
+                del sessions[channel.link]
+
+        mesh.register(
+            ServiceFrame.RESULT,
+            lambda _peer, link, frame: link not in sessions or sessions[link].receive(frame),
+            on_link=start,
+        )
 
     def open(self, peer: bytes, *, is_at_table: bool = False) -> "ResultSession":
         """Return the session for a new link to the computer with the identity key `peer`."""

@@ -19,13 +19,8 @@ import trio
 
 from consensus.crypto.signing import key_id, verify
 from consensus.encoding import DecodeError
-from node.errors import OperatorError
-from node.game.params import GameParams, JoinRule, decode_params
-from node.game.receipts import Receipt, ReceiptCode, describe
-from node.network.address_book import AddressBook
-from node.network.declines import PAYLOAD_BYTES, Declines
-from node.network.invite import EXPIRES_S_MAX, TABLE_INVITE, Invite, format_invite
-from node.network.lobby_messages import (
+from node.admission.declines import PAYLOAD_BYTES, Declines
+from node.admission.lobby_messages import (
     CONTACTS_PER_FRAME,
     JOIN_TIMEOUT_SECONDS,
     REASON_CHARS_MAX,
@@ -37,6 +32,13 @@ from node.network.lobby_messages import (
     TableMessage,
     lobby_frame,
 )
+from node.errors import OperatorError
+from node.game.params import GameParams, JoinRule, decode_params
+from node.game.receipts import Receipt, ReceiptCode, describe
+from node.network.address_book import AddressBook
+from node.network.frames import ServiceFrame
+from node.network.invite import EXPIRES_S_MAX, TABLE_INVITE, Invite, format_invite
+from node.network.mesh import Mesh
 from node.replica.execution import approvals_needed
 from node.replica.genesis import NO_INVITE, RULES_VERSION, SECRET_BYTES, Join
 from node.replica.membership import Member, Membership, majority, new_member, verify_join_request
@@ -58,14 +60,6 @@ INVITE_SECONDS = 24 * 3600
 """Lifetime of an invite to a running table. Invites also expire when the node's process exits."""
 VERSION_NOTICE_SECONDS = 120
 """How long players are told that an invited newcomer was refused because of its version."""
-
-
-DELEGATED_INVITE_FRAME = 130
-"""Frame type for delegated invites.
-
-An inviter that has no public address delegates its invite to a reachable member, which then accepts
-the newcomer's connection on its behalf.
-"""
 REQUESTS_MAX = 64
 """Maximum number of stored join requests; more than the newcomers that can be connected at once.
 
@@ -143,9 +137,17 @@ class AdmissionServer:
     def _broadcast(self, payload: bytes) -> None:
         for member in self._membership.members if self._membership else ():
             if not (member.guest or member.removed or member.identity == self._identity):
-                self._send_now(member.identity, bytes((DELEGATED_INVITE_FRAME,)) + payload)
+                self._send_now(member.identity, bytes((ServiceFrame.DELEGATED_INVITE,)) + payload)
 
     # Called by the runtime.
+
+    def register(self, mesh: Mesh) -> None:
+        """Serve the newcomers that connect to `mesh`, and the invites that members delegate."""
+        mesh.register(
+            ServiceFrame.DELEGATED_INVITE,
+            lambda peer, _link, frame: self.receive_delegation(peer.identity, frame),
+            visitors=self,
+        )
 
     def decline(self, join: bytes, membership: Membership) -> None:
         """Decline a request, given as the `join` of its `JoinRequestView`."""
@@ -185,7 +187,7 @@ class AdmissionServer:
         host = self._identity
         if internet is None and not any(parse_address(text).is_public for text in addresses):
             for member, address in self._public_peers():
-                if self._send_now(member, bytes((DELEGATED_INVITE_FRAME,)) + secret):
+                if self._send_now(member, bytes((ServiceFrame.DELEGATED_INVITE,)) + secret):
                     host, addresses = member, (address,)
                     break
         chain_id, group = self._table.chain_id, self._table.descriptor.group
@@ -383,7 +385,7 @@ class AdmissionServer:
         invite = self._invites.get(request.join.secret)
         inviter = () if invite is None or not invite.inviter else (invite.inviter,)
         for member in dict.fromkeys((*inviter, *request.forwarded_to)):
-            self._send_now(member, bytes((DELEGATED_INVITE_FRAME,)) + payload)
+            self._send_now(member, bytes((ServiceFrame.DELEGATED_INVITE,)) + payload)
 
     async def receive(self, link: Link) -> list[bytes]:
         """Serve a newcomer's link until it closes.
