@@ -66,7 +66,7 @@ ALONE_DELAY_MS = 7_000
 """Time without any link before a node founds a table alone.
 
 It lets a node that has just started, or whose peers have just moved on, find their table first. The
-node with the greater key dials only after 5 s (`SECOND_DIAL_SECONDS`).
+node with the greater key dials only after 5 s (`backoff.DIRECT`).
 """
 SIGNATURE_LIFETIME_MS = 10_000
 """How long after signing a node still follows, although the old table has recovered."""

@@ -1,23 +1,60 @@
-"""Retry timing shared by direct dialing, relaying and hole punching (PROTOCOL 14)."""
+"""When a node dials a member again: one policy, with a row of delays per path (PROTOCOL 14)."""
 
 import math
 import secrets
+from collections.abc import Iterator
+from dataclasses import dataclass
 
 import trio
 
-SECONDS_MIN = 0.1
-SECONDS_MAX = 5.0
-SECOND_DIAL_SECONDS = 5.0
-"""How long the peer with the greater identity key waits before it also dials.
 
-The peer with the smaller key dials first, but it may be unable to reach the other.
-"""
+@dataclass(frozen=True, slots=True)
+class RetryPolicy:
+    """The delays of one way to reach a member, in seconds.
+
+    Attributes:
+        first_dial: The wait of the member with the smaller identity key. It gives better paths a
+            head start.
+        second_dial: The wait of the other member, which dials too because the first may be unable
+            to reach it.
+        pause_min: The pause after the first failure.
+        pause_max: The longest pause. A member that was offline dials by itself when it returns.
+        stable: A link that has lasted this long starts the pauses again.
+        turn: The minimum interval between the retries that share a `Pacer`.
+        growth: The factor from one pause to the next.
+    """
+
+    first_dial: float
+    second_dial: float
+    pause_min: float
+    pause_max: float
+    stable: float
+    turn: float
+    growth: int = 2
+
+    def head_start(self, own: bytes, other: bytes) -> float:
+        """Return how long the node with the identity key `own` waits before it dials `other`."""
+        return self.first_dial if own < other else self.second_dial
+
+    def pauses(self) -> Iterator[float]:
+        """Yield the pause after each of a series of failures, without end."""
+        seconds = self.pause_min
+        while True:
+            yield seconds
+            seconds = min(self.growth * seconds, self.pause_max)
+
+
+# fmt: off
+#                       first  second  pause  pause  stable  turn
+#                        dial    dial    min    max
+DIRECT =    RetryPolicy(  0,      5,     0.1,     5,     5,   0.5)
+FORWARDED = RetryPolicy(  0.3,    5.3,   0.1,    30,     0,   5)
+PUNCHED =   RetryPolicy(  0,      5,    15,     600,     5,   8)
+BROKERED =  RetryPolicy(  0.2,    1,     0.1,     5,     5,  15, growth=4)
+BLUETOOTH = RetryPolicy(  0,      5,     1,      30,    10,   0)
+# fmt: on
 DIRECT_RETRY_SECONDS = 15.0
-"""Interval between attempts to replace a relayed link with a direct one."""
-FOLLOWER_DIAL_SECONDS = 0.5
-"""Minimum interval between repeated dials, for all absent followers together."""
-FOLLOWER_RELAY_SECONDS = 5.0
-"""The same for repeated rounds of relay attempts, which cost a handshake with each relay."""
+"""Interval between direct dials to a member that has a worse link."""
 
 
 def jittered(seconds: float) -> float:
@@ -26,9 +63,11 @@ def jittered(seconds: float) -> float:
 
 
 class Pacer:
-    """Spaces out retries to absent followers, so that their number does not multiply the work.
+    """Spaces out the retries to many members, so that their number does not multiply the work.
 
-    A long wait does no harm, because a follower that returns dials the validators by itself.
+    Absent followers take turns. A long wait does no harm, because a follower that returns dials the
+    validators by itself. So do hole punches over brokered links: each costs both nodes a publish,
+    and an idle node publishes less than once a second.
     """
 
     def __init__(self, interval_seconds: float) -> None:

@@ -3,7 +3,7 @@
 import logging
 import math
 import operator
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -11,6 +11,7 @@ from functools import partial
 import trio
 
 from consensus.encoding import digest
+from node.network.backoff import BLUETOOTH
 from node.network.channel import PathRank
 from node.network.interfaces import announced_addresses
 from node.network.invite import Invite, format_invite
@@ -36,15 +37,6 @@ RESERVED_CONNECTIONS = 2
 
 Without a reserve, two groups of members within range of each other could stay disconnected.
 """
-SECOND_DIAL_SECONDS = 5.0
-"""How long the member with the greater identity key waits before it also dials.
-
-The member with the smaller key dials first, but its adapter may not detect the other device.
-"""
-PAUSE_SECONDS_MIN = 1.0
-PAUSE_SECONDS_MAX = 30.0
-STABLE_LINK_SECONDS = 10.0
-"""A link that lasted this long resets the dial backoff."""
 
 
 def advertised_name(prologue: bytes, identity: bytes) -> str:
@@ -76,8 +68,8 @@ class BleDialSchedule:
         self._identity = identity
         # earliest dial time of each member that needs a link
         self._ready_at: dict[bytes, float] = {}
-        self._pauses: dict[bytes, float] = {}
-        self._scan_pause = PAUSE_SECONDS_MIN
+        self._pauses: dict[bytes, Iterator[float]] = {}
+        self._scan_pauses = BLUETOOTH.pauses()
         self._next_scan_at = -math.inf
 
     def due_members(self, ranks: Mapping[bytes, PathRank], now: float) -> frozenset[bytes]:
@@ -99,10 +91,8 @@ class BleDialSchedule:
         for identity in self._ready_at.keys() - needing_link:
             del self._ready_at[identity]
         for identity in needing_link - self._ready_at.keys():
-            self._ready_at[identity] = now + (
-                0 if self._identity < identity else SECOND_DIAL_SECONDS
-            )
-            self._scan_pause, self._next_scan_at = PAUSE_SECONDS_MIN, now
+            self._ready_at[identity] = now + BLUETOOTH.head_start(self._identity, identity)
+            self._scan_pauses, self._next_scan_at = BLUETOOTH.pauses(), now
         if now < self._next_scan_at:
             return frozenset()
         return frozenset(
@@ -111,8 +101,7 @@ class BleDialSchedule:
 
     def on_empty_scan(self, now: float) -> None:
         """Double the pause between scans, because the last scan found no member to dial."""
-        self._next_scan_at = now + self._scan_pause
-        self._scan_pause = min(2 * self._scan_pause, PAUSE_SECONDS_MAX)
+        self._next_scan_at = now + next(self._scan_pauses)
 
     def on_dial_started(self, identity: bytes) -> None:
         """Exclude a member from scans while a dial or link to it is in progress."""
@@ -123,10 +112,9 @@ class BleDialSchedule:
 
         `lifetime` is how long the link lasted in seconds, or 0 if the dial failed.
         """
-        pause = self._pauses.pop(identity, PAUSE_SECONDS_MIN)
-        if lifetime < STABLE_LINK_SECONDS:
-            self._pauses[identity] = min(2 * pause, PAUSE_SECONDS_MAX)
-            self._ready_at[identity] = now + pause
+        pauses = self._pauses.pop(identity, BLUETOOTH.pauses())
+        if lifetime < BLUETOOTH.stable:
+            self._pauses[identity], self._ready_at[identity] = pauses, now + next(pauses)
 
 
 class BleLinks:
@@ -169,7 +157,7 @@ class BleLinks:
             while True:
                 due = schedule.due_members(mesh.path_ranks(), trio.current_time())
                 if not due:
-                    await trio.sleep(PAUSE_SECONDS_MIN)
+                    await trio.sleep(BLUETOOTH.pause_min)
                     continue
                 names = {advertised_name(self._prologue, identity): identity for identity in due}
                 device = await self._bluetooth.find_device(names)
@@ -183,10 +171,10 @@ class BleLinks:
     async def _dial_member(
         self, mesh: Mesh, identity: bytes, device: DiscoveredDevice, schedule: BleDialSchedule
     ) -> None:
-        lifetime = await mesh.dial_with(
-            identity, partial(self._connect, device, identity, mesh.counters)
-        )
-        schedule.on_dial_ended(identity, lifetime, trio.current_time())
+        if (peer := mesh.peers_by_identity.get(identity)) is not None:
+            opening = self._connect(device, identity, mesh.counters)
+            lifetime = await mesh.run_link_attempt(peer, opening, dialed=True)
+            schedule.on_dial_ended(identity, lifetime, trio.current_time())
 
     async def _connect(self, device: DiscoveredDevice, identity: bytes, counters: Counters) -> Link:
         stream = await self._bluetooth.connect(device)

@@ -8,6 +8,7 @@ of its links are direct, because a newcomer or a member who missed a game may di
 import operator
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 
 import trio
@@ -23,20 +24,13 @@ from transport.base import Counters
 from transport.broker.rendezvous import Rendezvous
 from transport.link import Credentials, Link, open_link
 
-FIRST_DIAL_SECONDS = 0.2
-"""Head start of a direct dial or of a link through a member. It is enough on a LAN."""
-SECOND_DIAL_SECONDS = 1.0
-"""How long the peer with the greater identity key waits before it also dials."""
 FAILOVER_SECONDS = 1.0
 """How long a better link may be unresponsive before the broker is tried."""
-ABSENT_DIAL_SECONDS = 15.0
-"""Interval between dials to absent members, multiplied by the number of brokers.
+MEMBER_RELAY_SECONDS = 8.0
+"""First wait before a member is asked to relay, so that hole punching has its turn first.
 
-A dial costs three publishes on each broker. All absent members are dialed at the same time, so that
-they share these. A member that returns dials by itself.
+Later waits grow like those of hole punching.
 """
-MEMBER_RELAY_SECONDS = (8.0, 600.0)
-"""First and longest wait before a member is asked to relay. Hole punching has its turn first."""
 
 
 @asynccontextmanager
@@ -105,15 +99,15 @@ class BrokerLinks:
         self.rendezvous = rendezvous
         self._mesh, self._nat, self._group_links = mesh, nat, group_links
         self._credentials, self._prologue = credentials, prologue
-        self._follower_dials = backoff.Pacer(ABSENT_DIAL_SECONDS)
+        self._follower_dials = backoff.Pacer(backoff.BROKERED.turn)
 
     async def keep_linked(self, peer: PeerState) -> None:
         """Dial a peer, with exponential backoff, whenever it has no link."""
-        delay = backoff.SECONDS_MIN
+        pauses = backoff.BROKERED.pauses()
         while not peer.is_removed:
             if peer.channel is not None:
                 await peer.wait_unlinked()
-                delay = backoff.SECONDS_MIN
+                pauses = backoff.BROKERED.pauses()
             await trio.sleep(max(self._head_start(peer), peer.banned_until - trio.current_time()))
             if await self._group_links.wait_closed(peer.identity) or peer.channel is not None:
                 continue
@@ -122,19 +116,22 @@ class BrokerLinks:
             lifetime = await self._dial(peer)
             is_offline = not any(broker.is_connected for broker in self.rendezvous.status)
             # A dial without a broker publishes nothing, and does not show that the peer is absent.
-            if lifetime >= backoff.SECONDS_MAX or is_offline:
-                delay = backoff.SECONDS_MIN
-            elif delay < backoff.SECONDS_MAX:
-                await trio.sleep(backoff.jittered(delay))
-                delay *= 4
+            if lifetime >= backoff.BROKERED.stable or is_offline:
+                pauses = backoff.BROKERED.pauses()
+            elif (pause := next(pauses)) < backoff.BROKERED.pause_max:
+                await trio.sleep(backoff.jittered(pause))
             elif peer.channel is None:
                 await self._wait_for_absent_dial(peer)
 
     async def _wait_for_absent_dial(self, peer: PeerState) -> None:
-        """Wait until the peer's head start ends at the next dial to all absent members."""
+        """Wait until the peer's head start ends at the next dial to all absent members.
+
+        A dial costs three publishes on each broker. All absent members are dialed at the same time,
+        so that they share these.
+        """
         if peer.is_follower:  # There may be hundreds, so they take turns.
             await self._follower_dials.wait_turn()
-        interval = ABSENT_DIAL_SECONDS * len(self.rendezvous.status)
+        interval = backoff.BROKERED.turn * len(self.rendezvous.status)
         await trio.sleep(-(trio.current_time() + self._head_start(peer)) % interval)
 
     async def watch_link(self, peer: PeerState, channel: Channel) -> None:
@@ -145,16 +142,14 @@ class BrokerLinks:
                 await trio.sleep(FAILOVER_SECONDS + self._head_start(peer))
                 if channel.link.idle_seconds >= FAILOVER_SECONDS:
                     self._mesh.spawn(partial(self._dial, peer))
-                    await trio.sleep(backoff.SECONDS_MAX)
-        delay, delay_max = MEMBER_RELAY_SECONDS
-        while self._credentials.identity < peer.identity:
-            await trio.sleep(delay)
-            self._mesh.spawn(partial(self._nat.try_relays, peer))
-            delay = min(2 * delay, delay_max)
+                    await trio.sleep(backoff.BROKERED.pause_max)
+        if self._credentials.identity < peer.identity:
+            for pause in replace(backoff.PUNCHED, pause_min=MEMBER_RELAY_SECONDS).pauses():
+                await trio.sleep(pause)
+                self._mesh.spawn(partial(self._nat.try_relays, peer))
 
     def _head_start(self, peer: PeerState) -> float:
-        dials_first = self._credentials.identity < peer.identity
-        return FIRST_DIAL_SECONDS if dials_first else SECOND_DIAL_SECONDS
+        return backoff.BROKERED.head_start(self._credentials.identity, peer.identity)
 
     async def _dial(self, peer: PeerState) -> float:
         opening = dial_brokered(

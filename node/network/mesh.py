@@ -11,8 +11,7 @@ import contextlib
 import logging
 import math
 import operator
-from collections import deque
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol, TypeAlias
@@ -28,7 +27,7 @@ from node.network.channel import FRAME_COST_BYTES, PROBE_TIMEOUT_SECONDS, Channe
 from node.network.frames import ServiceFrame
 from node.network.group_links import GroupLinks
 from node.network.invite import Invite
-from node.network.nat_traversal import NatTraversal
+from node.network.nat_traversal import NatTraversal, Task
 from node.network.peer import INBOX_BYTES_MAX, INBOX_FRAMES_MAX, PeerState, PeerStatus
 from node.network.relay import BYTES_PER_SECOND, QUEUE_BYTES_MAX
 from node.replica.effects import PeerId
@@ -165,6 +164,8 @@ class Mesh:
         self.changes: list[tuple[PeerId, bool]] = []
         """Link changes that `take_changes` has not returned yet."""
         self.local_links, self.internet = local_links, internet
+        self.is_relay_only = internet is not None and bool(internet.relay_only)
+        """True if this node hides its address, and so neither listens nor dials directly."""
         self.group_links = GroupLinks()
         """Runs the links to nodes of the same group that are at another table."""
         self._chain_id, self._group = table.chain_id, table.descriptor.group
@@ -179,15 +180,13 @@ class Mesh:
         self.peers_by_identity: dict[bytes, PeerState] = {}
         # Peers with a link or with unread frames. Each step visits only these.
         self._active_peers: list[PeerState] = []
-        self._new_peers: list[PeerState] = []
-        self._tasks_pending = trio.Event()
         self._unflushed: list[Channel] = []
         self._turn = 0
-        self._follower_dials = backoff.Pacer(backoff.FOLLOWER_DIAL_SECONDS)
+        self._follower_dials = backoff.Pacer(backoff.DIRECT.turn)
         self._throttled: Collection[int] = ()
         self._backlog_since: dict[int, float] = {}
         # tasks for `run` to start
-        self._queued_tasks: deque[Callable[[], Awaitable[object]]] = deque()
+        self._spawned, self._to_start = trio.open_memory_channel[Task](math.inf)
         self._listener = LinkListener(
             credentials, self._group, self._may_connect, self.counters, self._accept,
             is_member=self.peers_by_identity.__contains__,
@@ -238,11 +237,6 @@ class Mesh:
         if visitors is not None:
             self._visitor_handlers.append(visitors)
 
-    @property
-    def is_relay_only(self) -> bool:
-        """True if this node hides its address, and so neither listens nor dials directly."""
-        return self.internet is not None and bool(self.internet.relay_only)
-
     def update(self, contacts: Sequence[Contact]) -> None:
         """Set the member list, and close the link to any peer that no longer has its slot."""
         current = {(contact.slot, contact.identity, contact.guest) for contact in contacts}
@@ -266,8 +260,12 @@ class Mesh:
             elif not contact.guest:
                 self.other_peers.append(peer)
                 self.peers_by_identity[contact.identity] = peer
-                self._new_peers.append(peer)
-        self._tasks_pending.set()
+                if not self.is_relay_only:
+                    self.spawn(partial(self._keep_linked, peer))
+                    self.spawn(partial(self.nat.keep_relayed, peer))
+                    self.spawn(partial(self.nat.keep_punching, peer))
+                if self.broker_links is not None:
+                    self.spawn(partial(self.broker_links.keep_linked, peer))
 
     def _remove_peer(self, peer: PeerState) -> None:
         peer.is_removed = True
@@ -303,19 +301,8 @@ class Mesh:
                 nursery.start_soon(self.local_links.run, self, self._listener)
             if self.broker_links is not None:
                 nursery.start_soon(self.broker_links.rendezvous.run, self._listener.accept_brokered)
-            while True:
-                for peer in self._new_peers:
-                    if not self.is_relay_only:
-                        nursery.start_soon(self._keep_linked, peer)
-                        nursery.start_soon(self.nat.keep_relayed, peer)
-                        nursery.start_soon(self.nat.keep_punching, peer)
-                    if self.broker_links is not None:
-                        nursery.start_soon(self.broker_links.keep_linked, peer)
-                self._new_peers.clear()
-                while self._queued_tasks:
-                    nursery.start_soon(self._queued_tasks.popleft())
-                self._tasks_pending = trio.Event()
-                await self._tasks_pending.wait()
+            async for task in self._to_start:
+                nursery.start_soon(task)
 
     # Non-blocking calls for the event loop.
 
@@ -489,8 +476,8 @@ class Mesh:
         The side with the smaller identity key dials at once. The other side waits before its first
         dial. `PeerState.should_dial` ends the backoff.
         """
-        dials_first = self._credentials.identity < peer.identity
-        delay, links_at_last_dial = backoff.SECONDS_MIN, None
+        head_start = backoff.DIRECT.head_start(self._credentials.identity, peer.identity)
+        pauses, links_at_last_dial = backoff.DIRECT.pauses(), None
         while not peer.is_removed:
             await peer.wait_unlinked(direct=True)
             with trio.move_on_after(backoff.DIRECT_RETRY_SECONDS):
@@ -504,8 +491,8 @@ class Mesh:
                 continue
             await trio.sleep(max(0.0, peer.banned_until - trio.current_time()))
             is_retry = links_at_last_dial == peer.counters.links
-            if not (dials_first or is_retry or self._is_hidden_from(peer)):
-                await peer.let_dial_first(backoff.SECOND_DIAL_SECONDS)
+            if head_start and not (is_retry or self._is_hidden_from(peer)):
+                await peer.let_dial_first(head_start)
                 if peer.is_direct:
                     continue
             if await self.group_links.wait_closed(peer.identity):
@@ -513,10 +500,10 @@ class Mesh:
             peer.unreachable_since = min(peer.unreachable_since, trio.current_time())
             peer.should_dial, links_at_last_dial = trio.Event(), peer.counters.links
             peer.has_new_network = False
-            if await self._dial_all(peer) >= backoff.SECONDS_MAX:
-                delay = backoff.SECONDS_MIN
-            await peer.pause_dialing(backoff.jittered(delay))
-            delay = min(2 * delay, backoff.SECONDS_MAX)
+            if await self._dial_all(peer) >= backoff.DIRECT.stable:
+                pauses = backoff.DIRECT.pauses()
+            with trio.move_on_after(backoff.jittered(next(pauses))):
+                await peer.should_dial.wait()
             if peer.is_follower and peer.channel is None:
                 await self._follower_dials.wait_turn()
 
@@ -559,24 +546,15 @@ class Mesh:
 
         return await self.run_link_attempt(peer, dial_first(addresses, dial_one), dialed=True)
 
-    def spawn(self, task: Callable[[], Awaitable[object]]) -> None:
+    def spawn(self, task: Task) -> None:
         """Run `task` in the background, independently of any link."""
-        self._queued_tasks.append(task)
-        self._tasks_pending.set()
+        self._spawned.send_nowait(task)
 
     def path_ranks(self) -> dict[bytes, PathRank]:
         """Return each peer's link quality by identity key, except banned and departed peers."""
         now = trio.current_time()
         eligible = (peer for peer in self.other_peers if not peer.left and peer.banned_until <= now)
         return {peer.identity: peer.rank for peer in eligible}
-
-    async def dial_with(self, identity: bytes, connect: Callable[[], Awaitable[Link]]) -> float:
-        """Open a link to a member by calling `connect`, and run the link until it closes.
-
-        Return its lifetime in seconds, 0 on failure.
-        """
-        peer = self.peers_by_identity.get(identity)
-        return 0.0 if peer is None else await self.run_link_attempt(peer, connect(), dialed=True)
 
     async def dial_group_member(self, identity: bytes, address: Address) -> None:
         """Dial a known member of the group at an unverified address, and run the link.
@@ -586,7 +564,7 @@ class Mesh:
         peer = self.peers_by_identity.get(identity)
         if self.is_relay_only or (peer is not None and peer.is_direct):
             return
-        try:
+        with self._surviving_link_errors(str(address)):
             link = await dial(
                 address, self._credentials, self._group, partial(operator.eq, identity),
                 self.counters, is_trusted=False,
@@ -596,12 +574,17 @@ class Mesh:
                     await self.group_links.run(link)
                 elif peer is not None:
                     await self._run_link(peer, link, dialed=True)
+
+    @contextlib.contextmanager
+    def _surviving_link_errors(self, peer: int | str) -> Iterator[None]:
+        """Log the errors of a link to this slot or address. None may crash the node."""
+        try:
+            yield
         except LinkRefused as error:
-            log.debug("no group link opened address=%s reason=%s", address, error)
+            log.debug("no link opened peer=%s reason=%s", peer, error)
         except Exception:
-            # No error on a single link may crash the node (PROTOCOL 14).
             self.counters.faults[LinkFault.CRASHED] += 1
-            log.exception("group link failed address=%s", address)
+            log.exception("link failed peer=%s", peer)
 
     def send_now(self, identity: bytes, frame: bytes) -> bool:
         """Send a frame to a member at once. Return False if it has no link or a long send queue."""
@@ -619,21 +602,12 @@ class Mesh:
     ) -> float:
         """Open a link and run it until it closes. Return its lifetime in seconds, 0 on failure."""
         opened_at = math.inf
-        try:
-            link = await opening
-            opened_at = trio.current_time()
-            try:
+        with self._surviving_link_errors(peer.index):
+            async with contextlib.aclosing(await opening) as link:
+                opened_at = trio.current_time()
                 if dialed:
                     self._book.mark_verified(peer.identity, link.remote)
                 await self._run_link(peer, link, dialed=dialed)
-            finally:
-                await link.aclose()
-        except LinkRefused as error:
-            log.debug("no link opened peer=%d reason=%s", peer.index, error)
-        except Exception:
-            # No error on a single link may crash the node (PROTOCOL 14).
-            self.counters.faults[LinkFault.CRASHED] += 1
-            log.exception("link failed peer=%d", peer.index)
         return max(0.0, trio.current_time() - opened_at)
 
     async def _run_link(
@@ -707,11 +681,8 @@ class Mesh:
 
     async def _read_link(self, peer: PeerState, link: Link, first_frames: Sequence[bytes]) -> None:
         """Move frames from a link into the peer's inbox until it closes, applying backpressure."""
-        direct_reader = (
-            DirectReader(self._wakeup, partial(self._receive_fast_path, peer))
-            if self._wakeup
-            else None
-        )
+        fast_path = partial(self._receive_fast_path, peer)
+        direct_reader = DirectReader(self._wakeup, fast_path) if self._wakeup else None
         try:
             while True:
                 received = first_frames or await link.receive(direct_reader)

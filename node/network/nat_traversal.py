@@ -10,7 +10,7 @@ import math
 import operator
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 import trio
 
@@ -28,10 +28,6 @@ from transport.base import BROKER_PATH, Address, Counters, parse_address
 from transport.endpoint import LinkListener
 from transport.link import Credentials, Link, open_link
 
-RELAY_DELAY_SECONDS = 0.3
-"""How long to wait for a direct link to a disconnected peer before trying relays."""
-RELAY_BACKOFF_SECONDS_MAX = 30.0
-"""Maximum interval between relay attempts. An offline peer dials by itself when it returns."""
 UNREACHABLE_SECONDS = 2.0
 """A peer counts as unreachable after direct dials have failed for this long.
 
@@ -39,13 +35,6 @@ Relays are then used for it until a direct link is established.
 """
 BLUETOOTH_GRACE_SECONDS = 3.0
 """Extra delay before relaying to a never-linked peer, because Bluetooth connects slowly."""
-PUNCH_BACKOFF_SECONDS_MAX = 600.0
-"""Maximum interval between hole-punching attempts after repeated failures."""
-BROKERED_PUNCH_SECONDS = 8.0
-"""Minimum interval between repeated attempts for all brokered links together.
-
-Each attempt costs both nodes a publish, and an idle node publishes less than once a second.
-"""
 RESPONSE_TIMEOUT_SECONDS = 3.0
 """How long to wait for a peer to respond with its observed addresses."""
 DISCOVERY_PEERS_MAX = 4
@@ -60,6 +49,8 @@ RELAY_ACTIVITY_MARGIN_SECONDS = 0.3
 """A relay's link must have been active this much more recently than the unresponsive link."""
 FAILOVER_HEAD_START_SECONDS = 0.2
 """Head start of the smaller identity key, in case both ends begin to fail over at once."""
+
+Task: TypeAlias = Callable[[], Awaitable[object]]
 
 
 class LinkOwner(Protocol):
@@ -78,7 +69,7 @@ class LinkOwner(Protocol):
         """Send a frame to a member at once. Return False if it could not be queued."""
         ...
 
-    def spawn(self, task: Callable[[], Awaitable[object]]) -> None:
+    def spawn(self, task: Task) -> None:
         """Run `task` in the background, independently of any link."""
         ...
 
@@ -109,8 +100,8 @@ class NatTraversal:
         self._stun_addresses: tuple[Address, ...] = ()
         self._stun_queried_at = -math.inf
         self._mesh = mesh
-        self._follower_relays = backoff.Pacer(backoff.FOLLOWER_RELAY_SECONDS)
-        self._brokered_punches = backoff.Pacer(BROKERED_PUNCH_SECONDS)
+        self._follower_relays = backoff.Pacer(backoff.FORWARDED.turn)
+        self._brokered_punches = backoff.Pacer(backoff.PUNCHED.turn)
         self._listener = listener
         self._credentials = credentials
         self._prologue = prologue
@@ -140,15 +131,12 @@ class NatTraversal:
         Candidate relays are tried in order of path rank, best first, with exponential backoff
         between rounds.
         """
-        dials_first = self._credentials.identity < peer.identity
-        delay = backoff.SECONDS_MIN
+        own, pauses = self._credentials.identity, backoff.FORWARDED.pauses()
         while not peer.is_removed:
             if peer.channel is not None:
                 await peer.wait_unlinked()
-                delay = backoff.SECONDS_MIN
-            await trio.sleep(
-                RELAY_DELAY_SECONDS + (0 if dials_first else backoff.SECOND_DIAL_SECONDS)
-            )
+                pauses = backoff.FORWARDED.pauses()
+            await trio.sleep(backoff.FORWARDED.head_start(own, peer.identity))
             if self._mesh.local_links is not None and not peer.counters.links:
                 await trio.sleep(BLUETOOTH_GRACE_SECONDS)
             if trio.current_time() < peer.unreachable_since + UNREACHABLE_SECONDS:
@@ -157,9 +145,8 @@ class NatTraversal:
             # A round without any link to a relay does not show that the peer is absent.
             has_relay = any(other.channel for other in self._mesh.other_peers)
             if await self.try_relays(peer) or not has_relay:
-                delay = backoff.SECONDS_MIN
-            await trio.sleep(backoff.jittered(delay))
-            delay = min(2 * delay, RELAY_BACKOFF_SECONDS_MAX)
+                pauses = backoff.FORWARDED.pauses()
+            await trio.sleep(backoff.jittered(next(pauses)))
             if peer.is_follower and peer.channel is None:
                 await self._follower_relays.wait_turn()
 
@@ -172,7 +159,8 @@ class NatTraversal:
         for relay in sorted(self._mesh.other_peers, key=lambda candidate: -candidate.rank):
             if relay.channel and peer.rank <= PathRank.BROKERED < relay.rank and not peer.left:
                 carrier = self.relays.open(relay.channel.link, relay.name, peer.identity)
-                has_linked |= bool(await self._link_via_relay(peer, carrier, initiator=True))
+                lifetime = await self._link_via_relay(peer, carrier, initiator=True)
+                has_linked |= lifetime > backoff.FORWARDED.stable
         return has_linked
 
     async def _link_via_relay(
@@ -218,11 +206,10 @@ class NatTraversal:
         while peer.channel is idle_channel and idle_channel.is_idle:
             for relay in self._mesh.other_peers:
                 channel = relay.channel
-                if peer.channel is not idle_channel or channel in {None, idle_channel}:
+                if channel is None or channel is idle_channel or channel.rank is PathRank.BROKERED:
                     continue
-                assert channel is not None, "None is skipped above"
-                if channel.rank is PathRank.BROKERED:
-                    continue
+                if peer.channel is not idle_channel:
+                    break
                 if (
                     channel.link.idle_seconds + RELAY_ACTIVITY_MARGIN_SECONDS
                     < idle_channel.link.idle_seconds
@@ -238,13 +225,12 @@ class NatTraversal:
 
     async def keep_punching(self, peer: PeerState) -> None:
         """Attempt NAT hole punching, with exponential backoff, while a peer's link is relayed."""
-        dials_first = self._credentials.identity < peer.identity
-        delay = backoff.DIRECT_RETRY_SECONDS
+        policy, pauses = backoff.PUNCHED, backoff.PUNCHED.pauses()
         while not peer.is_removed:
             if peer.rank not in {PathRank.RELAYED, PathRank.BROKERED}:
                 peer.relayed = trio.Event()
                 await peer.relayed.wait()
-                await trio.sleep(0 if dials_first else backoff.SECOND_DIAL_SECONDS)
+                await trio.sleep(policy.head_start(self._credentials.identity, peer.identity))
                 continue
             peer.addresses_received = trio.Event()
             self._mesh.send_now(
@@ -256,11 +242,10 @@ class NatTraversal:
             # Each round of probes must be paid for by a padded frame from the peer.
             targets = peer.observed_addresses if peer.addresses_received.is_set() else ()
             attempt = self._listener.dial_through_nat(targets, partial(operator.eq, peer.identity))
-            if await self._mesh.run_link_attempt(peer, attempt, dialed=True) >= backoff.SECONDS_MAX:
-                delay = backoff.DIRECT_RETRY_SECONDS
+            if await self._mesh.run_link_attempt(peer, attempt, dialed=True) >= policy.stable:
+                pauses = policy.pauses()
             else:
-                await trio.sleep(backoff.jittered(delay))
-                delay = min(2 * delay, PUNCH_BACKOFF_SECONDS_MAX)
+                await trio.sleep(backoff.jittered(next(pauses)))
                 if peer.rank is PathRank.BROKERED:
                     await self._brokered_punches.wait_turn()
 
@@ -290,11 +275,9 @@ class NatTraversal:
         links.sort(key=lambda link: link.path.name != "udp")
         targets = [parse_address(link.remote) for link in links]
         targets = public_first(targets)[:DISCOVERY_PEERS_MAX]
-        if self.stun_servers:
-            async with trio.open_nursery() as nursery:
+        async with trio.open_nursery() as nursery:
+            if self.stun_servers:
                 nursery.start_soon(self._query_stun)
-                from_peers = await self._listener.discover_address(targets)
-        else:
             from_peers = await self._listener.discover_address(targets)
         # STUN comes first, so that members cannot displace its answer with false addresses.
         if responses := list(dict.fromkeys((*self._stun_addresses, *from_peers))):

@@ -141,11 +141,6 @@ class PeerState:
         self.inbox += frames
         self.inbox_bytes += size
 
-    async def pause_dialing(self, seconds: float) -> None:
-        """Wait for `seconds`, or until `should_dial` is set."""
-        with trio.move_on_after(seconds):
-            await self.should_dial.wait()
-
     async def let_dial_first(self, seconds: float) -> None:
         """Give the peer `seconds` to dial this node, unless this node's network has changed.
 

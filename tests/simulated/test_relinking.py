@@ -50,7 +50,7 @@ def test_peers_link_within_one_backoff_if_either_knows_the_others_address(
     is_smaller_blind: bool,
 ) -> None:
     durations = [relink_seconds(seed, is_smaller_blind=is_smaller_blind) for seed in range(3)]
-    assert max(durations) < backoff.SECONDS_MAX + 0.5
+    assert max(durations) < backoff.DIRECT.pause_max + 0.5
 
 
 @pytest.mark.parametrize(
@@ -80,4 +80,4 @@ def test_isolated_peer_finds_a_relay_within_seconds_after_a_long_outage() -> Non
 
     for seed in range(2):
         run_in_virtual_time(seed, 0.0, measure)
-    assert max(durations) < backoff.SECOND_DIAL_SECONDS + 1
+    assert max(durations) < backoff.DIRECT.second_dial + 1

@@ -16,7 +16,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import IO, Any
 
@@ -49,7 +49,10 @@ async def run_member(index: int) -> None:
     peer.address = Address("0.0.0.0", PORT)
     for member, host in zip(table.descriptor.members, (PUBLIC_IP, *LAN_IPS), strict=True):
         peer.mesh._book._entries[member.identity].addresses = (f"{host}:{PORT}",)
-    backoff.SECOND_DIAL_SECONDS = backoff.DIRECT_RETRY_SECONDS = 0.5
+    backoff.DIRECT_RETRY_SECONDS = 0.5
+    backoff.DIRECT = replace(backoff.DIRECT, second_dial=0.5)
+    backoff.FORWARDED = replace(backoff.FORWARDED, second_dial=0.8)
+    backoff.PUNCHED = replace(backoff.PUNCHED, second_dial=0.5, pause_min=0.5)
     attempts: list[object] = []
     dial_through_nat = peer.mesh._listener.dial_through_nat
 

@@ -4,13 +4,8 @@ import random
 
 import pytest
 
-from node.network.bluetooth import (
-    PAUSE_SECONDS_MAX,
-    PAUSE_SECONDS_MIN,
-    SECOND_DIAL_SECONDS,
-    STABLE_LINK_SECONDS,
-    BleDialSchedule,
-)
+from node.network.backoff import BLUETOOTH
+from node.network.bluetooth import BleDialSchedule
 from node.network.channel import PathRank
 from transport.ble.gatt import CONNECTIONS_MAX
 
@@ -21,7 +16,7 @@ def test_member_with_smaller_key_dials_at_once_and_the_other_after_a_delay() -> 
     schedule = BleDialSchedule(LOCAL_KEY)
     no_links = {SMALLER_KEY: PathRank.NONE, GREATER_KEY: PathRank.NONE}
     assert schedule.due_members(no_links, 100) == {GREATER_KEY}
-    assert schedule.due_members(no_links, 100 + SECOND_DIAL_SECONDS) == {GREATER_KEY, SMALLER_KEY}
+    assert schedule.due_members(no_links, 100 + BLUETOOTH.second_dial) == {GREATER_KEY, SMALLER_KEY}
 
 
 def test_member_is_dialed_only_if_it_has_no_link_or_a_relayed_one() -> None:
@@ -47,7 +42,7 @@ def test_empty_scans_back_off_until_another_member_loses_its_link() -> None:
         ):
             now += 0.5
         pauses.append(now - start)
-    assert pauses == [1, 2, 4, 8, 16, PAUSE_SECONDS_MAX, PAUSE_SECONDS_MAX, PAUSE_SECONDS_MAX]
+    assert pauses == [1, 2, 4, 8, 16, 30, 30, 30]
     schedule.on_empty_scan(now)
     assert schedule.due_members({GREATER_KEY: PathRank.NONE, other_key: PathRank.NONE}, now) == {
         GREATER_KEY,
@@ -68,13 +63,13 @@ def test_failed_dials_back_off_until_a_link_is_stable() -> None:
         while not schedule.due_members(no_link, now):
             now += 0.5
         pauses.append(now - start)
-    assert pauses == [1, 2, 4, 8, 16, PAUSE_SECONDS_MAX, PAUSE_SECONDS_MAX]
+    assert pauses == [1, 2, 4, 8, 16, 30, 30]
     schedule.on_dial_started(GREATER_KEY)
     assert schedule.due_members({GREATER_KEY: PathRank.BLUETOOTH}, now) == set()
-    schedule.on_dial_ended(GREATER_KEY, STABLE_LINK_SECONDS, now)
+    schedule.on_dial_ended(GREATER_KEY, BLUETOOTH.stable, now)
     assert schedule.due_members(no_link, now) == {GREATER_KEY}
     schedule.on_dial_ended(GREATER_KEY, 0, now)
-    assert schedule.due_members(no_link, now + PAUSE_SECONDS_MIN) == {GREATER_KEY}
+    assert schedule.due_members(no_link, now + BLUETOOTH.pause_min) == {GREATER_KEY}
 
 
 class BleNetworkModel:

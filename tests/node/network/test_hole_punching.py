@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.network import backoff, nat_traversal
+from node.network import nat_traversal
 from node.network.channel import PathRank
 from node.network.hole_punching import (
     OBSERVED_ADDRESSES_FRAME_BYTES,
@@ -19,7 +19,7 @@ from node.network.hole_punching import (
 )
 from node.network.nat_traversal import NatTraversal
 from tests.namespaces import UNSHARE_PREFIX
-from tests.node.network.test_mesh import channel_of, in_dial_order, running_meshes
+from tests.node.network.test_mesh import channel_of, in_dial_order, running_meshes, set_delays
 from tests.node.network.test_relay import block_direct_paths, skip_punching
 from tests.transport.udp.lossy_proxy import LossyProxy
 from transport.base import Address
@@ -61,7 +61,7 @@ async def test_hole_punching_works_when_both_members_reach_the_third_by_tcp(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The third member reports their observed UDP addresses although its links use TCP."""
-    monkeypatch.setattr(backoff, "SECOND_DIAL_SECONDS", 0)
+    set_delays(monkeypatch, "DIRECT", "PUNCHED", second_dial=0)
     async with running_meshes(3, start=[]) as (peers, nursery):
         anna, ben, carl = peers
         block_direct_paths(peers, (0, 2))
@@ -78,8 +78,8 @@ async def test_hole_punching_works_when_both_members_reach_the_third_by_tcp(
 async def test_address_discovery_prefers_peers_linked_by_udp_over_tcp(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(backoff, "SECOND_DIAL_SECONDS", 0)
-    monkeypatch.setattr(nat_traversal, "RELAY_DELAY_SECONDS", 3600)
+    set_delays(monkeypatch, "DIRECT", "PUNCHED", second_dial=0)
+    set_delays(monkeypatch, "FORWARDED", first_dial=3600, second_dial=3600)
     monkeypatch.setattr(nat_traversal, "DISCOVERY_PEERS_MAX", 1)
     async with running_meshes(3, start=[]) as (peers, nursery):
         anna, ben, carl = peers

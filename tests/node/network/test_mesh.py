@@ -1,6 +1,7 @@
 """The mesh over real sockets: dialing, duplicate links, backpressure and hostile peers."""
 
 import contextlib
+import dataclasses
 import itertools
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
@@ -12,7 +13,7 @@ import trio.testing
 from trio.testing import MockClock
 
 from node.errors import OperatorError
-from node.network import backoff, mesh as mesh_module, nat_traversal
+from node.network import backoff, mesh as mesh_module
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.channel import FRAME_COST_BYTES, INLINE_BYTES_MAX, Channel
 from node.network.mesh import OUTBOX_BYTES_MAX, Contact, Mesh
@@ -31,10 +32,16 @@ from transport.wakeup import Wakeup
 DISCONNECT_FAULTS = (LinkFault.CLOSED, LinkFault.BROKEN)
 
 
+def set_delays(monkeypatch: pytest.MonkeyPatch, *paths: str, **seconds: Any) -> None:
+    """Change delays in the retry policies with these names."""
+    for path in paths:
+        monkeypatch.setattr(backoff, path, dataclasses.replace(getattr(backoff, path), **seconds))
+
+
 @pytest.fixture(autouse=True)
 def disable_relays(monkeypatch: pytest.MonkeyPatch) -> None:
     """Disable relaying, so that only direct links are tested. See `test_relay.py` for relays."""
-    monkeypatch.setattr(nat_traversal, "RELAY_DELAY_SECONDS", 3600)
+    set_delays(monkeypatch, "FORWARDED", first_dial=3600, second_dial=3600)
 
 
 class MeshPeer:
@@ -234,7 +241,7 @@ async def test_peer_is_reconnected_after_it_restarts() -> None:
 async def test_peer_with_greater_key_dials_when_the_other_has_no_address_for_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(backoff, "SECOND_DIAL_SECONDS", 0.05)
+    set_delays(monkeypatch, "DIRECT", second_dial=0.05)
     async with running_meshes(2, start=[]) as (peers, nursery):
         first, second = in_dial_order(*peers)
         first.set_addresses(second)
@@ -246,7 +253,7 @@ async def test_peer_with_greater_key_dials_when_the_other_has_no_address_for_it(
 async def test_peer_with_greater_key_dials_at_once_if_only_the_other_has_a_public_address(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(backoff, "SECOND_DIAL_SECONDS", 3600)
+    set_delays(monkeypatch, "DIRECT", second_dial=3600)
     async with running_meshes(2, start=[]) as (peers, nursery):
         first, second = in_dial_order(*peers)
         first.set_addresses(second, f"{HOST}:9")  # a non-public address on which nothing listens
@@ -260,7 +267,7 @@ async def test_peer_with_greater_key_dials_at_once_if_only_the_other_has_a_publi
 async def test_peer_with_smaller_key_redials_after_an_accepted_link_closes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(backoff, "SECOND_DIAL_SECONDS", 60)
+    set_delays(monkeypatch, "DIRECT", second_dial=60)
     async with running_meshes(2, start=[]) as (peers, nursery):
         first, second = in_dial_order(*peers)
         unlinked_event = first.mesh._peers[second.index].unlinked
@@ -277,7 +284,7 @@ async def test_peer_with_smaller_key_redials_after_an_accepted_link_closes(
 
 
 async def test_simultaneous_dials_result_in_one_link(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(backoff, "SECOND_DIAL_SECONDS", 0)
+    set_delays(monkeypatch, "DIRECT", second_dial=0)
     for _ in range(5):
         async with running_meshes(2) as ((first, second), _nursery):
             await first.until_up(1)
@@ -676,4 +683,4 @@ async def test_absent_followers_share_one_rate_of_repeated_dials(
     with trio.move_on_after(seconds):
         await mesh.run(Address(HOST, 0))
     dialed = [record for record in caplog.records if record.msg.startswith("dial failed")]
-    assert 15 <= len(dialed) <= 15 + seconds / backoff.FOLLOWER_DIAL_SECONDS
+    assert 15 <= len(dialed) <= 15 + seconds / backoff.DIRECT.turn
