@@ -98,7 +98,7 @@ def roll_seconds(players: Sequence[Player], fault: Callable[[], None] = lambda: 
 
 
 def measure(internet: Internet, servers: Servers, run: int) -> dict[str, float]:
-    """Play at one table with a direct link and at two with relayed links."""
+    """Play at one table with a direct link and at two through a relay."""
     results = {}
 
     def two_homes(table: str, nat: Nat) -> list[Player]:

@@ -34,7 +34,6 @@ from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.network.mesh import OUTBOX_BYTES_MAX
 from node.network.peer import INBOX_BYTES_MAX
 from node.replica.absence import SILENT_BLOCKS_MAX
-from node.replica.action_relay import RESEND_BYTES_MAX
 from node.replica.evidence_pool import EVIDENCE_BYTES_MAX
 from node.replica.execution import _JUSTIFICATION_BYTES, MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX
 from node.replica.genesis import ADDRESS_CHARS_MAX, ADDRESSES_MAX, SECRET_BYTES, Join, MemberKeys
@@ -46,6 +45,7 @@ from node.replica.membership import (
 )
 from node.replica.mempool import OPERATIONS_PER_ACTION_MAX, OPERATIONS_PER_BLOCK_MAX
 from node.replica.names import NAME_CHARS_MAX
+from node.replica.rebroadcast import RESEND_BYTES_MAX
 from node.replica.replica import SNAPSHOT_BLOCKS
 from node.replica.state_sync import CHUNK_BYTES, EPOCH_CHANGES_BYTES_MAX, SEATS
 from transport import link

@@ -469,7 +469,7 @@ class Beacon:
         early = 0 <= reveal.roll - state.next_roll < EARLY_ROLLS_MAX
         if not early and (in_progress is None or holder in in_progress.roll.revealed):
             return None
-        # The link authenticates a direct reveal. Only a relayed one needs a signature check.
+        # The link authenticates a direct reveal. Only a forwarded one needs a signature check.
         if holder != sender and not self._is_signed_by(Domain.REVEAL, holder, envelope):
             return f"reveal from holder {holder} has an invalid signature"
         if in_progress is None:
@@ -522,7 +522,7 @@ class Beacon:
         in_progress = self._rolls.get(reveal.roll)
         if reveal.epoch != self._context.epoch or in_progress is None or holder is None:
             return None
-        # Accept paths only from the holder itself: they are unsigned, so a relay could corrupt
+        # Accept paths only from the holder itself: they are unsigned, so a forwarder could corrupt
         # them.
         if (
             holder != sender

@@ -1,4 +1,4 @@
-"""Retransmission, certificate relay and catch-up requests (PROTOCOL 8).
+"""Retransmission, certificate forwarding and catch-up requests (PROTOCOL 8).
 
 This module never signs anything. It sends stored votes, certificates and blocks unchanged, and it
 exchanges `Status` messages so that peers can detect that a node is behind.
@@ -42,8 +42,8 @@ FINALIZE_VOTES_RETRANSMITTED = 16
 """Number of this node's most recent finalize votes that a retransmission includes."""
 ECHOED_VOTES_MAX = 16
 """Number of a peer's own votes, newest first, that are sent back to it on request."""
-RELAYS_FIRST = 2
-"""Number of nodes that relay certificates to a lagging peer after Δ̂/2.
+FORWARDERS_FIRST = 2
+"""Number of nodes that forward certificates to a lagging peer after Δ̂/2.
 
 All other nodes do so after 2 Δ̂, in case these are faulty.
 """
@@ -82,9 +82,9 @@ class Dissemination:
         self.sends: list[Send[ValidatorIndex]] = []
         self._retries = 0
         self._retry_ms = 0
-        self._relay_ms: int | None = None
-        self._relay_all_ms: int | None = None
-        self._relay_progress = self._relay_all_progress = (0, 0)
+        self._forward_ms: int | None = None
+        self._forward_all_ms: int | None = None
+        self._forward_progress = self._forward_all_progress = (0, 0)
         self._expected_progress = (0, 0)  # the progress that every peer has had time to reach
         self._round_ms = 0
         # The pending certificate requests: their timeout, peer and lowest view.
@@ -150,24 +150,24 @@ class Dissemination:
             self.sends.append(Send(peer, frame(FrameType.VOTE, vote)))
 
     def on_view_entered(self, now: Now) -> None:
-        """Reset retransmission for a new view, and schedule a certificate relay."""
+        """Reset retransmission for a new view, and schedule certificate forwarding."""
         self._retries = self._request_ms = 0
-        self.schedule_relay(now)
+        self.schedule_forwarding(now)
 
-    def schedule_relay(self, now: Now) -> None:
-        """Schedule a relay of certificates to the peers that will still lack them by then.
+    def schedule_forwarding(self, now: Now) -> None:
+        """Schedule the forwarding of certificates to the peers that will still lack them by then.
 
         Two nodes serve each peer first. The other nodes follow at staggered times, and only if the
         peer is still behind.
         """
         n, timing = self._validators.n, self.timing
-        if self._relay_ms is None:
-            self._relay_ms = now.mono_ms + timing.delta_ms // 2 + 1
-            self._relay_progress = self._progress()
-        if self._relay_all_ms is None:
+        if self._forward_ms is None:
+            self._forward_ms = now.mono_ms + timing.delta_ms // 2 + 1
+            self._forward_progress = self._progress()
+        if self._forward_all_ms is None:
             turn = (self._me + self._views.view) % n
-            self._relay_all_ms = now.mono_ms + timing.delta_ms * (2 * n + turn) // n
-            self._relay_all_progress = self._progress()
+            self._forward_all_ms = now.mono_ms + timing.delta_ms * (2 * n + turn) // n
+            self._forward_all_progress = self._progress()
 
     def _progress(self) -> tuple[int, int]:
         """Return the current view and the highest finalized view known from certificates."""
@@ -254,7 +254,7 @@ class Dissemination:
         missing: tuple[BlockHash, bool] | None,
         unsettled: int | None,
     ) -> None:
-        """Queue all relays, retransmissions and requests that are due.
+        """Queue all forwarding, retransmissions and requests that are due.
 
         Args:
             now: The current time.
@@ -265,17 +265,19 @@ class Dissemination:
         now_ms, view = now.mono_ms, self._views.view
         if len(self.peers) == 1:
             return
-        if self._relay_ms is not None or self._relay_all_ms is not None:
-            self._cancel_relay_if_caught_up()
-        if self._relay_ms is not None and now_ms >= self._relay_ms:
-            self._relay_ms = None
+        if self._forward_ms is not None or self._forward_all_ms is not None:
+            self._cancel_forwarding_if_caught_up()
+        if self._forward_ms is not None and now_ms >= self._forward_ms:
+            self._forward_ms = None
             turn, n = self._me - view, self._validators.n
-            first = [entry for entry in self.peers.others if (turn - entry[0]) % n < RELAYS_FIRST]
-            self._relay(first, self._relay_progress, now)
-        if self._relay_all_ms is not None and now_ms >= self._relay_all_ms:
-            self._relay_all_ms = None
-            self._expected_progress = self._relay_all_progress
-            self._relay(self.peers.others, self._expected_progress, now)
+            first = [
+                entry for entry in self.peers.others if (turn - entry[0]) % n < FORWARDERS_FIRST
+            ]
+            self._forward(first, self._forward_progress, now)
+        if self._forward_all_ms is not None and now_ms >= self._forward_all_ms:
+            self._forward_all_ms = None
+            self._expected_progress = self._forward_all_progress
+            self._forward(self.peers.others, self._expected_progress, now)
         if active and now_ms >= self._retry_ms:
             self._retransmit(now)
         if missing is not None or self.fetcher.deadline_ms is not None:
@@ -299,8 +301,8 @@ class Dissemination:
             self._round_ms,
             self._retry_ms if active else None,
             self._request_ms if needs_certificate else None,
-            self._relay_ms,
-            self._relay_all_ms,
+            self._forward_ms,
+            self._forward_all_ms,
             self.fetcher.deadline_ms,
         )
 
@@ -312,31 +314,31 @@ class Dissemination:
             "status request": self._round_ms,
             "vote retransmission": self._retry_ms if active else None,
             "certificate request": self._request_ms if needs_certificate else None,
-            "certificate relay": earliest(self._relay_ms, self._relay_all_ms),
+            "certificate forwarding": earliest(self._forward_ms, self._forward_all_ms),
             "block request": self.fetcher.deadline_ms,
         }
 
-    def _relay(
+    def _forward(
         self, peers: Sequence[tuple[ValidatorIndex, Peer]], progress: tuple[int, int], now: Now
     ) -> None:
         """Send certificates to the peers that are behind `progress`, a (view, final view) pair.
 
-        If this node has advanced further in the meantime, schedule another relay.
+        If this node has advanced further in the meantime, schedule forwarding again.
         """
         view, final_view = progress
         for peer, peer_state in peers:
             if peer_state.view < view or peer_state.final_view < final_view:
                 self._send_catch_up(peer)
         if progress != self._progress():
-            self.schedule_relay(now)
+            self.schedule_forwarding(now)
 
-    def _cancel_relay_if_caught_up(self) -> None:
-        """Cancel the relay timers if every peer has already caught up with this node."""
+    def _cancel_forwarding_if_caught_up(self) -> None:
+        """Cancel the forwarding timers if every peer has already caught up with this node."""
         newest = view, final_view = self._progress()
         for _, peer in self.peers.others:
             if peer.view < view or peer.final_view < final_view:
                 return
-        self._relay_ms = self._relay_all_ms = None
+        self._forward_ms = self._forward_all_ms = None
         self._expected_progress = newest
 
     def _send_catch_up(self, to: ValidatorIndex) -> bool:

@@ -546,7 +546,7 @@ class Engine:
         self._chain.finalize(block)
         self._views.on_finalized(self._chain.final, finalization)
         self._dissemination.fetcher.on_finalized()
-        self._dissemination.schedule_relay(self._now)
+        self._dissemination.schedule_forwarding(self._now)
         self._raise_clock_floor()
         self._update_tip()
 

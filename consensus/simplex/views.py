@@ -270,11 +270,11 @@ class Views:
         *,
         sender: ValidatorIndex | None,
     ) -> None:
-        """Count a vote. A relayed vote is verified first; `sender=None` means already verified."""
+        """Count a vote. A forwarded vote is verified first; `sender=None` marks a verified one."""
         view_state = self._states.get(view)
         payload, signature = envelope.payload, envelope.signature
-        relayed = sender is not None and sender != signer
-        if relayed:
+        forwarded = sender is not None and sender != signer
+        if forwarded:
             if view_state is not None and not view_state.tally.would_count(kind, payload, signer):
                 return
             if not self._verifier.check(signer, payload, signature):
@@ -282,7 +282,7 @@ class Views:
                 self.faults.append((sender, "invalid vote signature"))
                 return
         view_state = view_state or self.get_or_create(view)
-        verified = relayed or sender is None
+        verified = forwarded or sender is None
         statement = view_state.tally.add(
             kind, block_digest, payload, signer, signature, verified=verified
         )

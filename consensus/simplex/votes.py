@@ -1,8 +1,8 @@
 """Vote counting for one view, with lazy signature verification (PROTOCOL 7 R0).
 
 Sets of validators are bit masks in which validator i is `1 << i`. A vote that arrives on its
-signer's own link stays unverified until a quorum needs it. A relayed vote is verified before it is
-counted, so an attacker cannot displace an honest vote with an invalid signature.
+signer's own link stays unverified until a quorum needs it. A forwarded vote is verified before it
+is counted, so an attacker cannot displace an honest vote with an invalid signature.
 """
 
 import msgspec

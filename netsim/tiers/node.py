@@ -570,7 +570,7 @@ class NodeTierRun:
     def _has_expected_nat_paths(self) -> bool:
         """Return True if each pair of nodes behind NAT uses the best path that is possible.
 
-        That is a relaying member if either NAT is symmetric, and a hole-punched path otherwise.
+        That is a forwarder if either NAT is symmetric, and a hole-punched path otherwise.
         Both need a member without NAT. If there is none, all links must go through a broker.
         """
         kinds, relays = self.scenario.link.nat, self.scenario.relays
@@ -579,7 +579,7 @@ class NodeTierRun:
             return all(path == "broker" for path in self._link_paths().values())
         # A node reports a punched link as "udp" if the peer has not sent its public address yet.
         return all(
-            path in ({"relay"} if "symmetric" in {kinds[a], kinds[b]} else {"punched", "udp"})
+            path in ({"forwarded"} if "symmetric" in {kinds[a], kinds[b]} else {"punched", "udp"})
             for (a, b), path in self._link_paths().items()
             if max(a, b) < len(kinds) and "none" not in {kinds[a], kinds[b]}
         )

@@ -206,7 +206,7 @@ def link_text(peer: Mapping[str, Any]) -> str:
     """Describe the link to a peer: its transport, address, round-trip time and packet loss."""
     if not peer["transport"]:
         return f"{peer['name']} is not connected"
-    if peer["transport"] in {"relay", BROKER_PATH}:
+    if peer["transport"] in {"forwarded", BROKER_PATH}:
         return f"{peer['name']} {peer['remote']} (no direct connection)"
     if peer["transport"] == "bluetooth":
         return f"{peer['name']} via Bluetooth"

@@ -442,8 +442,8 @@ class NextGameAgreement:
         entries = (*(consent.sender for consent, _ in self._consents.values()), own)
         known = {entry.member.identity: entry.addresses for entry in entries}
         addresses = tuple(
-            known.get(member.identity, relayed)
-            for member, relayed in zip(table.descriptor.members, table.addresses, strict=True)
+            known.get(member.identity, received)
+            for member, received in zip(table.descriptor.members, table.addresses, strict=True)
         )
         return Table(table.descriptor, table.accepts, addresses)
 

@@ -81,7 +81,7 @@ class BleDialSchedule:
         """
         links = sum(rank is PathRank.BLUETOOTH for rank in ranks.values())
         worst = (
-            PathRank.RELAYED if links < CONNECTIONS_MAX - RESERVED_CONNECTIONS else PathRank.NONE
+            PathRank.FORWARDED if links < CONNECTIONS_MAX - RESERVED_CONNECTIONS else PathRank.NONE
         )
         needing_link = {
             identity

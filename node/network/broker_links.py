@@ -26,8 +26,8 @@ from transport.link import Credentials, Link, open_link
 
 FAILOVER_SECONDS = 1.0
 """How long a better link may be unresponsive before the broker is tried."""
-MEMBER_RELAY_SECONDS = 8.0
-"""First wait before a member is asked to relay, so that hole punching has its turn first.
+ASK_MEMBERS_SECONDS = 8.0
+"""First wait before a member is asked to forward, so that hole punching has its turn first.
 
 Later waits grow like those of hole punching.
 """
@@ -144,9 +144,9 @@ class BrokerLinks:
                     self._mesh.spawn(partial(self._dial, peer))
                     await trio.sleep(backoff.BROKERED.pause_max)
         if self._credentials.identity < peer.identity:
-            for pause in replace(backoff.PUNCHED, pause_min=MEMBER_RELAY_SECONDS).pauses():
+            for pause in replace(backoff.PUNCHED, pause_min=ASK_MEMBERS_SECONDS).pauses():
                 await trio.sleep(pause)
-                self._mesh.spawn(partial(self._nat.try_relays, peer))
+                self._mesh.spawn(partial(self._nat.try_forwarders, peer))
 
     def _head_start(self, peer: PeerState) -> float:
         return backoff.BROKERED.head_start(self._credentials.identity, peer.identity)

@@ -21,7 +21,7 @@ INLINE_BYTES_MAX = 64 << 10
 Writing inline saves a task switch per peer. Larger amounts are left to the link's sender task.
 """
 IDLE_SECONDS = 0.5
-"""Idle time after which an incoming relayed link may replace a direct link."""
+"""Idle time after which an incoming forwarded link may replace a direct link."""
 PROBE_TIMEOUT_SECONDS = 0.1
 """How long to wait for an idle link to answer a probe before a worse link replaces it."""
 SIMULTANEOUS_DIAL_SECONDS = 5
@@ -30,12 +30,12 @@ SIMULTANEOUS_DIAL_SECONDS = 5
 A handshake cannot take longer than this.
 """
 SLOW_INLINE_BYTES_MAX = 4 << 10
-"""The most queued bytes that are written inline to a Bluetooth or relayed link.
+"""The most queued bytes that are written inline to a Bluetooth or forwarded link.
 
 The limit is low because votes cannot overtake data that has already been written.
 """
 PRIORITY_FRAME_BYTES_MAX = 1 << 10
-"""Frames up to this size are sent before larger ones on a Bluetooth or relayed link.
+"""Frames up to this size are sent before larger ones on a Bluetooth or forwarded link.
 
 Votes are below this size; blocks and dealings are above it.
 """
@@ -46,14 +46,14 @@ class PathRank(enum.IntEnum):
 
     NONE = 0
     BROKERED = 1
-    RELAYED = 2
+    FORWARDED = 2
     BLUETOOTH = 3
     DIRECT = 4
 
 
 _RANK_BY_TRANSPORT = {
     BROKER_PATH: PathRank.BROKERED,
-    "relay": PathRank.RELAYED,
+    "forwarded": PathRank.FORWARDED,
     "bluetooth": PathRank.BLUETOOTH,
 }
 """Path rank by transport name. All other transports are direct."""
@@ -175,7 +175,7 @@ class Channel:
         if self.is_slow:
             small = []
             for frame in self.queued_frames:
-                # Relayed records must stay in order, whatever their size.
+                # Forwarded records must stay in order, whatever their size.
                 is_small = (
                     len(frame) <= PRIORITY_FRAME_BYTES_MAX or frame[0] == ServiceFrame.FORWARDING
                 )

@@ -1,8 +1,8 @@
 """Group links: links between nodes of one group that are at different tables (PROTOCOL 14.5).
 
 The mesh hands over every link whose handshake names another chain id. No frame of such a link
-reaches the replica or the relay. This module limits the number, rate, lifetime and traffic of group
-links. `node/lifecycle/rejoining.py` decides who gets one and what is sent on it.
+reaches the replica or is forwarded. This module limits the number, rate, lifetime and traffic of
+group links. `node/lifecycle/rejoining.py` decides who gets one and what is sent on it.
 """
 
 import contextlib

@@ -1,8 +1,8 @@
 """Message format for NAT hole punching between two members (PROTOCOL 14.3).
 
-Over a relayed link, each member sends the addresses at which other peers observe its UDP port. Both
-then send probes to each other's addresses at the same time. The addresses cannot be verified, so
-the frame is padded to the size of all the probes that it triggers. This prevents amplification
+Over an indirect link, each member sends the addresses at which other peers observe its UDP port.
+Both then send probes to each other's addresses at the same time. The addresses cannot be verified,
+so the frame is padded to the size of all the probes that it triggers. This prevents amplification
 attacks.
 """
 

@@ -24,12 +24,12 @@ from node.network import backoff
 from node.network.address_book import AddressBook, dialable
 from node.network.broker_links import BrokerLinks
 from node.network.channel import FRAME_COST_BYTES, PROBE_TIMEOUT_SECONDS, Channel, PathRank
+from node.network.forwarding import BYTES_PER_SECOND, QUEUE_BYTES_MAX
 from node.network.frames import ServiceFrame
 from node.network.group_links import GroupLinks
 from node.network.invite import Invite
 from node.network.nat_traversal import NatTraversal, Task
 from node.network.peer import INBOX_BYTES_MAX, INBOX_FRAMES_MAX, PeerState, PeerStatus
-from node.network.relay import BYTES_PER_SECOND, QUEUE_BYTES_MAX
 from node.replica.effects import PeerId
 from node.storage.internet import InternetSettings
 from node.storage.table_file import Table
@@ -56,8 +56,8 @@ OUTBOX_BYTES_MAX = 4 << 20
 
 Further frames are dropped; the consensus protocol retransmits them.
 """
-RELAY_BURST_BYTES = 32 << 10
-"""Relay cost in bytes that a peer may accumulate before reading from it is paused."""
+FORWARDING_BURST_BYTES = 32 << 10
+"""Forwarding cost in bytes that a peer may accumulate before reading from it is paused."""
 BAN_SECONDS = 5.0
 """How long links to a banned peer are refused."""
 BACKLOG_SECONDS_MAX = 3
@@ -262,7 +262,7 @@ class Mesh:
                 self.peers_by_identity[contact.identity] = peer
                 if not self.is_relay_only:
                     self.spawn(partial(self._keep_linked, peer))
-                    self.spawn(partial(self.nat.keep_relayed, peer))
+                    self.spawn(partial(self.nat.keep_forwarded, peer))
                     self.spawn(partial(self.nat.keep_punching, peer))
                 if self.broker_links is not None:
                     self.spawn(partial(self.broker_links.keep_linked, peer))
@@ -270,7 +270,7 @@ class Mesh:
     def _remove_peer(self, peer: PeerState) -> None:
         peer.is_removed = True
         peer.should_dial.set()
-        peer.relayed.set()
+        peer.linked_indirectly.set()
         if peer in self.other_peers:
             self.other_peers.remove(peer)
             self._active_peers = [other for other in self._active_peers if other is not peer]
@@ -650,8 +650,8 @@ class Mesh:
             channel.queue(frame)
         if channel.rank is not PathRank.DIRECT:
             peer.unreachable_since = -math.inf
-        if channel.rank <= PathRank.RELAYED:
-            peer.relayed.set()
+        if channel.rank <= PathRank.FORWARDED:
+            peer.linked_indirectly.set()
         elif channel.rank is PathRank.DIRECT:
             peer.unreachable_since = math.inf
             self._book.mark_host_verified(peer.identity, link.remote)
@@ -677,7 +677,7 @@ class Mesh:
             if is_disconnected:
                 peer.channel = None
                 self._record_link_change(peer, up=False)
-            self.nat.relays.on_link_closed(link, is_disconnected=is_disconnected)
+            self.nat.forwarding.on_link_closed(link, is_disconnected=is_disconnected)
 
     async def _read_link(self, peer: PeerState, link: Link, first_frames: Sequence[bytes]) -> None:
         """Move frames from a link into the peer's inbox until it closes, applying backpressure."""
@@ -692,9 +692,9 @@ class Mesh:
                 self._wake()
                 if frames is not received:
                     await trio.sleep(cost_seconds)
-                if peer.relay_cost_bytes > RELAY_BURST_BYTES:
-                    await trio.sleep(peer.relay_cost_bytes / BYTES_PER_SECOND)
-                    peer.relay_cost_bytes = 0
+                if peer.forwarding_bytes > FORWARDING_BURST_BYTES:
+                    await trio.sleep(peer.forwarding_bytes / BYTES_PER_SECOND)
+                    peer.forwarding_bytes = 0
                 while not peer.has_room():
                     peer.drained = trio.Event()
                     await peer.drained.wait()

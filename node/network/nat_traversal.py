@@ -1,9 +1,9 @@
-"""NAT traversal: address discovery, relay selection and hole punching (PROTOCOL 14.2, 14.3).
+"""NAT traversal: address discovery, forwarder selection and hole punching (PROTOCOL 14.2, 14.3).
 
 When a peer cannot be dialed, or its direct link stops responding, the node connects to it through
-another member that acts as a relay. The two peers then exchange their observed addresses over the
-relayed link and try to open a direct UDP link by hole punching. `Mesh` runs the resulting links and
-decides which one to keep.
+another member, the forwarder. The two peers then exchange their observed addresses over the
+forwarded link and try to open a direct UDP link by hole punching. `Mesh` runs the resulting links
+and decides which one to keep.
 """
 
 import math
@@ -16,6 +16,7 @@ import trio
 
 from node.network import backoff
 from node.network.channel import PROBE_TIMEOUT_SECONDS, Channel, PathRank
+from node.network.forwarding import ForwardedCarrier, Forwarding
 from node.network.hole_punching import (
     OBSERVED_ADDRESSES_MAX,
     ObservedAddresses,
@@ -23,7 +24,6 @@ from node.network.hole_punching import (
     public_first,
 )
 from node.network.peer import PeerState
-from node.network.relay import RelayedCarrier, Relays
 from transport.base import BROKER_PATH, Address, Counters, parse_address
 from transport.endpoint import LinkListener
 from transport.link import Credentials, Link, open_link
@@ -31,10 +31,10 @@ from transport.link import Credentials, Link, open_link
 UNREACHABLE_SECONDS = 2.0
 """A peer counts as unreachable after direct dials have failed for this long.
 
-Relays are then used for it until a direct link is established.
+Forwarders are then used for it until a direct link is established.
 """
 BLUETOOTH_GRACE_SECONDS = 3.0
-"""Extra delay before relaying to a never-linked peer, because Bluetooth connects slowly."""
+"""Extra delay before forwarding to a never-linked peer, because Bluetooth connects slowly."""
 RESPONSE_TIMEOUT_SECONDS = 3.0
 """How long to wait for a peer to respond with its observed addresses."""
 DISCOVERY_PEERS_MAX = 4
@@ -44,9 +44,9 @@ STUN_INTERVAL_SECONDS = 5.0
 PROBE_INTERVAL_SECONDS = 5.0
 """Minimum interval between rounds of hole-punching probes that one peer can trigger."""
 FAILOVER_POLL_SECONDS = 0.25
-"""Interval between checks whether an unresponsive link has recovered or a relay is usable."""
-RELAY_ACTIVITY_MARGIN_SECONDS = 0.3
-"""A relay's link must have been active this much more recently than the unresponsive link."""
+"""Interval between checks whether an unresponsive link has recovered or a forwarder is usable."""
+FORWARDER_ACTIVITY_MARGIN_SECONDS = 0.3
+"""A forwarder's link must have been active this much more recently than the unresponsive link."""
 FAILOVER_HEAD_START_SECONDS = 0.2
 """Head start of the smaller identity key, in case both ends begin to fail over at once."""
 
@@ -81,7 +81,7 @@ class LinkOwner(Protocol):
 
 
 class NatTraversal:
-    """Discovers this node's observed addresses, selects relays and punches holes for a mesh."""
+    """Discovers this node's observed addresses, selects forwarders and punches holes for a mesh."""
 
     def __init__(
         self,
@@ -92,7 +92,7 @@ class NatTraversal:
         stun_servers: Sequence[Address],
     ) -> None:
         """Hand new links to `mesh`. All UDP probes leave through the socket of `listener`."""
-        self.relays = Relays(mesh.send_now, mesh.peers_by_identity.__contains__)
+        self.forwarding = Forwarding(mesh.send_now, mesh.peers_by_identity.__contains__)
         self.observed_addresses: tuple[Address, ...] = ()
         """Where peers and STUN servers last saw this node's UDP port, public addresses first."""
         self.stun_servers = stun_servers
@@ -100,18 +100,18 @@ class NatTraversal:
         self._stun_addresses: tuple[Address, ...] = ()
         self._stun_queried_at = -math.inf
         self._mesh = mesh
-        self._follower_relays = backoff.Pacer(backoff.FORWARDED.turn)
+        self._follower_forwarders = backoff.Pacer(backoff.FORWARDED.turn)
         self._brokered_punches = backoff.Pacer(backoff.PUNCHED.turn)
         self._listener = listener
         self._credentials = credentials
         self._prologue = prologue
 
     def receive_forwarding(self, peer: PeerState, link: Link, frame: bytes) -> bool:
-        """Handle a relay frame and charge it to `peer`. Return False if it is malformed."""
-        cost = self.relays.handle_frame(link, peer.name, frame)
-        peer.relay_cost_bytes += cost
-        while self.relays.incoming:
-            self._mesh.spawn(partial(self._accept_relayed, *self.relays.incoming.popleft()))
+        """Handle a forwarding frame and charge it to `peer`. Return False if it is malformed."""
+        cost = self.forwarding.handle_frame(link, peer.name, frame)
+        peer.forwarding_bytes += cost
+        while self.forwarding.incoming:
+            self._mesh.spawn(partial(self._accept_forwarded, *self.forwarding.incoming.popleft()))
         return cost > 0
 
     def on_direct_link(self, peer: PeerState, channel: Channel, *, dialed: bool) -> None:
@@ -125,10 +125,10 @@ class NatTraversal:
         if channel.is_listen_address and not has_public_address:
             self._mesh.spawn(self.discover_addresses)
 
-    async def keep_relayed(self, peer: PeerState) -> None:
+    async def keep_forwarded(self, peer: PeerState) -> None:
         """Connect to a peer through another member whenever it has no link and cannot be dialed.
 
-        Candidate relays are tried in order of path rank, best first, with exponential backoff
+        Candidate forwarders are tried in order of path rank, best first, with exponential backoff
         between rounds.
         """
         own, pauses = self._credentials.identity, backoff.FORWARDED.pauses()
@@ -142,80 +142,80 @@ class NatTraversal:
             if trio.current_time() < peer.unreachable_since + UNREACHABLE_SECONDS:
                 continue
             await trio.sleep(max(0.0, peer.banned_until - trio.current_time()))
-            # A round without any link to a relay does not show that the peer is absent.
-            has_relay = any(other.channel for other in self._mesh.other_peers)
-            if await self.try_relays(peer) or not has_relay:
+            # A round without any link to a forwarder does not show that the peer is absent.
+            has_forwarder = any(other.channel for other in self._mesh.other_peers)
+            if await self.try_forwarders(peer) or not has_forwarder:
                 pauses = backoff.FORWARDED.pauses()
             await trio.sleep(backoff.jittered(next(pauses)))
             if peer.is_follower and peer.channel is None:
-                await self._follower_relays.wait_turn()
+                await self._follower_forwarders.wait_turn()
 
-    async def try_relays(self, peer: PeerState) -> bool:
-        """Try each member as a relay while a peer has no link, or only a brokered one.
+    async def try_forwarders(self, peer: PeerState) -> bool:
+        """Try each member as a forwarder while a peer has no link, or only a brokered one.
 
         A member that is itself behind the broker is skipped. Return True if a link was opened.
         """
         has_linked = False
-        for relay in sorted(self._mesh.other_peers, key=lambda candidate: -candidate.rank):
-            if relay.channel and peer.rank <= PathRank.BROKERED < relay.rank and not peer.left:
-                carrier = self.relays.open(relay.channel.link, relay.name, peer.identity)
-                lifetime = await self._link_via_relay(peer, carrier, initiator=True)
+        for via in sorted(self._mesh.other_peers, key=lambda candidate: -candidate.rank):
+            if via.channel and peer.rank <= PathRank.BROKERED < via.rank and not peer.left:
+                carrier = self.forwarding.open(via.channel.link, via.name, peer.identity)
+                lifetime = await self._link_via(peer, carrier, initiator=True)
                 has_linked |= lifetime > backoff.FORWARDED.stable
         return has_linked
 
-    async def _link_via_relay(
-        self, peer: PeerState, carrier: RelayedCarrier, *, initiator: bool
+    async def _link_via(
+        self, peer: PeerState, carrier: ForwardedCarrier, *, initiator: bool
     ) -> float:
-        """Run the handshake and the link over a relayed carrier. Return its lifetime in seconds."""
+        """Run the handshake and the link over `carrier`. Return its lifetime in seconds."""
         opening = open_link(
             carrier, self._credentials, self._prologue, partial(operator.eq, peer.identity),
             self._mesh.counters, initiator=initiator,
         )  # fmt: skip
         return await self._mesh.run_link_attempt(peer, opening, dialed=initiator)
 
-    async def _accept_relayed(self, identity: bytes, carrier: RelayedCarrier) -> None:
-        """Accept an incoming link that a relay has forwarded from the member `identity`."""
+    async def _accept_forwarded(self, identity: bytes, carrier: ForwardedCarrier) -> None:
+        """Accept an incoming link from the member `identity` through a forwarder."""
         peer = self._mesh.peers_by_identity.get(identity)  # It may have been removed meanwhile.
         # A path through both a member and the broker is worse than the broker alone.
         if peer is None or (
-            peer.rank is PathRank.BROKERED and carrier.relay.path.name == BROKER_PATH
+            peer.rank is PathRank.BROKERED and carrier.via.path.name == BROKER_PATH
         ):
             await carrier.aclose()
         else:
-            await self._link_via_relay(peer, carrier, initiator=False)
+            await self._link_via(peer, carrier, initiator=False)
 
     async def watch_link(self, peer: PeerState, channel: Channel) -> None:
-        """Start a failover to a relay each time that a peer's link becomes unresponsive."""
+        """Start a failover to a forwarder each time that a peer's link becomes unresponsive."""
         while True:
             await channel.link.wait_unresponsive()
             finished = trio.Event()
-            self._mesh.spawn(partial(self._fail_over_to_relay, peer, channel, finished))
+            self._mesh.spawn(partial(self._fail_over_to_forwarder, peer, channel, finished))
             await finished.wait()
 
-    async def _fail_over_to_relay(
+    async def _fail_over_to_forwarder(
         self, peer: PeerState, idle_channel: Channel, finished: trio.Event
     ) -> None:
-        """Try to reach a peer through a relay until its idle link recovers or is replaced.
+        """Try to reach a peer through a forwarder until its idle link recovers or is replaced.
 
-        A relay whose own link is just as idle is skipped, because that suggests that this node
+        A forwarder whose own link is just as idle is skipped, because that suggests that this node
         itself is cut off. Sets `finished` at the end.
         """
         if self._credentials.identity > peer.identity:
             await trio.sleep(FAILOVER_HEAD_START_SECONDS)
         pause = PROBE_TIMEOUT_SECONDS
         while peer.channel is idle_channel and idle_channel.is_idle:
-            for relay in self._mesh.other_peers:
-                channel = relay.channel
+            for via in self._mesh.other_peers:
+                channel = via.channel
                 if channel is None or channel is idle_channel or channel.rank is PathRank.BROKERED:
                     continue
                 if peer.channel is not idle_channel:
                     break
                 if (
-                    channel.link.idle_seconds + RELAY_ACTIVITY_MARGIN_SECONDS
+                    channel.link.idle_seconds + FORWARDER_ACTIVITY_MARGIN_SECONDS
                     < idle_channel.link.idle_seconds
                 ):
-                    carrier = self.relays.open(channel.link, relay.name, peer.identity)
-                    await self._link_via_relay(peer, carrier, initiator=True)
+                    carrier = self.forwarding.open(channel.link, via.name, peer.identity)
+                    await self._link_via(peer, carrier, initiator=True)
                 elif pause < FAILOVER_POLL_SECONDS:
                     # At an idle table every link is idle, so test this one.
                     channel.link.send_probe()
@@ -224,12 +224,12 @@ class NatTraversal:
         finished.set()
 
     async def keep_punching(self, peer: PeerState) -> None:
-        """Attempt NAT hole punching, with exponential backoff, while a peer's link is relayed."""
+        """Attempt NAT hole punching, with exponential backoff, while a peer's link is indirect."""
         policy, pauses = backoff.PUNCHED, backoff.PUNCHED.pauses()
         while not peer.is_removed:
-            if peer.rank not in {PathRank.RELAYED, PathRank.BROKERED}:
-                peer.relayed = trio.Event()
-                await peer.relayed.wait()
+            if peer.rank not in {PathRank.FORWARDED, PathRank.BROKERED}:
+                peer.linked_indirectly = trio.Event()
+                await peer.linked_indirectly.wait()
                 await trio.sleep(policy.head_start(self._credentials.identity, peer.identity))
                 continue
             peer.addresses_received = trio.Event()

@@ -36,7 +36,7 @@ class PeerStatus:
     up: bool
     remote: str
     transport: str
-    """`tcp`, `udp`, `punched` (hole-punched UDP), `bluetooth`, `relay` (through a member),
+    """`tcp`, `udp`, `punched` (hole-punched UDP), `bluetooth`, `forwarded` (through a member),
     `broker`, or "" without a link.
     """
     round_trip_ms: int
@@ -82,8 +82,8 @@ class PeerState:
     It is `inf` while they are not failing, and `-inf` if the peer counts as unreachable at once,
     for example because it has no address.
     """
-    relay_cost_bytes: int = 0
-    """Cost in bytes of this peer's relay traffic since reading from it was last paused."""
+    forwarding_bytes: int = 0
+    """Cost in bytes of this peer's forwarding traffic since reading from it was last paused."""
     should_dial: trio.Event = field(default_factory=trio.Event)
     """Set if the peer's address or this node's network has changed since the last dial."""
     has_new_network: bool = False
@@ -91,8 +91,8 @@ class PeerState:
     dial_schedule: DialSchedule = field(default_factory=DialSchedule)
     banned_until: float = 0.0
     new_links: TokenBucket = field(default_factory=lambda: TokenBucket(1, NEW_LINKS_BURST))
-    relayed: trio.Event = field(default_factory=trio.Event)
-    """Set when a relayed or brokered link to this peer is established."""
+    linked_indirectly: trio.Event = field(default_factory=trio.Event)
+    """Set when a forwarded or brokered link to this peer is established."""
     observed_addresses: tuple[Address, ...] = ()
     """The addresses at which other nodes see this peer's UDP port, as reported by the peer."""
     addresses_received: trio.Event = field(default_factory=trio.Event)

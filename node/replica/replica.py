@@ -6,7 +6,7 @@
 - `Outbox` tracks the local player's operations.
 - `KeyRing` holds the private keys.
 - `StateTransfer` downloads and serves snapshots.
-- `ActionRelay` rebroadcasts pending actions.
+- `Rebroadcaster` rebroadcasts pending actions.
 - `EarlyDice` reports the dice of a roll before it is settled.
 - `TableTimers` submits operations when game timers expire.
 - `AbsenceWatch` reports the validators that this node has lost contact with.
@@ -67,7 +67,6 @@ from consensus.vss.keys import BoxKey, DiceKey
 from node.game.params import GameParams
 from node.game.receipts import BlockResult
 from node.replica.absence import AbsenceWatch
-from node.replica.action_relay import ActionRelay
 from node.replica.early_dice import EarlyDice
 from node.replica.early_proposal import order_effects
 from node.replica.effects import BlockExecuted, PeerId, ReplicaEffect, Submission
@@ -79,6 +78,7 @@ from node.replica.membership import Member, Membership, RenewEpoch, SetVote
 from node.replica.mempool import Action, AnyOperation, Mempool
 from node.replica.outbox import Outbox
 from node.replica.peer_budget import PeerBudget, Stopwatch
+from node.replica.rebroadcast import Rebroadcaster
 from node.replica.state import (
     ChainContext,
     ChainState,
@@ -185,7 +185,7 @@ class Replica:
             recovered.actions,
         )
         self.budget.set_validators(self.final.membership.validator_slots)
-        self._relay = ActionRelay(self._mempool)
+        self._rebroadcaster = Rebroadcaster(self._mempool)
         self._timers = TableTimers()
         self._absence = AbsenceWatch()
         self.early_dice = EarlyDice()
@@ -309,7 +309,7 @@ class Replica:
         """Return the names of the timers that have expired by a monotonic time, for `log show`."""
         timers = {
             **self._epoch.timers(),
-            "action retransmission": self._relay.deadline_ms,
+            "action retransmission": self._rebroadcaster.deadline_ms,
             "game timer": self._timers.deadline_ms,
             "absence report": self._absence.deadline_ms,
         }
@@ -500,7 +500,7 @@ class Replica:
                 self._records.append(FloorLogged(epoch=epoch, view=0))
 
     def _advance_components(self, now: Now) -> int | None:
-        """Advance the timers, outbox, epoch and relay, and return their next deadline.
+        """Advance the timers, outbox, epoch and rebroadcasts, and return their next deadline.
 
         These components are paused during state sync.
         """
@@ -521,12 +521,12 @@ class Replica:
         tip_state = execution.state_of(self.engine.tip.hash)
         # A delayed action counts, or the batching delay would keep canceling the rebroadcast.
         has_pending = execution.has_actions(tip_state) or execution.eligible_ms() is not None
-        self._effects += self._relay.rebroadcast(
+        self._effects += self._rebroadcaster.rebroadcast(
             tip_state, self.engine.timing, now, has_pending=has_pending
         )
         return earliest(
             self._epoch.deadline_ms,
-            self._relay.deadline_ms,
+            self._rebroadcaster.deadline_ms,
             self._timers.deadline_ms,
             self._absence.deadline_ms,
         )
@@ -720,7 +720,7 @@ class Replica:
 
     def _send_pending(self, peer: PeerId | None, now: Now) -> None:
         clock_ms = self.engine.timing.table_clock(now)
-        self._effects += self._relay.send_pending(peer, self._tip, clock_ms)
+        self._effects += self._rebroadcaster.send_pending(peer, self._tip, clock_ms)
 
     def _sign(self, now: Now) -> None:
         """Sign the queued operations as one action, unless an earlier action is still in flight."""

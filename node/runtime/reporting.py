@@ -29,7 +29,7 @@ from node.views.versions import versions_text
 _CONNECTIONS = {
     PathRank.NONE: "",
     PathRank.BROKERED: "relay",
-    PathRank.RELAYED: "member",
+    PathRank.FORWARDED: "member",
     PathRank.BLUETOOTH: "bluetooth",
     PathRank.DIRECT: "direct",
 }

@@ -20,10 +20,10 @@ from transport.base import Address
 
 
 def has_direct_links(member: MemberNode) -> bool:
-    """Return True if the member is connected to the three others, and to none through a relay."""
+    """Return True if the member is connected to the three others without a forwarder."""
     peers = node_status(member.runtime)["peers"]
     assert isinstance(peers, list)
-    return sum(peer["transport"] not in {"", "relay"} for peer in peers) == 3
+    return sum(peer["transport"] not in {"", "forwarded"} for peer in peers) == 3
 
 
 @pytest.mark.slow

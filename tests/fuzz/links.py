@@ -35,10 +35,10 @@ from node.lifecycle.result_exchange import (
 )
 from node.lifecycle.startup import serve_node, store_new_table
 from node.network.address_book import AddressEntry, PeerAddrs, genesis_entries
+from node.network.forwarding import Direction, forwarding_frame
 from node.network.frames import ServiceFrame
 from node.network.hole_punching import ObservedAddresses
 from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, format_invite, parse_invite
-from node.network.relay import RelayDirection, relay_frame
 from node.replica.genesis import Descriptor, Join, chain_id_of, lobby_id_of
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir
@@ -127,7 +127,7 @@ def _node_seeds() -> Iterator[NodeAttack]:
     frames = [
         bytes((FrameType.PEER_ADDRS,)) + signed,
         ObservedAddresses((Address("192.0.2.2", 7002),), is_request=True).to_frame(),
-        *(relay_frame(direction, absent, bytes(32)) for direction in RelayDirection),
+        *(forwarding_frame(direction, absent, bytes(32)) for direction in Direction),
         *(delegated + payload for payload in (bytes(16), join_frame[1:], bytes(32), bytes(33))),
         *(bytes((NEXT_GAME_FRAME,)) + encode(body) for body in (consent, founded)),
         result_frame(GetResult(TABLE.chain_id, 0)),

@@ -183,7 +183,7 @@ AREAS = {
     ),
     "relay": Area(
         {
-            "node/network/relay.py": ("deliver", "handle_frame"),
+            "node/network/forwarding.py": ("deliver", "handle_frame"),
             "node/storage/internet.py": (),
             "transport/broker/envelope.py": ("decrypt", "is_authentic"),
             "transport/broker/mqtt.py": ("feed", "_handle_packet", "_send"),
@@ -211,7 +211,7 @@ AREAS = {
             "tests/node/storage/test_internet.py",
             "tests/transport/broker/test_rendezvous.py",
             "tests/transport/broker/test_mqtt.py",
-            "tests/node/network/test_relay_frames.py",
+            "tests/node/network/test_forwarding_frames.py",
         ),
     ),
 }

@@ -117,17 +117,17 @@ def failover_seconds(seed: int, loss: float, size: int, *blocked_pairs: tuple[in
 @pytest.mark.slow
 @pytest.mark.parametrize("loss", [0.0, 0.1])
 @pytest.mark.parametrize("seed", [1, *long_cases(2)])
-def test_blocked_link_fails_over_to_relay_within_one_second(seed: int, loss: float) -> None:
+def test_blocked_link_fails_over_to_forwarder_within_one_second(seed: int, loss: float) -> None:
     assert failover_seconds(seed, loss, 3, (1, 2)) < 1
 
 
 @pytest.mark.slow
-def test_failover_chooses_relay_that_is_still_reachable() -> None:
+def test_failover_chooses_forwarder_that_is_still_reachable() -> None:
     assert failover_seconds(1, 0.0, 4, (1, 2), (1, 0)) < 1
 
 
 @pytest.mark.slow
-def test_failover_is_fast_even_if_relay_peer_was_idle() -> None:
+def test_failover_is_fast_even_if_forwarder_peer_was_idle() -> None:
     durations = list[float]()
 
     async def block_direct_link(mesh: UdpMesh) -> None:

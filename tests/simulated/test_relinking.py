@@ -66,7 +66,7 @@ def test_event_that_makes_the_backoff_pointless_ends_it(on_heal: OnHeal) -> None
     assert max(durations) < 0.5
 
 
-def test_isolated_peer_finds_a_relay_within_seconds_after_a_long_outage() -> None:
+def test_isolated_peer_finds_a_forwarder_within_seconds_after_a_long_outage() -> None:
     durations = []
 
     async def measure(mesh: UdpMesh) -> None:

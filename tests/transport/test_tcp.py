@@ -299,7 +299,7 @@ Tamper = Callable[[list[bytes]], list[bytes]]
 """Maps the dialer's frames so far to the frames that are forwarded in place of the last one."""
 
 
-async def relay(
+async def forward(
     stream: trio.SocketStream, target: Address, tamper: Tamper, nursery: trio.Nursery
 ) -> None:
     """Proxy one connection to `target`, passing each of the dialer's frames through `tamper`."""
@@ -374,7 +374,7 @@ async def test_tampering_by_a_man_in_the_middle_closes_the_link_immediately(
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
         proxy_address = Address(*listener.socket.getsockname())
         nursery.start_soon(
-            trio.serve_listeners, lambda s: relay(s, address, tamper, nursery), [listener]
+            trio.serve_listeners, lambda s: forward(s, address, tamper, nursery), [listener]
         )
         try:
             link = await connect(proxy_address)

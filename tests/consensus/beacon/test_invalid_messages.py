@@ -137,7 +137,7 @@ def test_share_ack_counts_only_if_validly_signed_for_the_current_secret_sharing(
     ]
     table.deliver(0, 1, make_ack(1, holder_kid, ack_payload(make_dealing(4, 0, batch=7).header)))
     assert dealer.needs_ack(ValidatorIndex(1))
-    # Another peer may relay the ack.
+    # Another peer may forward the ack.
     valid_ack = sign_envelope(table.signers[1], Domain.ACK, CHAIN, payload)
     table.deliver(0, 3, frame(FrameType.ACK, valid_ack))
     assert not dealer.needs_ack(ValidatorIndex(1))
@@ -180,12 +180,12 @@ def test_invalid_share_reveal_is_reported_and_not_counted(
     assert len(table.nodes[0].beacon.items(table.state)) == 1
 
 
-def test_forged_relayed_share_reveal_is_reported_and_does_not_block_the_real_one() -> None:
+def test_forged_forwarded_share_reveal_is_reported_and_does_not_block_the_real_one() -> None:
     table = make_rolling_table()
     forged = table.make_reveal(1, signer=3, shares=(bytes(32),) * 4)
     table.deliver(0, 3, frame(FrameType.REVEAL, forged))
     assert table.peer_faults(0) == [(3, "reveal from holder 1 has an invalid signature")]
-    # Another peer may relay a validly signed reveal.
+    # Another peer may forward a validly signed reveal.
     table.deliver(0, 3, frame(FrameType.REVEAL, table.make_reveal(1)))
     table.deliver(0, 2, frame(FrameType.REVEAL, table.make_reveal(2)))
     assert len(table.nodes[0].beacon.items(table.state)) == 1
@@ -200,7 +200,7 @@ def test_share_reveal_signed_by_a_non_validator_is_reported() -> None:
     assert table.peer_faults(0) == [(1, "reveal signer is not a validator")]
 
 
-def test_forged_relayed_share_reveal_for_a_future_roll_is_reported_and_not_buffered() -> None:
+def test_forged_forwarded_share_reveal_for_a_future_roll_is_reported_and_not_buffered() -> None:
     table = make_rolling_table()
     forged = table.make_reveal(1, signer=3, roll=1)
     table.deliver(0, 3, frame(FrameType.REVEAL, forged))

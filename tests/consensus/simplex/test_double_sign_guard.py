@@ -182,7 +182,7 @@ def test_forged_vote_with_own_key_id_does_not_disable_voting() -> None:
     assert not harness.engine.sign_guard.disabled_reason
 
 
-def test_own_vote_relayed_back_by_a_peer_does_not_disable_voting() -> None:
+def test_own_vote_forwarded_back_by_a_peer_does_not_disable_voting() -> None:
     harness = EngineHarness(n=4)
     block = harness.make_block(1)
     harness.receive_proposal(block)

@@ -87,7 +87,7 @@ def test_only_new_signatures_of_a_received_certificate_are_verified() -> None:
     assert harness.verifications == 5 + 1
 
 
-def test_forged_relayed_vote_is_senders_fault_and_does_not_displace_the_real_vote() -> None:
+def test_forged_forwarded_vote_is_senders_fault_and_does_not_displace_the_real_vote() -> None:
     harness = ViewsHarness()
     harness.receive_vote(1, NOTARIZE, block_digest=A, sender=3, forged=True)
     assert harness.views.faults == [(3, "invalid vote signature")]
@@ -97,7 +97,7 @@ def test_forged_relayed_vote_is_senders_fault_and_does_not_displace_the_real_vot
     assert harness.views.get_or_create(1).notarization is not None
 
 
-def test_relayed_duplicate_vote_is_not_verified() -> None:
+def test_forwarded_duplicate_vote_is_not_verified() -> None:
     harness = ViewsHarness()
     harness.receive_vote(1, NOTARIZE, block_digest=A)
     for _ in range(5):

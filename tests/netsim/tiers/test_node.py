@@ -54,7 +54,7 @@ def test_full_node_simulation_survives_crashes_partitions_and_bit_flips() -> Non
 
 @pytest.mark.long
 @pytest.mark.simulation
-def test_nodes_in_chain_topology_finalize_blocks_through_relays_over_lossy_udp() -> None:
+def test_nodes_in_chain_topology_finalize_blocks_through_forwarders_over_lossy_udp() -> None:
     outcome, run = simulate(load_scenario("chain-topology"), 1, trace_limit=200_000)
     assert (outcome.violations, outcome.verdict) == ((), "ok")
     finals_before_heal = [

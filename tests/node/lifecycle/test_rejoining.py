@@ -280,7 +280,7 @@ async def test_strangers_guests_and_players_removed_earlier_get_nothing(tmp_path
         bytes((ServiceFrame.FORWARDING,)),
         offer_frame(TableOffer(("\x1b[2J",), "", 1, 1, (f"{HOST}:1",))),
     ],
-    ids=["table frame", "relay frame", "offer with an invalid name"],
+    ids=["table frame", "forwarding frame", "offer with an invalid name"],
 )
 async def test_group_link_is_single_and_closes_on_any_frame_but_a_result_or_an_offer(
     tmp_path: Path, frame: bytes

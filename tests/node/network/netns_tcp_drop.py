@@ -1,7 +1,7 @@
 """Child script: a firewall rule suddenly drops all packets of a direct TCP link.
 
 Run `python -m tests.node.network.netns_tcp_drop` in a new network namespace. It prints how many
-seconds pass until frames arrive again, through a relay.
+seconds pass until frames arrive again, through a forwarder.
 """
 
 import subprocess

@@ -134,7 +134,9 @@ def play_over_bluetooth(root: Path, first_bus: str, second_bus: str) -> None:
 
 
 @pytest.mark.slow
-async def test_five_members_play_when_two_are_out_of_range_and_need_a_relay(tmp_path: Path) -> None:
+async def test_five_members_play_when_two_are_out_of_range_and_need_a_forwarder(
+    tmp_path: Path,
+) -> None:
     async with computers(5) as (air, adapters, nursery):
         air.out_of_range = {frozenset({0, 4})}
         # No member listens on the address in the table file, so only Bluetooth links work.
@@ -157,5 +159,9 @@ async def test_five_members_play_when_two_are_out_of_range_and_need_a_relay(tmp_
         transports = [
             [peer.transport for peer in member.runtime.mesh.statistics()] for member in members
         ]
-        assert transports[0][4] == transports[4][0] == "relay"
-        assert {transport for row in transports for transport in row} == {"", "bluetooth", "relay"}
+        assert transports[0][4] == transports[4][0] == "forwarded"
+        assert {transport for row in transports for transport in row} == {
+            "",
+            "bluetooth",
+            "forwarded",
+        }

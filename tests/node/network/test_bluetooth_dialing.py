@@ -19,7 +19,7 @@ def test_member_with_smaller_key_dials_at_once_and_the_other_after_a_delay() -> 
     assert schedule.due_members(no_links, 100 + BLUETOOTH.second_dial) == {GREATER_KEY, SMALLER_KEY}
 
 
-def test_member_is_dialed_only_if_it_has_no_link_or_a_relayed_one() -> None:
+def test_member_is_dialed_only_if_it_has_no_link_or_a_forwarded_one() -> None:
     schedule = BleDialSchedule(LOCAL_KEY)
     for rank in PathRank:
         assert schedule.due_members({GREATER_KEY: rank}, 100) == (
@@ -100,7 +100,7 @@ class BleNetworkModel:
             ranks = {
                 other: PathRank.BLUETOOTH
                 if other in self.links[member]
-                else PathRank.RELAYED
+                else PathRank.FORWARDED
                 if other in reachable
                 else PathRank.NONE
                 for other in self.members

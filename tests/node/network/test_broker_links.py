@@ -19,8 +19,8 @@ from node.network.nat_traversal import NatTraversal
 from node.storage.internet import InternetSettings
 from node.storage.keystore import credentials_of
 from tests.node.admission.lobbies import KEYS, LOOPBACK, PARAMS, run_in_virtual_time
+from tests.node.network.test_forwarding import block_direct_paths, skip_punching
 from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes, set_delays
-from tests.node.network.test_relay import block_direct_paths, skip_punching
 from tests.node.tables import HOST, free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.trio(run=run_in_virtual_time)]
@@ -55,14 +55,14 @@ async def test_direct_link_and_then_a_member_replace_the_broker() -> None:
         await until_rank(peers[0], 2, PathRank.BROKERED)
         await nursery.start(peers[1].run)
         await until_rank(peers[0], 1, PathRank.DIRECT)
-        await until_rank(peers[0], 2, PathRank.RELAYED)
+        await until_rank(peers[0], 2, PathRank.FORWARDED)
 
 
 @pytest.mark.parametrize("hidden", range(3))
 async def test_relay_only_node_keeps_brokered_links_although_it_knows_addresses(
     hidden: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(broker_links, "MEMBER_RELAY_SECONDS", 2.0)
+    monkeypatch.setattr(broker_links, "ASK_MEMBERS_SECONDS", 2.0)
     set_delays(monkeypatch, "PUNCHED", pause_max=2)
     async with running_meshes(3, start=[]) as (peers, nursery):
         use_brokers(peers, relay_only=[hidden])

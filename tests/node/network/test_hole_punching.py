@@ -1,4 +1,4 @@
-"""NAT hole punching: address discovery, relay fallback and amplification limits (PROTOCOL 14.3)."""
+"""NAT hole punching: address discovery, fallback and amplification limits (PROTOCOL 14.3)."""
 
 import math
 import subprocess
@@ -19,8 +19,8 @@ from node.network.hole_punching import (
 )
 from node.network.nat_traversal import NatTraversal
 from tests.namespaces import UNSHARE_PREFIX
+from tests.node.network.test_forwarding import block_direct_paths, skip_punching
 from tests.node.network.test_mesh import channel_of, in_dial_order, running_meshes, set_delays
-from tests.node.network.test_relay import block_direct_paths, skip_punching
 from tests.transport.udp.lossy_proxy import LossyProxy
 from transport.base import Address
 from transport.udp.connection import HELLO_ATTEMPTS_MAX, WELCOME_BYTES
@@ -50,7 +50,7 @@ def test_member_behind_nat_invites_player_behind_nat_and_they_connect_directly(
 @pytest.mark.namespace
 @pytest.mark.needs("nat-routers")
 @pytest.mark.slow
-def test_two_members_behind_symmetric_nats_connect_through_a_relay() -> None:
+def test_two_members_behind_symmetric_nats_connect_through_a_forwarder() -> None:
     assert run_nat_script("symmetric").splitlines() == [
         f"player {other} through player 0 (no direct connection)" for other in (2, 1)
     ]
@@ -125,7 +125,7 @@ async def test_forged_observed_addresses_cannot_amplify_traffic_to_a_victim(
             await nursery.start(peer.run)
         await peers[0].until_up(1, 2)
         await peers[2].until_up(0, 1)
-        assert channel_of(peers[2], 0).rank is PathRank.RELAYED
+        assert channel_of(peers[2], 0).rank is PathRank.FORWARDED
         with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as victim:
             await victim.bind(("127.0.0.1", 0))
             forged = ObservedAddresses(

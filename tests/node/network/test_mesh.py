@@ -39,8 +39,8 @@ def set_delays(monkeypatch: pytest.MonkeyPatch, *paths: str, **seconds: Any) -> 
 
 
 @pytest.fixture(autouse=True)
-def disable_relays(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Disable relaying, so that only direct links are tested. See `test_relay.py` for relays."""
+def disable_forwarders(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Disable forwarding, so that only direct links are tested. See `test_forwarding.py`."""
     set_delays(monkeypatch, "FORWARDED", first_dial=3600, second_dial=3600)
 
 

@@ -9,8 +9,8 @@ import trio
 from bench.servers import LOOPBACK, Server, unused_port
 from node.network.hole_punching import ObservedAddresses
 from node.storage.internet import InternetSettings
+from tests.node.network.test_forwarding import block_direct_paths
 from tests.node.network.test_mesh import running_meshes
-from tests.node.network.test_relay import block_direct_paths
 from transport.base import Address
 
 pytestmark = pytest.mark.slow

@@ -41,8 +41,8 @@ async def test_replay_sends_the_frames_that_peers_recorded_as_received(
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             meshes = [(await nursery.start(node.run)).mesh for node in nodes]
-            # A node that starts late is relayed at first, and on a relayed link a short frame can
-            # overtake a long one.
+            # A node that starts late is forwarded at first, and on a forwarded link a short frame
+            # can overtake a long one.
             while any({*mesh.path_ranks().values()} != {PathRank.DIRECT} for mesh in meshes):  # noqa: ASYNC110
                 await trio.sleep(0.05)
             async with await nodes[0].client() as client:

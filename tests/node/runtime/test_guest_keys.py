@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from node.network.address_book import AddressBook, AddressEntry
-from node.network.relay import RelayDirection, relay_frame
+from node.network.forwarding import Direction, forwarding_frame
 from node.replica.genesis import NO_INVITE, Join
 from node.replica.membership import Admit
 from node.storage.keystore import Keys, credentials_of
@@ -62,10 +62,10 @@ async def test_member_cannot_relay_a_link_or_forward_an_announcement_for_a_guest
         await admit_guest_and_follower(host)
         link = await connect(FOLLOWER, host)
         try:
-            handshake = relay_frame(RelayDirection.FORWARDED_FROM_INITIATOR, GUEST_KEY, b"e" * 32)
+            handshake = forwarding_frame(Direction.FORWARDED_FROM_INITIATOR, GUEST_KEY, b"e" * 32)
             await link.send([announcement(GUEST, host.table.chain_id), handshake])
             await link.receive()  # The host has read both frames before it sends anything.
-            assert not host.runtime.mesh.nat.relays._carriers
+            assert not host.runtime.mesh.nat.forwarding._carriers
             assert host.runtime.book.addresses_of(GUEST_KEY) == ()
         finally:
             await link.aclose()

@@ -1,41 +1,43 @@
-"""What a member does with each relay frame, and the limits of a relayed carrier (PROTOCOL 14.2)."""
+"""What a member does with each forwarding frame, and the limits of a carrier (PROTOCOL 14.2)."""
 
 import pytest
 import trio
 from trio.testing import MockClock
 
-from node.network.relay import (
+from node.network.forwarding import (
     HANDSHAKE_INTERVAL_SECONDS,
     QUEUE_BYTES_MAX,
-    RelayDirection,
-    Relays,
-    relay_frame,
+    Direction,
+    Forwarding,
+    forwarding_frame,
 )
 from tests.transport.links import open_link_pair
 from transport.base import LinkClosed, LinkFault
 from transport.link import Link
 
 MEMBER, STRANGER = b"m" * 32, b"s" * 32
-TO_FORWARD = RelayDirection.FROM_INITIATOR
-OF_INITIATOR = RelayDirection.FORWARDED_FROM_INITIATOR
-OF_RESPONDER = RelayDirection.FORWARDED_FROM_RESPONDER
+TO_FORWARD = Direction.FROM_INITIATOR
+OF_INITIATOR = Direction.FORWARDED_FROM_INITIATOR
+OF_RESPONDER = Direction.FORWARDED_FROM_RESPONDER
 
 
 class Member:
-    """The relay state of a node that has links to `MEMBER` and to the peer of `link`."""
+    """The forwarding state of a node that has links to `MEMBER` and to the peer of `link`."""
 
     def __init__(self, link: Link, remote_end: Link) -> None:
         self.link, self.remote_end = link, remote_end
         self.sent: list[tuple[bytes, bytes]] = []
-        self.relays = Relays(self._send_now, lambda key: key == MEMBER)
+        self.forwarding = Forwarding(self._send_now, lambda key: key == MEMBER)
 
     def _send_now(self, key: bytes, frame: bytes) -> bool:
         if key != STRANGER:
             self.sent.append((key, frame))
         return key != STRANGER
 
-    def receive(self, direction: RelayDirection, other: bytes, record: bytes = b"") -> None:
-        assert self.relays.handle_frame(self.link, "relay", relay_frame(direction, other, record))
+    def receive(self, direction: Direction, other: bytes, record: bytes = b"") -> None:
+        assert self.forwarding.handle_frame(
+            self.link, "forwarder", forwarding_frame(direction, other, record)
+        )
 
 
 @pytest.fixture
@@ -44,9 +46,9 @@ async def member() -> Member:
 
 
 async def test_malformed_frame_has_no_cost_and_no_effect(member: Member) -> None:
-    frame = relay_frame(TO_FORWARD, MEMBER)
+    frame = forwarding_frame(TO_FORWARD, MEMBER)
     for malformed in (frame[:-1], frame[:-1] + b"\4"):
-        assert member.relays.handle_frame(member.link, "relay", malformed) == 0
+        assert member.forwarding.handle_frame(member.link, "forwarder", malformed) == 0
     assert not member.sent
 
 
@@ -57,8 +59,8 @@ async def test_undeliverable_record_is_answered_with_a_close_but_a_close_is_not(
     member.receive(TO_FORWARD, STRANGER, b"hello")
     member.receive(TO_FORWARD, STRANGER)
     assert member.sent == [
-        (MEMBER, relay_frame(OF_INITIATOR, member.link.peer, b"hello")),
-        (member.link.peer, relay_frame(OF_RESPONDER, STRANGER)),
+        (MEMBER, forwarding_frame(OF_INITIATOR, member.link.peer, b"hello")),
+        (member.link.peer, forwarding_frame(OF_RESPONDER, STRANGER)),
     ]
 
 
@@ -66,10 +68,10 @@ async def test_only_a_members_first_record_opens_a_connection(member: Member) ->
     member.receive(OF_INITIATOR, STRANGER, b"hello")
     member.receive(OF_RESPONDER, MEMBER, b"hello")
     member.receive(OF_INITIATOR, MEMBER)
-    assert not member.relays.incoming
+    assert not member.forwarding.incoming
     for record in (b"first", b"second"):
         member.receive(OF_INITIATOR, MEMBER, record)
-    ((initiator, carrier),) = member.relays.incoming
+    ((initiator, carrier),) = member.forwarding.incoming
     assert (initiator, await carrier.receive_frames()) == (MEMBER, [b"first", b"second"])
 
 
@@ -81,7 +83,7 @@ async def test_member_that_reconnects_too_fast_is_refused(
             member.receive(OF_INITIATOR, MEMBER, b"hello")
             member.receive(OF_INITIATOR, MEMBER)
         await trio.sleep(HANDSHAKE_INTERVAL_SECONDS)
-    assert len(member.relays.incoming) == 2
+    assert len(member.forwarding.incoming) == 2
 
 
 @pytest.mark.parametrize(
@@ -90,7 +92,7 @@ async def test_member_that_reconnects_too_fast_is_refused(
 async def test_close_or_full_queue_ends_a_carrier_after_its_unread_records(
     member: Member, record: bytes, fault: LinkFault, autojump_clock: MockClock
 ) -> None:
-    carrier = member.relays.open(member.link, "relay", MEMBER)
+    carrier = member.forwarding.open(member.link, "forwarder", MEMBER)
     member.receive(OF_RESPONDER, MEMBER, bytes(QUEUE_BYTES_MAX))
     member.receive(OF_RESPONDER, MEMBER, record)
     assert list(map(len, await carrier.receive_frames())) == [QUEUE_BYTES_MAX]
@@ -103,8 +105,10 @@ async def test_close_or_full_queue_ends_a_carrier_after_its_unread_records(
     assert member.link._counters.frames_sent == 0
 
 
-async def test_records_wait_in_order_while_the_link_to_the_relay_is_busy(member: Member) -> None:
-    carrier = member.relays.open(member.link, "relay", MEMBER)
+async def test_records_wait_in_order_while_the_link_to_the_forwarder_is_busy(
+    member: Member,
+) -> None:
+    carrier = member.forwarding.open(member.link, "forwarder", MEMBER)
     async with member.link._send_lock:
         assert not carrier.send_nowait([b"1"])
     assert not carrier.send_nowait([b"2"])

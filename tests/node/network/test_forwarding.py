@@ -1,4 +1,4 @@
-"""Members without a direct path connect through a relay; tested on loopback (PROTOCOL 14.2)."""
+"""Members without a direct path connect through a forwarder; tested on loopback (PROTOCOL 14.2)."""
 
 import sys
 from dataclasses import asdict, replace
@@ -11,10 +11,10 @@ from node.cli.status import link_text
 from node.game.params import encode_params
 from node.network import backoff, nat_traversal
 from node.network.channel import PathRank
+from node.network.forwarding import QUEUE_BYTES_MAX, Direction, Forwarding, forwarding_frame
 from node.network.frames import ServiceFrame
 from node.network.mesh import Mesh
 from node.network.nat_traversal import NatTraversal
-from node.network.relay import QUEUE_BYTES_MAX, RelayDirection, Relays, relay_frame
 from node.runtime.reporting import table_view
 from tests.namespaces import UNSHARE_PREFIX, assert_recovers_before_timeout
 from tests.node.admission.lobbies import run_in_virtual_time
@@ -36,7 +36,7 @@ async def skip_punching(_nat: NatTraversal, _peer: object) -> None:
 
 @pytest.fixture(autouse=True)
 def disable_hole_punching(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Disable hole punching, which would replace relayed links. See `test_hole_punching.py`."""
+    """Disable hole punching, which would replace forwarded links. See `test_hole_punching.py`."""
     monkeypatch.setattr(NatTraversal, "keep_punching", skip_punching)
 
 
@@ -56,7 +56,7 @@ async def test_all_members_in_a_chain_topology_connect_and_frames_stay_in_order(
         for peer in peers:
             await peer.until_up(0, 1, 2, 3)
         assert channel_of(peers[0], 1).rank is PathRank.DIRECT
-        assert channel_of(peers[0], 3).rank is PathRank.RELAYED
+        assert channel_of(peers[0], 3).rank is PathRank.FORWARDED
         frames = [b"%d" % i + bytes(5000) for i in range(100)]
         peers[0].send(3, *frames)
         peers[3].send(0, *frames)
@@ -66,7 +66,7 @@ async def test_all_members_in_a_chain_topology_connect_and_frames_stay_in_order(
         assert peers[0].frames == [(3, frame) for frame in frames]
 
 
-async def test_small_frames_overtake_large_ones_on_a_relayed_link_and_are_deduplicated() -> None:
+async def test_small_frames_overtake_large_ones_on_a_forwarded_link_and_are_deduplicated() -> None:
     async with running_meshes(3, start=[]) as (peers, nursery):
         block_direct_paths(peers, (0, 2))
         for peer in peers:
@@ -89,7 +89,7 @@ class IdleBluetooth:
 
 
 @pytest.mark.slow
-async def test_relaying_is_delayed_to_give_bluetooth_time_to_connect(
+async def test_forwarding_is_delayed_to_give_bluetooth_time_to_connect(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(nat_traversal, "BLUETOOTH_GRACE_SECONDS", 2)
@@ -106,21 +106,21 @@ async def test_relaying_is_delayed_to_give_bluetooth_time_to_connect(
 
 @pytest.mark.slow
 @pytest.mark.trio(run=run_in_virtual_time)
-async def test_failed_relay_is_replaced_within_a_second() -> None:
-    assert await measure_relay_replacement() < 1
+async def test_failed_forwarder_is_replaced_within_a_second() -> None:
+    assert await measure_forwarder_replacement() < 1
 
 
-async def measure_relay_replacement() -> float:
-    """Return how many seconds two members are disconnected after their relay stops."""
+async def measure_forwarder_replacement() -> float:
+    """Return how many seconds two members are disconnected after their forwarder stops."""
     async with running_meshes(4, start=[]) as (peers, nursery):
         block_direct_paths(peers, (0, 3))
         for peer in peers:
             await nursery.start(peer.run)
         for peer in peers:
             await peer.until_up(0, 1, 2, 3)
-        relay = next(i for i in (1, 2) if f"player {i}" in channel_of(peers[0], 3).link.remote)
-        peers[relay].scope.cancel()
-        await peers[0].until(lambda: not peers[0].is_up(relay))
+        forwarder = next(i for i in (1, 2) if f"player {i}" in channel_of(peers[0], 3).link.remote)
+        peers[forwarder].scope.cancel()
+        await peers[0].until(lambda: not peers[0].is_up(forwarder))
         start = trio.current_time()
         await peers[0].until_up(3)
         await peers[3].until_up(0)
@@ -131,7 +131,7 @@ async def measure_relay_replacement() -> float:
 
 @pytest.mark.slow
 @pytest.mark.trio(run=run_in_virtual_time)
-async def test_failed_direct_udp_link_is_replaced_by_a_relay_within_a_second() -> None:
+async def test_failed_direct_udp_link_is_replaced_by_a_forwarder_within_a_second() -> None:
     assert await measure_udp_failover() < 1
 
 
@@ -160,13 +160,13 @@ async def measure_udp_failover() -> float:
 
 @pytest.mark.namespace
 @pytest.mark.needs("nat-routers")
-def test_failed_direct_tcp_link_is_replaced_by_a_relay_before_its_idle_timeout() -> None:
+def test_failed_direct_tcp_link_is_replaced_by_a_forwarder_before_its_idle_timeout() -> None:
     command = [*UNSHARE_PREFIX, sys.executable, "-m", "tests.node.network.netns_tcp_drop"]
     assert_recovers_before_timeout(command)
 
 
 @pytest.mark.slow
-async def test_relayed_link_is_replaced_when_a_direct_path_becomes_available(
+async def test_forwarded_link_is_replaced_when_a_direct_path_becomes_available(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(backoff, "DIRECT_RETRY_SECONDS", 0.2)
@@ -176,7 +176,7 @@ async def test_relayed_link_is_replaced_when_a_direct_path_becomes_available(
             await nursery.start(peer.run)
         await peers[0].until_up(1, 2)
         await peers[2].until_up(0, 1)
-        assert channel_of(peers[0], 2).rank is PathRank.RELAYED
+        assert channel_of(peers[0], 2).rank is PathRank.FORWARDED
         for first, second in ((0, 2), (2, 0)):
             peers[first].set_addresses(peers[second], str(peers[second].address))
             peers[first].mesh.dial_soon(peers[second].keys.identity.public_key)
@@ -184,31 +184,31 @@ async def test_relayed_link_is_replaced_when_a_direct_path_becomes_available(
         await peers[2].until(lambda: peers[2].mesh._peers[0].is_direct)
 
 
-async def test_relayed_link_does_not_replace_a_direct_link() -> None:
+async def test_forwarded_link_does_not_replace_a_direct_link() -> None:
     async with running_meshes(3) as (peers, _):
         await peers[0].until_up(1, 2)
         await peers[1].until_up(0, 2)
         await peers[2].until_up(0, 1)
         mesh, other = peers[0].mesh, peers[0].mesh._peers[2]
-        relay = channel_of(peers[0], 1).link
-        carrier = mesh.nat.relays.open(relay, "player 1", other.identity)
-        await mesh.nat._link_via_relay(other, carrier, initiator=True)
+        forwarder = channel_of(peers[0], 1).link
+        carrier = mesh.nat.forwarding.open(forwarder, "player 1", other.identity)
+        await mesh.nat._link_via(other, carrier, initiator=True)
         await trio.testing.wait_all_tasks_blocked(0.05)
         assert other.is_direct
         assert peers[2].mesh._peers[0].is_direct
 
 
-async def test_relay_sees_only_ciphertext_and_closes_a_relayed_link_when_its_queue_is_full(
+async def test_forwarder_sees_only_ciphertext_and_closes_a_forwarded_link_when_its_queue_is_full(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    relayed_frames: list[bytes] = []
-    handle_frame = Relays.handle_frame
+    forwarded_frames: list[bytes] = []
+    handle_frame = Forwarding.handle_frame
 
-    def record_frame(relays: Relays, *args: object) -> int:
-        relayed_frames.append(args[-1])  # type: ignore[arg-type]
-        return handle_frame(relays, *args)  # type: ignore[arg-type]
+    def record_frame(forwarding: Forwarding, *args: object) -> int:
+        forwarded_frames.append(args[-1])  # type: ignore[arg-type]
+        return handle_frame(forwarding, *args)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(Relays, "handle_frame", record_frame)
+    monkeypatch.setattr(Forwarding, "handle_frame", record_frame)
     async with running_meshes(3, start=[]) as (peers, nursery):
         block_direct_paths(peers, (0, 2))
         for peer in peers:
@@ -216,8 +216,8 @@ async def test_relay_sees_only_ciphertext_and_closes_a_relayed_link_when_its_que
         await peers[0].until_up(1, 2)
         peers[0].send(2, b"between the two of us" * 10)
         await peers[2].until_frames(1)
-        assert len(relayed_frames) >= 4
-        assert not any(b"between" in frame for frame in relayed_frames)
+        assert len(forwarded_frames) >= 4
+        assert not any(b"between" in frame for frame in forwarded_frames)
         # Simulate a receiver that does not read.
         channel_of(peers[1], 2).queued_bytes = QUEUE_BYTES_MAX
         links = peers[0].mesh._peers[2].counters.links
@@ -225,31 +225,31 @@ async def test_relay_sees_only_ciphertext_and_closes_a_relayed_link_when_its_que
         await peers[0].until(
             lambda: peers[0].mesh._peers[2].counters.links > links or not peers[0].is_up(2)
         )
-        peers[0].send(1, b"the direct link to the relay still works")
+        peers[0].send(1, b"the direct link to the forwarder still works")
         await peers[1].until_frames(1)
 
 
 @pytest.mark.slow
-async def test_flood_of_relayed_link_requests_does_not_block_the_relays_own_frames() -> None:
+async def test_flood_of_forwarded_link_requests_does_not_block_the_forwarders_own_frames() -> None:
     async with running_meshes(3) as (peers, _):
         for peer in peers:
             await peer.until_up(0, 1, 2)
         other = peers[2].keys.identity.public_key
         for _ in range(300):
             open_and_close = (
-                relay_frame(RelayDirection.FROM_INITIATOR, other, b"hello"),
-                relay_frame(RelayDirection.FROM_INITIATOR, other),
+                forwarding_frame(Direction.FROM_INITIATOR, other, b"hello"),
+                forwarding_frame(Direction.FROM_INITIATOR, other),
             )
             peers[0].send(1, *open_and_close)
         peers[0].send(1, b"marker")
         await peers[1].until_frames(1)
-        peers[1].send(2, b"from the relay")
+        peers[1].send(2, b"from the forwarder")
         with trio.fail_after(5):
             await peers[2].until_frames(1)
 
 
 @pytest.mark.slow
-async def test_heavy_relayed_traffic_does_not_delay_the_relays_own_frames() -> None:
+async def test_heavy_forwarded_traffic_does_not_delay_the_forwarders_own_frames() -> None:
     async with running_meshes(5) as (peers, _):
         for peer in peers:
             await peer.until_up(0, 1, 2, 3, 4)
@@ -258,19 +258,19 @@ async def test_heavy_relayed_traffic_does_not_delay_the_relays_own_frames() -> N
             peer.send(
                 3,
                 *(
-                    relay_frame(RelayDirection.FROM_RESPONDER, other, bytes(10_000))
+                    forwarding_frame(Direction.FROM_RESPONDER, other, bytes(10_000))
                     for _ in range(90)
                 ),
             )
             peer.send(3, b"marker")
         await peers[3].until_frames(3)
-        peers[3].send(4, b"from the relay")
+        peers[3].send(4, b"from the forwarder")
         start = trio.current_time()
         await peers[4].until_frames(1)
         assert trio.current_time() < start + 1
 
 
-async def test_malformed_relay_frames_are_passed_to_the_event_loop() -> None:
+async def test_malformed_forwarding_frames_are_passed_to_the_event_loop() -> None:
     """The event loop counts them as faults. Well-formed frames for no link are dropped."""
     async with running_meshes(2) as (peers, _):
         await peers[0].until_up(1)
@@ -284,7 +284,7 @@ async def test_malformed_relay_frames_are_passed_to_the_event_loop() -> None:
         peers[0].send(1, *malformed, stray, forged, b"marker")
         await peers[1].until_frames(3)
         assert peers[1].frames == [(0, frame) for frame in (*malformed, b"marker")]
-        assert not peers[1].mesh.nat.relays._carriers
+        assert not peers[1].mesh.nat.forwarding._carriers
 
 
 @pytest.mark.slow
@@ -310,9 +310,9 @@ async def test_five_nodes_in_a_chain_topology_complete_a_roll(tmp_path: Path) ->
             assert [peer.transport for peer in statuses] == [
                 "",
                 statuses[1].transport,
-                "relay",
-                "relay",
-                "relay",
+                "forwarded",
+                "forwarded",
+                "forwarded",
             ]
             text = link_text(asdict(statuses[2]))
             assert text == "player 2 through player 1 (no direct connection)"

@@ -16,11 +16,11 @@ rebroadcast, up to `RESEND_DOUBLINGS_MAX` times.
 RESEND_DOUBLINGS_MAX = 5
 
 
-class ActionRelay:
+class Rebroadcaster:
     """Resends signed actions that are not yet in a block to peers that may have missed them."""
 
     def __init__(self, mempool: Mempool) -> None:
-        """Create a relay for the actions in `mempool`, with no rebroadcast scheduled."""
+        """Watch the actions in `mempool`, with no rebroadcast scheduled."""
         self._mempool = mempool
         self._doublings = 0
         self.deadline_ms: int | None = None

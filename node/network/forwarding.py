@@ -1,8 +1,8 @@
-"""Relayed links between two members that cannot connect directly (PROTOCOL 14.2).
+"""Forwarded links between two members that cannot connect directly (PROTOCOL 14.2).
 
 A third member forwards encrypted records in order, within rate and queue limits, and does not store
-them. The two endpoints run an ordinary link over the relay, with its own end-to-end handshake, so
-the relay cannot read records or alter them undetected.
+them. The two endpoints run an ordinary link over the forwarder, with its own end-to-end handshake,
+so the forwarder cannot read records or alter them undetected.
 """
 
 import enum
@@ -18,33 +18,33 @@ from transport.link import Link
 
 HEADER_BYTES = 34
 QUEUE_BYTES_MAX = 1 << 20
-"""Queue limit for relayed traffic.
+"""Queue limit for forwarded traffic.
 
-It applies to a relay's whole send queue for one peer, and to the unread records at an endpoint.
-Exceeding it closes the relayed link, because a link cannot tolerate lost records.
+It applies to a forwarder's whole send queue for one peer, and to the unread records at an endpoint.
+Exceeding it closes the forwarded link, because a link cannot tolerate lost records.
 """
 BYTES_PER_SECOND = 1 << 20
-"""Relay bandwidth per peer, enforced by pausing reads from that peer."""
+"""Forwarding bandwidth per peer, enforced by pausing reads from that peer."""
 
 FRAME_COST_BYTES = 512
-"""Overhead charged for each relayed frame, so that tiny frames also count against the limit."""
+"""Overhead charged for each forwarded frame, so that tiny frames also count against the limit."""
 DELIVERY_COST_DIVISOR = 16
-"""Divisor for the cost charged to a relay for the frames that it delivers to this node.
+"""Divisor for the cost charged to a forwarder for the frames that it delivers to this node.
 
-The relay did not originate that traffic. Processing it is still several times cheaper than the
+The forwarder did not originate that traffic. Processing it is still several times cheaper than the
 reduced charge.
 """
 HANDSHAKE_COST_BYTES = 16 << 10
-"""Cost charged to a relay for each incoming link that it forwards, which requires a handshake."""
+"""Cost charged to a forwarder for each incoming link, which requires a handshake."""
 HANDSHAKE_INTERVAL_SECONDS = 0.1
-"""Minimum interval between incoming relayed links from one member.
+"""Minimum interval between incoming forwarded links from one member.
 
-Faster attempts are refused, because their cost is charged to the relay.
+Faster attempts are refused, because their cost is charged to the forwarder.
 """
 
 
-class RelayDirection(enum.IntEnum):
-    """Identifies which endpoint sent a relayed record, and whether it has been forwarded yet."""
+class Direction(enum.IntEnum):
+    """Identifies which endpoint sent a record, and whether it has been forwarded yet."""
 
     FROM_INITIATOR = 0
     FROM_RESPONDER = 1
@@ -52,23 +52,23 @@ class RelayDirection(enum.IntEnum):
     FORWARDED_FROM_RESPONDER = 3
 
 
-def relay_frame(direction: RelayDirection, other: bytes, record: bytes = b"") -> bytes:
-    """Build a relay frame.
+def forwarding_frame(direction: Direction, other: bytes, record: bytes = b"") -> bytes:
+    """Build a forwarding frame.
 
-    `other` is the recipient's identity key on the way to the relay, and the sender's identity key
-    after the relay has forwarded the frame.
+    `other` is the recipient's identity key on the way to the forwarder, and the sender's identity
+    key after the forwarder has forwarded the frame.
     """
     return bytes((ServiceFrame.FORWARDING,)) + other + bytes((direction,)) + record
 
 
-class RelayedCarrier:
-    """One endpoint of a relayed connection. A frame with an empty record closes it."""
+class ForwardedCarrier:
+    """One endpoint of a forwarded connection. A frame with an empty record closes it."""
 
     def __init__(
-        self, relay: Link, name: str, header: bytes, on_close: Callable[["RelayedCarrier"], None]
+        self, via: Link, name: str, header: bytes, on_close: Callable[["ForwardedCarrier"], None]
     ) -> None:
-        """Send records over `relay`, the link to the member `name`, each prefixed with `header`."""
-        self.relay = relay
+        """Send records over `via`, the link to the member `name`, each prefixed with `header`."""
+        self.via = via
         self.header = header
         self._name, self._on_close = name, on_close
         self._unsent: tuple[bytes, ...] = ()
@@ -84,12 +84,12 @@ class RelayedCarrier:
 
     @property
     def path(self) -> PathInfo:
-        """The path type, "relay". Round-trip time and loss are not measured for relayed links."""
-        return PathInfo("relay")
+        """The path type, "forwarded". Its round-trip time and loss are not measured."""
+        return PathInfo("forwarded")
 
     @property
     def idle_seconds(self) -> float:
-        """Always 0, because idle time is not measured for relayed links."""
+        """Always 0, because idle time is not measured for forwarded links."""
         return 0.0
 
     async def wait_unresponsive(self) -> None:
@@ -105,16 +105,16 @@ class RelayedCarrier:
         if self._close_reason is not None:
             raise LinkClosed(self._close_reason)
         try:
-            await self.relay.send([self.header + frame for frame in frames])
+            await self.via.send([self.header + frame for frame in frames])
         except LinkClosed:
-            raise LinkClosed(LinkFault.BROKEN, "the link to the relay closed") from None
+            raise LinkClosed(LinkFault.BROKEN, "the link to the forwarder closed") from None
 
     def send_nowait(self, frames: Sequence[bytes]) -> bool:
         """Send or buffer the frames without blocking. Return True if all were sent immediately."""
-        if self._unsent or self._close_reason is not None or self.relay.is_sending:
+        if self._unsent or self._close_reason is not None or self.via.is_sending:
             self._unsent += tuple(frames)
             return False
-        return self.relay.send_nowait([self.header + frame for frame in frames])
+        return self.via.send_nowait([self.header + frame for frame in frames])
 
     async def receive_frames(self) -> list[bytes]:
         """Wait for at least one record, and return all received records. Raises `LinkClosed`."""
@@ -133,7 +133,7 @@ class RelayedCarrier:
         self._received.extendleft(reversed(frames))
 
     def deliver(self, record: bytes) -> None:
-        """Queue a record forwarded by the relay.
+        """Queue a record from the forwarder.
 
         An empty record means that the remote end closed.
         """
@@ -160,13 +160,13 @@ class RelayedCarrier:
         await trio.lowlevel.checkpoint()
 
 
-class Relays:
-    """Manages a node's relayed connections, and forwards records when the node is the relay."""
+class Forwarding:
+    """Manages a node's forwarded connections, and forwards the records of other members."""
 
     def __init__(
         self, send_now: Callable[[bytes, bytes], bool], is_member: Callable[[bytes], bool]
     ) -> None:
-        """Create the relay state of one node.
+        """Create the forwarding state of one node.
 
         Args:
             send_now: Sends a frame to the member with the given identity key. Returns False if
@@ -174,86 +174,82 @@ class Relays:
             is_member: Returns True if an identity key belongs to another member.
         """
         self._is_member = is_member
-        self.incoming: deque[tuple[bytes, RelayedCarrier]] = deque()
-        """Incoming relayed connections awaiting a handshake, with the initiator's identity key."""
+        self.incoming: deque[tuple[bytes, ForwardedCarrier]] = deque()
+        """Incoming connections awaiting a handshake, with the initiator's identity key."""
         self._send_now = send_now
-        self._carriers: dict[tuple[bytes, bytes, int], RelayedCarrier] = {}
+        self._carriers: dict[tuple[bytes, bytes, int], ForwardedCarrier] = {}
         self._forwarded_pairs: dict[tuple[bytes, bytes], None] = {}
         self._accepted_at: dict[bytes, float] = {}  # time of each member's last accepted connection
 
     def open(
-        self, relay: Link, name: str, other: bytes, *, initiator: bool = True
-    ) -> RelayedCarrier:
-        """Return a carrier to the member `other` through `relay`, the link to the member `name`."""
+        self, via: Link, name: str, other: bytes, *, initiator: bool = True
+    ) -> ForwardedCarrier:
+        """Return a carrier to the member `other` through `via`, the link to the member `name`."""
         direction, reply_direction = (
-            (RelayDirection.FROM_INITIATOR, RelayDirection.FORWARDED_FROM_RESPONDER)
+            (Direction.FROM_INITIATOR, Direction.FORWARDED_FROM_RESPONDER)
             if initiator
-            else (RelayDirection.FROM_RESPONDER, RelayDirection.FORWARDED_FROM_INITIATOR)
+            else (Direction.FROM_RESPONDER, Direction.FORWARDED_FROM_INITIATOR)
         )
-        key = (relay.peer, other, int(reply_direction))
+        key = (via.peer, other, int(reply_direction))
         if (old := self._carriers.get(key)) is not None:
             old.end(LinkFault.CLOSED)
 
-        def remove_carrier(carrier: RelayedCarrier) -> None:
+        def remove_carrier(carrier: ForwardedCarrier) -> None:
             if self._carriers.get(key) is carrier:
                 del self._carriers[key]
-                self._send_now(relay.peer, carrier.header)
+                self._send_now(via.peer, carrier.header)
 
-        carrier = RelayedCarrier(relay, name, relay_frame(direction, other), remove_carrier)
+        carrier = ForwardedCarrier(via, name, forwarding_frame(direction, other), remove_carrier)
         self._carriers[key] = carrier
         return carrier
 
-    def handle_frame(self, relay: Link, name: str, frame: bytes) -> int:
-        """Forward a relay frame from a peer, or deliver it to the local endpoint.
+    def handle_frame(self, via: Link, name: str, frame: bytes) -> int:
+        """Pass a peer's forwarding frame on, or deliver it to the local endpoint.
 
         Returns:
             The cost in bytes to charge to that peer, or 0 if the frame is malformed.
         """
-        if len(frame) < HEADER_BYTES or frame[HEADER_BYTES - 1] >= len(RelayDirection):
+        if len(frame) < HEADER_BYTES or frame[HEADER_BYTES - 1] >= len(Direction):
             return 0
         cost = len(frame) + FRAME_COST_BYTES
         other, direction, record = frame[1:33], frame[33], frame[HEADER_BYTES:]
-        if direction in {RelayDirection.FROM_INITIATOR, RelayDirection.FROM_RESPONDER}:
-            if self._send_now(
-                other, relay_frame(RelayDirection(direction + 2), relay.peer, record)
-            ):
-                self._forwarded_pairs[relay.peer, other] = None
+        if direction in {Direction.FROM_INITIATOR, Direction.FROM_RESPONDER}:
+            if self._send_now(other, forwarding_frame(Direction(direction + 2), via.peer, record)):
+                self._forwarded_pairs[via.peer, other] = None
             elif record:
-                self._send_now(relay.peer, relay_frame(RelayDirection(3 - direction), other))
+                self._send_now(via.peer, forwarding_frame(Direction(3 - direction), other))
             return cost
         cost //= DELIVERY_COST_DIVISOR
-        carrier = self._carriers.get((relay.peer, other, direction))
+        carrier = self._carriers.get((via.peer, other, direction))
         if (
             carrier is None
-            and direction == RelayDirection.FORWARDED_FROM_INITIATOR
+            and direction == Direction.FORWARDED_FROM_INITIATOR
             and record
             and self._is_member(other)
         ):
             now = trio.current_time()
             if now < self._accepted_at.get(other, -math.inf) + HANDSHAKE_INTERVAL_SECONDS:
-                self._send_now(relay.peer, relay_frame(RelayDirection.FROM_RESPONDER, other))
+                self._send_now(via.peer, forwarding_frame(Direction.FROM_RESPONDER, other))
                 return cost
             self._accepted_at[other] = now
             cost += HANDSHAKE_COST_BYTES
-            carrier = self.open(relay, name, other, initiator=False)
+            carrier = self.open(via, name, other, initiator=False)
             self.incoming.append((other, carrier))
         if carrier is not None:
             carrier.deliver(record)
         return cost
 
-    def on_link_closed(self, relay: Link, *, is_disconnected: bool) -> None:
-        """Close the relayed connections that ran over a link that has closed.
+    def on_link_closed(self, via: Link, *, is_disconnected: bool) -> None:
+        """Close the forwarded connections that ran over a link that has closed.
 
         If the link's member is now disconnected, also notify every peer to which this node was
-        relaying for that member.
+        forwarding for that member.
         """
-        for carrier in [
-            candidate for candidate in self._carriers.values() if candidate.relay is relay
-        ]:
+        for carrier in [candidate for candidate in self._carriers.values() if candidate.via is via]:
             carrier.end(LinkFault.BROKEN)
-        member = relay.peer
+        member = via.peer
         for pair in [pair for pair in self._forwarded_pairs if is_disconnected and member in pair]:
             del self._forwarded_pairs[pair]
             other = pair[0] if pair[1] == member else pair[1]
-            self._send_now(other, relay_frame(RelayDirection.FORWARDED_FROM_INITIATOR, member))
-            self._send_now(other, relay_frame(RelayDirection.FORWARDED_FROM_RESPONDER, member))
+            self._send_now(other, forwarding_frame(Direction.FORWARDED_FROM_INITIATOR, member))
+            self._send_now(other, forwarding_frame(Direction.FORWARDED_FROM_RESPONDER, member))

@@ -9,10 +9,10 @@ from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.operations import CreateSession, Ready
-from node.replica import action_relay, mempool
-from node.replica.action_relay import RESEND_DELTAS
+from node.replica import mempool, rebroadcast
 from node.replica.effects import PeerId
 from node.replica.mempool import ACTIONS_AHEAD_MAX, sign_action
+from node.replica.rebroadcast import RESEND_DELTAS
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 
@@ -57,7 +57,7 @@ def test_rate_limited_action_does_not_keep_another_from_being_resent(
     send_action(table, 1, 3_000)
     table.network.run(table.network.now_ms + 1_000)
     parked = send_action(table, 1, 3_000)
-    monkeypatch.setattr(action_relay, "RESEND_BYTES_MAX", len(parked))
+    monkeypatch.setattr(rebroadcast, "RESEND_BYTES_MAX", len(parked))
     table.network.run(table.network.now_ms + 1_000)
     submit_lost_action(table)
     table.network.run(table.network.now_ms + 6_000)
@@ -68,7 +68,7 @@ def test_rate_limited_action_does_not_keep_another_from_being_resent(
 def test_action_that_was_lost_many_times_is_resent_within_the_longest_interval(
     table: CrapsCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(action_relay, "RESEND_DOUBLINGS_MAX", 1)
+    monkeypatch.setattr(rebroadcast, "RESEND_DOUBLINGS_MAX", 1)
     network, follower = table.network, table.replicas[FOLLOWER]
     network.should_drop = lambda _from, _to, data: data[0] == FrameType.ACTION
     table.submit(FOLLOWER, CreateSession(1))
