@@ -26,6 +26,7 @@ if sys.platform == "win32":
 else:
     import fcntl
     import resource
+    import signal
 
 IS_WINDOWS = sys.platform == "win32"
 IS_LINUX = sys.platform == "linux"
@@ -268,6 +269,15 @@ def is_terminal(stream: IO[Any]) -> bool:
             return bool(_kernel32.GetConsoleMode(handle, ctypes.byref(wintypes.DWORD())))
         return False
     return stream.isatty()
+
+
+def suspend_job() -> None:
+    """Suspend the process group as Ctrl-Z does, except on Windows, which has no job control.
+
+    Call this in the main thread. Any other thread may run on for a moment before it is suspended.
+    """
+    if sys.platform != "win32":
+        os.killpg(0, signal.SIGTSTP)
 
 
 def use_utf8_streams() -> None:

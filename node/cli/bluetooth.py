@@ -57,8 +57,8 @@ async def scan_bluetooth_tables() -> tuple[DiscoveredTable, ...]:
 @asynccontextmanager
 async def _open_adapter() -> AsyncIterator["Bluetooth"]:
     try:
+        from transport.asyncio_thread import asyncio_thread
         from transport.ble.adapter import Bluetooth, NoBluetoothError
-        from transport.ble.asyncio_bridge import asyncio_thread
     except ImportError:
         raise OperatorError(
             f"--bluetooth needs a package that is not installed: {install_hint('ble')}"

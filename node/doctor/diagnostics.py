@@ -182,8 +182,8 @@ async def _check_bluetooth() -> DiagnosticResult:
     if importlib.util.find_spec("bleak") is None:
         message, advice = "Bluetooth support is not installed", install_hint("ble")
         return DiagnosticResult("Bluetooth", False, message, advice, is_sufficient=True)
+    from transport.asyncio_thread import asyncio_thread
     from transport.ble.adapter import Bluetooth, NoBluetoothError
-    from transport.ble.asyncio_bridge import asyncio_thread
 
     async with asyncio_thread() as thread:
         try:

@@ -5,7 +5,8 @@ parsed commands.
 """
 
 import difflib
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -32,7 +33,7 @@ from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
 from node.terminal.status_text import games_text
-from node.terminal.table_text import join_request_text
+from node.terminal.table_text import COMMAND_HELP, DETAILED_HELP, join_request_text
 from node.views.table import JoinRequestView, PayoutView, TableView
 from node.views.wording import join_names
 
@@ -112,6 +113,36 @@ Command: TypeAlias = (
     Play | NextGame | SetGuestSeats | Message | Redraw | WatchGame | ListPlayers | ShowStandings
     | GetInvite | Help | Quit
 )  # fmt: skip
+
+Complete: TypeAlias = Callable[[str], Sequence[str]]
+"""Function that returns the lines that could replace a partly typed line."""
+
+
+def complete_line(typed: str, view: TableView, rules: GameRules) -> list[str]:
+    """Return the sorted completions of `typed`: its first word, or what follows that word.
+
+    Case is ignored. Amounts and numbers are not completed.
+    """
+    forms = [
+        form
+        for usage, _ in (*COMMAND_HELP, *DETAILED_HELP, *rules.bet_help)
+        for form in usage.split(", ")
+    ]
+    words = {*_COMMAND_NAMES, *(form.split()[0] for form in forms)}
+    arguments = {
+        "help": [*words, "bets"],
+        "admit": [request.name for request in view.join_requests if not request.replaces],
+        "restore": [request.name for request in view.join_requests if request.replaces],
+        "remove": [
+            player.name for player in view.players if not player.left and player != view.own
+        ],
+    }
+    for word in ("default", *(form.split()[0] for form in forms if "BET" in form)):
+        arguments[word] = [bet.name for bet in view.own.bets]
+    phrases = {f"{word} {name}" for word, names in arguments.items() for name in names}
+    phrases |= {re.split(r" [A-Z[]", form)[0] for form in forms}  # Up to the first placeholder.
+    lines = phrases if " " in typed else words
+    return sorted(line for line in lines if line.casefold().startswith(typed.casefold()))
 
 
 def parse_line(line: str, view: TableView, rules: GameRules) -> Command:

@@ -1,9 +1,12 @@
 """Standard input and output for the terminal UI."""
 
+import math
+import os
 import shutil
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import TypeAlias
 
 import click
@@ -12,7 +15,7 @@ import trio
 from node.control.control import NodeAccess
 from node.game.rules import GameRules
 from node.system import is_terminal
-from node.terminal.commands import LINE_CHARS_MAX
+from node.terminal.commands import LINE_CHARS_MAX, Complete
 from node.terminal.play import Terminal
 from node.terminal.status_text import QuitTexts
 
@@ -26,18 +29,49 @@ COLUMNS_MIN = 30
 UNWRAPPED_COLUMNS = 1 << 20
 
 
-@asynccontextmanager
-async def keyboard() -> AsyncIterator[ReadLine]:
-    """Yield a `ReadLine` for standard input that successive readers can share without loss."""
-    sender, lines = trio.open_memory_channel[str](0)
+class Keyboard:
+    """The `ReadLine` for standard input. Successive readers can share it without loss."""
 
-    async def read() -> None:
+    def __init__(self) -> None:
+        """Create a keyboard without input. Use `keyboard` to get one that reads."""
+        self._sender, self._lines = trio.open_memory_channel[str](0)
+        self._complete: Complete = lambda _: ()
+
+    async def __call__(self, complete: Complete = lambda _: ()) -> str:
+        """Return the next line, or "" at the end of input. Meanwhile, Tab uses `complete`."""
+        self._complete = complete
+        return await self._lines.receive()
+
+    async def read_input(self) -> None:
+        """Read standard input forever: with a prompt if the terminal can show one."""
+        is_dumb = os.environ.get("TERM") in {"dumb", "unknown"}
+        if is_terminal(sys.stdin) and is_terminal(sys.stdout) and not is_dumb:
+            await self._read_at_prompt()
         while True:
-            await sender.send(await read_line())
+            await self._sender.send(await read_line())
 
+    async def _read_at_prompt(self) -> None:
+        from node.terminal.prompt import run_prompt  # Imported here for a faster start.
+
+        sender, typed = trio.open_memory_channel[str](math.inf)
+
+        async def forward() -> None:
+            async for line in typed:
+                await self._sender.send(line[:_READ_CHARS])
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(forward)
+            await run_prompt(sender.send_nowait, lambda text: self._complete(text))  # noqa: PLW0108
+            nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def keyboard() -> AsyncIterator[Keyboard]:
+    """Yield the source of input lines. In a terminal, a prompt is open until the block ends."""
+    read = Keyboard()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(read)
-        yield lines.receive
+        nursery.start_soon(read.read_input)
+        yield read
         nursery.cancel_scope.cancel()
 
 
@@ -65,6 +99,8 @@ async def run_terminal(
         columns=_columns,
         quit_texts=quit_texts,
     )
+    if isinstance(read, Keyboard):
+        read = partial(read, terminal.complete)
     await terminal.run(read or read_line, first=first, sequential=not is_terminal(sys.stdin))
 
 

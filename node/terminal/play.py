@@ -25,6 +25,7 @@ from node.terminal.commands import (
     Redraw,
     ShowStandings,
     WatchGame,
+    complete_line,
     parse_line,
 )
 from node.terminal.standings_text import standings_text
@@ -124,6 +125,10 @@ class Terminal:
                         await self._wait_until_idle()
                     break
             nursery.cancel_scope.cancel()
+
+    def complete(self, typed: str) -> list[str]:
+        """Return the completions of a partly typed line. Any thread may call this during `run`."""
+        return complete_line(typed, self._view, self._rules)
 
     async def _first_view(self) -> TableView:
         with trio.move_on_after(WAIT_NOTICE_SECONDS):

@@ -1,5 +1,6 @@
 """Helpers that run `bitcraps` commands as subprocesses without a terminal."""
 
+import os
 import subprocess
 import sys
 import time
@@ -7,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
 import trio
 
 from node.control.control_socket import open_control
@@ -55,6 +57,25 @@ def start(*args: object, **options: Any) -> Process:
     """Start a command with piped streams. The open stdin keeps an `--exit-on-eof` node alive."""
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     return Process(command(*args), encoding="utf-8", **{"cwd": ROOT, **pipes, **options})
+
+
+def spawn_on_terminal(
+    argv: list[str], term: str = "xterm"
+) -> "tuple[subprocess.Popen[bytes], int]":
+    """Start a process on a new terminal of type `term`, and return it and the terminal's other end.
+
+    `pty.fork` is unsafe, because pytest has threads.
+    """
+    if sys.platform == "win32":
+        pytest.skip("POSIX only: pseudo-terminals")
+    ours, theirs = os.openpty()
+    login = "import os, sys; os.login_tty(0); os.execv(sys.argv[1], sys.argv[1:])"
+    process = subprocess.Popen(
+        [sys.executable, "-P", "-c", login, *argv],
+        stdin=theirs, cwd=ROOT, env=os.environ | {"TERM": term},
+    )  # fmt: skip
+    os.close(theirs)
+    return process, ours
 
 
 def run(

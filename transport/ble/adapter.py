@@ -22,8 +22,9 @@ from bleak.exc import (
     BleakBluetoothNotAvailableReason as Reason,
 )
 
+from transport.asyncio_thread import AsyncioThread
 from transport.base import LinkFault, LinkRefused
-from transport.ble.asyncio_bridge import AsyncioThread, BleConnection, ChunkStream, drop_connection
+from transport.ble.asyncio_bridge import BleConnection, ChunkStream, drop_connection
 from transport.ble.gatt import (
     CONNECTIONS_MAX,
     LINK_UUIDS,

@@ -7,18 +7,16 @@ bounded queue in each direction, so neither blocks on the other.
 import asyncio
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine
-from contextlib import asynccontextmanager, suppress
-from typing import Any, TypeVar
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 
 import trio
 
+from transport.asyncio_thread import AsyncioThread
 from transport.base import PathInfo
 from transport.ble.chunking import WINDOW_CHUNKS, ChunkProtocol
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 QUEUE_CHUNKS_MAX = 4 * WINDOW_CHUNKS
 """Queue limit per direction. An honest peer never has more chunks in flight, ACKs included."""
@@ -26,53 +24,6 @@ LINGER_SECONDS = 2
 """A closed stream keeps sending its buffered data for up to this long."""
 DISCONNECT_TIMEOUT_SECONDS = 2
 """How long to wait for the operating system to disconnect a device."""
-
-
-class AsyncioThread:
-    """Handle to an asyncio event loop in another thread, on which trio tasks run coroutines."""
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, token: trio.lowlevel.TrioToken) -> None:
-        """Wrap a running event loop. Use `asyncio_thread` to create an instance."""
-        self.loop, self.token = loop, token
-
-    async def call(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """Run `coroutine` in the asyncio thread and return its result or raise its exception."""
-        future = asyncio.run_coroutine_threadsafe(coroutine, self.loop)
-        done = trio.Event()
-        future.add_done_callback(lambda _: self.token.run_sync_soon(done.set))
-        try:
-            await done.wait()
-        finally:
-            future.cancel()
-        return future.result()
-
-
-@asynccontextmanager
-async def asyncio_thread() -> AsyncIterator[AsyncioThread]:
-    """Run an asyncio event loop in a worker thread. Its remaining tasks are cancelled on exit."""
-
-    async def run(task_status: "trio.TaskStatus[tuple[AsyncioThread, asyncio.Event]]") -> None:
-        token = trio.lowlevel.current_trio_token()
-
-        async def main() -> None:
-            stop = asyncio.Event()
-            thread = AsyncioThread(asyncio.get_running_loop(), token)
-            trio.from_thread.run_sync(task_status.started, (thread, stop))
-            await stop.wait()
-
-        await trio.to_thread.run_sync(asyncio.run, main())
-
-    body_error: Exception | None = None
-    async with trio.open_nursery() as nursery:
-        thread, stop = await nursery.start(run)
-        try:
-            yield thread
-        except Exception as error:  # noqa: BLE001  (avoids an ExceptionGroup)
-            body_error = error
-        finally:
-            thread.loop.call_soon_threadsafe(stop.set)
-    if body_error is not None:
-        raise body_error
 
 
 async def drop_connection(

@@ -4,7 +4,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from transport.ble.asyncio_bridge import AsyncioThread, BleConnection
+from transport.asyncio_thread import AsyncioThread
+from transport.ble.asyncio_bridge import BleConnection
 from transport.ble.chunking import CHUNK_BYTES_MAX
 
 CONNECTIONS_MAX = 6

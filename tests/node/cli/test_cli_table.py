@@ -26,7 +26,6 @@ from node.storage.keystore import Keys
 from node.storage.table_file import load_table
 from node.storage.wal import WAL_BYTES
 from tests.node.processes import (
-    ROOT,
     TIMEOUT_SECONDS,
     Process,
     command,
@@ -34,6 +33,7 @@ from tests.node.processes import (
     new_data_dir,
     read_files,
     run_checked,
+    spawn_on_terminal,
     start,
     stop_node,
     wait_until,
@@ -428,12 +428,16 @@ def test_odds_command_prints_exact_house_edges_under_the_given_rules(data_dirs: 
     assert "0.6061 %" in output
 
 
+ERASED_OR_INVISIBLE = r"(?m)^.*\x1b\[J|\x1b\[[0-9;?]*[A-Za-z]|\r"
+"""Matches a prompt that has been erased, an escape sequence or a carriage return."""
+
+
 class PseudoTerminal:
     """Runs a command on a pseudo-terminal, so that a test can type and read like a user."""
 
     def __init__(self, *args: object) -> None:
         self.text = ""
-        self.process, self.fd = _spawn(command(*args))
+        self.process, self.fd = spawn_on_terminal(command(*args))
 
     def type(self, line: str) -> None:
         os.write(self.fd, line.encode() + b"\n")
@@ -446,7 +450,8 @@ class PseudoTerminal:
                 f"timed out waiting for {pattern!r} in {self.text!r}"
             )
             if select.select([self.fd], [], [], 0.2)[0]:
-                self.text += os.read(self.fd, 65536).decode(errors="replace").replace("\r", "")
+                self.text += os.read(self.fd, 65536).decode(errors="replace")
+                self.text = re.sub(ERASED_OR_INVISIBLE, "", self.text)
         before, self.text = self.text[: match.end()], self.text[match.end() :]
         return before
 
@@ -477,17 +482,6 @@ class PseudoTerminal:
         os.close(self.fd)
 
 
-def _spawn(argv: list[str]) -> "tuple[subprocess.Popen[bytes], int]":
-    """Start a process on a new terminal. `pty.fork` is unsafe, because pytest has threads."""
-    if sys.platform == "win32":
-        pytest.skip("POSIX only: pseudo-terminals")
-    ours, theirs = os.openpty()
-    login = "import os, sys; os.login_tty(0); os.execv(sys.argv[1], sys.argv[1:])"
-    process = subprocess.Popen([sys.executable, "-P", "-c", login, *argv], stdin=theirs, cwd=ROOT)
-    os.close(theirs)
-    return process, ours
-
-
 @pytest.mark.slow
 @pytest.mark.process
 def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
@@ -497,6 +491,10 @@ def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
     terminal.read_until(r"you bet pass 10")
     terminal.type("plcae 6 12")
     terminal.read_until(r"Did you mean `place 6 12`\?")
+    os.write(terminal.fd, b"standi\t")
+    terminal.read_until(r"ngs")
+    terminal.type("")
+    terminal.read_until(r"Player +Buy-ins")
     terminal.type("x" * 500)
     terminal.read_until(r"that line has 202 characters; the limit is 200")
     terminal.type("help")

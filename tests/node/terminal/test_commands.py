@@ -17,9 +17,9 @@ from node.game.operations import Operation, PlaceBet, Working, bets_of
 from node.game.options import StakeLimits
 from node.game.registry import CRAPS
 from node.game.rules import Bet, BetKey, Board
-from node.terminal.commands import Command, Message, Play, parse_line
+from node.terminal.commands import Command, Message, Play, complete_line, parse_line
 from node.terminal.table_text import COMMAND_HELP, help_text
-from node.views.table import BetView, PayoutView, RollView, TableView
+from node.views.table import BetView, JoinRequestView, PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, RULES, TABLE
 
 CRAPS_DOC = Path(__file__).parents[3] / "docs" / "craps.md"
@@ -380,3 +380,34 @@ def test_help_finds_a_bet_by_its_alternative_names() -> None:
     for topic in ("any craps", "craps", "C&E", "eleven"):
         assert "unknown topic" not in help_text(RULES, topic.lower())
     assert SHOOTER_BETS[CRAPS] in help_text(RULES)
+
+
+@pytest.mark.parametrize(
+    ("typed", "lines"),
+    [
+        ("ro", ["roll"]),
+        ("PL", ["place", "players"]),
+        ("qu", ["quit"]),
+        ("new ", ["new game", "new game keep"]),
+        ("max ", ["max odds"]),
+        ("help hardw", ["help hardways"]),
+        ("down ", ["down pass", "down place 8"]),
+        ("press pl", ["press place 8"]),
+        ("admit ", ["admit Eva Maria"]),
+        ("admit eva m", ["admit Eva Maria"]),
+        ("restore ", ["restore Finn"]),
+        ("remove ", [f"remove {ANNA.name}"]),
+        ("place ", []),
+    ],
+)
+def test_completion_offers_commands_bets_and_names(typed: str, lines: list[str]) -> None:
+    request = JoinRequestView(
+        name="Eva Maria", approvals=0, needed=1, approved=False, join=b"", stack=0
+    )
+    view = replace(
+        TABLE,
+        me=1,
+        players=(ANNA, BEN, replace(ANNA, name="Gone", left=True)),
+        join_requests=(request, replace(request, name="Finn", replaces=(3,))),
+    )
+    assert complete_line(typed, view, RULES) == lines

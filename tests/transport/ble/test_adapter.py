@@ -9,14 +9,10 @@ import trio.lowlevel
 from bleak import BleakClient
 
 from tests.transport.ble.virtual_radio import computers
+from transport.asyncio_thread import asyncio_thread
 from transport.base import LinkClosed, LinkFault
 from transport.ble.adapter import SERVICE_UUID_PREFIX, Bluetooth, DiscoveredDevice
-from transport.ble.asyncio_bridge import (
-    QUEUE_CHUNKS_MAX,
-    BleConnection,
-    ChunkStream,
-    asyncio_thread,
-)
+from transport.ble.asyncio_bridge import QUEUE_CHUNKS_MAX, BleConnection, ChunkStream
 from transport.ble.gatt import LINK_UUIDS, SLOT_UUID
 from transport.framing import join_frames
 from transport.stream_carrier import StreamCarrier

@@ -34,8 +34,8 @@ from bumble.link import LocalLink
 from bumble.ll import AdvertisingPdu, ConnectInd
 from bumble.transport.common import AsyncPipeSink
 
+from transport.asyncio_thread import AsyncioThread, asyncio_thread
 from transport.ble.adapter import Backend, Bluetooth
-from transport.ble.asyncio_bridge import AsyncioThread, asyncio_thread
 from transport.ble.gatt import LINK_UUIDS, SLOT_UUID, TABLE_INFO_UUID, ConnectedCentrals
 
 ADVERTISING_MS = 100

@@ -1,0 +1,128 @@
+"""The prompt of an interactive terminal: line editing, history and completion.
+
+prompt_toolkit runs on asyncio, so the prompt has a thread of its own. One prompt stays open for all
+lines. If it closed after each line, the terminal would echo the keys that are typed in between.
+
+Importing prompt_toolkit is slow, so import this module only to open a prompt.
+"""
+
+import asyncio
+import signal
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, redirect_stderr, redirect_stdout, suppress
+from typing import TextIO
+
+import trio
+from prompt_toolkit import PromptSession
+from prompt_toolkit.application import Application, in_terminal
+from prompt_toolkit.buffer import Buffer
+from prompt_toolkit.completion import Completer, Completion
+from prompt_toolkit.document import Document
+from prompt_toolkit.filters import Condition
+from prompt_toolkit.key_binding import KeyBindings
+from prompt_toolkit.renderer import CPR_Support
+
+from node.system import is_terminal, suspend_job
+from node.terminal.commands import Complete
+from transport.asyncio_thread import asyncio_thread
+
+PROMPT = "bitcraps> "
+
+
+async def run_prompt(on_line: Callable[[str], None], complete: Complete) -> None:
+    """Show the prompt until the terminal closes, and restore the terminal on any exit.
+
+    Meanwhile, lines that are written to `sys.stdout` or `sys.stderr` appear above the prompt.
+
+    Args:
+        on_line: Called in the trio thread with each line and its newline, or with "" for Ctrl-D.
+        complete: Called in the prompt's thread when the player presses Tab.
+    """
+    token = trio.lowlevel.current_trio_token()
+    app = _create_prompt(lambda line: token.run_sync_soon(on_line, line), complete, token)
+    async with asyncio_thread() as thread:
+        with ExitStack() as stack, suppress(EOFError):
+            stack.enter_context(redirect_stdout(_AbovePrompt(sys.stdout, app, thread.loop)))
+            if is_terminal(sys.stderr):
+                stack.enter_context(redirect_stderr(_AbovePrompt(sys.stderr, app, thread.loop)))
+            await thread.call(app.run_async(handle_sigint=False))
+
+
+def _create_prompt(
+    send: Callable[[str], None], complete: Complete, token: trio.lowlevel.TrioToken
+) -> Application[str]:
+    keys = KeyBindings()
+    session = PromptSession[str](
+        PROMPT,
+        completer=_Completer(complete),
+        complete_while_typing=False,
+        key_bindings=keys,
+        erase_when_done=True,
+    )
+
+    def accept(buffer: Buffer) -> bool:
+        for line in buffer.text.removesuffix("\n").split("\n"):  # Pasted text can have several.
+            sys.stdout.write(f"{PROMPT}{line}\n")
+            send(f"{line}\n")
+        return False  # Clears the line.
+
+    async def suspend(_event: object) -> None:
+        async with in_terminal():
+            await asyncio.to_thread(
+                lambda: trio.from_thread.run_sync(suspend_job, trio_token=token)
+            )
+
+    # The terminal is in raw mode, where these keys have no effect of their own.
+    keys.add("c-c")(lambda _: signal.raise_signal(signal.SIGINT))
+    keys.add("c-d", filter=Condition(lambda: not session.default_buffer.text))(lambda _: send(""))
+    keys.add("c-z")(suspend)
+    session.default_buffer.accept_handler = accept
+    # Do not ask for the cursor position: a reply that arrives after the exit goes to the shell.
+    session.app.renderer.cpr_support = CPR_Support.NOT_SUPPORTED
+    return session.app
+
+
+class _Completer(Completer):
+    def __init__(self, complete: Complete) -> None:
+        self._complete = complete
+
+    def get_completions(  # type: ignore[explicit-override]  # typing.override is 3.12
+        self, document: Document, _event: object
+    ) -> Iterator[Completion]:
+        typed = document.text_before_cursor.lstrip()
+        return (Completion(line, -len(typed)) for line in self._complete(typed))
+
+
+class _AbovePrompt:
+    """Text stream that prints each complete line above the prompt.
+
+    prompt_toolkit's `patch_stdout` turns the terminal's echo on for each write, so a key that is
+    pressed at that moment lands in the output. It also queues without limit if the terminal stalls.
+    """
+
+    def __init__(
+        self, stream: TextIO, app: Application[str], loop: asyncio.AbstractEventLoop
+    ) -> None:
+        self._stream, self._app, self._loop = stream, app, loop
+        self._unfinished_line = ""
+        self.isatty, self.fileno, self.flush = stream.isatty, stream.fileno, stream.flush
+
+    def write(self, text: str) -> int:
+        """Print `text` in the prompt's thread, and wait for that. Any thread may call this."""
+
+        async def print_in_loop() -> int:
+            return self._print(text)
+
+        with suppress(RuntimeError):  # This thread runs no event loop.
+            if asyncio.get_running_loop() is self._loop:
+                return self._print(text)
+        return asyncio.run_coroutine_threadsafe(print_in_loop(), self._loop).result()
+
+    def _print(self, text: str) -> int:
+        lines, newline, self._unfinished_line = (self._unfinished_line + text).rpartition("\n")
+        if newline:
+            self._app.renderer.erase()
+            print(lines, file=self._stream, flush=True)
+            self._app.invalidate()
+        return len(text)
