@@ -186,11 +186,11 @@ class BitCrapsGame:
         """Return each player's chips, including those on the layout."""
         session = self.state.sessions[0]
         assert session is not None
-        racks = [account.chips for account in self.state.accounts]
+        stacks = [account.chips for account in self.state.accounts]
         for seat in session.seats:
             if seat is not None:
-                racks[seat.player] += sum(bet.stake + bet.vig for bet in seat.bets.values())
-        return racks
+                stacks[seat.player] += sum(bet.stake + bet.vig for bet in seat.bets.values())
+        return stacks
 
 
 def crapssim_table(players: Sequence[BettingStyle]) -> Any | None:

@@ -192,10 +192,10 @@ def _chips(summary: NodeSummary) -> Mapping[str, int]:
 def _report_text(report: DemoReport) -> str:
     height = common_height(report.summaries)
     first = next(iter(report.summaries.values()))
-    racks = " · ".join(f"{name} {chips:,}" for name, chips in _chips(first).items())
+    stacks = " · ".join(f"{name} {chips:,}" for name, chips in _chips(first).items())
     return (
         f"{len(report.summaries)} nodes agree at block {height}: state root {first.roots[height]}\n"
-        f"chips: {racks}\n"
+        f"chips: {stacks}\n"
         f"{len(first.rolls)} rolls in {report.seconds:.1f} s; bet to final block "
         f"{report.p50_ms:.1f} ms (median), {report.p99_ms:.1f} ms (99th percentile)"
     )

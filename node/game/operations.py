@@ -27,7 +27,7 @@ class Sit(Record, frozen=True, tag=2):
 
 
 class Leave(Record, frozen=True, tag=3):
-    """Leave a session. Contract bets stay up, and all other bets return to the rack (R30)."""
+    """Leave a session. Contract bets stay up, and all other bets return to the stack (R30)."""
 
     session: Session
 
@@ -52,7 +52,7 @@ class Reduce(Record, frozen=True, tag=5):
 
 @final
 class TakeDown(Record, frozen=True, tag=6):
-    """Take down a whole bet and return its chips to the rack."""
+    """Take down a whole bet and return its chips to the stack."""
 
     session: Session
     kind: BetKind

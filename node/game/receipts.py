@@ -101,7 +101,7 @@ class Receipt(Record, frozen=True, cache_hash=True):
 class BetResult(Record, frozen=True):
     """The result of one roll for one player's bet.
 
-    `returned` went to the rack, and includes the profit minus the `rake`. `profit` came from the
+    `returned` went to the stack, and includes the profit minus the `rake`. `profit` came from the
     bank. `lost`, `vig` and `rake` went to the bank. `left` and `left_vig` stay on the layout under
     `new_kind` and `new_number`.
     """
@@ -131,7 +131,7 @@ class ReturnedBet(Record, frozen=True):
 
 
 class Posting(Record, frozen=True):
-    """A transfer of chips between two ledger accounts: `treasury.BANK`, `LAYOUT` or a rack."""
+    """A transfer of chips between two ledger accounts: `treasury.BANK`, `LAYOUT` or a stack."""
 
     debit: int
     credit: int

@@ -7,7 +7,7 @@ would cost the bank, and settle bets after a roll. See `docs/writing-a-game.md` 
 One seat, the shooter, holds the dice and closes the betting by rolling. A game that has no real
 shooter lets any player with a bet roll and ends the hand after every roll, so that the dice rotate.
 
-A player pays a bet's `stake` and `vig` (commission) from their rack, and both stay on the layout.
+A player pays a bet's `stake` and `vig` (commission) from their stack, and both stay on the layout.
 The vig is always `GameRules.vig` of the current stake: raising a bet costs the difference in vig,
 and reducing it refunds the difference.
 
@@ -136,14 +136,14 @@ class Exposure:
 class Settlement(Record, frozen=True):
     """The result of one roll for one bet.
 
-    `returned` goes to the player's rack, `profit` comes from the bank, and `lost` and `vig` go to
+    `returned` goes to the player's stack, `profit` comes from the bank, and `lost` and `vig` go to
     the bank. `left` and `left_vig` stay on the layout under `key`; `before` is the key before the
     roll. Nothing stays if `left` is 0. Chips are conserved: the bet's stake + its vig + profit =
     returned + lost + vig + left + left_vig.
 
     If both `profit` and `left` are nonzero, the bet won and stays up. It counts as a new bet, which
     the exposure before the roll did not include. If the bank cannot cover it, the session also
-    returns `left` and `left_vig` to the rack. For this reason, a contract bet must never stay up
+    returns `left` and `left_vig` to the stack. For this reason, a contract bet must never stay up
     after a win.
     """
 

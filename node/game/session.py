@@ -1,7 +1,7 @@
 """One running game at a table: its seats, bets, shooter and timers (PROTOCOL 12).
 
-The transition table `TRANSITIONS` defines a session's life cycle. A session does not hold racks. It
-reports chip movements to `GameState`, which records them in the ledger.
+The transition table `TRANSITIONS` defines a session's life cycle. A session does not hold stacks.
+It reports chip movements to `GameState`, which records them in the ledger.
 
 One seat has the dice. After rolling once, that seat keeps them until the hand ends, even while it
 has no bet (R4). Before that, the shooter is the first seat clockwise from there that has a

@@ -360,10 +360,10 @@ class SharedState:
                     raise DecodeError(f"a player in game {session.serial} has no account")
                 treasury.layout += session.layout
                 treasury.prizes += session.prizes
-        racks = sum(account.chips for account in state.accounts)
-        if racks + treasury.layout + bank != minted:
+        stacks = sum(account.chips for account in state.accounts)
+        if stacks + treasury.layout + bank != minted:
             raise DecodeError(
-                f"{racks} + {treasury.layout} + {bank} chips do not add up to {minted}"
+                f"{stacks} + {treasury.layout} + {bank} chips do not add up to {minted}"
             )
         if params.bank + sum(account.bought_in for account in state.accounts) != minted:
             raise DecodeError(f"the initial bank and the buy-ins do not add up to {minted}")

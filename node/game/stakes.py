@@ -22,7 +22,7 @@ class StakeChange(msgspec.Struct, frozen=True, gc=False):
     stake: int
     vig: int
     chips: int
-    """Chips moved from the rack to the layout, including vig; negative for a refund."""
+    """Chips moved from the stack to the layout, including vig; negative for a refund."""
     prize: int
     """The change in the seat's maximum possible winnings."""
     bets: int
@@ -51,9 +51,9 @@ class SeatSettlement(msgspec.Struct, frozen=True, gc=False):
     collected: int
     """Chips moved from the layout to the bank: lost stakes and vig."""
     stakes: int
-    """Chips moved from the layout to the rack; negative if a win pays the bet's next vig."""
+    """Chips moved from the layout to the stack; negative if a win pays the bet's next vig."""
     won: int
-    """Chips moved from the bank to the rack, after the rake."""
+    """Chips moved from the bank to the stack, after the rake."""
     vig: int
     rake: int
     chips: int

@@ -26,7 +26,7 @@ from node.game.seat import Seat
 from node.game.session import NOBODY, GameSession, Phase, SessionEvent
 from node.game.shared_state import SharedState
 from node.game.stakes import StakeChange, settle_seat
-from node.game.treasury import FIRST_RACK, LAYOUT, Payment
+from node.game.treasury import FIRST_STACK, LAYOUT, Payment
 
 INDEX_MAX = 0xFFFF
 """The highest operation index in a block; `ordinal` has 16 bits for it."""
@@ -122,12 +122,12 @@ class GameState(SharedState):
             self._force(slot, SessionEvent.BLOCK_END)
         if closed and self.pause.pausers:
             self._renew_pauses()
-        racks, minted = 0, self.params.bank
+        stacks, minted = 0, self.params.bank
         for account in self.accounts:
-            racks += account.chips
+            stacks += account.chips
             minted += account.bought_in
         assert minted == self.minted, f"{self.minted} chips were minted, but {minted} bought in"
-        self.treasury.check(racks, layouts, prizes)
+        self.treasury.check(stacks, layouts, prizes)
         assert self.is_solvent(), (
             f"bank of {self.bank} cannot cover a worst case of {self.total_exposure()} (R29)"
         )
@@ -683,7 +683,7 @@ class GameState(SharedState):
         session.exposure_cache = None
         returned = self._refund_uncovered_wins(slot, payment.won, before)
         for bet in returned:
-            payment.post(LAYOUT, FIRST_RACK + bet.player, bet.chips)
+            payment.post(LAYOUT, FIRST_STACK + bet.player, bet.chips)
         assert self.is_solvent(), f"{rules.name} paid more than its declared exposure"
         if ended:
             session.end_hand()
@@ -731,7 +731,9 @@ class GameState(SharedState):
             hand_ended=0,
             bets=(),
             returned=tuple(returned),
-            postings=tuple(Posting(LAYOUT, FIRST_RACK + bet.player, bet.chips) for bet in returned),
+            postings=tuple(
+                Posting(LAYOUT, FIRST_STACK + bet.player, bet.chips) for bet in returned
+            ),
             seed=seed,
             failure=RULES_FAILED,
         )
@@ -763,7 +765,7 @@ def _roll_dice(session: GameSession, seed: bytes) -> DiceRoll:
 def _combined_refusal(refusal: Receipt, operation: op.PlaceBets, chips: int, left: int) -> Receipt:
     """Convert one part's refusal into a refusal of the whole `PlaceBets` operation.
 
-    `chips` is the rack before the operation, and `left` is the rack when the part was refused.
+    `chips` is the stack before the operation, and `left` is the stack when the part was refused.
     """
     if refusal.code != ReceiptCode.NOT_ENOUGH_CHIPS:
         return refusal

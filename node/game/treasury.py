@@ -1,8 +1,8 @@
 """The table's chip ledger, and the reserve that the bank must hold (R29).
 
-Ledger. Chips only move between racks, layouts and the bank, in double entry. They are minted only
+Ledger. Chips only move between stacks, layouts and the bank, in double entry. They are minted only
 for the bank and for buy-ins, which are opening stacks and rebuys. Every block asserts that
-racks + layouts + bank = minted = the table's initial bank + all buy-ins.
+stacks + layouts + bank = minted = the table's initial bank + all buy-ins.
 Vig and rake go to the bank, and their totals are also tracked separately.
 
 Reserve. A session's worst case is the most that any one outcome would cost the bank, and at least
@@ -34,8 +34,8 @@ from node.game.stakes import SeatSettlement, apply_settlement, rake_of
 
 BANK: Final = 0
 LAYOUT: Final = 1
-FIRST_RACK: Final = 2
-"""In a `Posting`, the rack of player p is account `FIRST_RACK + p`."""
+FIRST_STACK: Final = 2
+"""In a `Posting`, the stack of player p is account `FIRST_STACK + p`."""
 _COLLECTED = (LAYOUT, BANK)
 
 
@@ -92,8 +92,8 @@ class TreasuryManager:
         Args:
             account: The account of the seat's player.
             collected: Chips that go from the layout to the bank.
-            stakes: Chips that go from the layout to the rack; negative for the other direction.
-            won: Chips that go from the bank to the rack.
+            stakes: Chips that go from the layout to the stack; negative for the other direction.
+            won: Chips that go from the bank to the stack.
         """
         self.layout -= collected + stakes
         self.bank += collected - won
@@ -105,12 +105,12 @@ class TreasuryManager:
         account.bought_in += chips
         account.chips += chips
 
-    def check(self, racks: int, layouts: int, prizes: int) -> None:
+    def check(self, stacks: int, layouts: int, prizes: int) -> None:
         """Assert that the ledger matches the given totals and that chips are conserved."""
         assert self.layout == layouts, f"layout {self.layout} in the ledger, {layouts} in bets"
         assert self.prizes == prizes, f"prizes {self.prizes} in the ledger, {prizes} in bets"
         assert self.bank >= 0, f"bank is negative: {self.bank}"
-        total = racks + layouts + self.bank
+        total = stacks + layouts + self.bank
         assert total == self.minted, f"{total} chips exist, but {self.minted} were minted"
 
 
@@ -169,15 +169,15 @@ class Payment:
         treasury.rake += settlement.rake
         account.open_bets += settlement.bets
         treasury.pay(account, collected, stakes, won)
-        rack = FIRST_RACK + player
+        stack = FIRST_STACK + player
         if collected:
             transfers[_COLLECTED] = transfers.get(_COLLECTED, 0) + collected
         if stakes > 0:
-            transfers[LAYOUT, rack] = stakes
+            transfers[LAYOUT, stack] = stakes
         elif stakes:
-            transfers[rack, LAYOUT] = -stakes
+            transfers[stack, LAYOUT] = -stakes
         if won:
-            transfers[BANK, rack] = won
+            transfers[BANK, stack] = won
         account.record_roll(session.serial, session.rolls + 1, won, collected)
 
     def post(self, debit: int, credit: int, amount: int) -> None:

@@ -47,7 +47,7 @@ def quit_messages(view: TableView, pending: Sequence[str], quit_texts: QuitTexts
         player = view.own
         bets = join_names([f"{bet.name} {bet.stake:,}" for bet in player.bets])
         and_bets = f" and your bets, {bets}," if bets else ""
-        yield f"Your {player.rack:,} chips{and_bets} stay at the table."
+        yield f"Your {player.stack:,} chips{and_bets} stay at the table."
         if bets and player.seated:
             yield (
                 "Idle players lose their seat. Removable bets then go back to your "

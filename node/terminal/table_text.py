@@ -197,7 +197,7 @@ def turn_text(view: TableView) -> str:
         return _no_seat_text(view)
     if not view.betting:
         return "No more bets: the dice are out."
-    if not (view.own.rack or view.own.bets):
+    if not (view.own.stack or view.own.bets):
         if not view.own.rebuy:
             return "You're out of chips, and you can't rebuy in this game."
         return f"You're out of chips: type `rebuy` for {view.own.rebuy:,} more."
@@ -287,7 +287,7 @@ def _players(view: TableView, columns: int) -> list[str]:
 
 def _chip_columns(players: Sequence[PlayerView]) -> list[str]:
     """Return the titles and then each player's stack and net result, in two aligned columns."""
-    rows = [("stack", "net"), *((f"{player.rack:,}", _signed(player.net)) for player in players)]
+    rows = [("stack", "net"), *((f"{player.stack:,}", _signed(player.net)) for player in players)]
     stack_width, net_width = (max(map(len, column)) for column in zip(*rows, strict=True))
     return [f"{stack:>{stack_width}}  {net:>{net_width}}" for stack, net in rows]
 

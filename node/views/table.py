@@ -45,7 +45,7 @@ class PlayerView:
     """One player's chips, seat in the displayed game, and voting status.
 
     Attributes:
-        rack: The chips in the player's stack, not counting bets.
+        stack: The player's chips, not counting bets.
         sits_out: This player is passed over as shooter (PROTOCOL 12.4).
         inactive: A quorum reports the player's node as absent, or it lost its vote for that.
         offence: A description of the proven offence, if `cheated` is set.
@@ -60,7 +60,7 @@ class PlayerView:
     """
 
     name: str
-    rack: int
+    stack: int
     seated: bool = False
     ready: bool = False
     sits_out: bool = False
@@ -278,7 +278,7 @@ class TableView:
     @property
     def own(self) -> PlayerView:
         """The local player, or an empty placeholder if this node has not been admitted yet."""
-        return self.players[self.me] if self.me >= 0 else PlayerView(name="", rack=0, votes=False)
+        return self.players[self.me] if self.me >= 0 else PlayerView(name="", stack=0, votes=False)
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -296,7 +296,7 @@ class TableView:
     @property
     def chips(self) -> int:
         """The total of all stacks, all bets and the bank. It always equals `minted`."""
-        return self.bank + self.layout + sum(player.rack for player in self.players)
+        return self.bank + self.layout + sum(player.stack for player in self.players)
 
 
 class PlayerViews:
@@ -326,7 +326,7 @@ class PlayerViews:
             account, rebuy = state.accounts[slot], state.check_rebuy(slot)
             player = PlayerView(
                 name=names[slot],
-                rack=account.chips,
+                stack=account.chips,
                 seq=account.seq,
                 bought_in=account.bought_in,
                 net=state.chips_of(slot) - account.bought_in,

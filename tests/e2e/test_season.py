@@ -245,7 +245,7 @@ class Season:
 
         def matches(view: TableView) -> bool:
             bets = {(p.name, bet.name): bet.stake for p in view.players for bet in p.bets}
-            stacks = {player.name: player.rack for player in view.players}
+            stacks = {player.name: player.stack for player in view.players}
             return (stacks, bets) == (self.tally.stacks, self.tally.bets)
 
         views = [computer.wait_for(matches) for computer in self.present]

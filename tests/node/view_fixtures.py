@@ -8,7 +8,7 @@ RULES = CrapsRules(CrapsParams())
 
 ANNA = PlayerView(
     name="anna",
-    rack=940,
+    stack=940,
     seated=True,
     ready=True,
     bets=(
@@ -19,7 +19,7 @@ ANNA = PlayerView(
 )
 BEN = PlayerView(
     name="ben",
-    rack=1_005,
+    stack=1_005,
     net=27,
     seated=True,
     bets=(
@@ -29,12 +29,12 @@ BEN = PlayerView(
 )
 CARLA = PlayerView(
     name="carla",
-    rack=980,
+    stack=980,
     net=-10,
     seated=True,
     bets=(BetView(kind=2, number=0, name="dont", stake=10),),
 )
-DMITRI = PlayerView(name="Dmitri-with-a-long-name", rack=1_000)
+DMITRI = PlayerView(name="Dmitri-with-a-long-name", stack=1_000)
 
 TABLE = TableView(
     table="friday night",

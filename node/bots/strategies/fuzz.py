@@ -62,7 +62,7 @@ class RandomLegal(_RandomStrategy):
             key, unit = self._pick()
             chips = unit * self._random.randint(1, UNITS_MAX)
             refusal = self._rules.check_bet(view.board, view.own_bets, key, chips)
-            if refusal is None and chips <= view.own.rack // _STACK_DIVISOR:
+            if refusal is None and chips <= view.own.stack // _STACK_DIVISOR:
                 return key, PlaceBet(view.session, *key, chips)
         return key, None
 

@@ -208,7 +208,7 @@ class FileStrategy:
         return StrategyInput(
             game=self._rules.name,
             point=self._file.point_of(view),
-            stack=view.own.rack,
+            stack=view.own.stack,
             bets={bet.name: bet.stake for bet in view.own.bets},
             rolls=view.rolls,
             dice=last.dice if last else (),

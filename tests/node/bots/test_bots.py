@@ -189,7 +189,7 @@ def test_displayed_payouts_add_up_to_the_change_in_the_players_chips() -> None:
         if payout.player == 0
     )
     layout = sum(bet.stake + bet.vig for bet in view.players[0].bets)
-    assert view.players[0].rack + layout == GameParams().buy_in + won
+    assert view.players[0].stack + layout == GameParams().buy_in + won
 
 
 def roll_view_of(game: InstantTable, roll: RollResult) -> RollView:

@@ -117,7 +117,7 @@ def test_strategy_sees_only_its_own_results_and_does_not_bet_twice(capsys: Captu
         PayoutView(player=0, name="hard 8", chips=9),
     )
     view = replace(
-        TABLE, me=1, players=(ANNA, replace(BEN, rack=77, bets=())), board=(6, *TABLE.board[1:]),
+        TABLE, me=1, players=(ANNA, replace(BEN, stack=77, bets=())), board=(6, *TABLE.board[1:]),
         recent_rolls=(RollView(serial=0, number=1, dice=(4, 4), payouts=payouts),),
     )  # fmt: skip
     strategy = find_strategy(RULES, FILE, pytest.fail)(RULES, 0)

@@ -97,7 +97,7 @@ async def test_client_can_view_submit_and_wait_at_a_real_node(tmp_path: Path) ->
         assert results[1].receipt.code > 0
         view = await client.view()
         assert view.height >= 3  # The first bet triggers dealing, which takes additional blocks.
-        assert (view.own.rack, view.chips) == (9_990, view.minted)
+        assert (view.own.stack, view.chips) == (9_990, view.minted)
         assert [(bet.kind, bet.stake) for bet in view.own.bets] == [(1, 10)]
         status = await client.status()
         # The count includes the node's own operation that registers its next keys.

@@ -22,8 +22,8 @@ SHORT_TIMERS = GameParams(betting_min_ms=2_000, betting_max_ms=30_000, absent_ms
 
 
 def count_chips(state: GameState) -> int:
-    """Count the chips in racks, bets and the bank, without using the ledger's totals."""
-    racks = sum(account.chips for account in state.accounts)
+    """Count the chips in stacks, bets and the bank, without using the ledger's totals."""
+    stacks = sum(account.chips for account in state.accounts)
     bets = sum(
         bet.stake + bet.vig
         for session in state.sessions
@@ -32,11 +32,11 @@ def count_chips(state: GameState) -> int:
         if seat is not None
         for bet in seat.bets.values()
     )
-    return racks + bets + state.bank
+    return stacks + bets + state.bank
 
 
 def ledger_balances(state: GameState) -> list[int]:
-    """Return the balances of bank, layout and racks, indexed by ledger account number."""
+    """Return the balances of bank, layout and stacks, indexed by ledger account number."""
     return [state.bank, state.treasury.layout, *(account.chips for account in state.accounts)]
 
 
@@ -97,7 +97,7 @@ class GameHarness:
         self.closed: tuple[int, ...] = ()
 
     @property
-    def racks(self) -> list[int]:
+    def stacks(self) -> list[int]:
         return [account.chips for account in self.state.accounts]
 
     def session(self, slot: int = 0) -> GameSession:

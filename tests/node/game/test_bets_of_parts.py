@@ -15,7 +15,7 @@ def test_multi_part_bet_places_all_of_its_parts() -> None:
     game = craps_game().open_session(0, game=CRAPS)
     game.expect_ok((0, HORN))
     assert game.bets(0) == {(CrapsBet.HORN, number): 5 for number in (2, 3, 11, 12)}
-    assert game.racks[0] == 9_980
+    assert game.stacks[0] == 9_980
 
 
 @pytest.mark.parametrize(

@@ -57,10 +57,10 @@ def test_hand_from_come_out_to_seven_out_pays_bets_and_passes_the_dice() -> None
     game.bet(0, CrapsBet.PASS_ODDS, 50)
     game.bet(1, CrapsBet.PLACE, 18, 8)
     game.roll(outcome_of(game, 3, 5))
-    assert game.racks[:2] == [10_000 - 60, 10_000 - 28 + 21]
+    assert game.stacks[:2] == [10_000 - 60, 10_000 - 28 + 21]
     result = game.roll(outcome_of(game, 3, 4))
     assert (result.hand_ended, result.next_shooter) == (1, (1,))
-    assert game.racks[:2] == [10_000 - 60, 10_000 + 21 - 18 + 10]
+    assert game.stacks[:2] == [10_000 - 60, 10_000 + 21 - 18 + 10]
     assert game.session().phase == Phase.OPEN
 
 
@@ -76,7 +76,7 @@ def test_shooter_passes_dice_only_on_come_out_and_next_shooter_inherits_the_poin
     assert game.state.shooter(0) == 2
     game.bet(2, CrapsBet.FIELD, 5)
     game.roll(outcome_of(game, 1, 3))
-    assert game.racks[1] == 10_010
+    assert game.stacks[1] == 10_010
 
 
 def test_buy_bet_that_stays_up_pays_its_next_vig_out_of_the_win() -> None:
@@ -84,11 +84,11 @@ def test_buy_bet_that_stays_up_pays_its_next_vig_out_of_the_win() -> None:
     game.bet(0, CrapsBet.PASS, 10)
     game.roll(outcome_of(game, 2, 4))
     game.bet(0, CrapsBet.BUY, 40, 4)
-    assert game.racks[0] == 1
+    assert game.stacks[0] == 1
     result = game.roll(outcome_of(game, 1, 3))
     (row,) = result.bets
     assert (row.profit, row.vig, row.left, row.left_vig) == (80, 2, 40, 2)
-    assert game.racks[0] == 1 + 80 - 2
+    assert game.stacks[0] == 1 + 80 - 2
     assert game.state.treasury.vig == 2
 
 
@@ -104,7 +104,7 @@ def test_rake_is_charged_on_the_profit_left_after_the_vig() -> None:
     (row,) = result.bets
     # The profit is 90 and the vig is 20, so the rake is 10% of the remaining 70.
     assert (row.profit, row.vig, row.rake, row.returned) == (90, 20, 7, 63)
-    assert game.racks[0] == 1 + 63
+    assert game.stacks[0] == 1 + 63
 
 
 def game_after_point_made() -> GameHarness:

@@ -230,7 +230,7 @@ def test_absent_player_loses_the_seat_and_only_contract_bets_stay_up() -> None:
     game.bet(0, RIDE, 10)
     game.roll(2)
     game.bet(0, STAY, 6, 4)
-    rack = game.racks[0]
+    stack = game.stacks[0]
     last_bet_ms = game.state.time_ms
     for _ in range(4):  # Seat 1 keeps playing, and each automatic roll is a harmless 3.
         game.expect_ok((1, PlaceBet(0, FIELD, 0, 1)), (1, Tick(0)), ms=30_000)
@@ -241,7 +241,7 @@ def test_absent_player_loses_the_seat_and_only_contract_bets_stay_up() -> None:
     assert seat is not None
     assert seat.riding
     assert game.bets(0) == {(RIDE, 0): 10}
-    assert game.racks[0] == rack + 6
+    assert game.stacks[0] == stack + 6
     assert game.state.shooter(0) == 1
 
 
@@ -271,5 +271,5 @@ def test_session_reopens_without_a_roll_when_an_absence_removes_its_last_bet() -
     assert game.expect_ok((2, Tick(0)), ms=90_000) == [(1,)]
     assert game.closed == ()
     assert game.session().phase == Phase.OPEN
-    assert game.racks[0] == 10_000
+    assert game.stacks[0] == 10_000
     assert state.sessions[0] is not None

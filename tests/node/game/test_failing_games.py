@@ -79,7 +79,7 @@ def test_failure_in_the_rules_refunds_the_sessions_bets_and_spares_other_session
         (1, SIDE, 5),
         (1, LAY, 21),
     ]
-    assert game.racks == [10_000, 10_000, 9_993]
+    assert game.stacks == [10_000, 10_000, 9_993]
     assert (game.session(0).phase, game.session(0).board) == (Phase.OPEN, (0, 0))
     assert game.results[1].failure == ""
     assert game.bets(2, slot=1) == {(RIDE, 0): 7}
@@ -88,7 +88,7 @@ def test_failure_in_the_rules_refunds_the_sessions_bets_and_spares_other_session
     # The session restarts from its opening board.
     game.bet(0, RIDE, 4)
     assert game.roll(0).failure == ""
-    assert game.racks[0] == 9_996
+    assert game.stacks[0] == 9_996
 
 
 def test_failure_in_one_session_keeps_earlier_payouts_of_the_same_block() -> None:
@@ -104,6 +104,6 @@ def test_failure_in_one_session_keeps_earlier_payouts_of_the_same_block() -> Non
     game.expect_ok((1, Ready(0)), (1, Ready(1)), (0, Roll(0)), (0, Roll(1)))
     game.run_block((0, PlaceBet(1, RIDE, 0, 1)), outcomes=[(0, 5), (1, 5)])
     assert [result.failure for result in game.results] == ["", "rules"]
-    assert game.racks[0] == 10_000 + 10 - 1
+    assert game.stacks[0] == 10_000 + 10 - 1
     rebuilt = GameState.from_leaves(game.state.params, game.state.leaves(), game.games)
     assert roots(rebuilt) == roots(game.state)

@@ -1,6 +1,6 @@
 """Model-based test of `GameState` against an independent reference model.
 
-The model is written from the rules and shares no code with `GameState`. It keeps racks, bets and
+The model is written from the rules and shares no code with `GameState`. It keeps stacks, bets and
 the bank in plain lists and dictionaries. It computes the cost of every die face before it accepts a
 bet, and pays according to `TinyGame.resolve`. After every step, the model and the state must agree
 on whether the operation succeeded, and on all chips, all seats and the shooter.
@@ -161,10 +161,10 @@ def prize_above_stake(key: BetKey, stake: int) -> int:
 
 
 class ReferenceModel:
-    """The model of a whole table: racks, bank and sessions."""
+    """The model of a whole table: stacks, bank and sessions."""
 
     def __init__(self) -> None:
-        self.racks = [BUY_IN] * PLAYERS
+        self.stacks = [BUY_IN] * PLAYERS
         self.bank = BANK
         self.tables: list[ModelSession | None] = []
         self.now = self.bet_counter = self.automatic_rolls = self.resumed_ms = 0
@@ -187,7 +187,7 @@ class ReferenceModel:
         seat = table.seats[index]
         assert seat
         stake = seat.bets.pop(key).stake
-        self.racks[seat.player] += stake + RULES.vig(key, stake)
+        self.stacks[seat.player] += stake + RULES.vig(key, stake)
 
     def refund_with_dependents(self, table: ModelSession, index: int, key: BetKey) -> None:
         self.refund(table, index, key)
@@ -290,7 +290,7 @@ class ReferenceModel:
             return False
         old_stake = existing.stake if existing else 0
         cost = amount + RULES.vig(key, old_stake + amount) - RULES.vig(key, old_stake)
-        if cost > self.racks[player]:
+        if cost > self.stacks[player]:
             return False
         was_empty = not table.all_bets()
         self.bet_counter += 1
@@ -304,7 +304,7 @@ class ReferenceModel:
             if existing:
                 seat.bets[key] = existing
             return False
-        self.racks[player] -= cost
+        self.stacks[player] -= cost
         self.record_activity(seat)
         if was_empty:
             table.window_start_ms = table.first_bet_ms = self.now
@@ -325,7 +325,7 @@ class ReferenceModel:
             self.refund_with_dependents(table, index, key)
         else:
             remaining = bet.stake - reduction
-            self.racks[player] += reduction + RULES.vig(key, bet.stake) - RULES.vig(key, remaining)
+            self.stacks[player] += reduction + RULES.vig(key, bet.stake) - RULES.vig(key, remaining)
             bet.stake = remaining
         self.record_activity(seat)
         return True
@@ -490,9 +490,9 @@ class ReferenceModel:
             profit = units * result.profit
             rake = profit * PARAMS.rake_bp // 10_000
             self.bank -= profit - rake
-            self.racks[seat.player] += profit - rake
+            self.stacks[seat.player] += profit - rake
             if result.profit and not result.stays:
-                self.racks[seat.player] += bet.stake
+                self.stacks[seat.player] += bet.stake
                 self.bank += vig
             if result.profit and result.stays:
                 won.append((index, key))
@@ -693,7 +693,7 @@ class ModelComparison(RuleBasedStateMachine):
     @invariant()
     def state_matches_model(self) -> None:
         model, state = self.model, self.game.state
-        assert self.game.racks == model.racks
+        assert self.game.stacks == model.stacks
         assert state.bank == model.bank
         assert state.pause.is_paused == model.is_paused()
         assert len(state.sessions) == len(model.tables)

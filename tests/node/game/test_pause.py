@@ -70,7 +70,7 @@ def test_called_roll_closes_and_is_paid_despite_a_pause_in_the_same_block(
     assert game.closed == (0,)
     assert game.session().since_ms == since_ms, "validators check the window's real start"
     game.run_block(outcomes=[(0, 0)])
-    assert game.racks[:2] == [9_990, 9_990]
+    assert game.stacks[:2] == [9_990, 9_990]
     assert game.state.pause.paused_by == (1 if operations == (PAUSE,) else None)
 
 

@@ -31,7 +31,7 @@ def test_rebuy_tops_up_stack_and_bets_in_all_sessions_to_the_buy_in() -> None:
     game.bet(0, FIELD, 10)
     game.bet(0, FIELD, 20, slot=1)
     assert game.expect_ok((0, Rebuy())) == [(40,)]
-    assert (game.racks, game.state.minted, nets(game)) == ([70, 500], 1_100, [0, 0])
+    assert (game.stacks, game.state.minted, nets(game)) == ([70, 500], 1_100, [0, 0])
     assert game.expect_refusal(0, Rebuy()) == Receipt(ReceiptCode.REBUY_NOT_NEEDED, (100, 100))
 
 

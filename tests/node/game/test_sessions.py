@@ -162,14 +162,14 @@ def test_leaving_refunds_removable_bets_and_contract_bets_stay_until_decided() -
     game.roll(2)  # RIDE is now a contract bet, and MOVE has traveled to the 3.
     game.bet(0, SIDE, 4)
     game.bet(0, FIELD, 3)
-    rack = game.racks[0]
+    stack = game.stacks[0]
     assert game.expect_ok((0, Leave(0))) == [(7,)]
-    assert game.racks[0] == rack + 7
+    assert game.stacks[0] == stack + 7
     assert game.bets(0) == {(RIDE, 0): 10}
     assert game.expect_refusal(0, PlaceBet(0, FIELD, 0, 3)).code == ReceiptCode.NOT_SEATED
     assert game.expect_refusal(0, TakeDown(0, RIDE, 0)).code == ReceiptCode.NOT_SEATED
     game.roll(5)
-    assert game.racks[0] == rack + 7 + 20
+    assert game.stacks[0] == stack + 7 + 20
     assert game.session().seats[0] is None
     assert game.session().seat_of == {1: 1}
 
@@ -219,7 +219,7 @@ def test_contract_bets_are_rolled_automatically_and_paid_after_all_players_left(
     game.run_block(outcomes=[(0, 5)])
     result = game.results[-1]
     assert (result.shooter, result.next_shooter) == ((), ())
-    assert game.racks[0] == 10_010
+    assert game.stacks[0] == 10_010
     assert game.session().phase == Phase.OPEN
     assert game.session().seats == [None]
 
@@ -369,10 +369,10 @@ def test_come_bet_moving_to_a_number_replaces_the_bet_that_just_won_there() -> N
     game.roll(2)
     assert game.bets(0) == {(RIDE, 0): 1, (MOVE, 3): 5}
     game.bet(0, MOVE, 7)
-    rack = game.racks[0]
+    stack = game.stacks[0]
     game.roll(2)  # The first bet wins and comes down, and the second replaces it.
     assert game.bets(0) == {(RIDE, 0): 1, (MOVE, 3): 7}
-    assert game.racks[0] == rack + 10
+    assert game.stacks[0] == stack + 10
 
 
 def test_bet_turned_on_stays_on_after_a_win_but_resets_when_it_moves_to_a_number() -> None:

@@ -82,11 +82,13 @@ def test_player_who_missed_a_window_is_passed_over_at_the_end_of_a_hand(
 
 
 def test_bets_of_a_player_who_sits_out_keep_working(mid_hand: GameHarness) -> None:
-    racks = mid_hand.racks
+    stacks = mid_hand.stacks
     mid_hand.expect_ok((0, Roll(0)), ms=MIN_MS)
     assert sitting_out(mid_hand) == [1, 2, 3]
     mid_hand.run_block(outcomes=[(0, 5)])  # A roll of 6, so every RIDE bet wins.
-    assert [after - before for before, after in zip(racks, mid_hand.racks, strict=True)] == [20] * 4
+    assert [after - before for before, after in zip(stacks, mid_hand.stacks, strict=True)] == [
+        20
+    ] * 4
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from node.game.packed_vector import pack
 from node.game.params import GameParams
 from node.game.receipts import Posting, ReceiptCode, ReturnedBet, describe
 from node.game.rules import BetKey
-from node.game.treasury import FIRST_RACK, LAYOUT
+from node.game.treasury import FIRST_STACK, LAYOUT
 from tests.node.game.tables import SHORT_TIMERS, GameHarness, count_chips
 from tests.node.game.tiny import ACE, FIELD, LAY, MOVE, OFF, RIDE, SIDE, SIDES, STAY, TinyGame
 
@@ -36,7 +36,7 @@ def test_win_moves_chips_from_the_bank_to_the_player() -> None:
     game = GameHarness(params=with_bank(100)).open_session(0)
     game.bet(0, RIDE, 100)
     game.roll(5)
-    assert (game.racks[0], game.state.bank) == (10_100, 0)
+    assert (game.stacks[0], game.state.bank) == (10_100, 0)
     assert count_chips(game.state) == game.state.minted == 40_100
 
 
@@ -45,7 +45,7 @@ def test_loss_moves_exactly_the_stakes_to_the_bank() -> None:
     game.bet(0, RIDE, 60)
     game.bet(0, SIDE, 20)
     game.roll(0)
-    assert (game.racks[0], game.state.bank) == (9_920, 180)
+    assert (game.stacks[0], game.state.bank) == (9_920, 180)
 
 
 def test_bet_that_the_bank_could_not_pay_is_refused() -> None:
@@ -172,8 +172,8 @@ def test_winning_bet_that_stays_up_is_refunded_if_the_bank_can_no_longer_cover_i
     assert [(row.kind, row.profit, row.left) for row in result.bets] == [(STAY, 7, 6)]
     assert result.returned == (ReturnedBet(0, 0, STAY, 4, 6),)
     assert game.bets(0) == {(RIDE, 0): 1}
-    assert game.racks[0] == 10_000 - 1 + 7
-    assert Posting(LAYOUT, FIRST_RACK, 6) in result.postings
+    assert game.stacks[0] == 10_000 - 1 + 7
+    assert Posting(LAYOUT, FIRST_STACK, 6) in result.postings
     assert game.state.accounts[0].open_bets == 1
 
 
@@ -274,10 +274,10 @@ def test_calling_a_bet_off_is_refused_if_the_bank_could_not_cover_the_new_exposu
 def test_vig_is_refunded_in_proportion_when_a_bet_is_reduced_or_taken_down() -> None:
     game = GameHarness().open_session(0, 1)
     game.bet(0, LAY, 60)
-    assert game.racks[0] == 10_000 - 63
+    assert game.stacks[0] == 10_000 - 63
     assert game.expect_ok((0, Reduce(0, LAY, 0, 20))) == [(21,)]
     assert game.expect_ok((0, TakeDown(0, LAY, 0))) == [(42,)]
-    assert game.racks[0] == 10_000
+    assert game.stacks[0] == 10_000
 
 
 def test_bank_collects_and_records_the_vig_when_a_bet_is_decided() -> None:
@@ -285,7 +285,7 @@ def test_bank_collects_and_records_the_vig_when_a_bet_is_decided() -> None:
     game.bet(0, LAY, 60)
     game.bet(0, RIDE, 1)
     result = game.roll(0)
-    assert game.racks[0] == 10_000 - 3 + 30 - 1
+    assert game.stacks[0] == 10_000 - 3 + 30 - 1
     assert game.state.treasury.vig == 3
     assert [row.vig for row in result.bets if row.kind == LAY] == [3]
 
@@ -295,7 +295,7 @@ def test_bet_is_refused_if_the_player_can_afford_the_stake_but_not_the_vig() -> 
     receipt = game.expect_refusal(0, PlaceBet(0, LAY, 0, 20))
     assert (receipt.code, receipt.values) == (ReceiptCode.NOT_ENOUGH_CHIPS, (21, 20))
     game.bet(0, RIDE, 20)
-    assert game.racks == [0]
+    assert game.stacks == [0]
 
 
 @pytest.mark.parametrize(("stake", "rake"), [(1, 0), (19, 0), (20, 1), (39, 1), (40, 2)])
@@ -305,7 +305,7 @@ def test_rake_is_a_percentage_of_the_win_rounded_down(stake: int, rake: int) -> 
     result = game.roll(5)
     assert [row.rake for row in result.bets] == [rake]
     assert [row.returned for row in result.bets] == [2 * stake - rake]
-    assert game.racks[0] == 10_000 + stake - rake
+    assert game.stacks[0] == 10_000 + stake - rake
     assert game.state.bank == 1_000 - stake + rake
     assert game.state.treasury.rake == rake
 

@@ -58,11 +58,11 @@ def test_example_game_can_be_played_in_a_real_session() -> None:
     assert table.expect_refusal(1, Roll(0)).code == ReceiptCode.NOT_SHOOTER
     result = table.roll(outcome(7))
     assert sum(result.dice) == 7
-    assert table.racks == [9_990, 9_990, 10_040]
+    assert table.stacks == [9_990, 9_990, 10_040]
     assert result.next_shooter == (1,)
     table.bet(1, OVER, 10)
     table.roll(outcome(11))
-    assert table.racks[1] == 10_000
+    assert table.stacks[1] == 10_000
     table.expect_ok((2, PassDice(0)))
 
 
@@ -73,7 +73,7 @@ def test_example_game_pays_every_total_as_documented() -> None:
             table.bet(player, kind, 10)
         table.roll(outcome(total))
         net_wins = [10 if total < 7 else -10, 10 if total > 7 else -10, 40 if total == 7 else -10]
-        assert [rack - 10_000 for rack in table.racks] == net_wins
+        assert [stack - 10_000 for stack in table.stacks] == net_wins
 
 
 def test_example_game_refuses_a_bet_that_the_bank_cannot_cover() -> None:

@@ -244,7 +244,7 @@ async def test_returning_computer_rejoins_with_its_stack_through_a_member_that_d
         assert carla.next_table == table
         await group.stopped["Carla"].wait()
         view = await wait_for(await group.start("Carla", table), lambda view: view.me >= 0)
-        assert (view.own.rack, view.own.bought_in) == (8_400, 8_400)
+        assert (view.own.stack, view.own.bought_in) == (8_400, 8_400)
         assert "Welcome back. Your stack is 8,400." in member_notices(view)
 
 
@@ -258,7 +258,7 @@ async def test_validators_with_different_results_agree_on_the_smaller_stack(
         await group.start("Ben", table, carla_stack=8_400)
         await submit_ok(anna, Admit(join_of("Carla", table), 50_000, ()))
         view = await wait_for(anna, lambda view: len(view.players) == 3)
-        assert view.players[2].rack == 8_400
+        assert view.players[2].stack == 8_400
 
 
 @pytest.mark.slow

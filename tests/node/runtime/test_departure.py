@@ -69,7 +69,7 @@ async def test_player_with_a_bot_leaves_the_seat_and_gets_removable_bets_back(
         await wait_for_view(members[2], lambda view: view.own.ready)
         nursery.start_soon(partial(Control(members[2].runtime).leave, force=False))
         view = await wait_for_view(members[0], lambda view: not view.players[2].wants_vote)
-        assert (view.players[2].seated, view.players[2].rack) == (False, view.buy_in)
+        assert (view.players[2].seated, view.players[2].stack) == (False, view.buy_in)
 
 
 async def test_quit_warns_before_it_stalls_the_table_and_leaves_when_repeated(

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from node.game.receipts import BlockResult, Posting, Receipt, RollResult
-from node.game.treasury import BANK, FIRST_RACK, LAYOUT
+from node.game.treasury import BANK, FIRST_STACK, LAYOUT
 from node.runtime.statistics import FAULT_NAMES_MAX, RuntimeCounters
 
 
@@ -37,9 +37,9 @@ def block_result(
 
 def test_rolls_are_counted_by_dice_total_and_chips_by_their_ledger_entries() -> None:
     counters = RuntimeCounters()
-    postings = [(LAYOUT, BANK, 30), (BANK, FIRST_RACK, 12), (LAYOUT, FIRST_RACK, 10)]
+    postings = [(LAYOUT, BANK, 30), (BANK, FIRST_STACK, 12), (LAYOUT, FIRST_STACK, 10)]
     counters.count_result(block_result(rolls=(roll_result((3, 4), *postings), roll_result((1, 1)))))
-    counters.count_result(block_result(rolls=(roll_result((5, 2), (BANK, FIRST_RACK + 1, 50)),)))
+    counters.count_result(block_result(rolls=(roll_result((5, 2), (BANK, FIRST_STACK + 1, 50)),)))
     assert counters.counts.outcomes == {7: 2, 2: 1}
     assert (counters.counts.rolls, counters.counts.volume, counters.counts.house_profit) == (
         3,

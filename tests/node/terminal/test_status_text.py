@@ -198,7 +198,7 @@ async def test_player_status_separates_replicated_fields_from_local_ones(
         (player,) = (await client.status())["players"]
         agreed, local = player["agreed"], player["local"]
         assert (agreed["name"], agreed["games"], agreed["votes"]) == ("player 0", [0], True)
-        assert agreed["balance"] + agreed["at_stake"] == view.own.rack + view.layout
+        assert agreed["balance"] + agreed["at_stake"] == view.own.stack + view.layout
         assert agreed["open_bets"] == len(view.own.bets)
         assert agreed["won"] - agreed["lost"] == sum(
             won - lost for *_, won, lost in agreed["history"]

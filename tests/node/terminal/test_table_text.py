@@ -503,14 +503,14 @@ def test_moved_player_is_told_to_sit_only_if_automatic_seating_fails(unseated: T
 
 def test_quit_messages_explain_what_happens_to_chips_and_bets() -> None:
     assert list(quit_messages(TABLE, (), QUIT_DETACHES)) == [
-        f"Your {BEN.rack:,} chips and your bets, pass 10 and place 8 12, stay at the table.",
+        f"Your {BEN.stack:,} chips and your bets, pass 10 and place 8 12, stay at the table.",
         "Idle players lose their seat. Removable bets then go back to your stack, "
         "and the others are paid to you if they win.",
         "Your node keeps running. Come back with `bitcraps play`.",
     ]
     no_tolerance = replace(TABLE, players=(ANNA, replace(BEN, bets=())), tolerated=0)
     assert list(quit_messages(no_tolerance, ("pass 5",), QUIT_STOPS_NODE)) == [
-        f"Your {BEN.rack:,} chips stay at the table.",
+        f"Your {BEN.stack:,} chips stay at the table.",
         "Still pending, and will go through when play resumes: pass 5.",
         QUIT_STOPS_NODE.farewell,
     ]
@@ -543,7 +543,7 @@ def test_cheater_is_announced_once_with_the_offence_and_stays_listed_in_the_tabl
 def test_player_without_chips_is_told_to_rebuy_if_the_table_allows_it(
     rebuy: int, advice: str
 ) -> None:
-    broke = replace(TABLE.own, rack=0, bets=(), rebuy=rebuy)
+    broke = replace(TABLE.own, stack=0, bets=(), rebuy=rebuy)
     players = tuple(broke if player is TABLE.own else player for player in TABLE.players)
     assert advice in turn_text(replace(TABLE, players=players))
 

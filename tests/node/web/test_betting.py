@@ -65,9 +65,9 @@ def bet(kind: CrapsBet, stake: int, number: int = 0) -> BetView:
     return BetView(kind=kind, number=number, name=bet_name(bet_key(kind, number)), stake=stake)
 
 
-def table(*bets: BetView, point: int, rack: int = 1_000, rebuy: int = 0) -> TableView:
+def table(*bets: BetView, point: int, stack: int = 1_000, rebuy: int = 0) -> TableView:
     """Return Ben's view while Anna is the shooter."""
-    ben = replace(BEN, bets=bets, rack=rack, rebuy=rebuy)
+    ben = replace(BEN, bets=bets, stack=stack, rebuy=rebuy)
     return replace(
         TABLE, players=(ANNA, ben, CARLA), board=(point, *TABLE.board[1:]), recent_rolls=()
     )
@@ -124,23 +124,23 @@ def test_tap_on_a_traveled_bet_offers_odds_and_the_second_tap_bets_the_maximum(s
 def test_suggested_odds_pay_in_full_and_are_affordable(show: Show) -> None:
     line = bet(CrapsBet.PASS, 5)
     expect(show(table(line, point=9)).locator("#primary strong")).to_have_text("Take odds: 6")
-    expect(show(table(line, point=9, rack=1)).locator("#primary strong")).to_have_text(
+    expect(show(table(line, point=9, stack=1)).locator("#primary strong")).to_have_text(
         "Done betting"
     )
-    page = show(table(line, point=9, rack=15))
+    page = show(table(line, point=9, stack=15))
     page.locator("#bet-odds").click()
     expect(page.locator(".amounts .primary")).to_have_text("Max 14 wins 21")
 
 
 def test_shooter_without_a_line_bet_is_not_offered_the_roll(show: Show) -> None:
-    def as_shooter(rack: int) -> TableView:
-        view = table(bet(CrapsBet.PLACE, 12, 8), point=0, rack=rack)
+    def as_shooter(stack: int) -> TableView:
+        view = table(bet(CrapsBet.PLACE, 12, 8), point=0, stack=stack)
         return replace(view, shooter=view.me, roll_allowed_ms=-1_000)
 
-    page = show(as_shooter(rack=100))
+    page = show(as_shooter(stack=100))
     expect(page.locator("#primary strong")).to_have_text("Bet 5 on Pass")
     expect(page.locator("#secondary")).to_have_text("Pass the dice")
-    expect(show(as_shooter(rack=0)).locator("#primary strong")).to_have_text("Pass the dice")
+    expect(show(as_shooter(stack=0)).locator("#primary strong")).to_have_text("Pass the dice")
     assert sent_by(page.locator("#primary")) == [operation("pass_dice")]
 
 
@@ -149,7 +149,7 @@ def test_same_bets_leaves_out_what_the_player_cannot_afford(show: Show) -> None:
         PayoutView(player=1, name=name, chips=-30, stake=30) for name in ("pass", "field")
     )
     craps = RollView(serial=0, number=1, dice=(3, 4), payouts=losses)
-    page = show(replace(table(point=0, rack=40), recent_rolls=(craps,)))
+    page = show(replace(table(point=0, stack=40), recent_rolls=(craps,)))
     expect(page.locator("#primary span")).to_have_text("30 on Pass line")
 
 
@@ -203,7 +203,7 @@ def test_same_bets_counts_the_vig_that_is_paid_in_advance(
     game.roll(outcome_of(game, 1, 5))
     game.bet(1, CrapsBet.BUY, 20, 4)
     game.roll(outcome_of(game, 3, 4))
-    assert game.racks[1] == buy_in - 21
+    assert game.stacks[1] == buy_in - 21
     expect(show(bens_view(game)).locator("#primary strong")).to_have_text(label)
 
 

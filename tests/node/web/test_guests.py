@@ -120,7 +120,7 @@ def test_only_actions_signed_by_the_guest_change_the_table(party: Party) -> None
     assert after["seq"] == 1
     me, before = after["players"][after["me"]], view["players"][view["me"]]
     assert [entry["stake"] for entry in me["bets"]] == [7]
-    assert me["rack"] == before["rack"] - 7
+    assert me["stack"] == before["stack"] - 7
     guest.post_action(guest.sign(2, TakeDown(game, field, 0), Leave(game)))
 
 
@@ -246,8 +246,8 @@ def test_four_browsers_on_one_node_play_and_verify_a_full_hand(
     expect(guests["Ben"].locator("#players .me")).to_contain_text("You")
     for player in fetch(f"{party.guest_url}api/v1/table")[1]["view"]["players"]:
         if player["name"] in everybody:
-            rack = everybody[player["name"]].locator(".stack strong")
-            expect(rack).to_have_text(f"{player['rack']:,}")
+            stack = everybody[player["name"]].locator(".stack strong")
+            expect(stack).to_have_text(f"{player['stack']:,}")
     assert len({state_root(page) for page in everybody.values()}) == 1
 
 

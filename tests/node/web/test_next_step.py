@@ -200,7 +200,7 @@ def test_secrets_are_labeled_with_the_validators_of_the_rolls_epoch(
 
 def test_player_without_chips_is_offered_a_rebuy_and_never_a_bet(static_page: Page) -> None:
     def step(**changes: Any) -> str:
-        me = replace(TABLE.own, rack=0, ready=False, **changes)
+        me = replace(TABLE.own, stack=0, ready=False, **changes)
         players = tuple(me if player is TABLE.own else player for player in TABLE.players)
         view = replace(TABLE, players=players, shooter=(TABLE.me + 1) % len(players))
         return PageTexts(*static_page.evaluate(PAGE_TEXTS_JS, [page_state(view), {}])).step

@@ -43,9 +43,9 @@ def player(name: str, net: int, stakes: dict[str, int]) -> PlayerView:
         word, _, number = bet.partition(" ")
         kind, _ = BET_KEYS.get(bet) or BET_KEYS[word]
         bets.append(BetView(kind=kind, number=int(number or 0), name=bet, stake=stake))
-    rack = 10_000 + net - sum(stakes.values())
+    stack = 10_000 + net - sum(stakes.values())
     return PlayerView(
-        name=name, rack=rack, seated=True, bought_in=10_000, net=net, bets=tuple(bets)
+        name=name, stack=stack, seated=True, bought_in=10_000, net=net, bets=tuple(bets)
     )
 
 

@@ -21,7 +21,7 @@ from node.game.rules import Bet, BetKey
 from tests.node.game.tables import GameHarness
 
 ARROW = " => "
-RACK = 1_000
+STACK = 1_000
 WINDOW_MS = 1_000
 
 
@@ -34,7 +34,7 @@ class ScriptRunner:
     def _open(self, options: CrapsParams) -> None:
         rules = encode_choice(CRAPS, options)
         params = GameParams(
-            buy_in=RACK, betting_min_ms=0, betting_max_ms=WINDOW_MS,
+            buy_in=STACK, betting_min_ms=0, betting_max_ms=WINDOW_MS,
             absent_ms=TIMER_MS_MAX, rules=rules,
         )  # fmt: skip
         self._game = GameHarness(2, params, GAMES).open_session(0, 1, game=CRAPS)
@@ -89,7 +89,9 @@ class ScriptRunner:
 
     def _apply(self, operation: Operation, success_text: str = "") -> str:
         (receipt,) = self._game.run_block((0, operation))
-        return describe(receipt, self._rules) if receipt.code else success_text or self._rack_text()
+        return (
+            describe(receipt, self._rules) if receipt.code else success_text or self._stack_text()
+        )
 
     def _roll(self, low: int, high: int) -> str:
         # This bet is refused if a point is set, but then the earlier line bet is still up.
@@ -114,10 +116,10 @@ class ScriptRunner:
         puck = f"puck ON {point}" if point else "puck OFF"
         hand_suffix = "; hand over" if result.hand_ended else ""
         summary = ", ".join(descriptions) or "nothing"
-        return f"{low + high}: {summary}; {puck}{hand_suffix}; {self._rack_text()}"
+        return f"{low + high}: {summary}; {puck}{hand_suffix}; {self._stack_text()}"
 
-    def _rack_text(self) -> str:
-        return f"rack {self._game.racks[0]}"
+    def _stack_text(self) -> str:
+        return f"stack {self._game.stacks[0]}"
 
 
 def run_script(text: str) -> str:

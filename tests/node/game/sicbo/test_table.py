@@ -37,12 +37,12 @@ def test_any_player_with_a_bet_can_shoot_and_the_dice_rotate_after_each_roll() -
     result = game.roll(ROLLS.index((4, 4, 5)))
     assert (result.hand_ended, result.next_shooter) == (1, (2,))
     assert sorted(result.dice) == [4, 4, 5]
-    assert game.racks == [10_000, 10_010, 9_990]
+    assert game.stacks == [10_000, 10_010, 9_990]
     game.bet(0, SicboBet.ODD, 10)
     game.bet(2, SicboBet.ODD, 10)
     assert game.state.shooter(0) == 2
     game.roll(ROLLS.index((1, 1, 1)))
-    assert game.racks == [9_990, 10_010, 9_980]
+    assert game.stacks == [9_990, 10_010, 9_980]
     assert game.state.shooter(0) == 0
 
 

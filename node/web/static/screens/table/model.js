@@ -85,7 +85,7 @@ export function buildGame({
     scene: view.me < 0 && !isOwner ? "join" : "",
     myName: me?.name,
     myIndex: view.me,
-    stack: me ? me.rack : 0,
+    stack: me ? me.stack : 0,
     rebuy: me ? me.rebuy : 0,
     isMember: view.me >= 0,
     isSeated: Boolean(me?.seated),
