@@ -13,6 +13,7 @@ from node.game.receipts import DONE, ReceiptCode
 from node.proofs.verifier import MAGIC, Bundle
 from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.replica.mempool import AnyOperation
+from node.replica.outbox import PREVIEWED_MAX
 from tests.node.proof_fixtures import assert_refuted, with_fields
 from tests.node.replica.test_execution import signed_join
 from tests.node.signed_table import SignedTable
@@ -41,7 +42,9 @@ def ended(tmp_path_factory: pytest.TempPathFactory) -> tuple[SignedTable, Path]:
 
     old, new = (signed_join(name, chain_id=table.chain_id)[1] for name in (b"old", b"new"))
     submit(Admit(old, 777, ()), Admit(new, 0, (1,)), Remove(2))
-    assert table.submit_and_wait(0, PlaceBet(0, CrapsBet.FIELD, 0, 5)).code
+    # A node refuses a bad bet without a block, unless the batch is too large to try out first.
+    table.submit(0, *[PlaceBet(0, CrapsBet.FIELD, 0, 5)] * (PREVIEWED_MAX + 1))
+    table.network.run(table.network.now_ms + 1_000)
     submit(SetPaused(1), SetPaused(0), SetLocked(1), Sit(0))
     while table.replicas[0].final.game.chips_of(0) >= 100:
         submit(PlaceBet(0, CrapsBet.ANY_SEVEN, 0, 50))

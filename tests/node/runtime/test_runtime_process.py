@@ -113,9 +113,9 @@ def test_log_files_are_rotated_and_their_total_size_is_bounded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(logs_module, "LOG_BYTES_MAX", 1_000)
-    with logging_to(tmp_path, logging.DEBUG):
-        for _ in range(1_000):
-            logging.getLogger("node.x").debug("x" * 100)
+    with logging_to(tmp_path):
+        for number in range(1_000):  # Lines of different loggers are never collapsed.
+            logging.getLogger(f"node.x{number}").info("x" * 100)
     files = sorted(path.name for path in tmp_path.iterdir())
     assert files == [LOG_FILE, *(f"{LOG_FILE}.{i}" for i in (1, 2, 3))]
     assert sum(path.stat().st_size for path in tmp_path.iterdir()) <= 4_000
