@@ -1035,14 +1035,3 @@ def seed_budgets() -> dict[str, int]:
     for bug in BUGS:
         largest[bug.scenario] = max(largest.get(bug.scenario, 0), bug.seeds)
     return largest
-
-
-__all__ = [
-    "BUGS",
-    "Bug",
-    "Finding",
-    "find_false_alarm",
-    "planted",
-    "search_for_bug",
-    "seed_budgets",
-]

@@ -4,7 +4,8 @@ import pytest
 
 from netsim.checkers.accountability import OFFENCES, AccountabilityChecker, ExpectedConviction
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.runner.planted_bugs import Bug, search_for_bug
+from netsim.runner.patcher import Bug
+from netsim.runner.planted_bugs import search_for_bug
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.replica.evidence_pool import EvidencePool
