@@ -29,6 +29,8 @@ DONE = 0
 SECRETS_PER_DEALING = 64
 OPERATION_COST_MS, BURST_ALLOWANCE_MS = 10, 1_000
 """The rate limit's cost per operation that moves no chips, and its allowance (PROTOCOL 11.9)."""
+LATE_TICK_MS = 30_000
+"""A tick that comes more than this after a timer expired restarts the timers instead."""
 
 _DICE_PAIRS = [(low, high) for high in range(1, 7) for low in range(1, high + 1)]
 
@@ -426,11 +428,7 @@ class AccountingChecker:
             case k if k == ROLL:
                 self._call_roll(session, player)
             case k if k == TICK:
-                self._remove_absent(session, values[0], time_ms)
-                is_over = session.since_ms + self._params.betting_max_ms <= time_ms
-                # A tick that removes players succeeds even if it cannot call the roll.
-                if not values[0] or (is_over and rest[0] in self._closing):
-                    self._call_roll(session, None)
+                self._tick(session, values[0], is_closing=rest[0] in self._closing)
             case _:
                 pass
 
@@ -528,14 +526,34 @@ class AccountingChecker:
         session.departed[player] = None
         session.ready.pop(player, None)
 
-    def _remove_absent(self, session: _Session, count: int, time_ms: int) -> None:
-        absent = [
-            player
+    def _tick(self, session: _Session, removed: int, *, is_closing: bool) -> None:
+        """Follow an accepted tick that reports `removed` absent players (PROTOCOL 12.4)."""
+        window_ms = self._params.betting_max_ms
+        deadlines_ms = list(self._absence_deadlines_ms(session).values())
+        # Without dice, the window does not make a tick late. Such a tick is accepted only if it
+        # removes a player, which a late tick never does.
+        if not removed:
+            deadlines_ms.append(session.since_ms + window_ms)
+        is_late = any(self._time_ms - due_ms > LATE_TICK_MS for due_ms in deadlines_ms)
+        if is_late:
+            self._restart_timers(was_manual=False)
+        self._remove_absent(session, removed)
+        is_over = session.since_ms + window_ms <= self._time_ms
+        # A tick that is late or removes players succeeds even if it cannot call the roll.
+        if not (removed or is_late) or (is_over and is_closing):
+            self._call_roll(session, None)
+
+    def _absence_deadlines_ms(self, session: _Session) -> dict[int, int]:
+        """Return the block time at which each seated player counts as absent."""
+        return {
+            player: max(session.last_ms.get(player, 0), session.active_ms) + self._params.absent_ms
             for player in session.seats
             if player not in session.departed
-            and max(session.last_ms.get(player, 0), session.active_ms) + self._params.absent_ms
-            <= time_ms
-        ]
+        }
+
+    def _remove_absent(self, session: _Session, count: int) -> None:
+        deadlines_ms = self._absence_deadlines_ms(session)
+        absent = [player for player, due_ms in deadlines_ms.items() if due_ms <= self._time_ms]
         if len(absent) != count:
             raise InvariantViolationError(
                 f"ledger: block {self.height} reports {count} absent players, but the "
