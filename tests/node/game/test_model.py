@@ -451,7 +451,9 @@ class ReferenceModel:
 
     def finish(self, player: int, slot: int) -> bool:
         table = self.table(slot)
-        if not table or table.creator != player or any(table.seats) or table.closed:
+        if not table or any(table.seats) or table.closed:
+            return False
+        if table.creator != player and self.now - table.idle_ms < PARAMS.absent_ms:
             return False
         self.tables[slot] = None
         return True
