@@ -26,9 +26,9 @@ from bench.table import make_table
 from consensus.crypto.signing import key_id
 from consensus.protocol.effects import FinalLogged, LogRecord
 from netsim.model.host import Disk
-from node.lifecycle.startup import replica_setup
 from node.replica.replica import Setup
 from node.replica.state_sync import SYNC_LAG_BLOCKS
+from node.runtime.runtime import replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys
 from node.storage.table_file import Table

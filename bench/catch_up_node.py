@@ -7,16 +7,15 @@ from typing import Any
 
 from bench.phases import run_worker
 from bench.processes import read_line
+from bench.runtimes import wait_for_view
 from bench.table import make_keys, make_table
 from consensus.crypto.signing import key_id
 from consensus.protocol.effects import Now
 from consensus.protocol.messages import FrameType
-from node.control.control import Control
 from node.game.operations import Sit
-from node.lifecycle.startup import replica_setup
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.replica import Replica
-from node.runtime.runtime import ProtocolRuntime
+from node.runtime.runtime import ProtocolRuntime, replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import credentials_of
 from transport.base import Address
@@ -66,7 +65,7 @@ class CatchingUpNode:
 
     async def wait_for_height(self, height: int) -> dict[str, float]:
         """Wait until block `height` is finalized, and return the CPU time and memory used."""
-        await Control(self.runtime).wait_for_view(lambda view: view.height >= height)
+        await wait_for_view(self.runtime, lambda view: view.height >= height)
         return {
             "cpu_s": time.process_time() - self._start_s,
             "rss_start_mib": self._start_mib,

@@ -18,12 +18,11 @@ from consensus.protocol.effects import LogRecord
 from node.game.craps.bets import POINTS, CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Reduce, Sit, TakeDown
 from node.game.registry import CRAPS
-from node.lifecycle.startup import replica_setup
 from node.replica.effects import PeerId, SubmissionResult
 from node.replica.key_ring import EpochKeys
 from node.replica.replica import Replica
 from node.runtime.reporting import collect_statistics
-from node.runtime.runtime import ProtocolRuntime
+from node.runtime.runtime import ProtocolRuntime, replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import credentials_of
 from transport.base import Address

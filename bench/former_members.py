@@ -1,11 +1,11 @@
 """Benchmark how much speed a table keeps after many of its members have gone home.
 
 Two tables of four nodes run in this process, with loopback links and durable storage. One of them
-has also admitted 100 members whose nodes are offline. Bots play at the two tables alternately,
-through the control API, so a change in the machine's load affects both. `ratio` is the median of
-the crowded table's speed divided by the other's, and `cpu_ratio` is the same per second of CPU
-time. Dialing the absent members slows both tables alike, so it is measured afterwards:
-`idle_cpu_share` is the share of one core that each node of the crowded table uses without play.
+has also admitted 100 members whose nodes are offline. Bots play at the two tables alternately, so a
+change in the machine's load affects both. `ratio` is the median of the crowded table's speed
+divided by the other's, and `cpu_ratio` is the same per second of CPU time. Dialing the absent
+members slows both tables alike, so it is measured afterwards: `idle_cpu_share` is the share of one
+core that each node of the crowded table uses without play.
 """
 
 import argparse
@@ -22,20 +22,18 @@ import trio
 from msgspec.structs import replace
 
 from bench.measures import rounded
+from bench.runtimes import play
 from bench.table import PARAMS, make_keys, make_table
 from consensus.crypto.signing import Domain, key_id, sign_envelope
 from consensus.encoding import digest, encode
-from node.bots.bot import next_moves, operations_of
-from node.control.control import Control
 from node.game.params import JoinRule
-from node.lifecycle.startup import replica_setup
 from node.replica.genesis import Join
 from node.replica.membership import Admit
 from node.replica.replica import Replica
-from node.runtime.runtime import ProtocolRuntime
+from node.runtime.runtime import ProtocolRuntime, replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
-from node.storage.table_file import member_of, rules_of
+from node.storage.table_file import member_of
 from transport.base import Address
 
 NODES = 4
@@ -75,18 +73,6 @@ async def start_table(
             runtime.book.add_unsigned(absent.identity.public_key, [CLOSED_ADDRESS])
             runtime.mesh.dial_soon(absent.identity.public_key)
     return runtimes
-
-
-async def play(runtime: ProtocolRuntime, rolls: int) -> None:
-    """Bet on the field before each roll, until the table has had `rolls` rolls."""
-    control, rules, rolls_at_last_bet = Control(runtime), rules_of(runtime.table), -1
-    while (view := await control.view()).rolls < rolls:
-        moves = next_moves(lambda _view: ("field 5",), view, rules, rolls_at_last_bet)
-        if moves:
-            rolls_at_last_bet = view.rolls if "ready" in moves else rolls_at_last_bet
-            await control.submit(operations_of(moves, view, rules))
-        else:
-            await control.wait_for_view(lambda new: new.height > view.height)
 
 
 async def time_rolls(runtimes: Sequence[ProtocolRuntime], rolls: int) -> tuple[float, float]:

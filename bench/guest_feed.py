@@ -9,17 +9,21 @@ import argparse
 import json
 import tempfile
 from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 
 import trio
 
-from node.app.demo_table import NAMES, DemoPlan, open_table, prepare
-from node.cli.web import table_feed
+from node.app.demo_table import NAMES, DemoPlan, practice_table
+from node.app.table_services import BotOptions, serve_table
 from node.web.event_delta import EventEncoder
+from node.web.feed import TableFeed
 from node.web.guest_gateway import EVENT, GuestLink
 from transport.noise_psk import AesCipher
 
 PACE_SECONDS = 0.5
+BOT = BotOptions("pass", pace_seconds=PACE_SECONDS)
+"""Plays at the node whose feed is measured, which runs in this process."""
 ROLL_BYTES_MAX = 4_000
 """The target."""
 
@@ -34,15 +38,15 @@ async def measure(root: Path, players: int, rolls: int) -> dict[str, float]:
         pace_seconds=PACE_SECONDS,
         rules=("betting_min_ms=500",),
     )
-    nodes, cipher = prepare(plan), AesCipher(bytes(32))
+    cipher = AesCipher(bytes(32))
     link = GuestLink(b"", (cipher, cipher), b"", trio.lowlevel.ParkingLot())
     encoder = EventEncoder()
     sizes: list[tuple[int, int, int]] = []  # Settled rolls, bytes of JSON, bytes published.
-    async with open_table(plan, nodes), trio.open_nursery() as nursery:
-        feed = table_feed(nodes[0].data_dir)
+    async with practice_table(plan) as node, trio.open_nursery() as nursery:
+        nursery.start_soon(node.for_each_table, partial(serve_table, node, bot=BOT))
+        feed = TableFeed(node)
         nursery.start_soon(feed.run)
-        await feed.started.wait()
-        viewer, settled = bytes.fromhex((await feed.node.view()).member_keys[-1]), 0
+        viewer, settled = bytes.fromhex((await node.at_table()).view().member_keys[-1]), 0
         async with aclosing(feed.events(viewer)) as events:
             async for event in events:
                 await link.send(1, EVENT, encoder.encode(event))

@@ -19,6 +19,7 @@ import trio
 
 from bench.netem import delay_device
 from node.control.control_socket import ControlClient, open_control
+from node.control.requests import GetStatus
 from node.errors import OperatorError
 from node.game.craps.board import POINT
 from node.game.craps.params import CrapsParams
@@ -205,7 +206,7 @@ class Player:
     def links(self) -> dict[str, dict[str, Any]]:
         """Return the `PeerStatus` of each connected peer by name, or {} if the node is not up."""
         with suppress(OperatorError):
-            peers = self.call(ControlClient.status)["peers"]
+            peers = self.call(lambda client: client.call(GetStatus()))["peers"]
             return {peer["name"]: peer for peer in peers if peer["transport"]}
         return {}
 

@@ -17,8 +17,8 @@ from pathlib import Path
 import trio
 
 from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
-from node.control.control import NextGame
 from node.control.control_socket import open_control
+from node.control.requests import NextGame
 from node.errors import OperatorError
 from node.views.table import TableView
 
@@ -50,7 +50,7 @@ async def measure(root: Path, size: int) -> dict[str, float]:
             await wait_for(nodes[0], lambda view: view.quorum_shortfall > 0)
             started = trio.current_time()
             async with await open_control(nodes[0].data_dir.root) as client:
-                await client.next_game(NextGame())
+                await client.call(NextGame())
             for node in remaining:
                 await wait_for(node, lambda view: view.chain != old.chain)
             moved = trio.current_time()

@@ -23,6 +23,7 @@ from consensus.protocol.effects import BlockLogged, FinalLogged, LogRecord, Roll
 from netsim.stress.crash_recovery import create_played_data_dir
 from node.app.demo_table import NodeProcess
 from node.control.control_socket import open_control
+from node.control.requests import GetStatus
 from node.errors import OperatorError
 from node.storage.config import DataDir
 from node.storage.journal import NodeJournal
@@ -83,7 +84,7 @@ async def measure_startup_ms(data_dir: Path) -> float:
         while True:
             try:
                 async with await open_control(data_dir) as client:
-                    await client.status()
+                    await client.call(GetStatus())
                 break
             except OperatorError:
                 await trio.sleep(0.01)

@@ -7,6 +7,7 @@ load on the machine slows them equally. The result compares their thread CPU tim
 
 import argparse
 import json
+import math
 import os
 import statistics
 import tempfile
@@ -20,23 +21,19 @@ from pathlib import Path
 
 import trio
 
+from bench import runtimes
 from bench.measures import rounded
 from bench.table import BANK, BUY_IN, make_keys, make_table
 from consensus.crypto.signing import key_id
-from node.bots.player import Bot
-from node.bots.strategies import STRATEGIES
-from node.control.control import Control
 from node.game.params import GameParams
-from node.game.registry import CRAPS
-from node.lifecycle.startup import replica_setup
 from node.recording.recorder import RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RING_DIR, RecordingRing
 from node.replica.replica import Replica
-from node.runtime.runtime import ProtocolRuntime
+from node.runtime.runtime import ProtocolRuntime, replica_setup
 from node.storage.config import reserve_port
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
-from node.storage.table_file import Table, rules_of
+from node.storage.table_file import Table
 from transport.base import Address
 
 NODES = 4
@@ -72,16 +69,17 @@ class _BenchNode:
             ring.get_report = tape.encode_reports
             replica = RecordedReplica(tape, *resumed) if self.is_recording else Replica(*resumed)
             runtime = ProtocolRuntime(replica, store, self.table, credentials_of(self.keys))
-            control, rules = Control(runtime), rules_of(self.table)
-            strategy = STRATEGIES[CRAPS]["pass"].make(rules, self.port)
-            bot = Bot(control, strategy, rules, pace_seconds=0, ready_timeout_seconds=0)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(ring.run)
                 await nursery.start(runtime.run, Address(HOST, self.port))
-                nursery.start_soon(bot.run, None)
-                before = await control.wait_for_view(lambda view: view.rolls >= WARMUP_ROLLS)
+                nursery.start_soon(runtimes.play, runtime, math.inf)
+                before = await runtimes.wait_for_view(
+                    runtime, lambda view: view.rolls >= WARMUP_ROLLS
+                )
                 before_s = time.thread_time()
-                after = await control.wait_for_view(lambda view: view.rolls >= WARMUP_ROLLS + rolls)
+                after = await runtimes.wait_for_view(
+                    runtime, lambda view: view.rolls >= WARMUP_ROLLS + rolls
+                )
                 cpu_s = time.thread_time() - before_s
                 # The other nodes may still need this one's votes.
                 await trio.to_thread.run_sync(self.finish_barrier.wait)

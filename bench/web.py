@@ -12,8 +12,6 @@ Requires Chromium.
 import argparse
 import json
 import os
-import re
-import subprocess
 import sys
 import tempfile
 import time
@@ -30,17 +28,19 @@ from playwright.sync_api import Page, ViewportSize, sync_playwright
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from bench.measures import cpu_seconds, rounded
 from consensus.encoding import digest
-from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
+from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, practice_table, prepare
+from node.app.servers import GetLinks
 from node.control.control import NodeAccess
 from node.control.control_socket import open_control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit
 from node.game.registry import CRAPS
+from node.lifecycle.open_table import OpenTable
 from node.replica.genesis import Join
 from node.replica.membership import Admit
 from node.replica.mempool import sign_action
 from node.storage.keystore import Keys
-from node.storage.table_file import load_table, member_of, sign_join
+from node.storage.table_file import member_of, sign_join
 from node.system import IS_LINUX
 
 NODES = 4
@@ -64,19 +64,6 @@ frame.
 """
 WIDE = ViewportSize(width=1280, height=800)
 """The most expensive viewport to draw, because it shows the most bets and chips."""
-
-
-@contextmanager
-def serve_web_ui(data_dir: Path) -> Iterator[tuple[str, int]]:
-    """Run `play --page` for a running node. Yield the page's URL and the process id."""
-    with subprocess.Popen(
-        [sys.executable, "-P", "-m", "node", "play", "--page", "--data", data_dir],
-        stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True,
-    ) as process:  # fmt: skip
-        assert process.stderr is not None
-        matches = (re.search(r"http://\S+", line) for line in process.stderr)
-        yield next(match[0] for match in matches if match), process.pid
-        process.terminate()
 
 
 def start_guest_server(address: str) -> str:
@@ -112,13 +99,13 @@ def load_and_join(address: str, pages: Sequence[Page]) -> None:
 
 
 class CpuUsage(NamedTuple):
-    """CPU seconds used by a set of processes, and the rolls settled in that time."""
+    """CPU seconds used by a process, and the rolls settled in that time."""
 
     seconds: float
     rolls: int
 
 
-async def measure_cpu(node: NodeAccess, processes: list[int], seconds: float) -> CpuUsage:
+async def measure_cpu(node: NodeAccess, process: int, seconds: float) -> CpuUsage:
     """Measure CPU time for at least `seconds`, from one roll to another.
 
     Starting and ending on a roll makes the interval cover only complete betting rounds.
@@ -128,10 +115,10 @@ async def measure_cpu(node: NodeAccess, processes: list[int], seconds: float) ->
         rolls = (await node.view()).rolls
         return (await node.wait_for_view(lambda view: view.rolls > rolls)).rolls
 
-    first, before = await next_roll(), sum(map(cpu_seconds, processes))
+    first, before = await next_roll(), cpu_seconds(process)
     await trio.sleep(seconds)
     last = await next_roll()
-    return CpuUsage(sum(map(cpu_seconds, processes)) - before, last - first)
+    return CpuUsage(cpu_seconds(process) - before, last - first)
 
 
 async def measure_node(root: Path, seconds: float) -> dict[str, object]:
@@ -149,30 +136,29 @@ async def measure_node(root: Path, seconds: float) -> dict[str, object]:
     )
     nodes = prepare(plan)
     async with open_table(plan, nodes), await open_control(nodes[0].data_dir.root) as node:
-        with serve_web_ui(nodes[0].data_dir.root) as (address, server):
-            processes = [process_id(nodes[0]), server]
-            seated, baseline_done, opened, finished = (trio.Event() for _ in range(4))
+        address, process = (await node.call(GetLinks())).owner, process_id(nodes[0])
+        seated, baseline_done, opened, finished = (trio.Event() for _ in range(4))
 
-            def run_browsers(guest_url: str) -> None:
-                with open_pages(guest_url, PAGES) as pages:
-                    for page in pages:
-                        page.goto("about:blank")
-                    trio.from_thread.run_sync(seated.set)
-                    trio.from_thread.run(baseline_done.wait)
-                    load_and_join(guest_url, pages)
-                    trio.from_thread.run_sync(opened.set)
-                    trio.from_thread.run(finished.wait)
+        def run_browsers(guest_url: str) -> None:
+            with open_pages(guest_url, PAGES) as pages:
+                for page in pages:
+                    page.goto("about:blank")
+                trio.from_thread.run_sync(seated.set)
+                trio.from_thread.run(baseline_done.wait)
+                load_and_join(guest_url, pages)
+                trio.from_thread.run_sync(opened.set)
+                trio.from_thread.run(finished.wait)
 
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(
-                    partial(trio.to_thread.run_sync, run_browsers, start_guest_server(address))
-                )
-                await seated.wait()
-                baseline = await measure_cpu(node, processes, seconds)
-                baseline_done.set()
-                await opened.wait()
-                watched = await measure_cpu(node, processes, seconds)
-                finished.set()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(
+                partial(trio.to_thread.run_sync, run_browsers, start_guest_server(address))
+            )
+            await seated.wait()
+            baseline = await measure_cpu(node, process, seconds)
+            baseline_done.set()
+            await opened.wait()
+            watched = await measure_cpu(node, process, seconds)
+            finished.set()
     ms_per_roll = [1000 * usage.seconds / usage.rolls for usage in (baseline, watched)]
     return {
         "node_roll_ms": ms_per_roll[0],
@@ -205,21 +191,25 @@ class ScriptedGuest:
             self.keys, self._chain_id, Join(bytes(16), member_of(self.keys, self.name), ())
         )
 
-    async def submit(self, node: NodeAccess, *operations: Operation) -> None:
-        """Sign operations as one action, relay it through `node`, and assert success."""
+    def sign(self, *operations: Operation) -> bytes:
+        """Return the envelope of the guest's next action."""
         self._actions += 1
         signed = sign_action(self.keys.identity, self._chain_id, 0, self._actions, operations)
-        for answer in await node.relay(signed.envelope):
-            assert not answer.receipt.code, answer
+        return signed.envelope
+
+    async def submit(self, table: OpenTable, *operations: Operation) -> None:
+        """Forward the guest's next action to `table`, and assert success."""
+        _, receipts = await table.runtime.forward(self.sign(*operations))
+        assert not any(receipt.code for receipt in receipts), receipts
 
 
-async def play_fast(node: NodeAccess, guests: list[ScriptedGuest]) -> None:
+async def play_fast(node: NodeAccess, table: OpenTable, guests: list[ScriptedGuest]) -> None:
     """Have every guest bet on every roll, at `ROLLS_PER_SECOND`, until cancelled."""
     started = trio.current_time()
     for number in range(sys.maxsize):
         async with trio.open_nursery() as nursery:
             for guest in guests:
-                nursery.start_soon(guest.submit, node, *BETS)
+                nursery.start_soon(guest.submit, table, *BETS)
         view = await node.view()
         line = () if view.board[0] else (PlaceBet(0, CrapsBet.PASS, 0, 5),)
         await node.submit((*line, Roll(0)))
@@ -255,19 +245,18 @@ def measure_main_thread(address: str, seconds: float) -> dict[str, object]:
 async def measure_browser(root: Path, seconds: float) -> dict[str, object]:
     """Return the browser's cost per roll at a table of eight players."""
     plan = DemoPlan(root=root, names=("anna",), you="anna", rolls=None, rules=FAST_RULES)
-    nodes = prepare(plan)
-    async with open_table(plan, nodes), await open_control(nodes[0].data_dir.root) as node:
-        chain_id = load_table(nodes[0].data_dir.require_current().table).chain_id
-        guests = [ScriptedGuest(number, chain_id) for number in range(1, PLAYERS)]
+    async with practice_table(plan) as host, await open_control(host.data_dir.root) as node:
+        table = await host.at_table()
+        guests = [ScriptedGuest(n, table.runtime.table.chain_id) for n in range(1, PLAYERS)]
         await node.submit((CreateSession(CRAPS), Sit(0)))
         for guest in guests:
             await node.submit((Admit(guest.join, (await node.view()).buy_in, ()),))
-            await guest.submit(node, Sit(0))
-        with serve_web_ui(nodes[0].data_dir.root) as (address, _):
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(play_fast, node, guests)
-                results = await trio.to_thread.run_sync(measure_main_thread, address, seconds)
-                nursery.cancel_scope.cancel()
+            await guest.submit(table, Sit(0))
+        address = (await node.call(GetLinks())).owner
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(play_fast, node, table, guests)
+            results = await trio.to_thread.run_sync(measure_main_thread, address, seconds)
+            nursery.cancel_scope.cancel()
     return results
 
 

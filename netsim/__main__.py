@@ -76,21 +76,26 @@ class _UsageError(click.ClickException):
     exit_code = EXIT_USAGE
 
 
-def _load(name: str, plugins: Sequence[Path]) -> Scenario:
+@contextmanager
+def _usage_errors(*types: type[Exception]) -> Iterator[None]:
+    """Report the exceptions `types` of a block as mistakes in the command line."""
     try:
-        return load_scenario(name, plugins)
-    except ScenarioError as error:
+        yield
+    except types as error:
         raise _UsageError(str(error)) from None
+
+
+def _load(name: str, plugins: Sequence[Path]) -> Scenario:
+    with _usage_errors(ScenarioError):
+        return load_scenario(name, plugins)
 
 
 def _load_token(text: str, plugins: Sequence[Path]) -> Token:
     files = [read_plugin(path) for path in plugins]
-    try:
+    with _usage_errors(TokenError, ScenarioError):
         token = parse_token(text)
         token.check_plugins(files)
         return replace(token, scenario=attach_plugins(token.scenario, files))
-    except (TokenError, ScenarioError) as error:
-        raise _UsageError(str(error)) from None
 
 
 @click.group(cls=BrokenPipeGroup, context_settings={"help_option_names": ["-h", "--help"]})
@@ -129,10 +134,8 @@ def show(name: str) -> None:
 
     To edit and run it, save it first: netsim show party > mine.toml
     """
-    try:
+    with _usage_errors(ScenarioError):
         click.echo(read_builtin_scenario(name), nl=False)
-    except ScenarioError as error:
-        raise _UsageError(str(error)) from None
 
 
 @cli.command()
@@ -143,7 +146,7 @@ def show(name: str) -> None:
 @click.option("--runs", type=click.Path(path_type=Path), default=Path("runs"), show_default=True,
               help="Directory in which to save the results and the trace.")  # fmt: skip
 @click.option("--no-save", is_flag=True, help="Do not save the results or the trace.")
-@click.option("--jobs", type=_JOBS, help=_JOBS_HELP)
+@click.option("--jobs", type=_JOBS, default=count_cores, help=_JOBS_HELP)
 @_plugin_option
 def run(  # noqa: PLR0917  (one parameter per option)
     scenario: str,
@@ -151,7 +154,7 @@ def run(  # noqa: PLR0917  (one parameter per option)
     as_json: bool,
     runs: Path,
     no_save: bool,
-    jobs: int | None,
+    jobs: int,
     plugins: Sequence[Path],
 ) -> None:
     """Run SCENARIO, a built-in name or a TOML file, with one seed."""
@@ -168,9 +171,10 @@ def run(  # noqa: PLR0917  (one parameter per option)
         runs / f"{parsed.name}-{seed}-{time_ns() // 1_000_000}" if needs_own_directory else None
     )
     trace_limit = 0 if no_save else min(TABLE_TRACE_MAX, RUN_TRACE_MAX // parsed.table_count)
-    outcome, finished = _run_with_progress(
-        parsed, seed, trace_limit=trace_limit, directory=directory, jobs=jobs
-    )
+    with _progress_line(parsed) as progress:
+        outcome, finished = simulate(
+            parsed, seed, trace_limit=trace_limit, progress=progress, directory=directory, jobs=jobs
+        )
     saved_to = "" if no_save else _try_save(partial(save_run, runs, outcome, finished))
     _print_outcome(outcome, as_json=as_json, extra={"run": saved_to})
     sys.exit(EXIT_CODES[outcome.verdict])
@@ -216,7 +220,7 @@ def _parse_time_ms(text: str) -> int:
 @click.option("--record", type=click.Path(path_type=Path), metavar="DIR",
               help="Save each node's recording, for `bitcraps log DIR`.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
-@click.option("--jobs", type=_JOBS, help=_JOBS_HELP)
+@click.option("--jobs", type=_JOBS, default=count_cores, help=_JOBS_HELP)
 @_plugin_option
 def replay(  # noqa: PLR0917  (one parameter per option)
     token: str,
@@ -225,15 +229,13 @@ def replay(  # noqa: PLR0917  (one parameter per option)
     table: int,
     record: Path | None,
     as_json: bool,
-    jobs: int | None,
+    jobs: int,
     plugins: Sequence[Path],
 ) -> None:
     """Repeat the run that TOKEN describes, and verify that its digest matches."""
     parsed = _load_token(token, plugins)
-    try:
+    with _usage_errors(ValueError):
         until_ms = None if until is None else _parse_time_ms(until)
-    except ValueError as error:
-        raise _UsageError(str(error)) from None
     if not 0 <= table < parsed.scenario.table_count:
         raise _UsageError(
             f"there is no table {table}; the last is {parsed.scenario.table_count - 1}"
@@ -253,15 +255,17 @@ def replay(  # noqa: PLR0917  (one parameter per option)
         if parsed.scenario.tier == "core":
             record_table(parsed.scenario, parsed.seed, table, record, until_ms)
     trace_limit = TABLE_TRACE_MAX if node is not None else 0
-    outcome, finished = _run_with_progress(
-        parsed.scenario,
-        parsed.seed,
-        trace_limit=trace_limit,
-        traced_table=table,
-        until_ms=until_ms,
-        directory=record if parsed.scenario.tier == "node" else None,
-        jobs=jobs,
-    )
+    with _progress_line(parsed.scenario) as progress:
+        outcome, finished = simulate(
+            parsed.scenario,
+            parsed.seed,
+            trace_limit=trace_limit,
+            traced_table=table,
+            until_ms=until_ms,
+            progress=progress,
+            directory=record if parsed.scenario.tier == "node" else None,
+            jobs=jobs,
+        )
     is_reproduced = until_ms is not None or outcome.digest == parsed.digest
     if node is not None and not as_json:
         _print_node(finished, table, node)
@@ -281,7 +285,9 @@ def replay(  # noqa: PLR0917  (one parameter per option)
 @cli.command()
 @click.argument("scenario")
 @click.option("--seeds", default="0..99", show_default=True, help="A seed or a range like 0..9999.")
-@click.option("--jobs", type=_JOBS, help="Worker processes (default: one per core).")
+@click.option(
+    "--jobs", type=_JOBS, default=count_cores, help="Worker processes (default: one per core)."
+)
 @click.option("--seconds", type=float, help="Start no new seed after this many seconds.")
 @click.option("--engine", type=click.Choice(["local", "dask"]), default="local", show_default=True,
               help="Run the seeds on this machine or on a Dask cluster.")  # fmt: skip
@@ -293,7 +299,7 @@ def replay(  # noqa: PLR0917  (one parameter per option)
 def sweep(  # noqa: PLR0917  (one parameter per option)
     scenario: str,
     seeds: str,
-    jobs: int | None,
+    jobs: int,
     seconds: float | None,
     engine: str,
     scheduler: str | None,
@@ -306,10 +312,8 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
     One seed in twenty is repeated in a second process to check that runs are deterministic.
     """
     parsed = _load(scenario, plugins)
-    try:
+    with _usage_errors(ValueError):
         seed_range = parse_seeds(seeds)
-    except ValueError as error:
-        raise _UsageError(str(error)) from None
     if engine == "dask" and not re.fullmatch(r"(\w+://)?\S+:\d+", scheduler or ""):
         raise _UsageError("the dask engine needs --scheduler tcp://HOST:PORT")
     if engine == "dask" and find_spec("distributed") is None:
@@ -333,9 +337,7 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
             run_on_dask(str(scheduler), parsed, seed_range, on_result)
         else:
             deadline = None if seconds is None else perf_counter() + seconds
-            LocalEngine(parsed, jobs or count_cores()).run(
-                seed_range, on_result, deadline, progress.update
-            )
+            LocalEngine(parsed, jobs).run(seed_range, on_result, deadline, progress.update)
         if seconds is not None:
             results.planned = len(results.results)
     progress.clear()
@@ -361,10 +363,8 @@ def report(directory: Path) -> None:
     """Write an HTML report for RUN_DIR, a directory that `netsim run` saved."""
     from netsim.runner.report import ReportError, write_report
 
-    try:
+    with _usage_errors(ReportError):
         click.echo(str(write_report(directory)))
-    except ReportError as error:
-        raise _UsageError(str(error)) from None
 
 
 @cli.command("shrink")
@@ -422,11 +422,9 @@ def convert_recording(paths: tuple[Path, ...], out: Path) -> None:
     """
     from netsim.scenario.from_recording import scenario_from_recordings
 
-    try:
+    with _usage_errors(OperatorError, ScenarioError):
         scenario = scenario_from_recordings(out.stem, find_sources(paths))
         write_file(out, format_scenario(scenario).encode(), replace=False)
-    except (OperatorError, ScenarioError) as error:
-        raise _UsageError(str(error)) from None
     operations, faults = len(scenario.operation), len(scenario.fault)
     click.echo(
         f"{out}: {plural(operations, 'operation')} and {plural(faults, 'fault')}; "
@@ -581,16 +579,9 @@ def _format_dice(strategy: str, dice: Mapping[str, Any]) -> str:
     return "; ".join((rolls, *bets))
 
 
-def _run_with_progress(
-    scenario: Scenario,
-    seed: int,
-    *,
-    trace_limit: int,
-    traced_table: int | None = None,
-    until_ms: int | None = None,
-    directory: Path | None = None,
-    jobs: int | None = None,
-) -> tuple[Outcome, Run]:
+@contextmanager
+def _progress_line(scenario: Scenario) -> Iterator[Callable[[int], None]]:
+    """Yield a function that shows a run's virtual time on the terminal, and erase it afterwards."""
     started = last = perf_counter()
     is_terminal = sys.stderr.isatty()
 
@@ -604,19 +595,9 @@ def _run_with_progress(
             click.echo(f"\r{now_ms / 1000:.0f} s simulated, {rate:.1f} s/s, {left:.0f} s left   ",
                        nl=False, err=True)  # fmt: skip
 
-    result = simulate(
-        scenario,
-        seed,
-        trace_limit=trace_limit,
-        traced_table=traced_table,
-        until_ms=until_ms,
-        progress=progress,
-        directory=directory,
-        jobs=jobs or count_cores(),
-    )
+    yield progress
     if is_terminal:
         click.echo("\r" + " " * 60 + "\r", nl=False, err=True)
-    return result
 
 
 def _print_node(finished: Run, table: int, node: int) -> None:

@@ -1,13 +1,36 @@
 """Errors whose message is shown to the person who runs the node."""
 
+import enum
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from node.system import quote_path
 
 
+class ErrorCode(enum.StrEnum):
+    """Why a request failed, for programs. Only the last three are worth a retry."""
+
+    INVALID = "invalid"
+    UNAUTHORIZED = "unauthorized"
+    FORBIDDEN = "forbidden"
+    NOT_FOUND = "not_found"
+    WRONG_METHOD = "wrong_method"
+    REFUSED = "refused"
+    NO_TABLE = "no_table"
+    RATE_LIMITED = "rate_limited"
+    UNAVAILABLE = "unavailable"
+    NODE_ENDED = "node_ended"
+
+
 class OperatorError(Exception):
-    """An error in the configuration, files or environment. Its message is shown to the user."""
+    """An error in a request, the configuration, files or environment, shown to the user."""
+
+    def __init__(self, message: str, code: ErrorCode = ErrorCode.REFUSED) -> None:
+        """Create an error. The API passes `code` on to its client."""
+        super().__init__(message)
+        self.code = code
 
 
 class LeftTableError(OperatorError):
@@ -20,18 +43,61 @@ class LeftTableError(OperatorError):
         )
 
 
-INVALID_ACTION = "cannot forward this action"
-"""Start of the message for a guest's action that is refused, and should not be sent again."""
+class NoTableError(OperatorError):
+    """Raised in a client when its node is not at a table."""
 
-NODE_ENDED = "the node has stopped; see its terminal or `node.log` for the reason"
+    def __init__(self, message: str, code: ErrorCode = ErrorCode.NO_TABLE) -> None:
+        """Create an error whose message says what the node is doing instead."""
+        super().__init__(message, code)
 
 
-class NodeEndedError(OperatorError):
+class TableClosedError(NoTableError):
+    """Raised in a client whose node has closed the table, to stop or to move to the next one."""
+
+    def __init__(self) -> None:
+        """Use a fixed message, which guests can see too."""
+        super().__init__("this game has closed on this computer, so the request was not confirmed")
+
+
+class NodeEndedError(NoTableError):
     """Raised in a client when its node has stopped. Only the node's own output has the reason."""
 
     def __init__(self) -> None:
-        """Use a fixed message that refers to the node's terminal and log."""
-        super().__init__(NODE_ENDED)
+        """Use a fixed message, which guests can see too."""
+        super().__init__(
+            "the node has stopped; see its terminal or `node.log` for the reason",
+            ErrorCode.NODE_ENDED,
+        )
+
+
+class DirectoryInUseError(OperatorError):
+    """Raised when another process holds the lock of a data directory."""
+
+
+@contextmanager
+def invalid_input() -> Iterator[None]:
+    """Give the code `INVALID` to the errors of a block that only checks a client's input."""
+    try:
+        yield
+    except OperatorError as error:
+        error.code = ErrorCode.INVALID
+        raise
+
+
+@contextmanager
+def trying_to(action: str) -> Iterator[None]:
+    """Replace an `OSError` in a block with the `OperatorError` "cannot ACTION: reason"."""
+    try:
+        yield
+    except OSError as error:
+        raise OperatorError(f"cannot {action}: {error.strerror}") from None
+
+
+def unwrap_operator_error(error: BaseException) -> BaseException:
+    """Return the first `OperatorError` in a group that has no other errors, or else `error`."""
+    if not isinstance(error, BaseExceptionGroup) or error.split(OperatorError)[1] is not None:
+        return error
+    return unwrap_operator_error(error.exceptions[0])
 
 
 def install_hint(extra: str) -> str:

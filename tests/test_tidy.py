@@ -29,11 +29,13 @@ FUNCTION_LINES_MAX = 70
 MODULE_LINES_MAX = 800
 
 REPLICA = ("node.replica", "node.game", "consensus")
-STORAGE = ("node.storage", "node.system", "node.errors", "transport", *REPLICA)
+STORAGE = ("node.storage", "node.system", "node.clock", "node.errors", "transport", *REPLICA)
 GROUP = ("node.group", "node.proofs", "node.settings", "node.views", *STORAGE)
 RESULTS = ("node.group.report", "node.group.summary", "node.group.standings", *REPLICA)
 NETWORK = ("node.network", *GROUP)
 ADMISSION = ("node.admission", *NETWORK)
+OFFLINE = ("node.offline", "node.runtime", "node.recording", *ADMISSION)
+LIFECYCLE = ("node.lifecycle", *OFFLINE)
 CLIENT = (
     "node.terminal",
     "node.control",
@@ -84,8 +86,13 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "node/proofs": PROOFS,
     "node/analysis": ("node.analysis", "node.recording", "node.views", "transport.link", *PROOFS),
     "node/runtime": ("node.runtime", "node.recording", *ADMISSION),
+    "node/offline": OFFLINE,
+    "node/lifecycle": LIFECYCLE,
+    "node/control": ("node.control", *LIFECYCLE),
     "node/terminal": ("transport.asyncio_thread", *CLIENT),
     "node/bots": ("node.bots", *CLIENT),
+    "node/web": ("node.web", "node.terminal", "node.control", *LIFECYCLE),
+    "node/app": ("node.app", "node.web", "node.bots", "node.terminal", "node.control", *LIFECYCLE),
     "node": ("node", "consensus", "transport"),
     "netsim": ("netsim", "node", "consensus", "transport"),
     "bench": ("bench", "netsim", "node", "consensus", "transport"),

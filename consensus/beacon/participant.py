@@ -16,13 +16,11 @@ from consensus.beacon.block_items import (
     CERTIFICATE_KIND,
     BeaconContext,
     DealCertificate,
-    RollProof,
     read_deal,
-    recompute_seed,
 )
 from consensus.beacon.dealer import Backoff, Dealer
 from consensus.beacon.reconstruction import KnownShares, RollReconstruction
-from consensus.beacon.state import UNUSED_BATCHES_MAX, BeaconState, PendingRoll, SettledRoll
+from consensus.beacon.state import UNUSED_BATCHES_MAX, BeaconState, PendingRoll
 from consensus.crypto.signing import (
     Domain,
     Envelope,
@@ -59,16 +57,6 @@ from consensus.protocol.validators import ValidatorIndex
 from consensus.vss.dealing import DealHeader, HeldShares, ack_payload
 from consensus.vss.keys import DiceKey
 from consensus.vss.reveal import RevealPayload
-
-__all__ = [
-    "Beacon",
-    "BeaconContext",
-    "BeaconState",
-    "PendingRoll",
-    "RollProof",
-    "SettledRoll",
-    "recompute_seed",
-]
 
 REVEAL_REQUEST_DELTAS = 8
 """Delay, in Δ̂, between finalizing a close and requesting missing reveals. Peers may finalize the

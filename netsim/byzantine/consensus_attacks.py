@@ -5,6 +5,9 @@ through a strategy, which can drop, replace, redirect or add frames. A strategy 
 the adversary's own keys.
 """
 
+# mypy: disable-error-code="explicit-override"
+# `typing.override` requires Python 3.12.
+
 import random
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -148,10 +151,8 @@ class Adversary:
     def proposal(self, header: Header, body: Body) -> bytes:
         """Return a PROPOSAL frame signed by this validator, without validating the block."""
         header_bytes = encode(header)
-        voted_hash = block_hash(header_bytes)
-        payload = vote_payload(VoteKind.NOTARIZE, self.context.epoch(), header.view, voted_hash)
-        envelope = sign_envelope(self.context.key, Domain.VOTE, self.context.chain_id, payload)
-        return frame(FrameType.PROPOSAL, Proposal(header_bytes, encode(body), envelope))
+        vote = self.vote(VoteKind.NOTARIZE, header.view, block_hash(header_bytes))
+        return frame(FrameType.PROPOSAL, Proposal(header_bytes, encode(body), vote[1:]))
 
     def random_halves(self) -> tuple[list[PeerId], list[PeerId]]:
         """Split the other validators into two random halves."""
@@ -207,12 +208,8 @@ class HonestStrategy:
         return (send,)
 
 
-class Silent:
+class Silent(HonestStrategy):
     """A Byzantine validator that never sends a frame."""
-
-    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Send no additional frames."""
-        return ()
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
         """Drop the frame."""
@@ -333,12 +330,8 @@ class ForkingLeader:
         ]
 
 
-class SelectiveProposer:
+class SelectiveProposer(HonestStrategy):
     """Sends each proposal and vote to only q - f random peers: the quorum minus the fault limit."""
-
-    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Send no additional frames."""
-        return ()
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
         """Redirect each proposal or vote to a new random subset of the peers."""
@@ -349,12 +342,8 @@ class SelectiveProposer:
         return send_to_all(recipients, send.frame)
 
 
-class VoteWithholder:
+class VoteWithholder(HonestStrategy):
     """Sends each vote to one peer, which may then be the only one to form a certificate."""
-
-    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Send no additional frames."""
-        return ()
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
         """Redirect each vote to one random peer, and drop all certificates."""
@@ -367,12 +356,8 @@ class VoteWithholder:
                 return [send]
 
 
-class Delayer:
+class Delayer(HonestStrategy):
     """Delays every frame, so that it arrives at around the time when view timers expire."""
-
-    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Send no additional frames."""
-        return ()
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
         """Hold the frame back for up to 6 estimated message delays, at random for each peer."""
@@ -387,12 +372,8 @@ class Delayer:
         return []
 
 
-class BlockCorrupter:
+class BlockCorrupter(HonestStrategy):
     """A leader that makes each of its blocks invalid in a randomly chosen way."""
-
-    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Send no additional frames."""
-        return ()
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
         """Corrupt one part of a proposal, then sign and broadcast it."""

@@ -93,12 +93,17 @@ def _random_near(adversary: a.Adversary, center: int) -> int:
     return max(center + adversary.rng.randrange(-spread, spread), 0)
 
 
+def _forge(adversary: a.Adversary, payload: bytes) -> bytes:
+    """Return an envelope with the adversary's key id and a random signature."""
+    kid = key_id(adversary.context.key.public_key)
+    return build_envelope(kid, payload, adversary.rng.randbytes(64))
+
+
 def _sign(adversary: a.Adversary, domain: Domain, payload: bytes) -> bytes:
     """Return an envelope for `payload`. Half of the time, its signature is random bytes."""
-    key = adversary.context.key
     if adversary.rng.random() < 0.5:
-        return build_envelope(key_id(key.public_key), payload, adversary.rng.randbytes(64))
-    return sign_envelope(key, domain, adversary.context.chain_id, payload)
+        return _forge(adversary, payload)
+    return sign_envelope(adversary.context.key, domain, adversary.context.chain_id, payload)
 
 
 def _vote(adversary: a.Adversary, _to: int) -> Record | bytes:
@@ -109,9 +114,7 @@ def _vote(adversary: a.Adversary, _to: int) -> Record | bytes:
             adversary.rng.randbytes(32),
         )
         payload = vote_payload(kind, adversary.context.epoch(), view, voted_hash)
-        return build_envelope(
-            key_id(adversary.context.key.public_key), payload, adversary.rng.randbytes(64)
-        )
+        return _forge(adversary, payload)
     kind = VoteKind.NOTARIZE if view % 2 else VoteKind.FINALIZE
     voted_hash = digest(_JUNK_TAG, encode((view,)))
     payload = vote_payload(kind, adversary.context.epoch(), view, voted_hash)
@@ -188,9 +191,7 @@ def _proposal(adversary: a.Adversary, _to: int) -> Proposal:
         )
     )
     payload = vote_payload(VoteKind.NOTARIZE, epoch, view, block_hash(header))
-    envelope = build_envelope(
-        key_id(adversary.context.key.public_key), payload, adversary.rng.randbytes(64)
-    )
+    envelope = _forge(adversary, payload)
     return Proposal(header, encode(body), envelope)
 
 

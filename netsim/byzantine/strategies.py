@@ -28,7 +28,7 @@ from netsim.byzantine.provable_attacks import (
 )
 from netsim.byzantine.request_flood import RequestFlooder
 from netsim.byzantine.scripted import Scripted
-from netsim.byzantine.twins import view_of
+from netsim.byzantine.twins import NodePair, view_of
 from netsim.cluster.counter_cluster import AdversaryContext
 from netsim.model.host import SimulatedNode
 from netsim.scenario.schema import SCRIPTED
@@ -315,7 +315,7 @@ class Coalition:
         return [*a.send_to_all(honest[::2], send.frame), *a.send_to_all(honest[1::2], other)]
 
 
-class Twins:
+class Twins(NodePair):
     """A Byzantine node made of two independent replicas that share one key.
 
     In each view, the peers are randomly split between the two twins. A frame that refers to a view
@@ -327,7 +327,7 @@ class Twins:
         """Use the replica in `context` as the first twin, and create the second."""
         assert isinstance(context.node, Replica), "this attack requires a craps replica"
         second = Replica(context.node.setup)
-        self._twins = (context.node, second)
+        self.nodes: Sequence[Replica] = (context.node, second)
         self._others = [i for i in range(context.validators.n) if i != context.index]
         self._rng = rng
         self._split_seed = rng.random()
@@ -339,56 +339,21 @@ class Twins:
         except DecodeError:
             view = None
         if view is None:
-            view = self._twins[twin].engine.view
+            view = self.nodes[twin].engine.view
         side = self._sides.get(view)
         if side is None:
             side = random.Random(f"{self._split_seed} {view}").getrandbits(64)
             self._sides[view] = side
         return side >> peer & 1 == twin
 
-    @property
-    def deadline_ms(self) -> int | None:
-        """The earlier of the two twins' deadlines, or None."""
-        deadlines = [
-            replica.deadline_ms for replica in self._twins if replica.deadline_ms is not None
-        ]
-        return min(deadlines, default=None)
-
-    def start(self, now: Now) -> list[object]:
-        """Start both twins."""
-        return self._run_both(now, lambda replica: replica.start(now))
-
-    def peer_up(self, peer: PeerId, now: Now) -> list[object]:
-        """Notify both twins of a new link to `peer`."""
-        return self._run_both(now, lambda replica: replica.peer_up(peer, now))
-
-    def peer_down(self, peer: PeerId, now: Now) -> list[object]:
-        """Notify both twins that the link to `peer` is lost."""
-        return self._run_both(now, lambda replica: replica.peer_down(peer, now))
-
-    def handle_deadline(self, now: Now) -> list[object]:
-        """Fire the expired timers of both twins."""
-        return self._run_both(now, lambda replica: replica.handle_deadline(now))
-
-    def entropy(self, data: bytes, now: Now) -> list[object]:
-        """Raise `NotImplementedError`, because the twins draw entropy from their own generator."""
-        raise NotImplementedError
-
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[object]:
         """Deliver each frame to the twin on the sender's side of the split."""
         effects: list[object] = []
-        for twin, replica in enumerate(self._twins):
+        for twin, replica in enumerate(self.nodes):
             frames = [(peer, data) for peer, data in batch if self._is_connected(twin, peer, data)]
             if frames:
                 effects += self._route_effects(twin, replica.receive(frames, now), now)
         return effects
-
-    def _run_both(self, now: Now, call: Callable[[Replica], Sequence[object]]) -> list[object]:
-        return [
-            effect
-            for twin, replica in enumerate(self._twins)
-            for effect in self._route_effects(twin, call(replica), now)
-        ]
 
     def _route_effects(self, twin: int, effects: Sequence[object], now: Now) -> list[object]:
         routed: list[object] = []
@@ -402,9 +367,7 @@ class Twins:
                     routed.append(effect)
                 case RequestEntropy(size):
                     entropy = self._rng.randbytes(size)
-                    routed += self._route_effects(
-                        twin, self._twins[twin].entropy(entropy, now), now
-                    )
+                    routed += self._route_effects(twin, self.nodes[twin].entropy(entropy, now), now)
                 case _:
                     pass
         return routed

@@ -11,12 +11,13 @@ The twins are interchangeable, so scenarios that differ only by swapping them ar
 
 import itertools
 import random
-from collections.abc import Iterator, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from consensus.crypto.signing import Envelope
 from consensus.encoding import decode_as
-from consensus.protocol.effects import Effect, Now, Persist, Send
+from consensus.protocol.effects import Now, Persist, Send
 from consensus.protocol.messages import (
     Certificate,
     FrameType,
@@ -29,7 +30,7 @@ from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.engine import Engine, genesis
 from netsim.cluster.counter_app import Counter, CounterNode
 from netsim.cluster.counter_cluster import CHAIN_ID, AdversaryContext, CounterCluster
-from netsim.model.host import Disk
+from netsim.model.host import Disk, SimulatedNode
 from node.replica.effects import PeerId
 
 HEAL_MS = 4_000
@@ -78,18 +79,10 @@ def sample(n: int, count: int, seed: int, views: int = VIEWS) -> Iterator[TwinsS
         yield TwinsScenario(n, rng.randrange(n), sides)
 
 
-class TwinPair:
-    """A Byzantine host that runs two independent counter nodes with the same key."""
+class NodePair(ABC):
+    """Two nodes with one identity. A subclass decides which frames each of them exchanges."""
 
-    def __init__(
-        self, context: AdversaryContext, second: CounterNode, partitions: "PartitionSchedule"
-    ) -> None:
-        """Use the node in `context` as the first twin, and `second` as the other."""
-        assert isinstance(context.node, CounterNode), "the Twins test requires counter nodes"
-        self.nodes = (context.node, second)
-        self._index = context.index
-        self._n = context.validators.n
-        self._partitions = partitions
+    nodes: Sequence[SimulatedNode]
 
     @property
     def deadline_ms(self) -> int | None:
@@ -97,33 +90,53 @@ class TwinPair:
         deadlines = [node.deadline_ms for node in self.nodes if node.deadline_ms is not None]
         return min(deadlines, default=None)
 
-    def start(self, now: Now) -> list[Effect]:
+    def start(self, now: Now) -> list[object]:
         """Start both twins."""
-        return [
-            effect
-            for twin, node in enumerate(self.nodes)
-            for effect in self._route_effects(twin, node.start(now))
-        ]
+        return self._run_both(now, lambda node: node.start(now))
 
-    def peer_up(self, peer: PeerId, now: Now) -> list[Effect]:
+    def peer_up(self, peer: PeerId, now: Now) -> list[object]:
         """Notify both twins of a new link to `peer`."""
-        return [
-            effect
-            for twin, node in enumerate(self.nodes)
-            for effect in self._route_effects(twin, node.peer_up(peer, now))
-        ]
+        return self._run_both(now, lambda node: node.peer_up(peer, now))
 
-    def peer_down(self, peer: PeerId, now: Now) -> list[Effect]:
+    def peer_down(self, peer: PeerId, now: Now) -> list[object]:
         """Notify both twins that the link to `peer` is lost."""
-        return [
-            effect
-            for twin, node in enumerate(self.nodes)
-            for effect in self._route_effects(twin, node.peer_down(peer, now))
-        ]
+        return self._run_both(now, lambda node: node.peer_down(peer, now))
 
-    def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[Effect]:
+    def handle_deadline(self, now: Now) -> list[object]:
+        """Fire the expired timers of both twins."""
+        return self._run_both(now, lambda node: node.handle_deadline(now))
+
+    def entropy(self, data: bytes, now: Now) -> list[object]:
+        """Raise `NotImplementedError`, because no request for entropy reaches the network."""
+        raise NotImplementedError
+
+    def _run_both(
+        self, now: Now, call: Callable[[SimulatedNode], Sequence[object]]
+    ) -> list[object]:
+        first, second = self.nodes
+        return self._route_effects(0, call(first), now) + self._route_effects(1, call(second), now)
+
+    @abstractmethod
+    def _route_effects(self, twin: int, effects: Sequence[object], now: Now) -> list[object]:
+        """Return those effects of twin 0 or 1 that the network should perform."""
+
+
+class TwinPair(NodePair):
+    """A Byzantine host that runs two independent counter nodes with the same key."""
+
+    def __init__(
+        self, context: AdversaryContext, second: CounterNode, partitions: "PartitionSchedule"
+    ) -> None:
+        """Use the node in `context` as the first twin, and `second` as the other."""
+        assert isinstance(context.node, CounterNode), "the Twins test requires counter nodes"
+        self.nodes: Sequence[CounterNode] = (context.node, second)
+        self._index = context.index
+        self._n = context.validators.n
+        self._partitions = partitions
+
+    def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[object]:
         """Deliver to each twin the frames that the partition allows it to receive."""
-        effects: list[Effect] = []
+        effects: list[object] = []
         for twin, node in enumerate(self.nodes):
             frames = [
                 (sender, data)
@@ -133,32 +146,20 @@ class TwinPair:
                 )
             ]
             if frames:
-                effects += self._route_effects(twin, node.receive(frames, now))
+                effects += self._route_effects(twin, node.receive(frames, now), now)
         return effects
 
-    def entropy(self, data: bytes, now: Now) -> list[Effect]:
-        """Raise `NotImplementedError`, because counter nodes never request entropy."""
-        raise NotImplementedError
-
-    def handle_deadline(self, now: Now) -> list[Effect]:
-        """Fire the expired timers of both twins."""
-        return [
-            effect
-            for twin, node in enumerate(self.nodes)
-            for effect in self._route_effects(twin, node.handle_deadline(now))
-        ]
-
-    def increment(self, name: bytes, twin: int, now: Now) -> list[Effect]:
+    def increment(self, name: bytes, twin: int, now: Now) -> list[object]:
         """Give an increment to one twin only, so that the twins propose different blocks."""
         self.nodes[twin].app.add(name)
-        return self._route_effects(twin, self.nodes[twin].handle_deadline(now))
+        return self._route_effects(twin, self.nodes[twin].handle_deadline(now), now)
 
     def _machine(self, twin: int) -> int:
         return self._partitions.machine(self._index) if twin == 0 else self._n
 
-    def _route_effects(self, twin: int, effects: Sequence[Effect]) -> list[Effect]:
+    def _route_effects(self, twin: int, effects: Sequence[object], now: Now) -> list[object]:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Address a twin's frames to the peers that it can reach, and drop its disk writes."""
-        routed: list[Effect] = []
+        routed: list[object] = []
         for effect in effects:
             match effect:
                 case Send(to, data):

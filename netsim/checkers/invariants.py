@@ -150,10 +150,6 @@ class Invariants:
         self._hosts.setdefault(epoch, tuple(hosts))
         self._conformance.enter_epoch(epoch, self._hosts[epoch], quorum_of(validators.n))
 
-    def validator_count(self, epoch: int) -> int:
-        """Return the number of validators in an epoch that a node has entered."""
-        return self._validator_sets[epoch].n
-
     def host_of(self, epoch: int, kid: bytes) -> int | None:
         """Return the host of the validator with key id `kid` in `epoch`, or None."""
         validators = self._validator_sets.get(epoch)

@@ -126,7 +126,7 @@ class CounterNode:
         """
         self._kid = kid
         self.app = Counter(genesis)
-        self._engine = make_engine(self.app)
+        self.engine = make_engine(self.app)
         self._pending_effects: list[Effect] = []
         self._seq = 0
         self._resend_ms: int | None = None
@@ -135,11 +135,6 @@ class CounterNode:
             if isinstance(record, ActionLogged):
                 self._seq = record.seq
                 self.app.add(parse_envelope(record.envelope).payload)
-
-    @property
-    def engine(self) -> Engine:
-        """The node's consensus engine."""
-        return self._engine
 
     @property
     def deadline_ms(self) -> int | None:

@@ -407,13 +407,8 @@ class CrapsCluster:
         """Submit one operation, run the simulation until its receipt arrives, and return it."""
         answers_before = len(self.answers[index])
         self.submit(index, operation)
-        limit_ms = self.network.now_ms + LIVENESS_MS
-        while len(self.answers[index]) == answers_before:
-            if self.network.now_ms >= limit_ms:
-                raise InvariantViolationError(
-                    f"L no receipt for {operation} within {LIVENESS_MS} ms"
-                )
-            self.network.run(self.network.now_ms + 10)
+        problem = f"no receipt for {operation} within"
+        self._wait(lambda: len(self.answers[index]) != answers_before, 10, problem)
         return self.answers[index][-1].receipt
 
     def change_vote(self, index: int, vote: int) -> None:
@@ -441,13 +436,14 @@ class CrapsCluster:
 
     def run_until(self, condition: Callable[[], bool]) -> None:
         """Run until `condition` holds. Raises `InvariantViolationError` after `LIVENESS_MS`."""
+        self._wait(condition, 100, "the table did not reach the expected state within")
+
+    def _wait(self, condition: Callable[[], bool], step_ms: int, problem: str) -> None:
         limit_ms = self.network.now_ms + LIVENESS_MS
         while not condition():
             if self.network.now_ms >= limit_ms:
-                raise InvariantViolationError(
-                    f"L the table did not reach the expected state within {LIVENESS_MS} ms"
-                )
-            self.network.run(self.network.now_ms + 100)
+                raise InvariantViolationError(f"L {problem} {LIVENESS_MS} ms")
+            self.network.run(self.network.now_ms + step_ms)
 
     def play(self, rolls: int, limit_ms: int) -> None:
         """Let all players play until `rolls` rolls have been settled in total.
@@ -500,13 +496,7 @@ class CrapsCluster:
             host.crash_after = None
             if host.node is None:
                 network.boot(index)
-        limit_ms = network.now_ms + LIVENESS_MS
-        while not self._has_converged():
-            if network.now_ms >= limit_ms:
-                raise InvariantViolationError(
-                    f"L the cluster has not converged after {LIVENESS_MS} ms"
-                )
-            network.run(network.now_ms + 500)
+        self._wait(self._has_converged, 500, "the cluster has not converged after")
         game = self.replicas[0].final.game
         layout = sum(session.layout for session in game.sessions if session is not None)
         chips = sum(account.chips for account in game.accounts) + layout + game.bank

@@ -254,24 +254,6 @@ class Network:
             self.now_ms, index, "crash", f"{reason}, {lost} records lost" if lost else reason
         )
 
-    def crash_soon(self, index: int, effects: int, down_ms: int) -> None:
-        """Cut a host's power after it performs `effects` more effects.
-
-        After `down_ms` from now, the host reboots if it has crashed. Otherwise, the crash is
-        canceled.
-        """
-        host = self.hosts[index]
-        if host.node is None:
-            return
-        host.crash_after = effects
-
-        def reboot() -> None:
-            host.crash_after = None
-            if host.node is None:
-                self.boot(index)
-
-        self.at(self.now_ms + down_ms, reboot)
-
     # Links.
 
     @property
@@ -308,9 +290,7 @@ class Network:
     def heal_links(self, pairs: Iterable[tuple[int, int]]) -> None:
         """Undo one cut of each given link, and notify both ends of those with no cuts left."""
         for a, b in self.model.unblock(pairs):
-            if self.is_linked(a, b):
-                self.link_up(a, b)
-                self.link_up(b, a)
+            self._reconnect(a, b)
 
     @property
     def frames_in_flight(self) -> int:

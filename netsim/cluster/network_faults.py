@@ -16,7 +16,9 @@ from netsim.scenario import schema as s
 HealLinks = Callable[[Sequence[tuple[int, int]]], None]
 
 
-def links_of(link: s.LinkSection, conditions: s.LinkSection | s.DegradedLinks) -> Links:
+def links_of(
+    link: s.LinkSection, conditions: s.LinkSection | s.DegradedLinks, *, stream: bool
+) -> Links:
     """Return the link behavior under `conditions`. Over TCP, loss causes delay instead of gaps."""
     return Links(
         latency=conditions.latency or link.latency,
@@ -25,14 +27,14 @@ def links_of(link: s.LinkSection, conditions: s.LinkSection | s.DegradedLinks) -
         replay=conditions.replay * 1000,
         reorder=conditions.reorder * 1000,
         corruption=conditions.corruption * 1000,
-        stream=link.transport == "tcp",
+        stream=stream,
     )
 
 
 def build_network_model(scenario: s.Scenario, rng: random.Random) -> NetworkModel:
     """Return the network model for one table of full nodes or of node processes."""
     link, n = scenario.link, scenario.table_size
-    links = links_of(link, link)
+    links = links_of(link, link, stream=link.transport == "tcp")
     topology = scenario.topology
     placement = Cities(n, topology.cities) if topology.kind == "cities" else FullMesh()
     return NetworkModel(
@@ -55,6 +57,21 @@ def black_hole_links(fault: s.BlackHole, node_count: int) -> list[tuple[int, int
     ]
 
 
+def start_expiring_fault(
+    model: NetworkModel, fault: s.Clog | s.BlackHole | s.LatencySpike, end_us: int
+) -> None:
+    """Start a fault that the model itself ends at `end_us`."""
+    nodes = s.listed_nodes(fault)
+    match fault:
+        case s.Clog():
+            outgoing, incoming = fault.direction != "in", fault.direction != "out"
+            model.clog(pairs_of(nodes, model.nodes, outgoing=outgoing, incoming=incoming), end_us)
+        case s.BlackHole():
+            model.add_black_hole(black_hole_links(fault, model.nodes), fault.mtu, end_us)
+        case s.LatencySpike():
+            model.spike(pairs_of(nodes, model.nodes), fault.delay.us, end_us)
+
+
 async def inject_network_fault(
     model: NetworkModel, fault: s.AnyFault, link: s.LinkSection, now_us: int, heal_links: HealLinks
 ) -> None:
@@ -71,19 +88,14 @@ async def inject_network_fault(
             model.block(pairs)
             await trio.sleep(seconds)
             heal_links(pairs)
-        case s.Clog():
-            outgoing, incoming = fault.direction != "in", fault.direction != "out"
-            model.clog(pairs_of(nodes, model.nodes, outgoing=outgoing, incoming=incoming), end_us)
-        case s.BlackHole():
-            model.add_black_hole(black_hole_links(fault, model.nodes), fault.mtu, end_us)
-        case s.LatencySpike():
-            model.spike(pairs_of(nodes, model.nodes), fault.delay.us, end_us)
+        case s.Clog() | s.BlackHole() | s.LatencySpike():
+            start_expiring_fault(model, fault, end_us)
         case s.Throttle():
             model.set_rates(nodes, Rates(fault.up, fault.down))
             await trio.sleep(seconds)
             model.set_rates(nodes, None)
         case s.DegradedLinks():
-            model.set_links(links_of(link, fault))
+            model.set_links(links_of(link, fault, stream=link.transport == "tcp"))
             await trio.sleep(seconds)
             model.set_links(None)
         case _:

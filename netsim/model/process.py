@@ -15,7 +15,7 @@ from trio._core._run import GLOBAL_RUN_CONTEXT  # Trio has no public API for its
 
 from netsim.model.distributions import US_PER_S
 from netsim.model.host import HostClock
-from node.runtime.clock import STEP_SECONDS_MAX
+from node.clock import STEP_SECONDS_MAX
 
 _loop_time = trio.current_time
 

@@ -55,15 +55,6 @@ class WorkerResponse(msgspec.Struct, frozen=True):
     result: TableResult | None = None
 
 
-def can_run_in_parallel(scenario: Scenario) -> bool:
-    """Return True if a scenario's tables can be distributed over several processes.
-
-    Only the core tier supports this. The node tier patches the clocks and system interfaces of its
-    process, and the process tier has a single table.
-    """
-    return scenario.tier == "core" and scenario.table_count > 1
-
-
 def run_table(
     resolved: Scenario, table: int, request: WorkerRequest, on_progress: OnProgress
 ) -> TableResult:
@@ -90,14 +81,6 @@ def _reduce_gc_frequency() -> Iterator[None]:
         yield
     finally:
         gc.set_threshold(young, *older)
-
-
-def run_sequentially(
-    resolved: Scenario, request: WorkerRequest, on_progress: OnProgress
-) -> Iterator[TableResult]:
-    """Run all tables in this process, in order."""
-    for table in range(resolved.table_count):
-        yield run_table(resolved, table, request, on_progress)
 
 
 def run_worker() -> None:

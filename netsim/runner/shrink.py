@@ -203,10 +203,9 @@ def _narrower_cheats(scenario: Scenario) -> Iterator[Scenario]:
 def _simpler_network(scenario: Scenario) -> Iterator[Scenario]:
     """Yield variants with one link or clock setting replaced by a benign value."""
     link = scenario.link
-    for name, value in to_dict(link).items():
+    for name in to_dict(link):
         default = getattr(LinkSection(), name)
         if name != "latency" and getattr(link, name) != default:
-            del value
             yield replace(scenario, link=replace(link, **{name: default}))
     if link.latency != DurationDistribution("10ms"):
         yield replace(scenario, link=replace(link, latency=DurationDistribution("10ms")))

@@ -17,8 +17,7 @@ from netsim.checkers.house_edge import Sums, combine_sums
 from netsim.runner.parallel import (
     ParallelRunner,
     WorkerRequest,
-    can_run_in_parallel,
-    run_sequentially,
+    run_table,
 )
 from netsim.runner.plugins import activate_plugins, class_summaries, plugin_sources
 from netsim.scenario.replay_token import encode_scenario
@@ -118,10 +117,11 @@ def _run_core_tier(
         elapsed_ms[table] = now_ms
         progress(sum_ms // len(elapsed_ms))
 
-    if jobs > 1 and can_run_in_parallel(scenario):
+    if jobs > 1 and scenario.table_count > 1:
         runner = ParallelRunner(scenario.table_count, request, jobs)
         return merge_results(run, runner.run(on_progress), runner.missing)
-    return merge_results(run, run_sequentially(scenario, request, on_progress))
+    tables = range(scenario.table_count)
+    return merge_results(run, (run_table(scenario, each, request, on_progress) for each in tables))
 
 
 def merge_results(

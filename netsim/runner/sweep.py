@@ -44,6 +44,10 @@ _SCHEMA = (
 )
 
 
+OnResult = Callable[[int, dict[str, Any], bool], None]
+"""Receives a seed, its result, and whether the run was a rerun."""
+
+
 def run_seed(text: str, seed: int, plugins: Mapping[str, str]) -> dict[str, Any]:
     """Run one seed of a scenario given as TOML, and return the outcome as a dict.
 
@@ -201,12 +205,12 @@ def needs_rerun(seed: int) -> bool:
     return seed % RERUN_EVERY == 0
 
 
-def worker_failure_result(seed: int, rule: str, text: str, seconds: float = 0) -> dict[str, Any]:
+def worker_failure_result(seed: int, rule: str, text: str) -> dict[str, Any]:
     """Return a substitute result for a seed whose worker crashed, hung or could not run it."""
     return {
         "seed": seed, "verdict": "violated", "digest": "", "token": "", "events": 0,
         "violations": [{"rule": rule, "text": text, "table": 0, "at_ms": 0}],
-        "sim_seconds": 0.0, "wall_seconds": seconds, "counters": {}, "missing": [],
+        "sim_seconds": 0.0, "wall_seconds": 0, "counters": {}, "missing": [],
     }  # fmt: skip
 
 
@@ -241,7 +245,7 @@ class LocalEngine:
     def run(
         self,
         seeds: Iterable[int],
-        on_result: Callable[[int, dict[str, Any], bool], None],
+        on_result: OnResult,
         deadline: float | None = None,
         on_tick: Callable[[], None] = lambda: None,
     ) -> None:
@@ -287,7 +291,7 @@ class LocalEngine:
             elif waiting:
                 worker.assign(waiting.popleft(), is_rerun=False)
 
-    def _collect(self, on_result: Callable[[int, dict[str, Any], bool], None]) -> None:
+    def _collect(self, on_result: OnResult) -> None:
         started = time.perf_counter()
         lines = self._responses.receive()
         # If the wait took longer than its limit, the sweep was suspended. That must not make its
@@ -311,12 +315,7 @@ class LocalEngine:
                     worker, f"the seed did not finish within {SEED_TIMEOUT_SECONDS} s", on_result
                 )
 
-    def _replace_worker(
-        self,
-        worker: _SeedWorker,
-        reason: str,
-        on_result: Callable[[int, dict[str, Any], bool], None],
-    ) -> None:
+    def _replace_worker(self, worker: _SeedWorker, reason: str, on_result: OnResult) -> None:
         self._workers.remove(worker)
         code = worker.stop()
         if worker.seed is not None:

@@ -11,13 +11,14 @@ All nodes must end with the same state.
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from random import Random
 
-from consensus.protocol.effects import Now, Send
+from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType
+from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.counter_cluster import AdversaryContext
 from netsim.cluster.craps_cluster import CrapsCluster
-from node.replica.effects import PeerId
 from node.replica.membership import EPOCH_MS_MIN, SetVote
 
 BLOCKS = 10_000
@@ -36,50 +37,20 @@ VOTE_CHANGES = 4
 """Number of times that `TOGGLING` leaves or rejoins the validator set. Each starts an epoch."""
 
 
-class CorruptingPeer:
+class CorruptingPeer(Adversary):
     """Wraps an honest node, and flips one bit in each of its block and state responses."""
 
     def __init__(self, seat: AdversaryContext) -> None:
         """Wrap the honest node that `seat` provides."""
-        self._node = seat.node
+        super().__init__(seat, HonestStrategy(), Random(0))
 
-    @property
-    def deadline_ms(self) -> int | None:
-        """The wrapped node's next deadline."""
-        return self._node.deadline_ms
-
-    def start(self, now: Now) -> Sequence[object]:
-        """Start the wrapped node, and corrupt its sync responses."""
-        return _corrupt(self._node.start(now))
-
-    def peer_up(self, peer: PeerId, now: Now) -> Sequence[object]:
-        """Report a new link to the wrapped node, and corrupt its sync responses."""
-        return _corrupt(self._node.peer_up(peer, now))
-
-    def peer_down(self, peer: PeerId, now: Now) -> Sequence[object]:
-        """Report a lost link to the wrapped node, and corrupt its sync responses."""
-        return _corrupt(self._node.peer_down(peer, now))
-
-    def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
-        """Deliver frames to the wrapped node, and corrupt its sync responses."""
-        return _corrupt(self._node.receive(batch, now))
-
-    def entropy(self, data: bytes, now: Now) -> Sequence[object]:
-        """Deliver random bytes to the wrapped node, and corrupt its sync responses."""
-        return _corrupt(self._node.entropy(data, now))
-
-    def handle_deadline(self, now: Now) -> Sequence[object]:
-        """Run the wrapped node's timers, and corrupt its sync responses."""
-        return _corrupt(self._node.handle_deadline(now))
-
-
-def _corrupt(effects: Sequence[object]) -> list[object]:
-    return [
-        Send(effect.to, effect.frame[:-9] + bytes((effect.frame[-9] ^ 1,)) + effect.frame[-8:])
-        if isinstance(effect, Send) and effect.frame[0] in SYNC_RESPONSES
-        else effect
-        for effect in effects
-    ]
+    def _apply_strategy(self, effects: Sequence[object]) -> list[object]:  # type: ignore[explicit-override]  # typing.override is 3.12
+        return [
+            Send(effect.to, effect.frame[:-9] + bytes((effect.frame[-9] ^ 1,)) + effect.frame[-8:])
+            if isinstance(effect, Send) and effect.frame[0] in SYNC_RESPONSES
+            else effect
+            for effect in effects
+        ]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

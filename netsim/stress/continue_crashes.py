@@ -32,8 +32,9 @@ from netsim.stress.crash_recovery import (
     create_data_dirs,
 )
 from netsim.stress.fork_server import ForkServer, is_traced, open_fork_server
-from node.control.control import NextGame, Request, Submit
+from node.control.api import Caller, Handled
 from node.control.control_socket import open_control
+from node.control.requests import NextGame, Submit
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Roll, Sit
@@ -105,7 +106,7 @@ class _Node:
                 return await client.view()
         return None
 
-    async def request(self, request: Request) -> None:
+    async def request(self, request: Handled[Caller, object]) -> None:
         with suppress(OperatorError):
             async with await open_control(self.data_dir.root) as client:
                 await client.call(request)

@@ -48,7 +48,7 @@ from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from node.game.params import GameParams, encode_params
-from node.lifecycle.startup import store_new_table
+from node.lifecycle.stored_tables import store_new_table
 from node.recording.ring_buffer import RING_DIR, ring_files
 from node.replica.mempool import ActionBody
 from node.storage.config import DataDir, reserve_port, write_config
@@ -411,7 +411,7 @@ class CrashRecoveryRun(ProcessTierRun):
         last_alive = trio.current_time()
         with trio.move_on_after(RECOVERY_TIMEOUT_SECONDS):
             while True:
-                if await _is_responding(node):
+                if await node.is_responding():
                     return
                 if is_locked(root):
                     last_alive = trio.current_time()
@@ -435,18 +435,10 @@ class CrashRecoveryRun(ProcessTierRun):
                 await trio.sleep(0.01)
 
 
-async def _is_responding(node: ManagedNode) -> bool:
-    with suppress(OperatorError):
-        async with await open_control(node.process.data_dir.root) as client:
-            await client.status()
-            return True
-    return False
-
-
 async def _wait_after_startup(node: ManagedNode, seconds: float) -> None:
     """Wait until a node responds, and then for `seconds` more."""
     with trio.move_on_after(RECOVERY_TIMEOUT_SECONDS):
-        while not await _is_responding(node):  # noqa: ASYNC110  (polls another process)
+        while not await node.is_responding():  # noqa: ASYNC110  (polls another process)
             await trio.sleep(0.05)
     await trio.sleep(seconds)
 

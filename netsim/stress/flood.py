@@ -12,7 +12,7 @@ import socket
 import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -26,21 +26,19 @@ from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
 from netsim.byzantine.request_flood import FLOOD_TYPES, expensive_frame
 from netsim.cluster.counter_cluster import AdversaryContext, ConsensusNode
 from netsim.cluster.event_loop import Network
-from netsim.cluster.genesis import build_signed_table
+from netsim.stress.crash_recovery import create_data_dirs
 from netsim.tiers.process import GAME_PARAMS
 from node.app.demo_table import NodeProcess
 from node.control.control_socket import open_control
 from node.errors import OperatorError
-from node.game.params import encode_params
-from node.lifecycle.startup import store_new_table
 from node.replica.effects import PeerId
 from node.replica.genesis import Join
 from node.replica.membership import Admit
-from node.storage.config import DataDir, reserve_port, write_config
-from node.storage.keystore import Keys, create_keys, credentials_of
+from node.runtime.watched import Watched
+from node.storage.keystore import Keys, credentials_of, load_keys
 from node.storage.store import Store
-from node.storage.table_file import Table, member_of, sign_join
-from transport.base import Address, Counters, LinkClosed, LinkRefused
+from node.storage.table_file import member_of, sign_join
+from transport.base import Address, Counters, LinkClosed, LinkRefused, parse_address
 from transport.endpoint import dial
 from transport.link import Link
 from transport.udp.congestion import DATAGRAM_BYTES_MAX
@@ -71,24 +69,12 @@ class FloodRun:
 
     def __init__(self, root: Path) -> None:
         """Create the data directories, the keys and the signed table parameters."""
-        with ExitStack() as stack:
-            listen = Address("127.0.0.1", 0)
-            self._ports = [stack.enter_context(reserve_port(listen)).port for _ in range(PLAYERS)]
-        members: list[tuple[Keys, DataDir]] = []
-        for number in range(PLAYERS):
-            data_dir = DataDir(root / f"new-{number}")
-            write_config(data_dir, f"player {number}", "127.0.0.1:0")
-            members.append((create_keys(data_dir.identity), data_dir))
-        members.sort(key=lambda pair: pair[0].consensus.public_key)
-        self._keys = members[ATTACKER][0]
-        addresses = tuple((f"127.0.0.1:{port}",) for port in self._ports)
-        self._table: Table = build_signed_table(
-            [keys for keys, _ in members], encode_params(GAME_PARAMS), addresses=addresses
-        )
-        self._data_dirs = [data_dir for _, data_dir in members[:ATTACKER]]
-        self._kinds: tuple[FrameType, ...] = ()
+        roots = [root / f"new-{number}" for number in range(PLAYERS)]
+        self._table, data_dirs = create_data_dirs(roots, GAME_PARAMS)
+        self._addresses = [parse_address(text) for (text,) in self._table.addresses[:ATTACKER]]
+        self._data_dirs, self._keys = data_dirs[:ATTACKER], load_keys(data_dirs[ATTACKER].identity)
+        self._kinds = Watched[tuple[FrameType, ...]](())
         """The frame types that the attacker currently sends; empty while it is silent."""
-        self._phase_changed = trio.Event()
         self._batches = self._generate_frames()
 
     async def measure_message_flood(
@@ -99,8 +85,8 @@ class FloodRun:
         Each measurement lasts `seconds`, and both rates are in blocks per second.
         """
         async with self._run_nodes(), trio.open_nursery() as nursery:
-            for port in self._ports[:ATTACKER]:
-                nursery.start_soon(self._attack, self._keys, Address("127.0.0.1", port))
+            for address in self._addresses:
+                nursery.start_soon(self._attack, self._keys, address)
             await trio.sleep(1)  # Give the attacker time to connect.
             baseline_rate = await self._measure_rate([()], seconds)
             flooded_rate = await self._measure_rate(
@@ -128,8 +114,8 @@ class FloodRun:
                         await client.submit(
                             [Admit(sign_join(keys, self._table.chain_id, join), 0, ())]
                         )
-            for keys, port in itertools.product(crowd, self._ports[:ATTACKER]):
-                nursery.start_soon(self._attack, keys, Address("127.0.0.1", port))
+            for keys, address in itertools.product(crowd, self._addresses):
+                nursery.start_soon(self._attack, keys, address)
             await trio.sleep(1)  # Give the followers time to connect.
             before = await self._measure_rate([()], seconds)
             during = await self._measure_rate([(FrameType.GET_BLOCKS,)], seconds)
@@ -150,9 +136,8 @@ class FloodRun:
         async with self._run_nodes() as processes, trio.open_nursery() as nursery:
             baseline_rate = await self._measure_rate([()], seconds)
             before = [read_memory_kib(process) for process in processes]
-            addresses = [("127.0.0.1", port) for port in self._ports[:ATTACKER]]
             nursery.start_soon(
-                trio.to_thread.run_sync, send_junk_datagrams, addresses, datagrams, seconds
+                trio.to_thread.run_sync, send_junk_datagrams, self._addresses, datagrams, seconds
             )
             flooded_rate = await self._measure_rate([()], seconds)
             growth_kib = max(
@@ -170,7 +155,6 @@ class FloodRun:
         """
         processes = []
         for data_dir in self._data_dirs:
-            store_new_table(data_dir, self._table)
             argv = ("run", "--data", str(data_dir.root), "--bot", "pass", "--pace", "0.1")
             processes.append(NodeProcess(data_dir.root.name, data_dir, argv))
         try:
@@ -191,9 +175,8 @@ class FloodRun:
     async def _measure_rate(self, phases: Sequence[tuple[FrameType, ...]], seconds: float) -> float:
         """Send each phase's frame types for an equal part of `seconds`; return blocks/s."""
         start_height, started = self._read_tip()[0], trio.current_time()
-        for self._kinds in phases:
-            self._phase_changed.set()
-            self._phase_changed = trio.Event()
+        for kinds in phases:
+            self._kinds.set(kinds)
             await trio.sleep(seconds / len(phases))
         return (self._read_tip()[0] - start_height) / (trio.current_time() - started)
 
@@ -238,10 +221,8 @@ class FloodRun:
             if is_follower:
                 await link.send([_FIRST_FRAME])
             while True:
-                if self._kinds:
-                    await link.send(next(self._batches) * repeats)
-                else:
-                    await self._phase_changed.wait()
+                await self._kinds.wait_for(bool)
+                await link.send(next(self._batches) * repeats)
 
     def _generate_frames(self) -> Iterator[list[bytes]]:
         """Yield batches of frames of the current types. All links share one generator."""
@@ -253,7 +234,7 @@ class FloodRun:
                     trio.current_time() + TIP_POLL_SECONDS,
                 )
             yield [
-                expensive_frame(adversary, PeerId(0), rng.choice(self._kinds))
+                expensive_frame(adversary, PeerId(0), rng.choice(self._kinds.value))
                 for _ in range(FRAMES_PER_WRITE)
             ]
 

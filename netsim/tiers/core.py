@@ -23,6 +23,7 @@ from netsim.checkers.custom import TICK_MS, InvariantMonitor, TableView
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.event_loop import Network
+from netsim.cluster.network_faults import links_of
 from netsim.cluster.players import PLAYER_PARAMS
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk, SimulatedNode
@@ -36,7 +37,6 @@ from netsim.tiers.core_observer import EffectObserver
 from netsim.tiers.core_players import PlayerDriver
 from netsim.tiers.core_results import ResultReporter
 from netsim.tiers.evidence_monitor import EvidenceMonitor
-from netsim.tiers.faults import build_links
 from netsim.tiers.outcome import TableResult, Violation, rule_of
 from netsim.tiers.registry import Registry
 from node.game.params import GameParams, JoinRule
@@ -206,7 +206,7 @@ class CoreTierRun:
         model = NetworkModel(
             hosts,
             self._make_rng("network"),
-            links=build_links(link),
+            links=links_of(link, link, stream=link.stream),
             topology=self._build_topology(hosts),
             rates=Rates(link.up, link.down, link.queue),
         )

@@ -9,11 +9,11 @@ from consensus.crypto.signing import key_id
 from netsim.byzantine.follower_flood import start_follower_flood
 from netsim.byzantine.scripted import CheatDriver
 from netsim.cluster.craps_cluster import CrapsCluster
-from netsim.cluster.network_faults import black_hole_links
+from netsim.cluster.network_faults import links_of, start_expiring_fault
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk
-from netsim.model.network_model import Links, Rates, pairs_between, pairs_of
+from netsim.model.network_model import Rates, pairs_between
 from netsim.model.topology import DistantNodes
 from netsim.scenario import schema as s
 from netsim.tiers.core_lifecycle import LifecycleDriver
@@ -156,22 +156,16 @@ class FaultInjector:
             self._degraded_until_ms = max(self._degraded_until_ms, 2 * end_ms - now_ms)
         match fault:
             case s.DegradedLinks():
-                self._degrade_links(fault, end_ms)
+                link = self._scenario.link
+                network.model.set_links(links_of(link, fault, stream=link.stream))
+                self.at(end_ms, lambda: network.model.set_links(None))
             case s.Partition():
                 pairs = pairs_between(fault.groups, one_way=fault.oneway)
                 network.cut_links(pairs)
                 self._trace.count("partitions")
                 self.at(end_ms, lambda: network.heal_links(pairs))
-            case s.Clog():
-                outbound, inbound = fault.direction != "in", fault.direction != "out"
-                pairs = pairs_of(nodes, len(network.hosts), outgoing=outbound, incoming=inbound)
-                network.model.clog(pairs, end_ms * US_PER_MS)
-            case s.BlackHole():
-                pairs = black_hole_links(fault, len(network.hosts))
-                network.model.add_black_hole(pairs, fault.mtu, end_ms * US_PER_MS)
-            case s.LatencySpike():
-                pairs = pairs_of(nodes, len(network.hosts))
-                network.model.spike(pairs, fault.delay.us, end_ms * US_PER_MS)
+            case s.Clog() | s.BlackHole() | s.LatencySpike():
+                start_expiring_fault(network.model, fault, end_ms * US_PER_MS)
             case s.Throttle():
                 network.model.set_rates(nodes, Rates(fault.up, fault.down))
                 self.at(end_ms, lambda: network.model.set_rates(nodes, None))
@@ -191,21 +185,6 @@ class FaultInjector:
             case _:
                 for node in nodes:
                     self._inject_host_fault(node, fault, end_ms)
-
-    def _degrade_links(self, fault: s.DegradedLinks, end_ms: int) -> None:
-        model = self._network.model
-        model.set_links(
-            Links(
-                latency=fault.latency or self._scenario.link.latency,
-                loss=fault.loss * 1000,
-                duplication=fault.duplication * 1000,
-                replay=fault.replay * 1000,
-                reorder=fault.reorder * 1000,
-                corruption=fault.corruption * 1000,
-                stream=self._scenario.link.stream,
-            )
-        )
-        self.at(end_ms, lambda: model.set_links(None))
 
     # Host faults.
 

@@ -1,25 +1,11 @@
 """Convert a scenario's link settings and faults to the forms that the tiers use."""
 
-from netsim.model.network_model import Links
 from netsim.scenario import schema as s
 
 VERSION_RESTART_MS = 300
 """Time that a node needs to restart as another protocol version."""
 VERSION_SEED_LABEL = "dialect"
 """Seeds the random choices of a version fault. Another label would change every such run."""
-
-
-def build_links(link: s.LinkSection) -> Links:
-    """Convert a scenario's `[link]` section to the network model's link settings."""
-    return Links(
-        latency=link.latency,
-        loss=link.loss * 1000,
-        duplication=link.duplication * 1000,
-        replay=link.replay * 1000,
-        reorder=link.reorder * 1000,
-        corruption=link.corruption * 1000,
-        stream=link.stream,
-    )
 
 
 def describe_fault(fault: s.AnyFault) -> str:

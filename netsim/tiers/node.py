@@ -49,14 +49,13 @@ from netsim.tiers.registry import Registry
 from netsim.tiers.relays import Relays
 from node.errors import OperatorError
 from node.game.params import encode_params
-from node.lifecycle.startup import replica_setup
 from node.recording.entries import InputKind
 from node.recording.recorder import RecordingTape
 from node.recording.ring_buffer import RecordingRing
 from node.replica.effects import PeerId
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
-from node.runtime.runtime import ProtocolRuntime
+from node.runtime.runtime import ProtocolRuntime, replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import credentials_of
 from transport.base import Address

@@ -1,7 +1,7 @@
 """State and result types of a simulation run, shared by all three tiers."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -139,10 +139,7 @@ class Outcome:
             "verdict": self.verdict,
             "digest": self.digest,
             "token": self.token,
-            "violations": [
-                {"rule": v.rule, "text": v.text, "table": v.table, "at_ms": v.at_ms}
-                for v in self.violations
-            ],
+            "violations": [asdict(violation) for violation in self.violations],
             "events": self.events,
             "sim_seconds": self.sim_seconds,
             "wall_seconds": round(self.wall_seconds, 3),

@@ -13,7 +13,7 @@ import signal
 import tempfile
 import threading
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Literal
@@ -34,10 +34,11 @@ from netsim.tiers.proxies import LOOPBACK, Proxies
 from node.app.demo_table import NodeProcess
 from node.bots.strategies import STRATEGIES
 from node.control.control_socket import open_control
+from node.control.requests import GetStatus
 from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
 from node.game.registry import NUMBERS
-from node.lifecycle.startup import store_new_table
+from node.lifecycle.stored_tables import store_new_table
 from node.replica.state_sync import SYNC_LAG_BLOCKS
 from node.storage.config import DataDir, reserve_port, write_config
 from node.storage.keystore import create_keys
@@ -96,6 +97,14 @@ class ManagedNode:
     def name(self) -> str:
         """The node's name in violation messages."""
         return f"node {self.index}"
+
+    async def is_responding(self) -> bool:
+        """Return True if the node answers a request on its control socket."""
+        with suppress(OperatorError):
+            async with await open_control(self.process.data_dir.root) as client:
+                await client.call(GetStatus())
+                return True
+        return False
 
     def signal(self, name: Literal["SIGSTOP", "SIGCONT", "SIGKILL"]) -> None:
         """Send a signal to the node's process if it is running."""
@@ -231,14 +240,9 @@ class ProcessTierRun:
             nursery.cancel_scope.cancel()
 
     async def _wait_until_started(self, node: ManagedNode) -> None:
-        while True:
+        while not await node.is_responding():
             self._check_alive(node)
-            try:
-                async with await open_control(node.process.data_dir.root) as client:
-                    await client.status()
-                    return
-            except OperatorError:
-                await trio.sleep(0.1)
+            await trio.sleep(0.1)
 
     def _check_alive(self, node: ManagedNode) -> None:
         """Raise `InvariantViolationError` if a node's process exited unexpectedly."""

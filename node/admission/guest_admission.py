@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id, verify
 from node.admission.desk import AdmissionServer
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.game.params import GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.replica.effects import SubmissionResult
@@ -65,7 +65,8 @@ def check_guest_seats(seats: int) -> None:
     """Raise `OperatorError` unless a node can offer this number of guest seats."""
     if not 1 <= seats <= GUEST_SEATS_MAX:
         raise OperatorError(
-            f"can't offer {seats} guest seats: choose a number from 1 to {GUEST_SEATS_MAX}"
+            f"can't offer {seats} guest seats: choose a number from 1 to {GUEST_SEATS_MAX}",
+            ErrorCode.INVALID,
         )
 
 
@@ -129,7 +130,9 @@ class GuestAdmission:
         """
         guest = verify_join_request(envelope, self._table.chain_id, verify)
         if guest is None or not guest.guest:
-            raise OperatorError("this is not a valid guest join request for this table")
+            raise OperatorError(
+                "this is not a valid guest join request for this table", ErrorCode.INVALID
+            )
         if self._is_member(guest):
             return 0, ""
         if restores:

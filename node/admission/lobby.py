@@ -10,7 +10,7 @@ import hmac
 import logging
 import os
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import trio
@@ -49,7 +49,7 @@ from node.replica.genesis import (
     validate_descriptor,
     validate_members,
 )
-from node.replica.names import name_key, normalize_name, validate_name
+from node.replica.names import name_key, validate_name
 from node.storage.internet import InternetSettings
 from node.storage.keystore import VERSION, Keys, credentials_of
 from node.storage.table_file import (
@@ -110,9 +110,8 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
     group: bytes | None = None,
     stacks: Mapping[bytes, int] | None = None,
     votes: bool = True,
-    next_start: Callable[[], Awaitable[object]] | None = None,
-    next_approval: Callable[[], Awaitable[str]] | None = None,
-    on_open: "Callable[[OpenLobby], None] | None" = None,
+    on_open: "Callable[[OpenLobby], None]" = lambda _lobby: None,
+    advertises: bool = False,
     bluetooth: LocalLinkFactory | None = None,
     internet: InternetSettings | None = None,
 ) -> Table:
@@ -131,12 +130,9 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
         group: The id of the group whose next game this is, or None for a new group.
         stacks: The last closing stacks by identity key, if the table keeps stacks.
         votes: Whether the host wants to be a validator. It is one anyway if nobody else is.
-        next_start: Waits for the host's next request to start before all seats are filled. A
-            request is canceled if a player leaves before everyone has signed.
-        next_approval: Waits for the next nickname that the host approves. If set, the lobby is
-            advertised, and nearby players may request a seat without an invite.
-        on_open: Receives the lobby before the first `on_change`, for a caller that starts it and
-            decides its requests directly. If set, the lobby is advertised too.
+        on_open: Receives the lobby before the first `on_change`, to start it and to decide its
+            requests.
+        advertises: Whether nearby players can find the lobby, and request a seat without an invite.
         bluetooth: Lets players connect over Bluetooth, without a network address.
         internet: Lets players who have the invite connect through a broker.
 
@@ -151,10 +147,9 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
     lobby = OpenLobby(
         keys, own_keys, name, params, seats, on_change, group, stacks, votes, internet
     )
-    if on_open is not None:
-        on_open(lobby)
+    on_open(lobby)
     is_hidden = internet is not None and internet.relay_only
-    is_advertised = not is_hidden and (next_approval is not None or on_open is not None)
+    is_advertised = advertises and not is_hidden
     listener = LinkListener(
         credentials_of(keys), lobby.lobby_id, lambda _: True, Counters(), lobby.serve_joiner
     )
@@ -171,10 +166,6 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
                 nursery.start_soon(local_links.receive, listener)
             if is_advertised:
                 nursery.start_soon(advertise_table, bound[0], lobby.nearby_invite, name, nickname)
-            if next_approval is not None:
-                nursery.start_soon(lobby.process_approvals, next_approval)
-            if next_start is not None:
-                nursery.start_soon(lobby.process_starts, next_start)
             hosts = public_hosts or (bound[0].host,)
             table = await lobby.run([Address(name, bound[0].port) for name in hosts])
             save(table)
@@ -256,23 +247,19 @@ class OpenLobby:
                     self.relay_warning = warning
                     self._publish_view()
 
-    async def process_starts(self, next_start: Callable[[], Awaitable[object]]) -> None:
-        """Start with the seated players whenever the host asks, until cancelled."""
-        while True:
-            await next_start()
-            self.start()
-
     def start(self) -> None:
         """Start with the seated players, unless one of them leaves before all have signed."""
         self.is_starting = True
         self._notify()
 
     def set_guests(self, names: tuple[str, ...]) -> None:
-        """Show the joiners up to `LOBBY_GUESTS_MAX` waiting guests, and reserve their names."""
-        if names != self.guests:
-            self.guests = names
-            self._publish_view()
-            self._notify()
+        """Reserve the names of up to `LOBBY_GUESTS_MAX` guests. The next update lists them."""
+        self.guests = names
+
+    def update(self) -> None:
+        """Send the state of the lobby to the host and the joiners."""
+        self._publish_view()
+        self._notify()
 
     async def run(self, host_addresses: Sequence[Address]) -> Table:
         """Wait until the lobby is full or started, and all who are in it have signed."""
@@ -382,15 +369,6 @@ class OpenLobby:
     def nearby_invite(self, address: str) -> Invite:
         """Return the open invite with which any nearby player may request a seat."""
         return Invite(1, self.lobby_id, self.own_keys.identity, self.nearby_secret, (address,), 0)
-
-    async def process_approvals(self, next_name: Callable[[], Awaitable[str]]) -> None:
-        """Approve each waiting player whose nickname the host enters, until cancelled."""
-        while True:
-            key = name_key(normalize_name(await next_name()))
-            self.approved.update(
-                link.peer for link, name in self.awaiting_approval.items() if name_key(name) == key
-            )
-            self._notify()
 
     def requests(self) -> dict[bytes, str]:
         """Return the nickname of each nearby player that the host has to decide, by identity."""

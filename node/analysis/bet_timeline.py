@@ -20,7 +20,7 @@ from node.analysis.time_format import format_date, format_time
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import RollResult, describe
-from node.game.registry import rules_of_table
+from node.game.registry import valid_rules
 from node.game.rules import BetKey, GameRules
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
 from node.proofs.receipt import operation_text
@@ -161,8 +161,7 @@ class _BetTimeline:
                     operations[wanted_index - index],
                     receipts[wanted_index - index],
                 )
-                rules = rules_of_table(replica.setup.params.rules)
-                assert not isinstance(rules, str), rules
+                rules = valid_rules(replica.setup.params.rules)
                 self._describe_submission(operation, envelope, player, replica, rules)
                 if receipt.code:
                     self._add_line(f"the table refused it: {describe(receipt, rules)}")
@@ -271,8 +270,7 @@ class _BetTimeline:
             self.is_complete = True
 
     def _describe_payout(self, tracker: BetTracker, roll: RollResult, replica: Replica) -> None:
-        row, rules = tracker.rows[-1], rules_of_table(replica.setup.params.rules)
-        assert not isinstance(rules, str), rules
+        row, rules = tracker.rows[-1], valid_rules(replica.setup.params.rules)
         if row.lost:
             outcome = f"the bet lost {row.lost:,}"
         elif row.profit:

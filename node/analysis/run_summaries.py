@@ -16,11 +16,9 @@ SLOW_BLOCKS_MIN = 5
 """A validator is reported as slow only if it was slow for at least this many blocks."""
 
 
-def node_report(
-    source: Recording, since_ms: int | None = None, until_ms: int | None = None
-) -> NodeReport:
-    """Return the report of one recording for a range of wall-clock times."""
-    (report,) = node_reports([source], since_ms, until_ms)
+def node_report(source: Recording) -> NodeReport:
+    """Return the report of a whole recording."""
+    (report,) = node_reports([source])
     return report
 
 

@@ -52,7 +52,7 @@ from node.analysis.sources import (
 )
 from node.analysis.time_format import format_time
 from node.game.receipts import describe
-from node.game.registry import rules_of_table
+from node.game.registry import valid_rules
 from node.game.rules import GameRules
 from node.proofs.receipt import operation_text
 from node.recording.entries import InputKind
@@ -161,8 +161,7 @@ class TimelineBuilder:
         if len(members) != len(self.names) or self.slot is None:
             self.names, self.slot = tuple(member.nickname for member in members), replica.player
             self.name = "?" if self.slot is None else self.names[self.slot]
-        rules = rules_of_table(replica.setup.params.rules)
-        assert not isinstance(rules, str), rules
+        rules = valid_rules(replica.setup.params.rules)
         match InputKind(entry.kind):
             case InputKind.RECEIVE:
                 for peer, frame in entry.arguments:
@@ -294,8 +293,7 @@ def _describe_envelope(frame_type: FrameType, message: Envelope, replica: Replic
             vote = parse_vote(message.payload)
             return _MessageInfo(_vote_text(vote.kind, vote.digest), vote.view, hash=vote.digest)
         case FrameType.ACTION:
-            rules = rules_of_table(replica.setup.params.rules)
-            assert not isinstance(rules, str), rules
+            rules = valid_rules(replica.setup.params.rules)
             operations = decode_as(message.payload, ActionBody).operations
             names = replica.final.membership.names()
             return _MessageInfo(

@@ -10,8 +10,9 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -19,12 +20,19 @@ from typing import Any
 import trio
 
 from node.bots.strategies import STRATEGIES
-from node.control.control_socket import open_control
+from node.control.api import Caller
+from node.control.control_socket import open_control, serve_control
+from node.control.requests import ROUTES, CreateInvite, GetStatus
 from node.errors import OperatorError
+from node.game.params import encode_params
 from node.game.registry import NUMBERS
+from node.lifecycle.node import AtTable, Hosting, Joining, Node, NodeOptions
+from node.lifecycle.seating import NewTable
 from node.offline.inspection import NodeSummary, find_inconsistency, read_node_summary
 from node.replica.names import name_key
-from node.storage.config import DataDir, write_config
+from node.settings.defaults import BUY_IN
+from node.settings.table_rules import parse_params
+from node.storage.config import DataDir, read_config, write_config
 from node.storage.keystore import create_keys
 from node.system import OWN_PROCESS_GROUP
 from node.terminal.table_text import render_roll
@@ -38,6 +46,8 @@ LISTEN = "127.0.0.1:0"
 GAME = next(iter(NUMBERS))
 DEMO_STRATEGIES = 4
 """The demo's bots cycle through the first `DEMO_STRATEGIES` strategies of the game."""
+CHIPS_PER_ROLL = 10
+"""The least buy-in for each roll of a long demo, because bots without chips cannot roll."""
 START_TIMEOUT_SECONDS = 60
 """Time for 16 Python processes to start and fill the lobby on a small machine."""
 STOP_TIMEOUT_SECONDS = 10
@@ -146,9 +156,9 @@ class DemoPlan:
 
 
 def practice_plan(
-    root: Path, nickname: str | None, nodes: int = DEFAULT_NODES, game: str = GAME
+    root: Path, nickname: str, nodes: int = DEFAULT_NODES, game: str = GAME
 ) -> DemoPlan:
-    """Return the plan of a table at which a person takes the last seat, and bots the others."""
+    """Return the plan of a table of bots and one person, who is "you" without a `nickname`."""
     you = nickname or YOU
     bots = [name for name in NAMES if name_key(name) != name_key(you)][: nodes - 1]
     return DemoPlan(
@@ -197,14 +207,18 @@ def _seat_arguments(plan: DemoPlan, index: int) -> tuple[str, ...]:
 
 
 @asynccontextmanager
-async def open_table(plan: DemoPlan, nodes: Sequence[NodeProcess]) -> AsyncIterator[None]:
+async def open_table(
+    plan: DemoPlan, nodes: Sequence[NodeProcess], invite: str = ""
+) -> AsyncIterator[None]:
     """Start the genesis members and wait until the table runs; stop all nodes on exit.
+
+    The first node hosts the table, unless there is an `invite` to someone else's lobby.
 
     Raises:
         OperatorError: A node exited or did not join in time. The message quotes the end of its log.
     """
     try:
-        await _start(plan, nodes[: len(plan.names)])
+        await _start(plan, nodes[: len(plan.names)], invite)
         yield
     finally:
         with trio.CancelScope(shield=True):
@@ -213,15 +227,39 @@ async def open_table(plan: DemoPlan, nodes: Sequence[NodeProcess]) -> AsyncItera
                     nursery.start_soon(node.stop)
 
 
-async def _start(plan: DemoPlan, nodes: Sequence[NodeProcess]) -> None:
-    host, *joiners = nodes
-    rules = [argument for rule in plan.rules for argument in ("--rule", rule)]
-    seats = str(len(nodes))
-    table = ("--name", plan.table, "--seats", seats, "--game", plan.game)
-    host.arguments = ("host", *table, *rules, *host.arguments)
+@asynccontextmanager
+async def practice_table(plan: DemoPlan) -> AsyncIterator[Node]:
+    """Yield a node in this process that hosts the person of `plan`, once the bots have joined it.
+
+    Raises:
+        OperatorError: The table did not start, or the node has failed.
+    """
+    *bots, own = prepare(plan)
+    node = Node(own.data_dir, NodeOptions())
+    params = encode_params(parse_params(plan.game, plan.rules)[0])
+    async with node.running() as nursery:
+        node.host(
+            read_config(own.data_dir),
+            NewTable(name=plan.table, params=params, seats=len(plan.names)),
+        )
+        await nursery.start(serve_control, own.data_dir.root, ROUTES, partial(Caller, node))
+        stage = await node.stage.wait_for(lambda stage: not isinstance(stage, Joining))
+        invite = stage.lobby.invite if isinstance(stage, Hosting) else ""
+        async with open_table(plan, bots, invite) if bots else nullcontext():
+            await node.stage.wait_for(lambda stage: isinstance(stage, AtTable))
+            yield node
+
+
+async def _start(plan: DemoPlan, nodes: Sequence[NodeProcess], invite: str) -> None:
+    host, joiners = nodes[0], nodes if invite else nodes[1:]
     with trio.move_on_after(START_TIMEOUT_SECONDS):
-        await host.start()
-        invite = await _read_invite(host) if joiners else ""  # A one-seat table prints no invite.
+        if not invite:
+            rules = [argument for rule in plan.rules for argument in ("--rule", rule)]
+            table = ("--name", plan.table, "--seats", str(len(nodes)), "--game", plan.game)
+            buy_in = max(BUY_IN, CHIPS_PER_ROLL * (plan.rolls or 0))
+            host.arguments = ("host", *table, "--buy-in", str(buy_in), *rules, *host.arguments)
+            await host.start()
+            invite = await _read_invite(host) if joiners else ""  # One seat needs no invite.
         for joiner in joiners:
             joiner.arguments = ("join", "-", *joiner.arguments)
             await joiner.start(f"{invite}\n")
@@ -231,7 +269,7 @@ async def _start(plan: DemoPlan, nodes: Sequence[NodeProcess]) -> None:
     late = next((node for node in nodes if node.data_dir.current() is None), host)
     log_tail = late.log_tail() if late.process else "not started"
     raise OperatorError(
-        f"the table of {len(nodes)} did not start within {START_TIMEOUT_SECONDS} s; "
+        f"the table of {len(plan.names)} did not start within {START_TIMEOUT_SECONDS} s; "
         f"{late.name}: {log_tail}"
     )
 
@@ -271,7 +309,7 @@ async def _add_validators(nodes: Sequence[NodeProcess], newcomers: Sequence[Node
     for newcomer in newcomers:
         with trio.move_on_after(START_TIMEOUT_SECONDS):
             async with await open_control(nodes[0].data_dir.root) as client:
-                invite = await client.invite()
+                invite = (await client.call(CreateInvite())).invite
             newcomer.arguments = ("join", "-", *newcomer.arguments)
             await newcomer.start(f"{invite}\n")
             await _wait_until_seated([newcomer])
@@ -396,6 +434,6 @@ async def _status(node: NodeProcess) -> Mapping[str, Any] | None:
     """Return the node's status from its control socket, or None if it is not running."""
     try:
         async with await open_control(node.data_dir.root) as client:
-            return await client.status()
+            return await client.call(GetStatus())
     except OperatorError:
         return None

@@ -6,11 +6,10 @@ import sys
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-import click
 import trio
 
-from node.errors import OperatorError
-from node.runtime.clock import RunningClock
+from node.clock import RunningClock
+from node.errors import unwrap_operator_error
 from node.system import STOP_SIGNAL_NAMES
 
 T = TypeVar("T")
@@ -65,7 +64,9 @@ async def _run(main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:
             result = await main()
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:
-        raise unwrap_operator_error(group) from None
+        # The caller must see what `main` raised, such as a usage error, not this nursery's group.
+        error = group.exceptions[0] if len(group.exceptions) == 1 else group
+        raise unwrap_operator_error(error) from None
     if interrupted:
         raise KeyboardInterrupt
     return result
@@ -73,14 +74,3 @@ async def _run(main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:
 
 def _read_stdin() -> bytes:
     return os.read(sys.stdin.fileno(), _READ_BYTES)
-
-
-def unwrap_operator_error(group: BaseExceptionGroup[BaseException]) -> BaseException:
-    """Return the first operator or usage error in `group`, or `group` if it has other errors."""
-    expected, unexpected = group.split((OperatorError, click.UsageError))
-    if unexpected is not None or expected is None:
-        return group
-    error: BaseException = expected
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    return error

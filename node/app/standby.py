@@ -15,13 +15,13 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-import click
 import trio
 
 from node.errors import OperatorError
 from node.storage.config import DataDir
 from node.storage.files import lock_data_dir
 from node.system import fork_with_pipe
+from node.terminal.console import tell
 
 log = logging.getLogger(__name__)
 
@@ -108,9 +108,8 @@ def fork_standby(data_dir: DataDir) -> Heartbeat:
         os.close(pipe)
         if not reason or not _wait_for_lock(data_dir):
             os._exit(0)
-        click.echo(
-            f"bitcraps: the node in {data_dir.root} {reason}; process {os.getpid()} is taking over",
-            err=True,
+        tell(
+            f"bitcraps: the node in {data_dir.root} {reason}; process {os.getpid()} is taking over"
         )
 
 
@@ -145,5 +144,5 @@ def _wait_for_lock(data_dir: DataDir) -> bool:
             lock_data_dir(data_dir.root).close()
             return True
         time.sleep(0.01)
-    click.echo(f"bitcraps: another process has taken over {data_dir.root}", err=True)
+    tell(f"bitcraps: another process has taken over {data_dir.root}")
     return False

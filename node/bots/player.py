@@ -13,8 +13,9 @@ import trio
 from node.bots.bot import next_moves, operations_of
 from node.bots.strategies.moves import Move, Strategy
 from node.bots.strategies.user_file import FileStrategy
-from node.control.control import NextGame, NodeAccess, wait_for_change
-from node.errors import NodeEndedError, OperatorError
+from node.control.control import NodeAccess, wait_for_change
+from node.control.requests import NextGame
+from node.errors import NoTableError, OperatorError
 from node.game.rules import GameRules
 from node.replica.effects import SubmissionResult
 from node.replica.membership import Admit
@@ -75,7 +76,7 @@ async def agree_to_offers(node: NodeAccess) -> None:
     """Agree to the next game that another player proposes, as a bot does. Never propose one.
 
     Raises:
-        NodeEndedError: The node stopped, or moved to the next game.
+        NoTableError: The node stopped, or moved to the next game.
     """
     refused = ""
 
@@ -85,8 +86,8 @@ async def agree_to_offers(node: NodeAccess) -> None:
     while True:
         offer = (await node.wait_for_view(is_asked)).next_game.offer
         try:
-            await node.next_game(NextGame(offer=offer))
-        except NodeEndedError:
+            await node.call(NextGame(offer=offer))
+        except NoTableError:
             raise
         except OperatorError as error:
             log.info("the bot does not agree to the next game reason=%s", error)
@@ -129,7 +130,7 @@ class Bot:
         layout.
 
         Raises:
-            NodeEndedError: The node stopped.
+            NoTableError: The node stopped.
             StrategyError: The strategy's file has failed.
         """
         async with self._node.watch(*VIEW_EVENTS) as events:
@@ -200,11 +201,11 @@ async def _try_submit(
     effect.
 
     Raises:
-        NodeEndedError: The node stopped.
+        NoTableError: The node stopped.
     """
     try:
         return await node.submit(operations)
-    except NodeEndedError:
+    except NoTableError:
         raise
     except OperatorError as error:
         log.info("bot operations have no result reason=%s", error)

@@ -2,7 +2,8 @@
 
 import json
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 
 import click
@@ -17,27 +18,24 @@ from node.app.demo_table import (
     practice_plan,
     prepare,
 )
+from node.app.run import run_app
 from node.app.signals import run_until_ended
+from node.cli.app import ask_for_passphrase
 from node.cli.options import data_option, input_validation
-from node.cli.play import attach_terminal
+from node.cli.run_options import guests_option
 from node.cli.status import roll_to_dict
 from node.cli.table_options import game_option
-from node.cli.web import guests_option, has_local_browser, invite_guests
-from node.control.control_socket import open_control
 from node.errors import OperatorError
 from node.offline.inspection import NodeSummary, common_height
 from node.storage.config import DataDir
+from node.storage.internet import NO_OPTIONS
 from node.system import is_terminal
-from node.terminal.status_text import QuitTexts
 
 DEFAULT_BOT_ROLLS = 20
 """Number of rolls that bots play when there is no terminal and no `--rolls`."""
 ROLLS_MAX = 10_000
 HOST = "host"
 """The user's nickname when guests are allowed, so that they do not read "waiting for you"."""
-QUIT_ENDS_DEMO = QuitTexts(
-    "end the demo and stop its bots", "Game over. The demo table is closed.", ends_table=True
-)
 QUICK_RULES = ("betting_min_ms=2000", "betting_max_ms=4000")
 """Short timers for a bots-only table, so that an offline shooter delays play only briefly."""
 
@@ -76,7 +74,7 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
 ) -> int | None:
     """Try the game against bots, or watch bots play.
 
-    Every player is a separate node process on this computer. In a terminal, you take the last seat,
+    Every player has a node of their own on this computer. In a terminal, you take one of the seats,
     and the table also opens in the app.
 
     With --rolls or without a terminal, only bots play, and the nodes' databases are compared at the
@@ -113,8 +111,11 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
                 rules=QUICK_RULES, game=game, joining=NAMES[nodes : nodes + joining],
             )  # fmt: skip
             return _run_bots_only(plan, as_json)
-        _run_interactive(
-            practice_plan(root, HOST if guests else None, nodes, game), data_dir, guests
+        plan = practice_plan(root, HOST if guests else "", nodes, game)
+        run_until_ended(
+            partial(
+                run_app, data_dir, ask_for_passphrase(data_dir), NO_OPTIONS, demo=(plan, guests)
+            )
         )
     return 0
 
@@ -140,25 +141,6 @@ def _run_bots_only(plan: DemoPlan, as_json: bool) -> int:
 
 def _discard(_text: str) -> None:
     """Discard the text instead of printing it."""
-
-
-def _run_interactive(plan: DemoPlan, data_dir: DataDir, guests: int | None) -> None:
-    """Open the app at a practice table. The terminal plays the same seat, and can stop the app."""
-    # Imported here so that a bots-only demo starts faster.
-    from node.cli.app import run_app
-    from node.cli.launcher import Launcher
-
-    async def play(launcher: Launcher, stop_app: Callable[[], None]) -> str:
-        async def run_terminal(seat: DataDir) -> None:
-            if guests:
-                await invite_guests(launcher.server, guests)
-            await attach_terminal(seat, await open_control(seat.root), QUIT_ENDS_DEMO, first="sit")
-            stop_app()
-
-        click.echo("Seating the bots. `help` lists the commands, `quit` ends the demo.", err=True)
-        return await launcher.run_practice(plan, run_terminal)
-
-    run_app(data_dir, opens_browser=has_local_browser(), first=play)
 
 
 def _report_to_dict(report: DemoReport) -> dict[str, object]:

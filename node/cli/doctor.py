@@ -11,7 +11,8 @@ import click
 import trio
 
 from node.cli.options import data_option, input_validation, internet_options
-from node.cli.status import query_status
+from node.cli.status import query_node
+from node.control.requests import GetStatus
 from node.doctor.diagnostics import DiagnosticResult, check_paths, run_diagnostics
 from node.doctor.server_checks import check_servers
 from node.network.address_book import load_address_book
@@ -52,7 +53,7 @@ def doctor(data_dir: DataDir, as_json: bool, internet: InternetOptions) -> int:
 async def _run_checks(
     data_dir: DataDir, config: Config, internet: InternetSettings | None, as_json: bool
 ) -> int:
-    live = await query_status(data_dir)
+    live = await query_node(data_dir, GetStatus())
     observed_addresses = None if live is None else live["observed_addresses"]
     is_reachable = False
     async with aclosing(

@@ -1,26 +1,16 @@
-"""Create a player: with `bitcraps init`, or when `host` or `join` first runs."""
-
-import getpass
-import os
-from collections.abc import Sequence
-from contextlib import suppress
+"""`bitcraps init`: create a player."""
 
 import click
 
-from node.cli.options import ask_new_passphrase, data_option, input_validation, unlock
-from node.errors import OperatorError
+from node.cli.options import ask_new_passphrase, data_option, input_validation
 from node.storage.config import (
     DEFAULT_LISTEN,
-    Config,
     DataDir,
     parse_config,
-    parse_listen,
-    parse_public,
-    read_config,
-    require_unused,
     write_config,
 )
-from node.storage.keystore import Keys, create_keys
+from node.storage.keystore import create_keys
+from node.storage.player import created_text, parse_nickname, require_no_player
 
 
 @click.command()
@@ -47,84 +37,17 @@ def init(data_dir: DataDir, nickname: str, listen: str, encrypted: bool) -> None
     """
     with input_validation():
         parse_config({"nickname": nickname, "listen": listen})
-        _require_no_player(data_dir)
+        require_no_player(data_dir)
         passphrase = ask_new_passphrase() if encrypted else ""
     write_config(data_dir, nickname, listen)
-    click.echo(_create_keys(data_dir, nickname, passphrase)[1])
+    click.echo(created_text(data_dir, nickname, create_keys(data_dir.identity, passphrase)))
 
 
-def _require_no_player(data_dir: DataDir) -> None:
-    require_unused(data_dir, ignore=data_dir.config)
-    if data_dir.config.exists():
-        read_config(data_dir)  # Replace only settings, not another file with that name.
-
-
-def _create_keys(data_dir: DataDir, nickname: str, passphrase: str) -> tuple[Keys, str]:
-    """Write the key file, and return its keys and a message.
-
-    Call this last, because creating a player can be repeated as long as no key exists.
-    """
-    keys = create_keys(data_dir.identity, passphrase)
-    key_prefix = keys.identity.public_key.hex()[:16]
-    return keys, f'Created player "{nickname}" in {data_dir.root} (key {key_prefix}).'
-
-
-def _is_new(data_dir: DataDir) -> bool:
-    return not (os.path.lexists(data_dir.identity) or data_dir.table_ids())
-
-
-def player_config(
-    data_dir: DataDir, nickname: str | None, listen: str | None, public: Sequence[str], *, ask: bool
-) -> Config:
-    """Return the settings for `host` or `join`, without writing anything.
-
-    The options override the saved settings. A new player without `nickname` is asked for one if
-    `ask` is set, and otherwise gets the user name.
-
-    Raises:
-        OperatorError: An option or setting is invalid, or a new player would overwrite a file.
-    """
-    if _is_new(data_dir):
-        _require_no_player(data_dir)
-    if _is_new(data_dir) and not data_dir.config.exists():
-        saved = parse_config({"nickname": _new_nickname(ask) if nickname is None else nickname})
-    else:
-        saved = read_config(data_dir)
-    return Config(
-        nickname=saved.nickname if nickname is None else parse_nickname(nickname),
-        listen=parse_listen(listen) if listen else saved.listen,
-        public=parse_public(public) if public else saved.public,
-        internet=saved.internet,
-    )
-
-
-def player_keys(data_dir: DataDir, config: Config) -> Keys:
-    """Unlock the player's keys, or create the player with `config`. Raises `OperatorError`."""
-    if not _is_new(data_dir):
-        return unlock(data_dir)
-    if not data_dir.config.exists():
-        write_config(data_dir, config.nickname, str(config.listen))
-    keys, message = _create_keys(data_dir, config.nickname, "")
-    click.echo(message, err=True)
-    return keys
-
-
-def parse_nickname(text: str) -> str:
-    """Return the normalized nickname. Raises `OperatorError` if it is invalid."""
-    return parse_config({"nickname": text}).nickname
-
-
-def _new_nickname(ask: bool) -> str:
-    user_name = None
-    with suppress(KeyError, OSError, OperatorError):  # A user id in a container may have no name.
-        user_name = parse_nickname(getpass.getuser())
+def ask_nickname(default: str | None) -> str:
+    """Ask a new player for a nickname until it is valid."""
 
     def parse(text: str) -> str:
         with input_validation():
             return parse_nickname(text.strip())
 
-    if ask:
-        return str(click.prompt("Your name at the table", user_name, value_proc=parse, err=True))
-    if user_name is None:
-        raise OperatorError("your user name cannot be a nickname: choose one with --nickname")
-    return user_name
+    return str(click.prompt("Your name at the table", default, value_proc=parse, err=True))

@@ -5,9 +5,9 @@ import json
 import click
 
 from node.cli.options import data_option, input_validation
+from node.clock import wall_clock_ms
 from node.errors import OperatorError
 from node.game.params import CHIPS_MAX
-from node.runtime.clock import wall_clock_ms
 from node.runtime.personal_limits import (
     MINUTES_MAX,
     UNLIMITED,

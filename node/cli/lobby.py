@@ -4,68 +4,54 @@
 table, they skip the lobby, so a player rejoins by repeating the original command.
 """
 
-import math
-import sys
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 
 import click
 import trio
 
 from node.admission.join import report_version
-from node.admission.lobby import host as host_lobby
-from node.admission.lobby_messages import LobbyView
+from node.app.hosting import plan_table
+from node.app.run import RunOptions, run_node
 from node.app.signals import run_until_ended
 from node.bots.strategies import check_strategy
-from node.cli.init import player_config, player_keys
+from node.cli.init import ask_nickname
 from node.cli.options import (
     NoInviteError,
     command_text,
     data_option,
     discover_tables,
     input_validation,
-    print_invite,
-    print_progress,
     qr_option,
     read_invite,
     unlock,
 )
-from node.cli.play import SeatOptions, run_seat, seat_options
-from node.cli.seating import (
-    LocalPlayer,
-    NewTable,
-    host_table,
-    invited_table,
-    join_table,
-    last_entries,
-    make_current,
-    read_games,
-)
-from node.cli.table_options import (
-    TableArguments,
-    table_options,
-)
-from node.control.lobby_control import LobbyRequest, ask_lobby
-from node.errors import OperatorError
+from node.cli.run_options import NodeCommand, run_options
+from node.cli.table_options import table_options
+from node.control.control_socket import open_control
+from node.control.requests import StartGame, StartReply
+from node.errors import OperatorError, printable_line
 from node.game.params import decode_params
-from node.game.registry import rules_of_table
-from node.game.rules import GameRules
+from node.game.registry import valid_rules
 from node.group.result_store import ResultStore
-from node.network.invite import Invite, OtherRulesError, parse_invite
-from node.network.site_link import site_link
-from node.offline.stored_games import StoredGame, latest_game, previous_params
+from node.lifecycle.node import Node, NodeOptions
+from node.lifecycle.seating import NewTable, invited_table
+from node.lifecycle.stored_tables import read_games
+from node.network.invite import Invite, OtherRulesError
+from node.offline.stored_games import StoredGame, latest_game
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name
 from node.settings.new_table import default_table_name
-from node.settings.table_rules import describe_params
+from node.settings.table_arguments import TableArguments
 from node.storage.config import (
     Config,
     DataDir,
 )
-from node.storage.table_file import Table, params_of, rules_of
-from node.system import is_terminal
-from node.terminal.console import ReadLine, keyboard
-from node.terminal.status_text import as_sentence
+from node.storage.keystore import Keys
+from node.storage.player import is_new_player, player_config
+from node.storage.table_file import Table, params_of
+from node.terminal.console import tell
 
 
 def player_options(command: Callable[..., object]) -> Callable[..., object]:
@@ -88,7 +74,7 @@ def player_options(command: Callable[..., object]) -> Callable[..., object]:
     return command
 
 
-@click.command()
+@click.command(cls=NodeCommand)
 @data_option
 @click.option("--name", help="Name of the table, 1 to 24 characters. Default: NICKNAME's table.")
 @click.option(
@@ -105,7 +91,7 @@ def player_options(command: Callable[..., object]) -> Callable[..., object]:
 @qr_option
 @table_options
 @player_options
-@seat_options
+@run_options
 def host(
     data_dir: DataDir,
     *,
@@ -118,8 +104,8 @@ def host(
     nickname: str | None,
     listen: str | None,
     public: tuple[str, ...],
-    seat: SeatOptions,
-) -> int | None:
+    options: RunOptions,
+) -> None:
     """Open a table and print an invite for the other players.
 
     Type `start` to begin with whoever has joined. From then on, the host has no special role. The
@@ -130,141 +116,90 @@ def host(
 
     Run `bitcraps rules` for the limits, timers and house rules that --rule can change.
     """
-    is_interactive = _is_interactive(seat)
     with input_validation():
         if name is not None and (problem := validate_name("table name", normalize_name(name))):
             raise OperatorError(problem)
-        config = player_config(data_dir, nickname, listen, public, ask=is_interactive)
-        title = normalize_name(name or default_table_name(config.nickname))
-        keys = unlock(data_dir) if data_dir.table_ids() else None
-    results, games = read_games(data_dir, keys)
+        config, keys = _load_player(data_dir, options, nickname, listen, public)
+    results, games = _read_games(data_dir, keys)
     with input_validation():
+        title = normalize_name(name or default_table_name(config.nickname))
         last = latest_game(games, None if new_game and name is None else title)
-        plan: Table | NewTable
-        if last is not None and last.unfinished_table is not None and not new_game:
-            plan = last.unfinished_table
-            if table_args.changes(params_of(plan)):
-                raise OperatorError(
-                    f"your unfinished game {last.name!r} has different rules: leave them out to "
-                    "rejoin it, or add --new-game"
-                )
-            check_strategy(rules_of(plan), seat.bot)
+        plan = plan_table(
+            title, table_args, seats, last, results, is_new=new_game, keeps_stacks=keep_stacks
+        )
+        params = decode_params(plan.params) if isinstance(plan, NewTable) else params_of(plan)
+        check_strategy(valid_rules(params.rules), options.bot.strategy if options.bot else None)
+    options = replace(options, qr=qr)
+    if not options.is_interactive:
+        options = replace(options, how_to_start=f"Run {command_text(data_dir, 'start')}")
+
+    def begin(node: Node) -> None:
+        if isinstance(plan, Table):
+            node.resume(config, plan)
         else:
-            plan = _plan_table(title, table_args, seats, last, results, keep_stacks=keep_stacks)
-            check_strategy(_rules_in(plan.params), seat.bot)
-        keys = keys or player_keys(data_dir, config)
-    if isinstance(plan, Table):
-        make_current(data_dir, plan)
-        if not keep_stacks:
-            click.echo(
-                "Rejoining your unfinished game. For fresh stacks, add --new-game.", err=True
-            )
+            # A bot admits everyone, so its lobby is only for those who have the invite.
+            is_open = options.is_interactive or (options.admits_all and not options.bot)
+            node.host(config, replace(plan, advertises=is_open))
 
-    async def play(read: ReadLine | None = None) -> int:
-        table = plan
-        if isinstance(table, NewTable):
-            player = LocalPlayer(data_dir, keys, config)
-            table = await _host_in_terminal(player, table, seat, seats, read, qr=qr)
-        return await run_seat(data_dir, table, keys, config, seat, read=read)
-
-    return run_until_ended(
-        partial(_with_keyboard, play) if is_interactive else play, exit_on_eof=seat.exit_on_eof
-    )
+    _run(data_dir, keys, options, begin)
 
 
-async def _with_keyboard(play: Callable[[ReadLine], Awaitable[int]]) -> int:
-    """Run `play` with one reader of the keyboard, for both the lobby and the game."""
-    async with keyboard() as read:
-        return await play(read)
-    raise AssertionError("`keyboard` does not suppress exceptions")
+def _load_player(
+    data_dir: DataDir,
+    options: RunOptions,
+    nickname: str | None,
+    listen: str | None,
+    public: Sequence[str],
+) -> tuple[Config, Keys | None]:
+    """Return the player's settings, and their keys unless the node has yet to create them."""
+    ask = ask_nickname if options.is_interactive else None
+    config = player_config(data_dir, nickname, listen, public, ask_nickname=ask)
+    return config, None if is_new_player(data_dir) else unlock(data_dir)
 
 
-def _is_interactive(seat: SeatOptions) -> bool:
-    return is_terminal(sys.stdin) and not (seat.exit_on_eof or seat.bot)
+def _read_games(data_dir: DataDir, keys: Keys | None) -> tuple[ResultStore, list[StoredGame]]:
+    """Call `read_games`, and print why the previous table cannot be used, if it cannot."""
+    results, games = read_games(data_dir, keys if data_dir.table_ids() else None)
+    for game in games:
+        if game.is_current and game.error:
+            tell(f"Note: {printable_line(str(game.error))}.")
+    return results, games
 
 
-def _rules_in(params: bytes) -> GameRules:
-    rules = rules_of_table(decode_params(params).rules)
-    assert not isinstance(rules, str), "the host's own options were validated"
-    return rules
-
-
-def _plan_table(
-    name: str,
-    table_args: TableArguments,
-    seats: int,
-    last: StoredGame | None,
-    results: ResultStore,
-    *,
-    keep_stacks: bool,
-) -> NewTable:
-    """Return the settings of a group's first game, or of the game after `last`."""
-    if last is None:
-        params = table_args.encode(seats)
-        table_args.check_sound()
-        return NewTable(name=name, params=params)
-    chips = "keep their stacks" if keep_stacks else "start with the buy-in"
-    notes = [f"This is the next game of {last.name}. Returning players {chips}."]
-    if (previous := previous_params(last, results)) is None:
-        notes.append("The rules of the last game cannot be read, so the defaults apply.")
-    else:
-        table_args = table_args.with_defaults(previous)
-    params = table_args.encode(seats)
-    table_args.check_sound()
-    notes.append(f"Rules: {describe_params(*table_args.parse())}.")
-    stacks = {
-        identity: entry.stack for identity, entry in last_entries(results, last.group).items()
-    }
-    return NewTable(
-        name=last.name, params=params, group=last.group, previous=last.chain_id,
-        stacks=stacks if keep_stacks else None, notes=tuple(notes),
-    )  # fmt: skip
-
-
-async def _host_in_terminal(
-    player: LocalPlayer,
-    plan: NewTable,
-    seat: SeatOptions,
-    seats: int,
-    read: ReadLine | None,
-    *,
-    qr: bool,
-) -> Table:
-    admits_all = seat.admit_all and not seat.bot
-    how = "Type `start`" if read else f"Run {command_text(player.data_dir, 'start')}"
-    console = _LobbyConsole(qr=qr, admits_all=admits_all, how_to_start=how)
-    run_lobby = partial(
-        host_lobby,
-        next_start=console.starts.receive,
-        next_approval=console.approvals.receive if admits_all or read else None,
-    )
-    async with trio.open_nursery() as nursery:
-        if read is not None:
-            nursery.start_soon(console.read_commands, read)
-        table = await host_table(
-            player, plan, seat,
-            seats=seats, on_change=console.show, start=console.start, run_lobby=run_lobby,
-        )  # fmt: skip
-        nursery.cancel_scope.cancel()
-    return table
+def _run(
+    data_dir: DataDir, keys: Keys | None, options: RunOptions, begin: Callable[[Node], None]
+) -> None:
+    serve = partial(run_node, data_dir, keys, options, begin, has_terminal=options.is_interactive)
+    run_until_ended(serve, exit_on_eof=options.exit_on_eof)
 
 
 @click.command()
 @data_option
 def start(data_dir: DataDir) -> None:
     """Start the game with whoever is in the lobby that you host."""
-    lobby = trio.run(ask_lobby, data_dir.root, LobbyRequest("start"))
-    click.echo(f"Starting with {', '.join(lobby.nicknames)}.")
+
+    async def request() -> StartReply:
+        try:
+            client = await open_control(data_dir.root)
+        except OperatorError:
+            raise OperatorError(
+                f"no lobby is open in {data_dir.root}: only the host can start a game, while "
+                "`host` is waiting for players"
+            ) from None
+        async with client:
+            return await client.call(StartGame())
+
+    click.echo(f"Starting with {', '.join(trio.run(request).players)}.")
 
 
-@click.command()
+@click.command(cls=NodeCommand)
 @data_option
 @click.argument("invite", nargs=-1)
 @click.option(
     "--new-game", is_flag=True, help="Look for another table, even if your game is unfinished."
 )
 @player_options
-@seat_options
+@run_options
 def join(
     data_dir: DataDir,
     *,
@@ -273,8 +208,8 @@ def join(
     nickname: str | None,
     listen: str | None,
     public: tuple[str, ...],
-    seat: SeatOptions,
-) -> int | None:
+    options: RunOptions,
+) -> None:
     """Join a table with an INVITE, or find one nearby.
 
     Without INVITE, rejoins your unfinished game. If you have none, lists the tables on your network
@@ -289,51 +224,31 @@ def join(
     already have only updates the address of the member who made it.
     """
     with input_validation():
-        config = player_config(data_dir, nickname, listen, public, ask=_is_interactive(seat))
-        keys = unlock(data_dir) if data_dir.table_ids() else None
-    results, games = read_games(data_dir, keys)
+        config, keys = _load_player(data_dir, options, nickname, listen, public)
+    _, games = _read_games(data_dir, keys)
     with input_validation():
         current = next((game.unfinished_table for game in games if game.is_current), None)
-        target = _choose_table(invite, None if new_game else current, config, seat)
-        stored = target if isinstance(target, Table) else invited_table(games, target)
-        keys = keys or player_keys(data_dir, config)
-    if stored is not None:
-        make_current(data_dir, stored, target if isinstance(target, Invite) else None, keys)
+        target = _choose_table(invite, None if new_game else current, config, options.node)
+        stored = None if isinstance(target, Table) else invited_table(games, target)
 
-    async def play(read: ReadLine | None = None) -> int:
-        table = stored
-        if table is None:
-            assert isinstance(target, Invite), "an invite is required when there is no table"
-            async with trio.open_nursery() as nursery:
-                if read is not None:
-                    nursery.start_soon(_refuse_commands, read)
-                table = await join_table(
-                    LocalPlayer(data_dir, keys, config), target, seat, results,
-                    on_change=_LobbyConsole().show, on_wait=print_progress,
-                )  # fmt: skip
-                nursery.cancel_scope.cancel()
-        return await run_seat(data_dir, table, keys, config, seat, read=read)
+    def begin(node: Node) -> None:
+        if isinstance(target, Table):
+            node.resume(config, target)
+        elif stored is None:
+            node.join(config, target)
+        else:
+            node.resume(config, stored, target)
 
-    return run_until_ended(
-        partial(_with_keyboard, play) if _is_interactive(seat) else play,
-        exit_on_eof=seat.exit_on_eof,
-    )
-
-
-async def _refuse_commands(read: ReadLine) -> None:
-    """Answer the lines that a waiting player types, which would otherwise run at the table."""
-    while line := await read():
-        if line.strip():
-            click.echo("You are not at the table yet. Wait, or press Ctrl-C to quit.", err=True)
+    _run(data_dir, keys, options, begin)
 
 
 def _choose_table(
-    arguments: tuple[str, ...], current: Table | None, config: Config, seat: SeatOptions
+    arguments: tuple[str, ...], current: Table | None, config: Config, options: NodeOptions
 ) -> Table | Invite:
     """Return the invite that the player gives or picks, or `current` if they give none."""
     if current is not None and not arguments:
         return current
-    nearby = () if arguments else discover_tables(config.listen, bluetooth=seat.bluetooth)
+    nearby = () if arguments else discover_tables(config.listen, bluetooth=options.bluetooth)
     try:
         return read_invite(arguments, nearby)
     except NoInviteError:
@@ -341,90 +256,6 @@ def _choose_table(
             raise
         return current
     except OtherRulesError as error:
-        if not seat.internet.over(config.internet).relay_only:
+        if not options.internet.over(config.internet).relay_only:
             trio.run(report_version, config.nickname, error.invite)
         raise
-
-
-class _LobbyConsole:
-    """Prints a lobby's progress, and collects the host's commands.
-
-    Attributes:
-        approvals: Receives each name that the host admits.
-        starts: Receives the host's requests to start.
-    """
-
-    def __init__(
-        self, *, qr: bool = False, admits_all: bool = False, how_to_start: str = ""
-    ) -> None:
-        self._invite_printed = False
-        self._qr = qr
-        self._version_text = self._relay_warning = ""
-        self._admits_all = admits_all
-        self._how_to_start = how_to_start
-        self._requests: tuple[str, ...] = ()
-        self._send_name, self.approvals = trio.open_memory_channel[str](math.inf)
-        self._send_start, self.starts = trio.open_memory_channel[None](math.inf)
-
-    def start(self) -> None:
-        """Ask the lobby to start with the players who are in it."""
-        self._send_start.send_nowait(None)
-
-    async def read_commands(self, read: ReadLine) -> None:
-        """Carry out `start` and `admit NAME` from the host's terminal, until its input ends."""
-        while line := await read():
-            command, _, name = line.strip().partition(" ")
-            if command == "admit" and name:
-                self._send_name.send_nowait(name.strip())
-            elif command == "start" and not name:
-                self.start()
-            elif command:
-                click.echo(
-                    "The table has not started yet. Type `start` to begin, `admit NAME` to let a "
-                    "player in, or press Ctrl-C to quit.",
-                    err=True,
-                )
-
-    def show(self, lobby: LobbyView) -> None:
-        """Print lobby changes: the invite to standard output, the rest to standard error."""
-        if lobby.invite and lobby.seats > 1 and not self._invite_printed:
-            self._invite_printed = True
-            host = parse_invite(lobby.invite).host
-            print_invite(site_link(lobby.internet, host, lobby.invite), qr=self._qr)
-            click.echo(
-                "Share this invite. Anyone who has it can join with `bitcraps join`.",
-                err=True,
-            )
-        if lobby.version_text not in {"", self._version_text}:
-            self._version_text = lobby.version_text
-            click.echo(as_sentence(lobby.version_text), err=True)
-        if lobby.relay_warning != self._relay_warning:
-            self._relay_warning = lobby.relay_warning
-            click.echo(as_sentence(lobby.relay_warning or "a relay is connected again"), err=True)
-            return
-        previous, self._requests = self._requests, lobby.awaiting_approval
-        if lobby.invite and previous != lobby.awaiting_approval:
-            self._show_requests([name for name in lobby.awaiting_approval if name not in previous])
-            return
-        if lobby.awaiting_approval and not lobby.invite:
-            click.echo("Seat requested. Waiting for the host to let you in.", err=True)
-            return
-        if not lobby.seats:
-            click.echo("The host is not responding. Retrying...", err=True)
-            return
-        self._show_players(lobby)
-
-    def _show_players(self, lobby: LobbyView) -> None:
-        names, count = ", ".join(lobby.nicknames), len(lobby.nicknames)
-        if count < lobby.seats == MEMBERS_MAX:
-            advice = f"{self._how_to_start} to begin" if lobby.invite else "The host will start"
-            click.echo(f"In the lobby: {names}. {advice} when everyone is here.", err=True)
-        else:
-            click.echo(f"{count} of {lobby.seats} seats taken: {names}", err=True)
-
-    def _show_requests(self, names: Sequence[str]) -> None:
-        for name in names:
-            if self._admits_all:
-                self._send_name.send_nowait(name)
-            else:
-                click.echo(f"{name} is nearby and wants a seat: type `admit {name}`.", err=True)

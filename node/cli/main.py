@@ -75,7 +75,7 @@ def _summary(command: str) -> str:
     costs too much (`bench.startup`).
     """
     source = Path(__file__).with_name(f"{_MODULES[command]}.py").read_text(encoding="utf-8")
-    docstring = source.partition(f"\ndef {_function_name(command)}(")[2].split('"""')[1]
+    docstring = source.partition(f"def {_function_name(command)}(")[2].split('"""')[1]
     return docstring.partition("\n")[0]
 
 
@@ -135,21 +135,14 @@ def run_command(arguments: Sequence[str]) -> int:
     except click.exceptions.NoArgsIsHelpError as error:
         click.echo(error.format_message(), err=True)
         return error.exit_code
-    except click.UsageError as error:
-        click.echo(f"bitcraps: {printable_line(error.format_message())}", err=True)
-        command_path = "" if error.ctx is None else error.ctx.command_path
-        return (
-            EXIT_USAGE if _CHECKING_COMMANDS & set(command_path.split()[1:2]) else error.exit_code
-        )
     except click.ClickException as error:
         click.echo(f"bitcraps: {printable_line(error.format_message())}", err=True)
-        return error.exit_code
-    except LeftTableError as error:
-        click.echo(f"bitcraps: {printable_line(str(error))}", err=True)
-        return 0
+        context = error.ctx if isinstance(error, click.UsageError) else None
+        command = context.command_path.split()[1:2] if context else ()
+        return EXIT_USAGE if _CHECKING_COMMANDS.intersection(command) else error.exit_code
     except OperatorError as error:
         click.echo(f"bitcraps: {printable_line(str(error))}", err=True)
-        return 1
+        return 0 if isinstance(error, LeftTableError) else 1
     except OSError as error:
         if error.filename is None:
             raise

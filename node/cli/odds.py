@@ -8,10 +8,16 @@ from pathlib import Path
 import click
 
 from node.cli.options import data_option, input_validation
-from node.cli.table_options import game_option, load_or_parse_params, rules_option
+from node.cli.table_options import (
+    game_option,
+    load_or_parse_params,
+    rules_option,
+    table_file_option,
+)
 from node.errors import OperatorError
 from node.game.odds import OddsRow, analyze, analyze_wagers
 from node.storage.config import DataDir
+from node.views.wording import align_columns
 
 FRACTION_CHARS_MAX = 15
 """Longest fraction shown in the text table; `--json` prints all fractions in full.
@@ -24,12 +30,7 @@ Bets that last a whole hand have fractions with hundreds of digits.
 @data_option
 @game_option
 @rules_option
-@click.option(
-    "--table",
-    type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    metavar="FILE",
-    help="Use the game and rules of this `table.bin` file from a data directory.",
-)
+@table_file_option
 @click.option(
     "--with",
     "wagers",
@@ -40,9 +41,7 @@ Bets that last a whole hand have fractions with hundreds of digits.
 @click.option(
     "--json", "as_json", is_flag=True, help="Print one JSON array, with fractions as strings."
 )
-@click.pass_context
 def odds(  # noqa: PLR0917  # click passes every option by keyword
-    context: click.Context,
     data_dir: DataDir,
     game: str,
     rules: tuple[str, ...],
@@ -60,7 +59,7 @@ def odds(  # noqa: PLR0917  # click passes every option by keyword
     Without --game, --rule or --table, uses the table in the data directory, if there is one.
     """
     with input_validation():
-        params, game_rules = load_or_parse_params(context, data_dir, table, game, rules)
+        params, game_rules = load_or_parse_params(data_dir, table, game, rules)
         if wagers is None:
             rows: tuple[OddsRow, ...] | str = analyze(game_rules, params.rake_bp)
         else:
@@ -70,7 +69,7 @@ def odds(  # noqa: PLR0917  # click passes every option by keyword
     if as_json:
         click.echo(json.dumps([dataclasses.asdict(row) for row in rows]))
     else:
-        click.echo(_odds_text(rows))
+        click.echo(align_columns([_COLUMN_TITLES, *map(_cells, rows)]))
 
 
 _COLUMN_TITLES = (
@@ -90,16 +89,6 @@ _COLUMN_TITLES = (
     "dev.",
     "rule",
 )
-
-
-def _odds_text(rows: tuple[OddsRow, ...]) -> str:
-    """Format the rows as a text table, with each probability as a percentage and a fraction."""
-    lines = [_COLUMN_TITLES, *(_cells(row) for row in rows)]
-    widths = [max(len(line[column]) for line in lines) for column in range(len(_COLUMN_TITLES))]
-    return "\n".join(
-        "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
-        for line in lines
-    )
 
 
 def _cells(row: OddsRow) -> tuple[str, ...]:

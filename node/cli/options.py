@@ -4,9 +4,9 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import cache, wraps
+from functools import partial, wraps
 from pathlib import Path
-from typing import ParamSpec, TypeVar
+from typing import TypeVar
 
 import click
 import msgspec
@@ -14,22 +14,22 @@ import platformdirs
 import trio
 
 from node import system
-from node.cli.bluetooth import scan_bluetooth_tables
 from node.errors import OperatorError
+from node.network.adapter import scan_bluetooth_tables
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, lan_address
-from node.storage.config import DataDir, TableDir, require_no_links, require_not_exported
+from node.storage.config import DataDir, TableDir
 from node.storage.internet import InternetOptions
-from node.storage.keystore import Keys, is_encrypted, load_keys
+from node.storage.keystore import Keys
+from node.storage.player import NO_PASSPHRASE, PASSPHRASE_VARIABLE, unlock_keys
 from node.storage.table_file import Table, load_table
 from node.system import is_terminal
 from transport.base import Address
 
 DATA_VARIABLE = "BITCRAPS_HOME"
 DEFAULT_DATA_DIR = platformdirs.user_data_dir("bitcraps", appauthor=False)
-PASSPHRASE_VARIABLE = "BITCRAPS_PASSPHRASE"  # noqa: S105  (a name, not a secret)
 
-P = ParamSpec("P")
+
 R = TypeVar("R")
 
 
@@ -47,18 +47,17 @@ def _to_data_dir(_context: click.Context, _parameter: click.Parameter, value: st
     return DataDir(path)
 
 
-def data_option(command: Callable[P, R]) -> Callable[P, R]:
-    """Add `--data DIR` to a command, as the parameter `data_dir`."""
-    return click.option(
-        "--data",
-        "data_dir",
-        callback=_to_data_dir,
-        envvar=DATA_VARIABLE,
-        default=DEFAULT_DATA_DIR,
-        show_default=True,
-        metavar="DIR",
-        help=f"Data directory of this node. Can also be set with {DATA_VARIABLE}.",
-    )(command)
+data_option = click.option(
+    "--data",
+    "data_dir",
+    callback=_to_data_dir,
+    envvar=DATA_VARIABLE,
+    default=DEFAULT_DATA_DIR,
+    show_default=True,
+    metavar="DIR",
+    help=f"Data directory of this node. Can also be set with {DATA_VARIABLE}.",
+)
+"""Adds `--data DIR` to a command, as the parameter `data_dir`."""
 
 
 def command_text(data_dir: DataDir, arguments: str) -> str:
@@ -119,12 +118,20 @@ def internet_options(command: Callable[..., R]) -> Callable[..., R]:
     return with_internet
 
 
-def table_option(command: Callable[P, R]) -> Callable[P, R]:
-    """Add `--table ID` to a command, as the parameter `table_id`, for `select_table`."""
-    return click.option(
-        "--table", "table_id", metavar="ID",
-        help="Read the table whose id starts with ID, instead of the current table.",
-    )(command)  # fmt: skip
+table_option = click.option(
+    "--table", "table_id", metavar="ID",
+    help="Read the table whose id starts with ID, instead of the current table.",
+)  # fmt: skip
+"""Adds `--table ID` to a command, as the parameter `table_id`, for `select_table`."""
+
+
+session_option = click.option(
+    "--session",
+    type=click.IntRange(min=0),
+    metavar="SERIAL",
+    help="With --roll: the serial number of the game. Default: the newest game.",
+)
+"""Adds `--session SERIAL` to a command that has `--roll`, as the parameter `session`."""
 
 
 def select_table(data_dir: DataDir, table_id: str | None) -> TableDir:
@@ -237,60 +244,20 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
     return parse_invite(text)
 
 
-def qr_option(command: Callable[P, R]) -> Callable[P, R]:
-    """Add the `--qr` flag to a command, as the parameter `qr`."""
-    return click.option("--qr", is_flag=True, help="Also show the invite as a QR code.")(command)
-
-
-def print_invite(invite: str, *, qr: bool) -> None:
-    """Print the invite to standard output and, if `qr` is set, a QR code to standard error."""
-    if qr:
-        import segno
-
-        segno.make(invite, error="l").terminal(out=sys.stderr, compact=True)
-    click.echo(invite)
-
-
-@cache
-def print_notice(text: str) -> None:
-    """Print a notice to standard error, once for a lobby and all the games that follow it."""
-    click.echo(text, err=True)
-
-
-def print_progress(text: str) -> None:
-    """Print what the player is waiting for to standard error. "" ends the wait silently."""
-    if text:
-        click.echo(text, err=True)
+qr_option = click.option("--qr", is_flag=True, help="Also show the invite as a QR code.")
+"""Adds the `--qr` flag to a command, as the parameter `qr`."""
 
 
 def ask_new_passphrase() -> str:
     """Return the passphrase for a new key file, from the environment or a confirming prompt."""
     if passphrase := os.environ.get(PASSPHRASE_VARIABLE):
         return passphrase
-    _require_terminal()
+    if not is_terminal(sys.stdin):
+        raise OperatorError(NO_PASSPHRASE)
     return str(click.prompt("Passphrase", hide_input=True, confirmation_prompt=True, err=True))
 
 
 def unlock(data_dir: DataDir) -> Keys:
-    """Load the node's keys, asking for the passphrase if the key file is encrypted.
-
-    Raises:
-        OperatorError: The seat was exported, the directory has a link in place of a node's file, or
-            the keys cannot be read or decrypted.
-    """
-    require_no_links(data_dir)
-    require_not_exported(data_dir)
-    if not is_encrypted(data_dir.identity):
-        return load_keys(data_dir.identity)
-    passphrase = os.environ.get(PASSPHRASE_VARIABLE)
-    if not passphrase:
-        _require_terminal()
-        passphrase = str(click.prompt("Passphrase", hide_input=True, err=True))
-    return load_keys(data_dir.identity, passphrase)
-
-
-def _require_terminal() -> None:
-    if not is_terminal(sys.stdin):
-        raise OperatorError(
-            f"a passphrase is needed and there is no terminal to type it: set {PASSPHRASE_VARIABLE}"
-        )
+    """Call `unlock_keys`, with a prompt for the passphrase if there is a terminal."""
+    ask = partial(click.prompt, "Passphrase", hide_input=True, err=True)
+    return unlock_keys(data_dir, ask if is_terminal(sys.stdin) else None)

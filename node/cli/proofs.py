@@ -17,7 +17,7 @@ import msgspec
 
 from consensus.encoding import DecodeError
 from node.cli.exit_codes import EXIT_USAGE
-from node.cli.options import data_option, select_table, table_option
+from node.cli.options import data_option, select_table, session_option, table_option
 from node.errors import OperatorError, printable_line
 from node.game.operations import Rebuy, SetPaused
 from node.offline.inspection import open_store
@@ -49,6 +49,7 @@ from node.storage.config import DataDir
 from node.storage.store import FinalBlock
 from node.storage.table_file import load_table, rules_of
 from node.system import is_terminal
+from node.views.wording import plural
 
 EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
 LISTED_OPERATIONS = (Rebuy, SetPaused, Admit, Remove, SetLocked, EndGame, SetVote)
@@ -148,12 +149,7 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
     "refused bet.",
 )
 @click.option("--roll", type=click.IntRange(min=1), metavar="N", help="Prove roll N.")
-@click.option(
-    "--session",
-    type=click.IntRange(min=0),
-    metavar="SERIAL",
-    help="With --roll: the serial number of the game. Default: the newest game.",
-)
+@session_option
 @click.option("--list", "list_only", is_flag=True, help="List all bets with their ids.")
 @click.option(
     "--list-operations",
@@ -328,13 +324,7 @@ def _bet_to_dict(proof: VerifiedBundle, bet: ProvedBet) -> dict[str, object]:
     }
 
 
-def _convictions(result: dict[str, object]) -> list[dict[str, object]]:
-    convictions = result["convictions"]
-    assert isinstance(convictions, list), "convictions are a list"
-    return convictions
-
-
-def _result_text(result: dict[str, object]) -> str:
+def _result_text(result: dict[str, Any]) -> str:
     lines = [f"proved  for table {result['table']} ({result['table_id']})"]
     if result.get("is_own_table") is False:
         lines.append(
@@ -343,7 +333,7 @@ def _result_text(result: dict[str, object]) -> str:
     match result:
         case {"blocks": blocks}:
             lines += [
-                f"blocks  {blocks:,} re-executed, in {_epochs_text(result['epochs'])}; "
+                f"blocks  {blocks:,} re-executed, in {plural(result['epochs'], 'epoch')}; "
                 "all are final",
                 f"signed  {result['signatures']:,} signatures; {result['actions']:,} actions",
                 f"rolls   {result['rolls']:,} rolls and {result['payouts']:,} payouts recomputed",
@@ -351,7 +341,7 @@ def _result_text(result: dict[str, object]) -> str:
                 *(
                     f"cheat   {conviction['name']} {conviction['offence']}: "
                     f"proven in block {conviction['height']:,}"
-                    for conviction in _convictions(result)
+                    for conviction in result["convictions"]
                 ),
             ]
         case {"rolls": list(rolls)}:
@@ -389,7 +379,3 @@ def _bet_text(bet: dict[str, Any]) -> str:
     outcome = f"won {won:,}" if won > 0 else f"lost {-won:,}" if won else "was returned"
     stake_note = "" if stake == bet["amount"] else f"with {stake:,} chips on it by then, "
     return f"{placed}; {stake_note}it {outcome} {end}"
-
-
-def _epochs_text(count: object) -> str:
-    return "1 epoch" if count == 1 else f"{count:,} epochs"

@@ -8,8 +8,9 @@ import click
 from consensus.encoding import Record
 from node.game.options import OptionFormat, rule_help
 from node.game.params import GameParams
-from node.game.registry import NUMBERS, OPTION_FORMATS, OPTIONS
-from node.settings.table_rules import format_rule_value
+from node.game.registry import NUMBERS, OPTION_FORMATS
+from node.settings.table_rules import format_rule_value, parse_params
+from node.views.wording import align_columns
 
 
 class RuleRow(NamedTuple):
@@ -32,33 +33,26 @@ def rules(game: str | None) -> None:
     Change a rule with `--rule NAME=VALUE` on `host`, `odds` or `simulate`. The rules of a table
     are fixed when it opens.
     """
-    sections = {"Rules of every table": rule_rows(GameParams, {})}
+    sections = {"Rules of every table": rule_rows(GameParams(), {})}
     for name in [game] if game else NUMBERS:
-        number = NUMBERS[name]
-        sections[f"House rules of {name}"] = rule_rows(OPTIONS[number], OPTION_FORMATS[number])
+        options = parse_params(name, ())[1].options
+        sections[f"House rules of {name}"] = rule_rows(options, OPTION_FORMATS[NUMBERS[name]])
     for title, rows in sections.items():
-        click.echo(f"{title}:\n{_format_rows([_HEADER, *rows])}\n")
+        click.echo(f"{title}:\n{align_columns([_HEADER, *rows], indent='  ')}\n")
     click.echo("Change a rule with `bitcraps host --rule NAME=VALUE`. 100 basis points are 1%.")
     click.echo("R5, R10 and so on refer to the numbered rules in docs/craps.md.")
 
 
-def rule_rows(kind: type[Record], formats: Mapping[str, OptionFormat]) -> list[RuleRow]:
+def rule_rows(defaults: Record, formats: Mapping[str, OptionFormat]) -> list[RuleRow]:
     """Return one row for each rule that a record of table parameters defines.
 
     Args:
-        kind: `GameParams`, or the record of a game's house rules.
+        defaults: The default `GameParams`, or a game's default house rules.
         formats: The text formats of the rules that are not plain numbers, by rule name.
     """
-    defaults = kind()
     rows = []
-    for name, (_, unit, meaning, choices) in rule_help(kind).items():
+    for name, (_, unit, meaning, choices) in rule_help(type(defaults)).items():
         default = format_rule_value(name, getattr(defaults, name), formats)
         values = (f"{value}: {label.lower()}." for value, label in choices.items())
         rows.append(RuleRow(name, default, unit, " ".join((meaning, *values))))
     return rows
-
-
-def _format_rows(rows: list[RuleRow]) -> str:
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    lines = ("  ".join(map(str.ljust, row, widths)) for row in rows)
-    return "\n".join(f"  {line.rstrip()}" for line in lines)

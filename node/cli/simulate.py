@@ -14,7 +14,12 @@ from node.bots.simulation import Result, SimulationPlan, StrategyOutcome, simula
 from node.bots.strategies import STRATEGIES, check_strategy, is_strategy_file
 from node.bots.strategies.user_file import check_strategy_file
 from node.cli.options import data_option, input_validation
-from node.cli.table_options import game_option, load_or_parse_params, rules_option
+from node.cli.table_options import (
+    game_option,
+    load_or_parse_params,
+    rules_option,
+    table_file_option,
+)
 from node.errors import OperatorError
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules
@@ -56,13 +61,8 @@ BUY_IN = 500
     help="Seed for the dice and the random strategies.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-@click.option(
-    "--table", type=click.Path(path_type=Path, exists=True, dir_okay=False), metavar="FILE",
-    help="Use the game and rules of this `table.bin` file from a data directory.",
-)  # fmt: skip
-@click.pass_context
+@table_file_option
 def simulate(  # noqa: PLR0917  # click passes every option by keyword
-    context: click.Context,
     data_dir: DataDir,
     game: str,
     rules: tuple[str, ...],
@@ -82,7 +82,7 @@ def simulate(  # noqa: PLR0917  # click passes every option by keyword
     """
     # A strategy file may print, and standard output is only for the results.
     with input_validation(), redirect_stdout(sys.stderr):
-        params, game_rules = load_or_parse_params(context, data_dir, table, game, rules)
+        params, game_rules = load_or_parse_params(data_dir, table, game, rules)
         plan = SimulationPlan(
             params=params, rules=game_rules, names=_parse_strategies(names, game_rules),
             hands=hands, session_hands=session_hands, buy_in=buy_in, seed=seed,

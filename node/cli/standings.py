@@ -1,15 +1,14 @@
 """`bitcraps standings`: who is winning, in this game and in all games of the group."""
 
 import json
-from contextlib import AsyncExitStack, suppress
 
 import click
 import msgspec
 import trio
 
 from node.cli.options import data_option, input_validation
-from node.control.control import NodeAccess
 from node.control.control_socket import open_control
+from node.control.requests import DecideResult, GetStandings
 from node.errors import OperatorError, printable_line
 from node.group.report import StandingsReport
 from node.offline.stored_reports import StoredReports
@@ -76,10 +75,14 @@ async def _fetch_report(
 
     A running node does both. Otherwise they are done in the data directory.
     """
-    async with AsyncExitStack() as stack:
-        source: NodeAccess | StoredReports = StoredReports(data_dir)
-        with suppress(OperatorError):
-            source = await stack.enter_async_context(await open_control(data_dir.root))
+    try:
+        client = await open_control(data_dir.root)
+    except OperatorError:
+        stored = StoredReports(data_dir)
         if counts is None:
-            return await source.standings(group, result)
-        return await source.decide_result(result, counts=counts)
+            return await stored.standings(group, result)
+        return await stored.decide_result(result, counts=counts)
+    async with client:
+        if counts is None:
+            return await client.call(GetStandings(group, result))
+        return await client.call(DecideResult(result, "confirm" if counts else "reject"))

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -9,8 +10,15 @@ import trio
 
 from consensus.crypto.signing import PublicKey, key_id
 from consensus.protocol.validators import faults_tolerated
-from node.cli.options import data_option, input_validation, select_table, table_option
+from node.cli.options import (
+    data_option,
+    input_validation,
+    select_table,
+    session_option,
+    table_option,
+)
 from node.control.control_socket import open_control
+from node.control.requests import GetDiagnosis, GetStatus
 from node.errors import OperatorError
 from node.network.address_book import load_address_book
 from node.offline.inspection import (
@@ -27,9 +35,9 @@ from node.settings.table_rules import describe_params
 from node.storage.config import DataDir, TableDir
 from node.storage.table_file import Table, load_table, params_of, rules_of
 from node.terminal.status_text import as_sentence, waiting_text
-from node.terminal.table_text import fault_tolerance_text
 from node.views.diagnosis import diagnosis_to_dict, pause_text
 from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
+from node.views.wording import fault_tolerance_text
 from transport.base import BROKER_PATH
 
 
@@ -43,12 +51,7 @@ from transport.base import BROKER_PATH
     metavar="N",
     help="Print the stored proof of roll N, and a Python one-liner that recomputes its dice.",
 )
-@click.option(
-    "--session",
-    type=click.IntRange(min=0),
-    metavar="SERIAL",
-    help="With --roll: the serial number of the game. Default: the newest game.",
-)
+@session_option
 @click.option("--why", is_flag=True, help="Explain what the table is waiting for.")
 def status(
     data_dir: DataDir,
@@ -76,14 +79,14 @@ def status(
             return
     is_current = table_dir == data_dir.current()
     if why:
-        diagnosis = trio.run(_query_diagnosis, data_dir) if is_current else None
+        diagnosis = trio.run(query_node, data_dir, GetDiagnosis()) if is_current else None
         diagnosis = diagnosis or diagnosis_to_dict(read_diagnosis(table_dir))
         click.echo(
             json.dumps(diagnosis) if as_json else f"{diagnosis['player']}\n{diagnosis['developer']}"
         )
         return
     report = _status_to_dict(
-        table_dir, table, trio.run(query_status, data_dir) if is_current else None
+        table_dir, table, trio.run(query_node, data_dir, GetStatus()) if is_current else None
     )
     click.echo(json.dumps(report) if as_json else _status_text(report, table))
 
@@ -155,29 +158,17 @@ def _member_text(member: Mapping[str, object]) -> str:
     return f"{member['name']} ({', '.join(notes)})" if notes else str(member["name"])
 
 
-async def query_status(data_dir: DataDir) -> dict[str, Any] | None:
-    """Return the running node's status, or None if no node is running."""
-    try:
-        client = await open_control(data_dir.root)
-    except OperatorError:
-        return None
-    async with client:
-        return await client.status()
-
-
-async def _query_diagnosis(data_dir: DataDir) -> dict[str, object] | None:
-    """Return the running node's diagnosis of what it waits for, or None if no node is running."""
-    try:
-        client = await open_control(data_dir.root)
-    except OperatorError:
-        return None
-    async with client:
-        return await client.why()
+async def query_node(data_dir: DataDir, request: GetStatus | GetDiagnosis) -> dict[str, Any] | None:
+    """Return the reply of the node that runs the current table, or None if none does."""
+    with suppress(OperatorError):
+        async with await open_control(data_dir.root) as client:
+            return await client.call(request)
+    return None
 
 
 def _status_text(status: dict[str, Any], table: Table) -> str:
     members = status["members"]
-    assert isinstance(members, list), "members are a list"
+
     active = [member for member in members if not member["left"]]
     validators = sum(member["votes"] for member in members)
     tolerance = fault_tolerance_text(len(active), faults_tolerated(validators), validators)

@@ -5,108 +5,50 @@ annotation.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
 from functools import wraps
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import click
+from click.core import ParameterSource
 
-from node.cli.options import print_progress
 from node.errors import OperatorError
-from node.game.params import GameParams, encode_params, validate_params
-from node.game.registry import NUMBERS, rules_of_table, validate_edges
+from node.game.params import GameParams
+from node.game.registry import NUMBERS
 from node.game.rules import GameRules
-from node.settings.table_rules import inherited_rules, parse_params
+from node.settings.defaults import BANK_MIN, BUY_IN, BUY_INS_PER_BANK
+from node.settings.table_arguments import TableArguments
+from node.settings.table_rules import parse_params
 from node.storage.config import DataDir
 from node.storage.table_file import load_table, params_of, rules_of
 
 R = TypeVar("R")
-C = TypeVar("C", bound=Callable[..., Any])
+
 
 _GAMES = tuple(NUMBERS)
-_RULE_HELP = "Change a table rule; repeatable. `bitcraps rules` lists the rules."
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TableArguments:
-    """Unvalidated table options of `bitcraps host`; `rules` holds the `NAME=VALUE` strings."""
-
-    game: str
-    buy_in: int
-    bank: int
-    rules: tuple[str, ...]
-    given: frozenset[str] = frozenset()
-    """Which of `game`, `buy_in` and `bank` were on the command line."""
-
-    def with_defaults(self, previous: GameParams) -> "TableArguments":
-        """Return these options, with everything that they do not set taken from an earlier game.
-
-        The house rules of another game are dropped.
-
-        Raises:
-            OperatorError: The earlier game's house rules are invalid.
-        """
-        old_rules = rules_of_table(previous.rules)
-        if isinstance(old_rules, str):
-            raise OperatorError(f"house rules of the previous game: {old_rules}")
-        game = self.game if "game" in self.given else old_rules.name
-        inherited = inherited_rules(previous, old_rules, game, self.rules)
-        return TableArguments(
-            game=game,
-            buy_in=self.buy_in if "buy_in" in self.given else previous.buy_in,
-            bank=self.bank if "bank" in self.given else previous.bank,
-            rules=(*inherited, *self.rules),
-        )
-
-    def changes(self, previous: GameParams) -> bool:
-        """Return True if an option differs from a table's parameters. Raises `OperatorError`."""
-        unchanged = replace(self, rules=(), given=frozenset())
-        return (
-            self.with_defaults(previous).parse()[0] != unchanged.with_defaults(previous).parse()[0]
-        )
-
-    def encode(self, players: int) -> bytes:
-        """Return the encoded `GameParams` for a table with this number of players.
-
-        Raises:
-            OperatorError: An option is invalid. The message names it.
-        """
-        if self.buy_in < 1:
-            raise OperatorError(f"--buy-in {self.buy_in}: must be at least 1, or nobody could bet")
-        params, _ = self.parse()
-        if problem := validate_params(params, players):
-            raise OperatorError(problem)
-        return encode_params(params)
-
-    def check_sound(self) -> None:
-        """Raise `OperatorError` if any bet favors the player or has an excessive house edge.
-
-        This takes seconds if the rules are unusual, and then prints a notice first.
-        """
-        params, rules = self.parse()
-        if error := validate_edges(params, rules, print_progress):
-            raise OperatorError(f"house rules: {error}")
-
-    def parse(self) -> tuple[GameParams, GameRules]:
-        """Return the table parameters and the game's rules. Raises `OperatorError`."""
-        return parse_params(self.game, self.rules, buy_in=self.buy_in, bank=self.bank)
+game_option = click.option(
+    "--game", type=click.Choice(_GAMES), default=_GAMES[0], show_default=True,
+    help="Game to play.",
+)  # fmt: skip
+"""Adds the `--game` option to a command."""
 
 
-def game_option(command: C) -> C:
-    """Add the `--game` option to a command."""
-    return click.option(
-        "--game", type=click.Choice(_GAMES), default=_GAMES[0], show_default=True,
-        help="Game to play.",
-    )(command)  # fmt: skip
+rules_option = click.option(
+    "--rule", "rules", multiple=True, metavar="NAME=VALUE",
+    help="Change a table rule; repeatable. `bitcraps rules` lists the rules.",
+)  # fmt: skip
+"""Adds `--rule` to a command, as the parameter `rules`."""
 
 
-def rules_option(command: C) -> C:
-    """Add `--rule` to a command that does not host a table, as the parameter `rules`."""
-    return click.option(
-        "--rule", "rules", multiple=True, metavar="NAME=VALUE",
-        help=_RULE_HELP,
-    )(command)  # fmt: skip
+table_file_option = click.option(
+    "--table",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    metavar="FILE",
+    help="Use the game and rules of this `table.bin` file from a data directory.",
+)
+"""Adds `--table FILE` to a command, as the parameter `table`, for `load_or_parse_params`."""
 
 
 def table_options(command: Callable[..., R]) -> Callable[..., R]:
@@ -114,29 +56,26 @@ def table_options(command: Callable[..., R]) -> Callable[..., R]:
 
     @wraps(command)
     def with_table_args(
-        *args: object, game: str, buy_in: int, bank: int, rule: tuple[str, ...], **rest: object
+        *args: object,
+        game: str,
+        buy_in: int,
+        bank: int | None,
+        rules: tuple[str, ...],
+        **rest: object,
     ) -> R:
-        source_of = click.get_current_context().get_parameter_source
-        given = frozenset(
-            name
-            for name in ("game", "buy_in", "bank")
-            if source_of(name) is click.core.ParameterSource.COMMANDLINE
-        )
-        table_args = TableArguments(game=game, buy_in=buy_in, bank=bank, rules=rule, given=given)
+        given = _given("game", "buy_in", "bank")
+        table_args = TableArguments(game=game, buy_in=buy_in, bank=bank, rules=rules, given=given)
         return command(*args, table_args=table_args, **rest)
 
-    defaults = GameParams()
     for option in (
+        rules_option,
         click.option(
-            "--rule", multiple=True, metavar="NAME=VALUE",
-            help=_RULE_HELP,
+            "--bank", type=int, metavar="CHIPS",
+            help=f"Chips that the table's bank starts with. Default: {BANK_MIN:,}, or "
+            f"{BUY_INS_PER_BANK} buy-ins if that is more.",
         ),
         click.option(
-            "--bank", type=int, default=defaults.bank, show_default=True, metavar="CHIPS",
-            help="Chips that the table's bank starts with.",
-        ),
-        click.option(
-            "--buy-in", type=int, default=defaults.buy_in, show_default=True, metavar="CHIPS",
+            "--buy-in", type=int, default=BUY_IN, show_default=True, metavar="CHIPS",
             help="Chips that every player starts with.",
         ),
         game_option,
@@ -146,40 +85,28 @@ def table_options(command: Callable[..., R]) -> Callable[..., R]:
 
 
 def load_or_parse_params(
-    context: click.Context, data_dir: DataDir, table: Path | None, game: str, rules: Sequence[str]
+    data_dir: DataDir, table: Path | None, game: str, rules: Sequence[str]
 ) -> tuple[GameParams, GameRules]:
     """Return the parameters and rules for `odds` or `simulate`, from a table file or options.
+
+    `table` is the value of `--table`. If none of `--table`, `--game` and `--rule` is given, the
+    data directory's table is used, if it has one.
 
     Raises:
         OperatorError: `--table` is combined with `--game` or `--rule`, or one of them is invalid.
     """
-    path = _table_to_read(context, data_dir, table)
-    if path is None:
+    is_explicit = _given("game", "rules")
+    if table is not None and is_explicit:
+        raise OperatorError("--table already sets the game and rules: leave out --game and --rule")
+    if table is None and not is_explicit and (current := data_dir.current()) is not None:
+        table = current.table
+    if table is None:
         return parse_params(game, rules)
-    loaded = load_table(path)
+    loaded = load_table(table)
     return params_of(loaded), rules_of(loaded)
 
 
-def _table_to_read(context: click.Context, data_dir: DataDir, table: Path | None) -> Path | None:
-    """Return the table file to take the rules from, or None to use `--game` and `--rule`.
-
-    `table` is the value of `--table`. If none of the three options is given, the data directory's
-    table is used, if it has one.
-
-    Raises:
-        OperatorError: `--table` is combined with `--game` or `--rule`.
-    """
-    from_command_line = click.core.ParameterSource.COMMANDLINE
-    explicit = [
-        name
-        for name in ("game", "rules")
-        if context.get_parameter_source(name) is from_command_line
-    ]
-    if table is not None:
-        if explicit:
-            raise OperatorError(
-                "--table already sets the game and rules: leave out --game and --rule"
-            )
-        return table
-    current = None if explicit else data_dir.current()
-    return None if current is None else current.table
+def _given(*names: str) -> frozenset[str]:
+    """Return those of the current command's parameters `names` that are on the command line."""
+    source_of = click.get_current_context().get_parameter_source
+    return frozenset(name for name in names if source_of(name) is ParameterSource.COMMANDLINE)

@@ -1,39 +1,28 @@
-"""Socket through which other local processes use a node's control API.
+"""Socket through which other local processes make requests to a node.
 
 The socket is `DIR/control.sock`, and only its owner can connect (`local_socket.py`). Each direction
-carries one JSON object per line. A request has a command in `do` and an `id`, which its reply
-echoes; replies may arrive in any order. A request that cannot be served gets an `error` reply and
-has no effect.
+carries one JSON object per line. A request has an `id`, the name of its type in `do`, and its
+fields in `with`. The answer echoes the `id`, and has a `reply`, or else an `error` and its `code`.
+Answers may arrive in any order. The request `Watch` is answered with one line for each event.
 """
 
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
-from types import TracebackType
-from typing import Any
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 import trio
 
-from node.control.control import (
-    REPLIES,
-    Control,
-    Id,
-    NextGame,
-    NodeAccess,
-    Reply,
-    Request,
-    Submit,
-    Watch,
-    event_types,
-    parse_request,
-)
+from node.control.api import Caller, Handled, Route, decoding, reply_type
+from node.control.control import NodeAccess
 from node.control.local_socket import connect_local, serve_local
-from node.errors import NODE_ENDED, NodeEndedError, OperatorError
+from node.control.requests import NextGame, Submit
+from node.errors import ErrorCode, NodeEndedError, NoTableError, OperatorError
 from node.runtime.events import EVENTS, Event, EventsDropped, EventSource
-from node.runtime.runtime import ProtocolRuntime
+from node.runtime.watched import Watched
 
 log = logging.getLogger(__name__)
 
@@ -57,42 +46,59 @@ CONNECTION_LOST = (
 _READ_BYTES = 64 << 10
 
 
+R = TypeVar("R")
+
+
+class Watch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Subscribe to all future events, or only to the event types named in `only`."""
+
+    only: tuple[str, ...] = ()
+
+
+class _Numbered(msgspec.Struct, frozen=True):
+    id: Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)] = 0
+
+
+class _Line(_Numbered, frozen=True, forbid_unknown_fields=True):
+    do: str = ""
+    fields: dict[str, Any] = msgspec.field(default_factory=dict, name="with")
+
+
 async def serve_control(
-    runtime: ProtocolRuntime,
     data_dir: Path,
+    routes: Iterable[Route],
+    new_caller: Callable[[], Caller],
     task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Serve the control socket in a data directory until the node stops or this is cancelled.
+    """Serve `routes` on the socket in a data directory, whose lock is held, until cancelled.
 
-    The caller must hold the data directory's lock.
+    Each connection is a client of its own, which `new_caller` returns.
 
     Raises:
-        OperatorError: The socket cannot be created. A nursery wraps it in an exception group.
+        OperatorError: The socket cannot be created.
     """
-    async with trio.open_nursery() as nursery:
-        await nursery.start(serve_local, data_dir / SOCKET_FILE, _Server(runtime).handle)
-        task_status.started()
-        await runtime.ended.wait()
-        nursery.cancel_scope.cancel()
+    await serve_local(data_dir / SOCKET_FILE, _Server(routes, new_caller).handle, task_status)
 
 
 class _Server:
     """Serves control clients concurrently. A misbehaving client affects only its own connection."""
 
-    def __init__(self, runtime: ProtocolRuntime) -> None:
-        self._runtime = runtime
+    def __init__(self, routes: Iterable[Route], new_caller: Callable[[], Caller]) -> None:
+        self._routes = {route.request.__name__: route for route in routes}
+        self._new_caller = new_caller
         self._clients = 0
 
     async def handle(self, stream: trio.SocketStream) -> None:
         """Serve one client until it disconnects. Logs exceptions instead of propagating them."""
+        connection = _ServerConnection(stream, self._routes, self._new_caller())
         if self._clients >= CLIENTS_MAX:
-            await _ServerConnection(stream, self._runtime).refuse(
-                f"too many clients: this node serves at most {CLIENTS_MAX}"
+            await connection.refuse(
+                f"too many clients: this node serves at most {CLIENTS_MAX}", ErrorCode.UNAVAILABLE
             )
             return
         self._clients += 1
         try:
-            await _ServerConnection(stream, self._runtime).run()
+            await connection.run()
         except Exception:
             # A failing client must not crash the node.
             log.exception("control client failed")
@@ -103,9 +109,11 @@ class _Server:
 class _ServerConnection:
     """Server side of one connection: runs a task for each request line and writes the replies."""
 
-    def __init__(self, stream: trio.SocketStream, runtime: ProtocolRuntime) -> None:
+    def __init__(
+        self, stream: trio.SocketStream, routes: Mapping[str, Route], caller: Caller
+    ) -> None:
         self._stream = stream
-        self._control = Control(runtime)
+        self._routes, self._caller = routes, caller
         self._write_lock = trio.Lock()
         self._request_slots = trio.Semaphore(REQUESTS_MAX)
 
@@ -117,36 +125,52 @@ class _ServerConnection:
                     await self._request_slots.acquire()
                     nursery.start_soon(self._serve, line)
             except LineTooLongError:
-                await self.refuse(f"the request is longer than {LINE_BYTES_MAX} bytes")
-            except trio.BrokenResourceError:
-                pass  # the client disconnected
+                await self.refuse(
+                    f"the request is longer than {LINE_BYTES_MAX} bytes", ErrorCode.INVALID
+                )
+            except (trio.BrokenResourceError, trio.ClosedResourceError):
+                pass  # The client disconnected, or `_reply` has closed the stream.
             nursery.cancel_scope.cancel()
 
-    async def refuse(self, message: str) -> None:
+    async def refuse(self, message: str, code: ErrorCode) -> None:
         """Send an error message and close the connection."""
-        await self._reply({"id": 0, "error": message})
+        await self._reply({"id": 0, "error": message, "code": code})
         await trio.aclose_forcefully(self._stream)
 
-    async def _serve(self, line: bytes) -> None:
+    async def _serve(self, data: bytes) -> None:
+        request_id = 0
         try:
-            request = parse_request(line)
-            if isinstance(request, Watch):
-                await self._watch(request)
+            with decoding():
+                request_id = msgspec.json.decode(data, type=_Numbered).id
+                line = msgspec.json.decode(data, type=_Line)
+            if line.do == Watch.__name__:
+                await self._watch(line)
             else:
-                reply = await self._control.call(request)
-                await self._reply({"id": request.id, **msgspec.structs.asdict(reply)})
+                reply = await self._route(line.do).decode(line.fields).handle(self._caller)
+                await self._reply({"id": request_id, "reply": reply})
         except OperatorError as error:
-            await self._reply({"id": _request_id(line), "error": str(error)})
+            await self._reply({"id": request_id, "error": str(error), "code": error.code})
         finally:
             self._request_slots.release()
 
-    async def _watch(self, request: Watch) -> None:
-        async with self._control.watch(*event_types(request.only)) as events:
+    def _route(self, name: str) -> Route:
+        if name not in self._routes:
+            raise OperatorError(f"there is no request {name[:40]!r}", ErrorCode.NOT_FOUND)
+        return self._routes[name]
+
+    async def _watch(self, line: _Line) -> None:
+        with decoding():
+            names = msgspec.convert(line.fields, Watch).only
+        if unknown := [name for name in names if name not in EVENTS]:
+            raise OperatorError(
+                f"unknown event {unknown[0][:40]!r}; the events are {', '.join(EVENTS)}",
+                ErrorCode.INVALID,
+            )
+        with self._caller.node.events.subscribe(*(EVENTS[name] for name in names)) as events:
             # The first reply confirms that the subscription is active.
             event: Event | EventsDropped = EventsDropped(0)
             while True:
-                name = type(event).__name__
-                await self._reply({"id": request.id, "event": name, "data": event})
+                await self._reply({"id": line.id, "event": type(event).__name__, "data": event})
                 event = await events.receive()
 
     async def _reply(self, reply: Mapping[str, object]) -> None:
@@ -159,18 +183,6 @@ class _ServerConnection:
                     await trio.aclose_forcefully(self._stream)  # This also ends the reader task.
         if timeout.cancelled_caught:
             await trio.aclose_forcefully(self._stream)
-
-
-class _AnyRequest(msgspec.Struct):
-    id: Id = 0
-
-
-def _request_id(line: bytes) -> int:
-    """Return the ID of a request that may be invalid, or 0 if it has none."""
-    try:
-        return msgspec.json.decode(line, type=_AnyRequest).id
-    except (ValueError, RecursionError, msgspec.DecodeError):
-        return 0
 
 
 class LineTooLongError(Exception):
@@ -225,7 +237,7 @@ async def _connect(data_dir: Path) -> "_ClientConnection":
         raise OperatorError(f"cannot connect to {path}: {error.strerror or error}") from None
 
 
-class ControlClient(NodeAccess):
+class ControlClient(NodeAccess, trio.abc.AsyncResource):
     """Client for a node in another process, connected through its control socket.
 
     The client reconnects automatically while the node is running. A connection can be lost when one
@@ -234,48 +246,39 @@ class ControlClient(NodeAccess):
 
     def __init__(self, data_dir: Path, connection: "_ClientConnection") -> None:
         """Wrap an open connection. Use `open_control` instead of calling this directly."""
-        self._data_dir = data_dir
+        self.data_dir = data_dir
         self._connection = connection
         self._reconnect_lock = trio.Lock()
 
-    async def __aenter__(self) -> "ControlClient":
-        return self
-
-    async def __aexit__(
-        self,
-        error_type: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        await self.aclose()
-
-    async def aclose(self) -> None:
+    async def aclose(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Close the connection. Operations that were already submitted still take effect."""
         await self._connection.aclose()
 
-    async def call(self, request: Request) -> Reply:  # type: ignore[explicit-override]  # typing.override is 3.12
+    async def call(self, request: Handled[Any, R]) -> R:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Send a request and return its reply. Retries after a disconnect if that is safe."""
         for _ in range(ATTEMPTS_MAX):
             connection = self._connection
             try:
-                reply = await connection.call(request)
-                return msgspec.convert(reply, REPLIES[type(request)])
+                answer = await connection.call(request)
             except _DisconnectedError:
                 await self._replace_connection(connection)
+            else:
+                reply: R = msgspec.convert(answer["reply"], reply_type(type(request)))
+                return reply
             if isinstance(request, Submit | NextGame):
                 break
-        raise OperatorError(CONNECTION_LOST)
+        raise OperatorError(CONNECTION_LOST, ErrorCode.UNAVAILABLE)
 
     async def _replace_connection(self, lost_connection: "_ClientConnection") -> None:
         async with self._reconnect_lock:
             if self._connection is lost_connection:
                 await lost_connection.aclose()
-                self._connection = await _reconnect(self._data_dir)
+                self._connection = await _reconnect(self.data_dir)
 
     @asynccontextmanager
     async def watch(self, *types: type[Event]) -> AsyncIterator[EventSource]:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Subscribe to events on a separate connection, whose closing ends the subscription."""
-        source = _RemoteEvents(self._data_dir, Watch(only=tuple(kind.__name__ for kind in types)))
+        source = _RemoteEvents(self.data_dir, Watch(only=tuple(kind.__name__ for kind in types)))
         try:
             await source.receive()  # Wait for the confirmation, so that no later event is lost.
             yield source
@@ -335,8 +338,7 @@ class _ClientConnection:
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
         self._lines = LineReader(stream, REPLY_BYTES_MAX)
-        self._has_reader = False
-        self._reply_received = trio.Event()
+        self._has_reader = Watched(False)
         self._write_lock = trio.Lock()
         self._replies: dict[int, deque[dict[str, Any]]] = {}
         self._last_id = 0
@@ -344,7 +346,7 @@ class _ClientConnection:
     async def aclose(self) -> None:
         await trio.aclose_forcefully(self._stream)
 
-    async def call(self, request: Request) -> dict[str, Any]:
+    async def call(self, request: object) -> dict[str, Any]:
         """Send a request and return the decoded reply.
 
         Raises:
@@ -357,11 +359,14 @@ class _ClientConnection:
         finally:
             self._replies.pop(request_id, None)
 
-    async def send(self, request: Request | Watch) -> int:
+    async def send(self, request: object) -> int:
         """Send a request and return its ID, to be passed to `next_reply`."""
         self._last_id += 1
         request_id = self._last_id
-        line = msgspec.json.encode(msgspec.structs.replace(request, id=request_id)) + b"\n"
+        line = (
+            msgspec.json.encode({"id": request_id, "do": type(request).__name__, "with": request})
+            + b"\n"
+        )
         async with self._write_lock:
             self._replies[request_id] = deque(maxlen=BUFFERED_EVENTS_MAX)
             try:
@@ -387,21 +392,17 @@ class _ClientConnection:
     async def next_reply(self, request_id: int) -> dict[str, Any]:
         """Wait for the next reply to a request. One waiting task reads on behalf of all of them."""
         while not self._replies[request_id]:
-            if self._has_reader:
-                await self._reply_received.wait()
+            if self._has_reader.value:
+                await self._has_reader.changed.wait()
                 continue
-            self._has_reader = True
+            self._has_reader.set(True)
             try:
                 self._dispatch(await self._read())
             finally:
-                self._has_reader = False
-                self._reply_received.set()
-                self._reply_received = trio.Event()
+                self._has_reader.set(False)
         reply = self._replies[request_id].popleft()
         if "error" in reply:
-            if reply["error"] == NODE_ENDED:
-                raise NodeEndedError
-            raise OperatorError(str(reply["error"]))
+            raise _error_of(reply)
         return reply
 
     async def _read(self) -> dict[str, Any]:
@@ -423,4 +424,15 @@ class _ClientConnection:
         if queue is not None:
             queue.append(reply)
         elif reply["id"] == 0:
-            raise OperatorError(str(reply["error"]))
+            raise _error_of(reply)
+
+
+def _error_of(answer: Mapping[str, Any]) -> OperatorError:
+    """Return the exception that a request would have raised in the node's own process."""
+    match code := ErrorCode(answer["code"]):
+        case ErrorCode.NODE_ENDED:
+            return NodeEndedError()
+        case ErrorCode.NO_TABLE:
+            return NoTableError(answer["error"])
+        case _:
+            return OperatorError(answer["error"], code)

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import trio
 
-from node.errors import OperatorError
+from node.errors import trying_to
 from node.storage.files import atomic_file, open_regular
 
 AF_UNIX: socket.AddressFamily | None = getattr(socket, "AF_UNIX", None)
@@ -57,15 +57,13 @@ async def serve_local(
         OperatorError: The socket or the file cannot be created.
     """
     with ExitStack() as stack:
-        try:
+        with trying_to(f"create {path}"):
             _remove(path)
             stack.callback(_remove, path)
             if (listener := _listen_unix(path)) is None:
                 (listener,) = await trio.open_tcp_listeners(0, host=LOOPBACK)
                 stack.enter_context(listener.socket)
                 handler = _publish_port(path, listener.socket.getsockname()[1], handler)
-        except OSError as error:
-            raise OperatorError(f"cannot create {path}: {error.strerror}") from None
         task_status.started()
         await trio.serve_listeners(handler, [listener])
 

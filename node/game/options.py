@@ -43,6 +43,18 @@ class RuleHelp(NamedTuple):
 NO_YES = {0: "No", 1: "Yes"}
 
 
+AllowUnsound = Annotated[
+    Bit,
+    RuleHelp(
+        "Unusual house edges",
+        "0 or 1",
+        "Allow bets that favor the player, or have a house edge over 25%.",
+        NO_YES,
+    ),
+]
+"""The type of the option `allow_unsound`, which every game has."""
+
+
 def rule_help(kind: type[Record]) -> dict[str, RuleHelp]:
     """Return the `RuleHelp` of each field of a record that has one, by name, in field order."""
     return {

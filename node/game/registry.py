@@ -129,6 +129,13 @@ def load_games(
     return {choice.game: game_rules}
 
 
+def valid_rules(choice: bytes) -> GameRules:
+    """Like `rules_of_table`, for table parameters that have been validated."""
+    rules = rules_of_table(choice)
+    assert not isinstance(rules, str), rules
+    return rules
+
+
 def rules_of_table(rules: bytes) -> GameRules | str:
     """Load the rules of the table's game from `GameParams.rules`, or return an error message."""
     loaded = load_games(rules)

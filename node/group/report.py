@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal, TypeAlias
 
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.group.standings import Decision, HeldResult, Source, Standings, counted, merge, standings
 from node.group.summary import Result, Status, Summary, summary_id
 
@@ -152,7 +152,8 @@ def find_result(held: Iterable[HeldResult], result: str) -> HeldResult:
             return entry
     raise OperatorError(
         f"there is no result {result[:40]!r}, or a later one has replaced it: "
-        "`bitcraps standings --results` lists the ids"
+        "`bitcraps standings --results` lists the ids",
+        ErrorCode.NOT_FOUND,
     )
 
 
@@ -168,7 +169,9 @@ def _latest_game(
     games: Sequence[HeldResult], latest: dict[bytes, HeldResult], group: str
 ) -> HeldResult:
     if not games:
-        raise OperatorError("there are no results yet: open a table with `host`, or `join` one")
+        raise OperatorError(
+            "there are no results yet: open a table with `host`, or `join` one", ErrorCode.NOT_FOUND
+        )
     if not group:
         return games[-1]
     matches = [
@@ -177,7 +180,8 @@ def _latest_game(
     if len(matches) != 1:
         raise OperatorError(
             f"{group[:40]!r} names {len(matches)} groups: "
-            "use an id that `bitcraps standings --groups` lists"
+            "use an id that `bitcraps standings --groups` lists",
+            ErrorCode.NOT_FOUND,
         )
     return matches[0]
 

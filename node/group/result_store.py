@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import DecodeError, decode_as, encode
 from node import system
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.group.report import ID_CHARS, find_result
 from node.group.standings import Decision, HeldResult, Source, counted, merge
 from node.group.summary import EVIDENCE_BYTES_MAX, PlayerResult, Result, summary_id
@@ -178,7 +178,9 @@ class ResultStore:
         old = self._tables.get(chain_id, [])
         held = next((held for held in old if result_id in {None, held.id}), None)
         if held is None:
-            raise OperatorError("this node no longer has that result; list the results again")
+            raise OperatorError(
+                "this node no longer has that result; list the results again", ErrorCode.NOT_FOUND
+            )
         if held.source == Source.OWN:
             raise OperatorError("you played in that game, so its result always counts")
         self._replace(chain_id, merge([*old, replace(held, decision=decision)]))

@@ -7,19 +7,12 @@ sends its frames over the mesh, stores the new table, and tells the player what 
 import logging
 import math
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 
 import trio
 
-from node.control.control import Control
 from node.errors import OperatorError
-from node.game.cash_out import bet_value
-from node.game.operations import Sit
 from node.game.params import decode_params, encode_params
-from node.game.registry import validate_offered_params
-from node.game.session import Phase
-from node.game.state import GameState
 from node.group.next_game import (
     REPEAT_MS,
     Founder,
@@ -33,6 +26,8 @@ from node.group.next_game import (
 )
 from node.group.standings import progress
 from node.group.summary import Summary, summarize
+from node.lifecycle.rejoining import Rejoining
+from node.lifecycle.succession import Succession
 from node.network.frames import ServiceFrame
 from node.replica.genesis import ADDRESSES_MAX
 from node.runtime.events import NextGameChanged
@@ -62,9 +57,15 @@ class NextGameService:
     """Takes one node from a table that has stopped to the next one."""
 
     def __init__(
-        self, runtime: ProtocolRuntime, keys: Keys, store: Callable[[Table, bool], None]
+        self,
+        runtime: ProtocolRuntime,
+        keys: Keys,
+        store: Callable[[Table, bool], None],
+        succession: Succession,
+        rejoining: Rejoining,
     ) -> None:
         """Serve `runtime`. `store` is `store_new_table`, bound to the data directory."""
+        self._succession, self._rejoining = succession, rejoining
         self._runtime = runtime
         self._keys = keys
         self._identity: bytes = keys.identity.public_key
@@ -73,7 +74,6 @@ class NextGameService:
         self._view = NextGameView()
         self._woken = trio.Event()
         self._checking = trio.Lock()
-        self._progress = ""
         self._summary: Summary | None = None
         self._height = self._rolls = 0
         self._stall_text = ""
@@ -83,20 +83,11 @@ class NextGameService:
             ServiceFrame.NEXT_GAME, lambda peer, _link, frame: self.receive(peer.identity, frame)
         )
 
-    def view(self, member: bytes = b"") -> NextGameView:
-        """Return the state of the agreement, with the cashed-out bets of `member` or the owner."""
-        if self._progress:
-            return replace(self._view, is_checking=True, text=self._progress)
-        cashed_out = self._runtime.cashed_out
-        if cashed_out is None or self._runtime.rolls:
-            return self._view
-        own = cashed_out.get(member or self._identity, ())
-        is_seating = self._runtime.is_seating and not member
-        is_locked = self._runtime.replica.final.membership.is_locked
-        was_locked = self._runtime.was_locked and not is_locked
-        return replace(
-            self._view, has_moved=True, cashed_out=own, is_seating=is_seating, was_locked=was_locked
-        )
+    def view(self) -> NextGameView:
+        """Return the state of the agreement."""
+        if progress := self._succession.progress:
+            return replace(self._view, is_checking=True, text=progress)
+        return self._view
 
     async def continue_game(self, offer_id: str) -> None:
         """Agree to the offer with this id or, if it is "", propose to go on with the same rules.
@@ -126,17 +117,6 @@ class NextGameService:
         terms = Terms(int(keeps_stacks), encode_params(params))
         await self._consent(terms, is_proposal=True, joins=False)
 
-    def validate_params(self, params: bytes) -> str | None:
-        """Run `validate_offered_params`, and show its progress in `view`. Call it in a thread."""
-
-        def show_progress(text: str) -> None:
-            self._progress = text
-            self._runtime.events.publish(NextGameChanged())
-
-        return validate_offered_params(
-            params, lambda text: trio.from_thread.run_sync(show_progress, text)
-        )
-
     def start(self) -> None:
         """Go on without the computers that hold up the next game. Raises `OperatorError`."""
         self._check_stopped()
@@ -165,7 +145,7 @@ class NextGameService:
             OperatorError: The new table cannot be stored. The old one then stays current.
         """
         self._stalled_since = trio.current_time()
-        while self._agreement.founded is None and self._runtime.next_table is None:
+        while self._agreement.founded is None and self._succession.table is None:
             self._woken = trio.Event()
             self._step()
             await self._join_running_game()
@@ -174,13 +154,13 @@ class NextGameService:
                 with trio.move_on_after(REPEAT_MS / 1000):
                     await self._woken.wait()
         table = self._agreement.founded
-        if table is None or self._runtime.next_table is not None:
+        if table is None or self._succession.table is not None:
             return  # The node has joined a table that was already running.
         self._store(table, self._agreement.may_have_voted)
-        self._runtime.next_table = table  # From now on, no other table may become current.
+        self._succession.choose(table)
         self._broadcast(founded_frame(table))
         await trio.sleep(HANDOVER_SECONDS)
-        self._runtime.move_to(table)
+        self._runtime.stop()
 
     async def _join_running_game(self) -> None:
         """Join a newer table of the group, if there is one and the player has asked to continue.
@@ -190,7 +170,7 @@ class NextGameService:
         """
         if self._is_joining:
             try:
-                await self._runtime.accept_offer()
+                await self._rejoining.accept()
             except OperatorError as error:
                 log.warning("cannot join the group's newer table reason=%s", error)
                 self._agreement.withdraw()
@@ -200,7 +180,7 @@ class NextGameService:
     def _is_joining(self) -> bool:
         agreement = self._agreement
         has_consented = agreement.terms is not None and agreement.founded is None
-        return has_consented and self._joins_running_game and bool(self._runtime.offers)
+        return has_consented and self._joins_running_game and bool(self._rejoining.offers)
 
     def _check_stopped(self) -> None:
         if self._runtime.replica.player is None:
@@ -213,7 +193,9 @@ class NextGameService:
         problem = validate_terms(table, terms)
         if problem is None and terms.params != table.descriptor.params:
             async with self._checking:
-                problem = await trio.to_thread.run_sync(self.validate_params, terms.params)
+                problem = await trio.to_thread.run_sync(
+                    self._succession.validate_params, terms.params
+                )
         if problem:
             raise OperatorError(f"cannot play with these rules: {problem}")
         self._step()  # The consent depends on the links of this moment.
@@ -231,7 +213,9 @@ class NextGameService:
         runtime = self._runtime
         shortfall, _ = absent_validators(runtime)
         has_ended = runtime.replica.final.membership.has_ended
-        return has_ended or shortfall > 0 or self._is_stalled_for_long or bool(runtime.offers)
+        return (
+            has_ended or shortfall > 0 or self._is_stalled_for_long or bool(self._rejoining.offers)
+        )
 
     def _note_progress(self) -> None:
         """Restart the stall timer unless the table waits for a computer. Samples once a second."""
@@ -316,7 +300,7 @@ class NextGameService:
             waiting_for=tuple(filter(None, map(names.get, agreement.waiting_for))),
             is_left_alone=agreement.is_left_alone,
         )
-        if runtime.offers or not (offer or self._is_stalled_for_long):
+        if self._rejoining.offers or not (offer or self._is_stalled_for_long):
             return view
         return replace(view, text=next_game_text(view))
 
@@ -334,40 +318,3 @@ class NextGameService:
         stacks = "the same stacks" if terms.keeps_stacks else "fresh stacks"
         changes = changed_settings(params_of(table), decode_params(terms.params))
         return "; ".join((stacks, *changes)) if changes else f"{stacks}, the same rules"
-
-
-def hand_over(old: ProtocolRuntime, new: ProtocolRuntime, nursery: trio.Nursery) -> None:
-    """Note how the bets at the old table were cashed out, and seat its player at the new one."""
-    final, slot = old.replica.final, old.replica.player
-    identities = [member.identity for member in final.membership.members]
-    new.cashed_out = {identities[player]: texts for player, texts in _cash_outs(final.game).items()}
-    new.was_locked = final.membership.is_locked
-    new.guest_admission.seats = old.guest_admission.seats
-    if slot is not None and final.game.seated_in(slot) is not None:
-        new.is_seating = True
-        nursery.start_soon(_sit, new)
-
-
-async def _sit(runtime: ProtocolRuntime) -> None:
-    node = Control(runtime)
-    with suppress(OperatorError):  # The node has stopped, or the player can still type `sit`.
-        view = await node.wait_for_view(lambda view: view.me >= 0)
-        await node.submit((Sit(max(0, view.session)),))
-    runtime.is_seating = False
-
-
-def _cash_outs(game: GameState) -> dict[int, tuple[str, ...]]:
-    """Return a sentence for each open bet, by player."""
-    texts: dict[int, tuple[str, ...]] = {}
-    for session in filter(None, game.sessions):
-        rules = session.rules
-        for seat in filter(None, session.seats):
-            for key, bet in sorted(seat.bets.items()):
-                if session.phase == Phase.CLOSED:
-                    fate = "is on hold until the last roll can be settled"
-                else:
-                    chips = bet_value(rules, game.params.rake_bp, session.board, key, bet)
-                    fate = f"was cashed out for {chips:,}"
-                text = f"Your {rules.bet_name(key)} bet of {bet.stake:,} {fate}."
-                texts[seat.player] = (*texts.get(seat.player, ()), text)
-    return texts

@@ -9,24 +9,21 @@ import contextlib
 import logging
 import math
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import trio
 
 from consensus.crypto.signing import key_id
-from consensus.encoding import DecodeError
 from node.admission.desk import admission_refusal
 from node.admission.join import Admitted, join_running_table
 from node.admission.readmission import known_entry, opening_stack
 from node.errors import OperatorError
 from node.group.standings import Source
-from node.lifecycle.next_game import NextGameService
-from node.lifecycle.result_exchange import ResultExchange
-from node.lifecycle.table_offer import TableOffer, offer_frame, offer_text, parse_offer
+from node.lifecycle.succession import Succession
+from node.lifecycle.table_offer import TableOffer, offer_text
 from node.network import mdns
 from node.network.address_book import AddressEntry
-from node.network.frames import ServiceFrame
 from node.network.invite import EXPIRES_S_MAX, TABLE_INVITE, Invite
 from node.network.mesh import LocalLinkFactory
 from node.replica.genesis import ADDRESSES_MAX, MEMBERS_MAX, SECRET_BYTES
@@ -37,7 +34,6 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.views.next_game import OfferView
 from transport.base import parse_address
-from transport.link import Link
 
 log = logging.getLogger(__name__)
 
@@ -80,23 +76,16 @@ class Rejoining:
         save: Callable[[Admitted], None],
         bluetooth: LocalLinkFactory | None = None,
         *,
-        exchange: ResultExchange,
-        next_game: NextGameService,
+        succession: Succession,
     ) -> None:
-        """Serve the group links of `runtime`. `save` stores a table and makes it current.
-
-        `exchange` and `next_game` get their frames from the group links too.
-        """
-        self.runtime = runtime
-        self.exchange, self.next_game = exchange, next_game
+        """Serve the table of `runtime`. `save` stores another table and makes it current."""
+        self.runtime, self._succession = runtime, succession
         self._data_dir, self._keys, self._save, self._bluetooth = data_dir, keys, save, bluetooth
         self._held: dict[bytes, _HeldOffer] = {}
         self._ignored_until: dict[bytes, float] = {}
         self._received = trio.Event()
         self._is_joining = False
         self._failure = ""
-        runtime.rejoining = self
-        runtime.mesh.group_links.register(self)
 
     # Called for group links.
 
@@ -106,10 +95,6 @@ class Rejoining:
             return not member.guest
         entry = known_entry(self.runtime.results, self.runtime.table, identity)
         return entry is not None and not entry.guest
-
-    def open_session(self, link: Link) -> "_Session":
-        """Return the session for a new group link."""
-        return _Session(self, link)
 
     def offer_to(self, identity: bytes) -> TableOffer | None:
         """Return this node's offer to a known computer, or None if it has none to make."""
@@ -194,7 +179,7 @@ class Rejoining:
         finally:
             self._is_joining = False
             if saved:  # Also if the caller was cancelled, because the table is now the current one.
-                self.runtime.move_to(saved[0].table)
+                self.runtime.stop()
 
     async def _join(self, sender: bytes, held: _HeldOffer, saved: list[Admitted]) -> None:
         runtime, identity = self.runtime, self._keys.identity.public_key
@@ -211,18 +196,18 @@ class Rejoining:
         )
 
         def save(admitted: Admitted) -> None:
-            if runtime.next_table is not None:
+            if self._succession.table is not None:
                 raise OperatorError("this node has moved to another game meanwhile")
             # This node will listen on the port of its own address, and cannot start without one.
             entries = (own if entry.identity == identity else entry for entry in admitted.entries)
             self._save(Admitted(admitted.table, tuple(entries)))
-            runtime.next_table = admitted.table  # From now on, no other table may become current.
+            self._succession.choose(admitted.table)
             saved.append(admitted)
 
         with trio.move_on_after(JOIN_SECONDS):
             await join_running_table(
                 self._keys, own.nickname, invite, own.addresses, on_wait=lambda _: None, save=save,
-                validate_params=self.next_game.validate_params, bluetooth=self._bluetooth,
+                validate_params=self._succession.validate_params, bluetooth=self._bluetooth,
                 rendezvous=broker_links.rendezvous if broker_links else None,
             )  # fmt: skip
         if not saved:
@@ -250,7 +235,7 @@ class Rejoining:
     async def accept_for_bot(self) -> None:
         """Accept an offer whenever this node's table is not live, until the node stops."""
         last_live_at = trio.current_time()
-        while not self.runtime.ended.is_set() and self.runtime.next_table is None:
+        while not self.runtime.ended.is_set() and self._succession.table is None:
             if self.is_live:
                 last_live_at = trio.current_time()
             elif self.offers and trio.current_time() >= last_live_at + BOT_DELAY_SECONDS:
@@ -305,44 +290,3 @@ class Rejoining:
         if held is not None and held.source == Source.OWN:
             return True
         return self._data_dir.table_dir(chain_id).table.exists()
-
-
-class _Session:
-    """One end of a group link."""
-
-    def __init__(self, rejoining: Rejoining, link: Link) -> None:
-        self._rejoining, self._peer, self._chain_id = rejoining, link.peer, link.peer_chain_id
-        self._results = rejoining.exchange.open(link.peer)
-
-    async def run(self, send: Callable[[bytes], Awaitable[None]]) -> None:
-        """Exchange results, and send this node's offer whenever it changes, until cancelled."""
-        admission = self._rejoining.runtime.admission
-        try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._results.run, send)
-                for frame in self._rejoining.next_game.hello(self._peer):
-                    await send(frame)
-                sent = b""
-                while True:
-                    if (offer := self._rejoining.offer_to(self._peer)) is not None:
-                        admission.expect_return(self._peer)
-                    if (frame := offer_frame(offer)) != sent:
-                        sent = frame
-                        await send(frame)
-                    await trio.sleep(POLL_SECONDS)
-        finally:
-            self._rejoining.on_link_closed(self._peer)
-
-    def receive(self, frame: bytes) -> bool:
-        """Handle a result, an offer or a next table. Return False for anything else."""
-        if frame[0] == ServiceFrame.RESULT:
-            return self._results.receive(frame)
-        if frame[0] == ServiceFrame.NEXT_GAME:
-            return self._rejoining.next_game.receive(self._peer, frame)
-        if frame[0] != ServiceFrame.TABLE_OFFER:
-            return False
-        try:
-            self._rejoining.receive_offer(self._peer, self._chain_id, parse_offer(frame))
-        except DecodeError:
-            return False
-        return True

@@ -6,21 +6,21 @@ Stalls are measured by the recorder's `RunObserver`, so that `bitcraps log` give
 
 import logging
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from importlib.metadata import version
 from pathlib import Path
 
 import trio
 
+from node.clock import monotonic_ms, wall_clock_ms
 from node.recording.entries import Input, InputKind
 from node.recording.recorder import RecordingTape
 from node.recording.ring_buffer import newest_entry
 from node.recording.run_summary import Stall
-from node.runtime.clock import wall_clock_ms
-from node.runtime.reporting import diagnose
+from node.runtime.reporting import diagnose_table
 from node.runtime.runtime import ProtocolRuntime
-from node.views.diagnosis import Cause
+from node.views.diagnosis import Cause, Diagnosis
 
 log = logging.getLogger(__name__)
 
@@ -109,27 +109,33 @@ class StatusLog:
 
 def is_blocked(runtime: ProtocolRuntime) -> bool:
     """Return True if the table waits for something other than its players or normal consensus."""
-    return diagnose(runtime).cause not in _NORMAL_CAUSES
+    return diagnose_table(runtime).cause not in _NORMAL_CAUSES
 
 
-async def run_status_log(runtime: ProtocolRuntime, tape: RecordingTape, data_dir: Path) -> None:
+async def run_status_log(
+    runtime: ProtocolRuntime, diagnose: Callable[[], Diagnosis], tape: RecordingTape, data_dir: Path
+) -> None:
     """Sample the node's status every 2 s and log notable changes, until cancelled."""
-    status_log = StatusLog(_take_sample(runtime, tape, data_dir))
+    status_log = StatusLog(_take_sample(runtime, diagnose(), tape, data_dir))
     while True:
         await trio.sleep(POLL_SECONDS)
-        for level, text, values in status_log.update(_take_sample(runtime, tape, data_dir)):
+        for level, text, values in status_log.update(
+            _take_sample(runtime, diagnose(), tape, data_dir)
+        ):
             log.log(level, text, *values)
 
 
-def _take_sample(runtime: ProtocolRuntime, tape: RecordingTape, data_dir: Path) -> StatusSample:
-    diagnosis, (height, rolls) = diagnose(runtime), runtime.progress
+def _take_sample(
+    runtime: ProtocolRuntime, diagnosis: Diagnosis, tape: RecordingTape, data_dir: Path
+) -> StatusSample:
+    height, rolls = runtime.progress
     try:
         free = shutil.disk_usage(data_dir).free
     except OSError:  # If the disk has failed, the journal stops the node.
         free = 0
     observer = tape.observer
     return StatusSample(
-        round(trio.current_time() * 1000),
+        monotonic_ms(),
         wall_clock_ms(),
         height,
         rolls,

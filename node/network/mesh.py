@@ -19,7 +19,7 @@ from typing import Protocol, TypeAlias
 import trio
 
 from consensus.protocol.messages import FrameType
-from node.errors import OperatorError
+from node.errors import trying_to
 from node.network import backoff
 from node.network.address_book import AddressBook, dialable
 from node.network.broker_links import BrokerLinks
@@ -290,12 +290,10 @@ class Mesh:
                 group.
         """
         async with trio.open_nursery() as nursery:
-            try:
+            with trying_to(f"listen on {listen}"):
                 bound = [Address("127.0.0.1", listen.port)]
                 if not self.is_relay_only:
                     bound = await nursery.start(self._listener.serve, listen)
-            except OSError as error:
-                raise OperatorError(f"cannot listen on {listen}: {error.strerror}") from None
             task_status.started(bound)
             if self.local_links is not None:
                 nursery.start_soon(self.local_links.run, self, self._listener)

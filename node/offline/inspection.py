@@ -11,19 +11,19 @@ from dataclasses import asdict, dataclass, replace
 from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import Header
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.game.rules import GameRules
 from node.group.summary import Summary, summarize
-from node.lifecycle.startup import replica_setup
 from node.replica.membership import member_to_dict
 from node.replica.replica import Replica
+from node.runtime.runtime import replica_setup
 from node.runtime.saved_statistics import recompute_roll
 from node.storage.config import TableDir
 from node.storage.encryption import without_secrets
 from node.storage.journal import open_for_reading
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE, Store
-from node.storage.table_file import load_table, rules_of
+from node.storage.table_file import Table, load_table, rules_of
 from node.system import PYTHON_COMMAND
 from node.views.diagnosis import Diagnosis, explain_offline
 from node.views.players import replicated_player
@@ -79,6 +79,11 @@ def open_store(table_dir: TableDir) -> Iterator[Store]:
         store.close()
 
 
+def _replica_of(table: Table, store: Store) -> Replica:
+    setup = replica_setup(table, _PLACEHOLDER_KEYS)
+    return Replica(setup, without_secrets(store.load()), store.block)
+
+
 def read_node_summary(table_dir: TableDir) -> NodeSummary:
     """Recompute a node's balances, rolls and state roots from its journal.
 
@@ -87,10 +92,8 @@ def read_node_summary(table_dir: TableDir) -> NodeSummary:
     """
     table = load_table(table_dir.table)
     with open_store(table_dir) as store:
-        replica = Replica(
-            replica_setup(table, _PLACEHOLDER_KEYS), without_secrets(store.load()), store.block
-        )
-        rolls = tuple(read_rolls(store, rules_of(table)))
+        replica, rules = _replica_of(table, store), rules_of(table)
+        rolls = tuple(_settled_roll(record, rules) for record in store.rolls())
         height = replica.final.height
         roots = {
             earlier: state_root_at(store, earlier)
@@ -114,8 +117,7 @@ def read_node_summary(table_dir: TableDir) -> NodeSummary:
 def read_members(table_dir: TableDir) -> dict[str, list[dict[str, object]]]:
     """Return the replicated parts of a node's `members` and `players` status from its store."""
     with open_store(table_dir) as store:
-        setup = replica_setup(load_table(table_dir.table), _PLACEHOLDER_KEYS)
-        final = Replica(setup, without_secrets(store.load()), store.block).final
+        final = _replica_of(load_table(table_dir.table), store).final
     membership = final.membership
     slots = range(len(membership.members))
     return {
@@ -136,9 +138,7 @@ def read_result_summary(table_dir: TableDir) -> Summary | None:
     if not (table_dir.root / STORE_FILE).exists():
         return None
     with open_store(table_dir) as store:
-        setup = replica_setup(table, _PLACEHOLDER_KEYS)
-        final = Replica(setup, without_secrets(store.load()), store.block).final
-    return summarize(table.descriptor, final)
+        return summarize(table.descriptor, _replica_of(table, store).final)
 
 
 def read_diagnosis(table_dir: TableDir) -> Diagnosis:
@@ -156,12 +156,6 @@ def state_root_at(store: Store, height: int) -> str:
     """Return the state root of the finalized block at `height` in hex, or "" if there is none."""
     final = store.final(height)
     return "" if final is None else decode_as(final.header, Header).state_root.hex()
-
-
-def read_rolls(store: Store, rules: GameRules) -> Iterator[SettledRoll]:
-    """Yield every settled roll in the store, with the dice recomputed from the proof."""
-    for record in store.rolls():
-        yield _settled_roll(record, rules)
 
 
 def _settled_roll(record: RollLogged, rules: GameRules) -> SettledRoll:
@@ -198,12 +192,13 @@ def find_roll(table_dir: TableDir, number: int, session: int | None) -> SettledR
     with open_store(table_dir) as store:
         latest = store.newest_roll()
         if latest is None:
-            raise OperatorError("no rolls have been settled yet")
+            raise OperatorError("no rolls have been settled yet", ErrorCode.NOT_FOUND)
         record = store.roll(latest.session if session is None else session, number)
     if record is None:
         raise OperatorError(
             f"this game has no settled roll {number}; the latest is roll {latest.number} of "
-            f"game {latest.session}"
+            f"game {latest.session}",
+            ErrorCode.NOT_FOUND,
         )
     return _settled_roll(record, rules_of(load_table(table_dir.table)))
 

@@ -219,7 +219,7 @@ def _check_seat(seat: DataDir) -> _SeatProgress:
     """
     is_encrypted(seat.identity)  # This verifies the key file without asking for its passphrase.
     read_config(seat)
-    PersonalLimits(seat.root)
+    PersonalLimits(seat.root, lambda _chain_id: None)
     seat.current()
     return {chain_id.hex(): _check_table(seat, chain_id) for chain_id in seat.table_ids()}
 

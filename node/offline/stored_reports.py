@@ -1,4 +1,4 @@
-"""Standings and game reports from a data directory in which no node is running."""
+"""Standings and game reports from a data directory in which no table is running."""
 
 import trio
 
@@ -13,7 +13,7 @@ from node.storage.files import lock_data_dir
 
 
 class StoredReports:
-    """Answers the requests for results like `NodeAccess`, but from files, in a worker thread.
+    """Answers the requests for results like `OpenTable`, but from files, in a worker thread.
 
     Every method raises `OperatorError` if there is no such result or a file cannot be used.
     """
@@ -34,7 +34,7 @@ class StoredReports:
         return build_game_report(standings, history)
 
     async def decide_result(self, result: str, *, counts: bool) -> StandingsReport:
-        """Confirm or reject a result, and return the standings that show it."""
+        """Confirm or reject a result, in a directory without a node, and return its standings."""
         shown = await trio.to_thread.run_sync(lambda: self._decide(result, counts=counts))
         return await self.standings(result=shown)
 

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import trio
 
 from consensus.protocol.validators import faults_tolerated
-from node.errors import NodeEndedError, OperatorError
+from node.errors import NoTableError, OperatorError
 from node.game.operations import Leave
 from node.replica.effects import SubmissionResult
 from node.replica.membership import Membership, SetVote
@@ -59,7 +59,7 @@ class Departure:
         """Once the node has caught up, ask for a vote, or give it up if `votes` is False.
 
         A vote is not given up if that would end or stall the game. Returns when nothing is left to
-        do, and raises `NodeEndedError` if the node stops during a request.
+        do, and raises `NoTableError` if the node stops during a request.
         """
         self.wants_vote = votes
         while not (self.is_leaving or self._membership.has_ended):
@@ -113,7 +113,7 @@ class Departure:
             False if the table has no quorum, or if `LEAVE_SECONDS_MAX` passed first.
 
         Raises:
-            NodeEndedError: The node stopped.
+            NoTableError: The node stopped.
         """
         if self._is_stalled:
             return False
@@ -165,7 +165,7 @@ class Departure:
         """Submit an operation, and return True unless it was refused."""
         try:
             (result,) = await self._submit((operation,))
-        except NodeEndedError:
+        except NoTableError:
             raise
         except OperatorError:  # State sync lost the result. The caller checks the state again.
             await trio.sleep(POLL_SECONDS)

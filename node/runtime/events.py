@@ -13,7 +13,8 @@ from typing import Protocol, TypeAlias, get_args
 import msgspec
 import trio
 
-from node.errors import NodeEndedError, OperatorError
+from node.admission.lobby_messages import LobbyView
+from node.errors import ErrorCode, NodeEndedError, OperatorError
 from node.replica.effects import BlockExecuted, DiceRevealed, PeerId
 
 EVENTS_MAX = 256
@@ -97,6 +98,29 @@ class NextGameChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class StageChanged:
+    """Event: the node has moved on in its life cycle, for example to another table.
+
+    Before a table runs, `lobby` is its lobby, and `progress` says what the node waits for.
+    """
+
+    lobby: LobbyView | None = None
+    progress: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Notice:
+    """Event: sentences for the player. A warning also stays in `Notices.warnings`."""
+
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class WarningsChanged:
+    """Event: `Notices.warnings` has changed."""
+
+
+@dataclass(frozen=True, slots=True)
 class EventsDropped:
     """Placeholder for `count` events that were dropped because the subscriber was too slow.
 
@@ -120,6 +144,9 @@ Event: TypeAlias = (
     | ClockChanged
     | OfferChanged
     | NextGameChanged
+    | StageChanged
+    | Notice
+    | WarningsChanged
 )
 """All published event types. A subscriber may also receive `EventsDropped`."""
 EVENTS: dict[str, type[Event]] = {event_type.__name__: event_type for event_type in get_args(Event)}
@@ -135,6 +162,7 @@ VIEW_EVENTS = (
     ClockChanged,
     OfferChanged,
     NextGameChanged,
+    StageChanged,
 )
 """Events that change the table view. `BlockExecuted` adds nothing to its `BlockFinalized`."""
 
@@ -181,6 +209,18 @@ class Subscription:
         self.is_closed = True
         self._available.set()
 
+    def drain(self) -> Iterator[Event]:
+        """Remove and yield the queued events without waiting."""
+        while self._events:
+            yield self._events.popleft()
+
+    async def wait(self) -> None:
+        """Wait until an event is queued or the subscription is closed, and discard the events."""
+        if not (self._events or self.is_closed):
+            self._available = trio.Event()
+            await self._available.wait()
+        self._events.clear()
+
     async def receive(self) -> Event | EventsDropped:
         """Wait for the next event. A gap is reported first, as one `EventsDropped`.
 
@@ -219,7 +259,10 @@ class EventDispatcher:
             OperatorError: There are already 64 subscribers.
         """
         if len(self._subscriptions) >= SUBSCRIBERS_MAX:
-            raise OperatorError(f"too many subscribers: this node serves at most {SUBSCRIBERS_MAX}")
+            raise OperatorError(
+                f"too many subscribers: this node serves at most {SUBSCRIBERS_MAX}",
+                ErrorCode.UNAVAILABLE,
+            )
         subscription = Subscription(types)
         subscription.is_closed = self._is_closed
         self._subscriptions.append(subscription)

@@ -13,7 +13,8 @@ from typing import TypeAlias
 
 import trio
 
-from node.errors import OperatorError
+from node.clock import monotonic_ms
+from node.errors import ErrorCode, OperatorError
 from node.game.receipts import BlockResult, Receipt, ReceiptCode
 from node.replica.mempool import ACTIONS_AHEAD_MAX, Action
 from transport.rate_limit import TokenBucket
@@ -21,14 +22,14 @@ from transport.rate_limit import TokenBucket
 RESULT_TIMEOUT_SECONDS = 20
 """How long a request waits for its result. The guest may have disconnected, and it can retry."""
 
-RELAYED_BYTES_MAX = 4_096
+FORWARDED_BYTES_MAX = 4_096
 """Size limit of an action signed in a browser: 200 operations, more than any one tap produces."""
 
-RELAYED_BYTES_PER_SECOND = 2_000
+FORWARDED_BYTES_PER_SECOND = 2_000
 """Sustained rate of one guest's new actions: 20 taps per second. The table itself does not limit
 operations that move chips, so a guest could otherwise fill every node's disk.
 """
-RELAYED_BYTES_BURST = 4 * RELAYED_BYTES_MAX
+FORWARDED_BYTES_BURST = 4 * FORWARDED_BYTES_MAX
 
 Outcome: TypeAlias = tuple[int, tuple[Receipt, ...]]
 """The block height (0 if no block included the action) and a receipt for each operation."""
@@ -47,8 +48,8 @@ class GuestActions:
     """Tracks actions forwarded for guests until they are finalized.
 
     It holds at most one action for each member and each sequence number that may execute next.
-    Only a member's latest request waits for a result. All guests share one control connection, so
-    one of them could otherwise use up its concurrent requests with actions that never execute.
+    Only a member's latest request waits for a result. A guest could otherwise keep any number of
+    requests open with actions that never execute.
     """
 
     def __init__(self, wake: Callable[[], None]) -> None:
@@ -57,13 +58,13 @@ class GuestActions:
         self._pending: dict[tuple[int, int], _PendingAction] = {}
         self._waits: dict[int, trio.CancelScope] = {}
         self._rates: defaultdict[int, TokenBucket] = defaultdict(
-            lambda: TokenBucket(RELAYED_BYTES_PER_SECOND, RELAYED_BYTES_BURST)
+            lambda: TokenBucket(FORWARDED_BYTES_PER_SECOND, FORWARDED_BYTES_BURST)
         )
         self._last_results: dict[int, tuple[int, bytes, Outcome]] = {}
         self.queued: list[bytes] = []
         """Signed actions that have not been passed to the replica yet."""
 
-    async def relay(self, action: Action, final_seq: int) -> Outcome:
+    async def forward(self, action: Action, final_seq: int) -> Outcome:
         """Forward a verified action and wait until it is finalized.
 
         Args:
@@ -86,11 +87,12 @@ class GuestActions:
         key = (action.player, action.seq)
         pending = self._pending.get(key)
         if pending is None and action.seq <= final_seq + ACTIONS_AHEAD_MAX:
-            now_ms = round(trio.current_time() * 1000)
+            now_ms = monotonic_ms()
             if wait_ms := self._rates[action.player].take(len(action.envelope), now_ms):
                 raise OperatorError(
-                    f"a guest may send {RELAYED_BYTES_PER_SECOND} bytes of actions per second; "
-                    f"send this one again in {wait_ms} ms"
+                    f"a guest may send {FORWARDED_BYTES_PER_SECOND} bytes of actions per second; "
+                    f"send this one again in {wait_ms} ms",
+                    ErrorCode.RATE_LIMITED,
                 )
             pending = self._pending[key] = _PendingAction(action)
             self.queued.append(action.envelope)
@@ -102,7 +104,7 @@ class GuestActions:
         with trio.move_on_after(RESULT_TIMEOUT_SECONDS) as self._waits[action.player]:
             await pending.done.wait()
         if pending.outcome is None:
-            raise OperatorError("the action is not final yet; send it again")
+            raise OperatorError("the action is not final yet; send it again", ErrorCode.UNAVAILABLE)
         return pending.outcome
 
     def take(self) -> list[bytes]:
@@ -114,7 +116,7 @@ class GuestActions:
         """Complete the requests for a finalized block, whose actions are `envelopes` in order."""
         for (player, seq, receipts), envelope in zip(result.actions, envelopes, strict=True):
             outcome = result.height, receipts
-            if len(envelope) <= RELAYED_BYTES_MAX:
+            if len(envelope) <= FORWARDED_BYTES_MAX:
                 self._last_results[player] = seq, envelope, outcome
             if (pending := self._pending.pop((player, seq), None)) is not None:
                 is_same = pending.action.is_same(envelope)

@@ -2,20 +2,21 @@
 
 The limits are not replicated, so other nodes can neither see nor check them. They apply to a day of
 play, which starts with the first bet and lasts 24 hours. The loss limit caps the chips lost or at
-stake in that day. The time limit caps how long after the first bet more bets are accepted.
-Tightening a limit takes effect at once, and loosening it takes effect after 24 hours. A player who
-edits the node's files can bypass the limits.
+stake in that day, at all tables together. The time limit caps how long after the first bet more
+bets are accepted. Tightening a limit takes effect at once, and loosening it takes effect after 24
+hours. A player who edits the node's files can bypass the limits.
 """
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, TypeVar
 
 import msgspec
 
-from node.errors import OperatorError
+from node.errors import OperatorError, trying_to
 from node.game.operations import bets_of
 from node.game.params import CHIPS_MAX
 from node.game.receipts import Receipt, ReceiptCode
@@ -32,7 +33,7 @@ DAY_MS = 24 * 3_600_000
 COOLING_OFF_MS = 24 * 3_600_000
 """Delay before a looser limit takes effect; long enough to outlast a losing streak."""
 MINUTES_MAX = 24 * 60
-FILE_BYTES_MAX = 4_096
+FILE_BYTES_MAX = 1 << 20
 UNLIMITED = 0
 """The value for "no limit". The tightest possible limit is therefore 1."""
 _MINUTE_MS = 60_000
@@ -70,19 +71,24 @@ class LimitSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Day(msgspec.Struct, frozen=True, kw_only=True):
-    """The start time of a day of play, and the player's total wins and losses at that time."""
+    """A day of play.
+
+    Attributes:
+        began_ms: The wall-clock time of its first bet.
+        opening_nets: For each table of this day, by its id in hexadecimal: the chips that the
+            player had won there, or lost if negative, before the day's first bet there.
+    """
 
     began_ms: int = 0
-    won: int = 0
-    lost: int = 0
+    opening_nets: dict[Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")], int] = {}
 
 
 @dataclass(frozen=True, slots=True)
-class DayBalance:
-    """The local player's total chips won and lost so far, and the chips currently at stake."""
+class TableBalance:
+    """The chips that the local player has won at a table (lost if negative), and has at stake."""
 
-    won: int
-    lost: int
+    chain_id: bytes
+    net: int
     at_stake: int
 
 
@@ -99,8 +105,13 @@ def write_limits(data_dir: Path, limits: LimitSettings) -> None:
 class PersonalLimits:
     """Refuses the local player's bets that exceed their limits, which may change at runtime."""
 
-    def __init__(self, data_dir: Path) -> None:
-        """Load the limits and the current day of play. Raises `OperatorError` on a bad file."""
+    def __init__(self, data_dir: Path, closing_net: Callable[[bytes], int | None]) -> None:
+        """Load the limits and the current day of play. Raises `OperatorError` on a bad file.
+
+        `closing_net` returns the player's net result at the earlier table with a chain id, or None
+        if that is not known.
+        """
+        self._closing_net = closing_net
         self._data_dir = data_dir
         self._loaded_mtime_ns = -1
         self._limits = LimitSettings()
@@ -149,7 +160,7 @@ class PersonalLimits:
         account, accepted = game.accounts[player], []
         for submission in batch:
             chips = cost(submission.operation)
-            balance = DayBalance(account.won, account.lost, at_stake)
+            balance = TableBalance(replica.setup.chain_id, account.won - account.lost, at_stake)
             refusal = self.check_bet(chips, balance, wall_ms) if chips else None
             if refusal is not None:
                 on_refused([SubmissionResult(submission.ticket, 0, refusal)])
@@ -163,7 +174,7 @@ class PersonalLimits:
         limits = self._limits
         return bool(limits.loss.at(wall_ms) or limits.minutes.at(wall_ms))
 
-    def check_bet(self, chips: int, balance: DayBalance, wall_ms: int) -> Receipt | None:
+    def check_bet(self, chips: int, balance: TableBalance, wall_ms: int) -> Receipt | None:
         """Return a refusal if betting `chips` more (including vig) breaks a limit, else None.
 
         An accepted bet starts a new day of play if none is running. The start is written to disk
@@ -174,19 +185,31 @@ class PersonalLimits:
         """
         day = self._day
         if not day.began_ms <= wall_ms < day.began_ms + DAY_MS:
-            day = Day(began_ms=wall_ms, won=balance.won, lost=balance.lost)
+            day = Day(began_ms=wall_ms)
+        if balance.chain_id.hex() not in day.opening_nets:
+            opening_nets = {**day.opening_nets, balance.chain_id.hex(): balance.net}
+            day = Day(began_ms=day.began_ms, opening_nets=opening_nets)
         minutes_left = -(-(day.began_ms + DAY_MS - wall_ms) // _MINUTE_MS)
         minutes = self._limits.minutes.at(wall_ms)
         if minutes and wall_ms - day.began_ms >= minutes * _MINUTE_MS:
             return Receipt(ReceiptCode.TIME_LIMIT, (minutes, minutes_left))
         loss = self._limits.loss.at(wall_ms)
-        exposure = balance.lost - day.lost - (balance.won - day.won) + balance.at_stake
+        exposure = self._lost_in(day, balance) + balance.at_stake
         if loss and exposure + chips > loss:
             return Receipt(ReceiptCode.LOSS_LIMIT, (loss, max(exposure, 0), chips, minutes_left))
         if day is not self._day:
             write_file(self._data_dir / DAY_FILE, msgspec.json.encode(day), replace=True)
             self._day = day
         return None
+
+    def _lost_in(self, day: Day, current: TableBalance) -> int:
+        """Return the chips lost at all tables of a day; negative if the player is ahead."""
+        lost = 0
+        for table_id, opening_net in day.opening_nets.items():
+            chain_id = bytes.fromhex(table_id)
+            net = current.net if chain_id == current.chain_id else self._closing_net(chain_id)
+            lost += 0 if net is None else opening_net - net
+        return lost
 
 
 def limits_text(limits: LimitSettings, wall_ms: int) -> str:
@@ -212,11 +235,8 @@ def _limit_text(limit: Limit, unit: str, wall_ms: int) -> str:
 
 def _read(path: Path, record_type: type[T]) -> T | None:
     try:
-        with path.open("rb") as stream:
+        with trying_to(f"read {path}"), suppress(FileNotFoundError), path.open("rb") as stream:
             return msgspec.json.decode(stream.read(FILE_BYTES_MAX), type=record_type)
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise OperatorError(f"cannot read {path}: {error.strerror}") from None
     except msgspec.DecodeError as error:
         raise OperatorError(f"{path} is damaged: {error}") from None
+    return None

@@ -7,21 +7,14 @@ replica without awaiting, so they see a consistent state.
 from collections.abc import Iterator
 from dataclasses import asdict, replace
 
-import trio
-
 from consensus.crypto.signing import key_id
 from node.admission.readmission import known_entry
-from node.group.game_report import GameReport, build_game_report
-from node.group.report import StandingsReport, build_report
-from node.group.summary import summarize
 from node.network.channel import PathRank
 from node.replica.membership import member_to_dict
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import RuntimeStatistics
 from node.views.diagnosis import Diagnosis, explain
 from node.views.fairness import fairness_to_dict
-from node.views.history import GameHistory
-from node.views.next_game import NextGameView
 from node.views.players import PlayerLink, PlayerSession, replicated_player
 from node.views.table import RollView, TableView, build_view, games_of
 from node.views.versions import versions_text
@@ -66,19 +59,9 @@ def table_view(
         state_root=final.root,
         chain_id=runtime.table.chain_id,
         membership=final.membership,
-        join_requests=join_requests,
         shown=session,
         since=since,
-        quorum_shortfall=waits_for,
-        offline=away,
-        no_vote_text=runtime.health.no_vote_text,
-        clock_text=runtime.health.clock_text,
-        version_text=_version_text(runtime),
-        offer_text="" if member else runtime.offer_text,
-        welcome_text="" if me is None else _welcome_text(runtime, me),
-        next_game=_next_game(runtime, member),
         pending=() if member else runtime.replica.pending,
-        guest_servers=tuple(_guest_servers(runtime)),
         clock_ms=runtime.replica.engine.timing.table_clock(runtime.now()),
         player_views=runtime.player_views,
     )
@@ -89,7 +72,14 @@ def table_view(
         early_roll=RollView(serial=early.serial, number=early.number, dice=early.dice)
         if early is not None and early.dice
         else None,
-        offer=None if member else next(iter(runtime.offers), None),
+        join_requests=join_requests,
+        quorum_shortfall=waits_for,
+        offline=away,
+        no_vote_text=runtime.health.no_vote_text,
+        clock_text=runtime.health.clock_text,
+        version_text=version_text(runtime),
+        welcome_text="" if me is None else welcome_text(runtime, me),
+        guest_servers=tuple(guest_servers(runtime)),
         guest_seats=runtime.guest_admission.seats,
         returning_name=returning_name,
         connections=_connections(runtime),
@@ -103,16 +93,12 @@ def _connections(runtime: ProtocolRuntime) -> tuple[str, ...]:
     return tuple(_CONNECTIONS[ranks.get(member.identity, PathRank.NONE)] for member in members)
 
 
-def _next_game(runtime: ProtocolRuntime, member: bytes = b"") -> NextGameView:
-    return NextGameView() if runtime.next_game is None else runtime.next_game.view(member)
-
-
-def _version_text(runtime: ProtocolRuntime) -> str:
+def version_text(runtime: ProtocolRuntime) -> str:
     """Return a notice if a member or an invited newcomer uses another version, otherwise ""."""
     return versions_text(runtime.admission.refused_version() | runtime.mesh.versions())
 
 
-def _welcome_text(runtime: ProtocolRuntime, slot: int) -> str:
+def welcome_text(runtime: ProtocolRuntime, slot: int) -> str:
     """Return a greeting for a player who has returned and still has their opening stack, or ""."""
     final = runtime.replica.final
     member = final.membership.members[slot]
@@ -131,7 +117,7 @@ def _returning_name(runtime: ProtocolRuntime, identity: bytes) -> str:
     return entry.name if entry is not None and entry.guest else ""
 
 
-def _guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:
+def guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:
     """Yield the nickname and guest server address of each active member that runs one."""
     for member in runtime.replica.final.membership.members:
         if not member.removed and (address := runtime.book.guest_address_of(member.identity)):
@@ -150,33 +136,8 @@ def absent_validators(runtime: ProtocolRuntime) -> tuple[int, tuple[str, ...]]:
     return max(0, missing), offline
 
 
-async def standings_report(runtime: ProtocolRuntime, group: str, result: str) -> StandingsReport:
-    """Return the standings as `build_report` does, with this table at its last final block.
-
-    It runs in a thread, because the first cash-out with side bets can take over a second.
-    """
-    final, store = runtime.replica.final, runtime.results
-    stored, damaged = ([], []) if store is None else (store.all(), store.damaged)
-
-    def build() -> StandingsReport:
-        current = summarize(runtime.table.descriptor, final)
-        return build_report(stored, current, group=group, result=result, damaged=damaged)
-
-    return await trio.to_thread.run_sync(build)
-
-
-async def game_report(runtime: ProtocolRuntime, result: str) -> GameReport:
-    """Return the report of the game that `result` names, or of this table if it is ""."""
-    history: GameHistory | None = runtime.counters.history.copy()
-    standings = await standings_report(runtime, "", result)
-    if (chain_id := bytes.fromhex(standings.result.chain)) != runtime.table.chain_id:
-        read = runtime.read_history
-        history = None if read is None else await trio.to_thread.run_sync(read, chain_id)
-    return await trio.to_thread.run_sync(build_game_report, standings, history)
-
-
 def node_status(runtime: ProtocolRuntime) -> dict[str, object]:
-    """Return the node's full status as a JSON-serializable dict, as shown by `status --json`."""
+    """Return the status of the node at this table as a JSON-serializable dict."""
     status: dict[str, object] = asdict(collect_statistics(runtime))
     status["state_root"] = runtime.replica.final.root.hex()
     status["view"] = runtime.replica.engine.view
@@ -188,9 +149,7 @@ def node_status(runtime: ProtocolRuntime) -> dict[str, object]:
     status["paused_by"] = "" if pause.paused_by is None else members[pause.paused_by].nickname
     membership = runtime.replica.final.membership
     status["ended"], status["locked"] = membership.has_ended, membership.is_locked
-    status["next_game"] = asdict(_next_game(runtime))
     status["halted"] = runtime.halted or ""
-    status["offer"] = runtime.offer_text
     status["clock"] = runtime.health.clock_text
     status["listening"] = [str(address) for address in runtime.bound_addresses]
     status["observed_addresses"] = [
@@ -214,18 +173,6 @@ def diagnose_table(runtime: ProtocolRuntime) -> Diagnosis:
     status = runtime.replica.status(lambda slot: slot < len(peers) and peers[slot].up)
     known = peers[: len(status.names)]
     return explain(status, [slot for slot, peer in enumerate(known) if peer.keeps_stalling])
-
-
-def diagnose(runtime: ProtocolRuntime) -> Diagnosis:
-    """Return `diagnose_table`, with advice on other versions and on going on at another table."""
-    diagnosis = diagnose_table(runtime)
-    if runtime.offer_text:
-        return replace(diagnosis, player=runtime.offer_text.removesuffix("."))
-    if notice := _version_text(runtime):
-        diagnosis = replace(diagnosis, player=f"{diagnosis.player}; {notice}")
-    if advice := _next_game(runtime).text:
-        diagnosis = replace(diagnosis, player=f"{diagnosis.player}. {advice.removesuffix('.')}")
-    return diagnosis
 
 
 def collect_statistics(runtime: ProtocolRuntime) -> RuntimeStatistics:

@@ -11,12 +11,13 @@ import operator
 import os
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Protocol, assert_never
 
 import trio
 
+from consensus.crypto.signing import SigningKey, verify
 from consensus.protocol.effects import (
     Committed,
     Halt,
@@ -26,13 +27,16 @@ from consensus.protocol.effects import (
     RequestEntropy,
     Send,
 )
+from consensus.vss.keys import BoxKey
 from node.admission.desk import AdmissionServer
 from node.admission.guest_admission import GuestAdmission
 from node.admission.readmission import Readmission, returning_stack
-from node.errors import INVALID_ACTION, LeftTableError, NodeEndedError, OperatorError
+from node.clock import monotonic_ms, wall_clock_ms
+from node.errors import ErrorCode, LeftTableError, OperatorError, TableClosedError
 from node.game.receipts import Receipt, ReceiptCode, RollResult
 from node.group.result_store import ResultStore
 from node.network.address_book import AddressBook, genesis_entries
+from node.network.announcer import AddressAnnouncer
 from node.network.invite import Invite, parse_invite
 from node.network.mesh import Contact, LocalLinkProvider, Mesh
 from node.network.site_link import site_link
@@ -46,11 +50,11 @@ from node.replica.effects import (
     SubmissionResult,
     partition_effects,
 )
-from node.replica.membership import MEMBER_OPERATIONS
+from node.replica.key_ring import EpochKeys
+from node.replica.membership import MEMBER_OPERATIONS, genesis_members
 from node.replica.mempool import AnyOperation
-from node.replica.replica import Replica
-from node.runtime.announcer import AddressAnnouncer
-from node.runtime.clock import wall_clock_ms
+from node.replica.peer_budget import Stopwatch
+from node.replica.replica import Replica, Setup
 from node.runtime.departure import Departure
 from node.runtime.events import (
     BlockFinalized,
@@ -64,13 +68,11 @@ from node.runtime.guest_actions import GuestActions, Outcome
 from node.runtime.health import HealthMonitor
 from node.runtime.peer_limits import PeerLimits
 from node.runtime.personal_limits import PersonalLimits
-from node.runtime.result_keeper import ResultKeeper
 from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.storage.internet import InternetSettings
-from node.storage.table_file import Table
-from node.views.history import GameHistory
-from node.views.next_game import NextGameView, OfferView
+from node.storage.keystore import Keys
+from node.storage.table_file import Table, params_of
 from node.views.table import PlayerViews
 from transport.base import Address
 from transport.broker import mqtt
@@ -109,74 +111,32 @@ class Journal(Protocol):
         ...
 
 
-class OfferHolder(Protocol):
-    """Holds the offers to join another table of the group. `rejoining.py` implements it."""
+def replica_setup(table: Table, keys: Keys, *, slots: int = 0) -> Setup:
+    """Return the replica's setup: the genesis members, table parameters and local keys.
 
-    @property
-    def offers(self) -> tuple[OfferView, ...]:
-        """The offers that the player can accept, best first."""
-        ...
-
-    @property
-    def text(self) -> str:
-        """The sentences that describe the best offer, or ""."""
-        ...
-
-    async def accept(self) -> None:
-        """Join the table of the best offer, and move the node there."""
-        ...
-
-    async def accept_for_bot(self) -> None:
-        """Accept an offer whenever this node's table is not live, until the node stops."""
-        ...
-
-
-class NextGameHandler(Protocol):
-    """Takes the node to the next table. See `NextGameService` for the details."""
-
-    def view(self, member: bytes = b"") -> NextGameView:
-        """Return the state of the agreement as `member` or the node's owner sees it."""
-        ...
-
-    async def continue_game(self, offer_id: str) -> None:
-        """Agree to an offer, or propose to go on with the same rules."""
-        ...
-
-    async def new_game(self, rules: Sequence[str], *, keeps_stacks: bool) -> None:
-        """Propose a new game."""
-        ...
-
-    def start(self) -> None:
-        """Go on without the computers that hold up the next game."""
-        ...
+    `slots` is the current number of members according to this node's address book.
+    """
+    descriptor = table.descriptor
+    return Setup(
+        chain_id=table.chain_id,
+        members=genesis_members(descriptor),
+        validator_slots=descriptor.validators,
+        params=params_of(table),
+        identity=keys.identity,
+        keys=EpochKeys(keys.consensus, BoxKey(keys.dealing_secret)),
+        make_signer=SigningKey,
+        verify=verify,
+        slot_count=slots,
+        stopwatch=Stopwatch(time.perf_counter_ns),
+    )
 
 
 class ProtocolRuntime:
-    """A running node: connects the replica to the network, the disk and local clients.
+    """The event loop of one table: connects its replica to the network, the disk and clients.
 
-    Only `run`, `submit` and `relay` wait; the other methods return immediately. Other code may read
-    `replica` but must not pass inputs to it.
+    Only `run`, `submit` and `forward` wait; the other methods return immediately. Other code may
+    read `replica` but must not pass inputs to it.
     """
-
-    # These belong to the data directory, so they are set from outside, if the node has one.
-    results: ResultStore | None = None
-    """The results of this player's games, or None if the node has no data directory."""
-    next_game: NextGameHandler | None = None
-    """Serves `continue` and `new game`; None if the node has no data directory."""
-    cashed_out: Mapping[bytes, tuple[str, ...]] | None = None
-    """If the process has moved here: sentences on each identity's bets at the old table."""
-    is_seating: bool = False
-    """True while the node takes a seat for its player after a move."""
-    was_locked: bool = False
-    """True if the node has moved here from a locked table."""
-    next_table: Table | None = None
-    """The table that replaces this one, once `move_to` has been called."""
-    result_keeper: ResultKeeper | None = None
-    """Writes this table's result to `results`, and is set together with it."""
-    read_history: Callable[[bytes], GameHistory | None] | None = None
-    """Reads the saved history of another table by its chain id, in any thread."""
-    rejoining: OfferHolder | None = None
-    """None if the node has no data directory, and thus cannot move to another table."""
 
     def __init__(
         self,
@@ -185,6 +145,8 @@ class ProtocolRuntime:
         table: Table,
         credentials: Credentials,
         *,
+        events: EventDispatcher | None = None,
+        results: ResultStore | None = None,
         book: AddressBook | None = None,
         wall_ms: Callable[[], int] = wall_clock_ms,
         limits: PersonalLimits | None = None,
@@ -204,6 +166,8 @@ class ProtocolRuntime:
             journal: Stores the replica's records.
             table: The table file's contents.
             credentials: This node's keys for link handshakes.
+            events: Receives the table's events.
+            results: The results of the player's games, by which returning players are known.
             book: The members' addresses. Defaults to those in the table file.
             wall_ms: Returns the wall-clock time in milliseconds.
             limits: The local player's personal limits.
@@ -225,22 +189,21 @@ class ProtocolRuntime:
             table, contacts, self.book, credentials, self._wakeup.wake, wakeup=self._wakeup,
             local_links=local_links, internet=internet, connect_broker=connect_broker,
         )  # fmt: skip
-        self.events = EventDispatcher()
+        self.events = EventDispatcher() if events is None else events
+        self.results = results
         self.admission = AdmissionServer(
-            table,
-            credentials.identity,
-            self.book,
-            self._publish_join_requests,
-            self.mesh.send_now,
-            self.mesh.public_peers,
-        )
+            table, credentials.identity, self.book, self._publish_join_requests,
+            self.mesh.send_now, self.mesh.public_peers,
+        )  # fmt: skip
         self.admission.register(self.mesh)
         self.halted: str | None = None
         """The reason why this node halted, or None if it has not."""
         self.bound_addresses: tuple[Address, ...] = ()
         """The addresses on which the node listens; empty until it has started."""
         self.ended = trio.Event()
-        """Set when the node has stopped."""
+        """Set when the event loop has stopped."""
+        self.newest_block: Committed | None = None
+        """The block finalized last. The journal may not have its certificate yet."""
         self.replica = replica
         self._resume = resume
         self._is_restart_due = is_restart_due
@@ -300,23 +263,13 @@ class ProtocolRuntime:
                     raise LeftTableError(self.table.descriptor.name)
                 await trio.sleep_forever()
         finally:
-            self.submissions.close(NodeEndedError)
+            self.submissions.close(TableClosedError)
             self._guest_actions.fail_all()
-            self.events.close()
             self.ended.set()
 
     def stop(self) -> None:
         """Request a graceful shutdown of `run`."""
         self._scope.cancel()
-
-    def move_to(self, table: Table) -> None:
-        """Stop this runtime, so that the process continues at `table`.
-
-        `store_new_table` must have stored the table, so that a restart also leads there.
-        """
-        log.info("moving to another table id=%s", table.chain_id.hex())
-        self.next_table = table
-        self.stop()
 
     def flush(self) -> None:
         """Write the records that were deferred until the next vote. Call before shutdown."""
@@ -336,7 +289,7 @@ class ProtocolRuntime:
         """
         return await self.submissions.submit(operations)
 
-    async def relay(self, envelope: bytes) -> Outcome:
+    async def forward(self, envelope: bytes) -> Outcome:
         """Forward an action that a member signed elsewhere, and return its finalized result.
 
         The same envelope may safely be sent again.
@@ -347,16 +300,17 @@ class ProtocolRuntime:
         """
         action = self.replica.verify_action(envelope)
         if isinstance(action, str):
-            raise OperatorError(f"{INVALID_ACTION}: {action}")
+            raise OperatorError(f"invalid action: {action}", ErrorCode.INVALID)
         if any(isinstance(operation, MEMBER_OPERATIONS) for operation in action.operations):
             raise OperatorError(
-                f"{INVALID_ACTION}: guests cannot vote or manage the table; "
-                "ask a player who runs a node"
+                "invalid action: guests cannot vote or manage the table; "
+                "ask a player who runs a node",
+                ErrorCode.INVALID,
             )
         final_seq = self.replica.final.game.accounts[action.player].seq
         if self.replica.final.membership.has_ended and action.seq > final_seq:
             return 0, (Receipt(ReceiptCode.GAME_OVER),) * len(action.operations)
-        return await self._guest_actions.relay(action, final_seq)
+        return await self._guest_actions.forward(action, final_seq)
 
     def submit_nowait(self, operation: AnyOperation, callback: Callback) -> int:
         """Submit an operation without waiting for its result, and return its ticket.
@@ -380,26 +334,6 @@ class ProtocolRuntime:
         return self.admission.nearby_invite(
             self.replica.final.membership, self.replica.player, address
         )
-
-    @property
-    def offers(self) -> tuple[OfferView, ...]:
-        """The other tables of the group that this node can join now, best first."""
-        return () if self.rejoining is None else self.rejoining.offers
-
-    @property
-    def offer_text(self) -> str:
-        """A notice that the group plays at another table, or ""."""
-        return "" if self.rejoining is None else self.rejoining.text
-
-    async def accept_offer(self) -> None:
-        """Join the first of `offers`, store its table, and call `move_to`.
-
-        Raises:
-            OperatorError: There is no offer, or the table refused or did not answer in time.
-        """
-        if self.rejoining is None:
-            raise OperatorError("this node cannot move to another table")
-        await self.rejoining.accept()
 
     def sync_members(self) -> None:
         """Update the address book, admission server and mesh from the finalized membership."""
@@ -445,7 +379,7 @@ class ProtocolRuntime:
 
     def now(self) -> Now:
         """Return the current monotonic and wall-clock time."""
-        return Now(round(trio.current_time() * 1000), self._wall_ms())
+        return Now(monotonic_ms(), self._wall_ms())
 
     async def _event_loop(self) -> None:
         """Drive the replica until it halts or its member has left. Any exception stops the node."""
@@ -570,8 +504,7 @@ class ProtocolRuntime:
                     case Committed():
                         envelopes = effect.body.actions
                         self.counters.count_block(effect)
-                        if self.result_keeper is not None:
-                            self.result_keeper.newest_block = effect
+                        self.newest_block = effect
                         self.events.publish(
                             BlockFinalized(
                                 effect.height,

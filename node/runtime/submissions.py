@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 import trio
 
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.replica.effects import Submission, SubmissionResult
 from node.replica.mempool import AnyOperation
 from node.runtime.statistics import RuntimeCounters
@@ -72,7 +72,8 @@ class PendingSubmissions:
             raise self._make_error()
         if len(self._pending) >= PENDING_MAX:
             raise OperatorError(
-                f"{len(self._pending)} operations are already pending; the limit is {PENDING_MAX}"
+                f"{len(self._pending)} operations are already pending; the limit is {PENDING_MAX}",
+                ErrorCode.UNAVAILABLE,
             )
         self._last_ticket += 1
         self.queued.append(Submission(self._last_ticket, operation))

@@ -27,14 +27,13 @@ from node.game.registry import (
 from node.game.rules import GameRules
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import NAME_CHARS_MAX, normalize_name, validate_name
+from node.settings.defaults import BUY_IN, MAX_BET, MIN_BET, bet_limits, stake_limits
 from node.settings.table_rules import format_rule_value, parse_params
 
 TABLE_SUFFIX = "'s table"
 """Follows the host's nickname in the default name of a table."""
 BUY_IN_MAX = 1_000_000_000
 """Keeps the bank and all buy-ins of a full table far below `CHIPS_MAX`."""
-BUY_INS_PER_BANK = 100
-"""The bank grows with a large buy-in, so that it can still cover the players' bets."""
 _TABLE_RULES_SHOWN = ("rebuys_max", "join_rule")
 """The rules of `GameParams` in the form. The pace sets the timers, and the rest is for servers."""
 _RULE_REFERENCE = re.compile(r" \(R\d+(, R\d+)*\)")
@@ -75,9 +74,9 @@ class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     nickname: str
     name: str = ""
     preset: str = "casino"
-    buy_in: int = 1_000
-    min_bet: int = 5
-    max_bet: int = 500
+    buy_in: int = BUY_IN
+    min_bet: int = MIN_BET
+    max_bet: int = MAX_BET
     pace: str = "normal"
     rules: dict[str, str] = {}
     internet: bool = False
@@ -159,13 +158,16 @@ def table_settings(
         unknown, known = (request.pace, PACES) if preset else (request.preset, PRESETS)
         raise OperatorError(f"{unknown[:40]!r} is not one of {', '.join(c.id for c in known)}")
     timers = {"betting_min_ms": pace.betting_min_ms, "betting_max_ms": pace.betting_max_ms}
-    values = {**preset.rules, **_limits(preset.game, request), **timers, **request.rules}
+    limits = {
+        rule: format_rule_value(rule, value, {})
+        for rule, value in bet_limits(preset.game, request.min_bet, request.max_bet).items()
+    }
+    values = {**preset.rules, **limits, **timers, **request.rules}
     try:
         params, rules = parse_params(
             preset.game,
             [f"{rule}={value}" for rule, value in values.items()],
             buy_in=request.buy_in,
-            bank=max(GameParams().bank, BUY_INS_PER_BANK * request.buy_in),
         )
     except OperatorError as error:
         raise OperatorError(_with_labels(str(error), preset.game)) from None
@@ -186,24 +188,6 @@ def _validate_amounts(request: TableRequest) -> str | None:
     return None
 
 
-def _stake_limits(options: msgspec.Struct) -> dict[str, StakeLimits]:
-    """Return a game's bet limits by rule name. The first are those of its main bets."""
-    values = msgspec.structs.asdict(options)
-    return {name: value for name, value in values.items() if isinstance(value, StakeLimits)}
-
-
-def _limits(game: str, request: TableRequest) -> dict[str, str]:
-    """Return every bet limit as `MIN-MAX`. Long shots keep their lower default limits."""
-    defaults = _stake_limits(OPTIONS[NUMBERS[game]]())
-    main = next(iter(defaults.values()))
-    return {
-        name: f"{request.min_bet}-{request.max_bet}"
-        if limits == main
-        else f"{limits.minimum}-{min(limits.maximum, request.max_bet)}"
-        for name, limits in defaults.items()
-    }
-
-
 def _with_labels(problem: str, game: str) -> str:
     """Rewrite an error about `NAME=VALUE` rules with the labels that the form shows."""
     labels = {field.name: field.label for field in _fields(game)}
@@ -214,6 +198,6 @@ def _with_labels(problem: str, game: str) -> str:
 
 def table_summary(params: GameParams, rules: GameRules) -> str:
     """Return one line with a table's game, its main bet limits and its buy-in."""
-    limits = next(iter(_stake_limits(rules.options).values()))
+    limits = next(iter(stake_limits(rules.options).values()))
     bets = f"Bets {limits.minimum:,}-{limits.maximum:,}"
     return f"{game_title(rules)} · {bets} · Buy-in {params.buy_in:,}"

@@ -21,12 +21,12 @@ from node.game.registry import (
     encode_choice,
     named_options,
     rules_of_table,
+    valid_rules,
 )
 from node.game.rules import GameRules
+from node.settings.defaults import BUY_IN, MAX_BET, MIN_BET, bet_limits, default_bank
 
 VALUE_CHARS_MAX = 100
-BETS_PER_BUY_IN = 5
-"""A default bet limit is lowered until the buy-in pays for this many maximum bets."""
 _TABLE_RULES = {name: getattr(GameParams(), name) for name in rule_help(GameParams)}
 """Default of each field of `GameParams` that `--rule` can set, by name.
 
@@ -66,7 +66,7 @@ def changed_settings(old: GameParams, new: GameParams) -> list[str]:
 
     The bank is included. For another game, the house rules are compared with that game's defaults.
     """
-    old_rules, rules = _rules_of(old), _rules_of(new)
+    old_rules, rules = valid_rules(old.rules), valid_rules(new.rules)
     game, *settings = rule_settings(new, rules)
     is_same_game = old_rules.name == rules.name
     before = rule_settings(
@@ -77,12 +77,6 @@ def changed_settings(old: GameParams, new: GameParams) -> list[str]:
         *([] if new.bank == old.bank else [f"Bank: {new.bank:,}"]),
         *(setting for setting in settings if setting not in before),
     ]
-
-
-def _rules_of(params: GameParams) -> GameRules:
-    rules = rules_of_table(params.rules)
-    assert not isinstance(rules, str), rules
-    return rules
 
 
 def _changed_rules(params: GameParams, rules: GameRules) -> dict[str, str]:
@@ -108,14 +102,8 @@ def _default_options(game: str) -> dict[str, Any]:
 
 
 def _default_limits(game: str, buy_in: int) -> dict[str, StakeLimits]:
-    """Return a game's default bet limits at a table with this buy-in, by name."""
-    return {
-        name: StakeLimits(
-            limits.minimum, max(min(limits.maximum, buy_in // BETS_PER_BUY_IN), limits.minimum)
-        )
-        for name, limits in _default_options(game).items()
-        if isinstance(limits, StakeLimits)
-    }
+    """Return a game's default bet limits by name. A tiny buy-in still pays for a minimum bet."""
+    return bet_limits(game, max(1, min(MIN_BET, buy_in)), MAX_BET)
 
 
 def _parse_rules(game: str, assignments: Sequence[str]) -> dict[str, object]:
@@ -183,18 +171,17 @@ def house_rules(game: str, assignments: Sequence[str], buy_in: int) -> GameRules
 
 
 def parse_params(
-    game: str,
-    assignments: Sequence[str],
-    *,
-    buy_in: int = GameParams().buy_in,
-    bank: int = GameParams().bank,
+    game: str, assignments: Sequence[str], *, buy_in: int = BUY_IN, bank: int | None = None
 ) -> tuple[GameParams, GameRules]:
     """Build the table parameters and game rules from `NAME=VALUE` strings.
+
+    Without `bank`, the bank's chips follow from the buy-in.
 
     Raises:
         OperatorError: A name or value is invalid.
     """
     rules = house_rules(game, assignments, buy_in)
+    bank = default_bank(buy_in) if bank is None else bank
     table = {
         name: value
         for name, value in _parse_rules(game, assignments).items()
@@ -252,7 +239,7 @@ def change_params(params: GameParams, assignments: Sequence[str]) -> GameParams:
     """
     if not assignments:
         return params
-    rules = _rules_of(params)
+    rules = valid_rules(params.rules)
     given = {name: value for name, _, value in (text.partition("=") for text in assignments)}
     game = given.get("game", rules.name)
     if game not in NUMBERS:

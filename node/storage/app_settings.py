@@ -1,4 +1,6 @@
-"""What the app keeps across restarts, so that an open browser tab continues to work."""
+"""What a node keeps across restarts, so that open pages and its peers still reach it."""
+
+from typing import Annotated
 
 import msgspec
 
@@ -9,6 +11,7 @@ from node.storage.files import read_checksummed, write_atomic
 
 SETTINGS_BYTES_MAX = 1024
 _TAG = "app-settings"
+Port = Annotated[int, msgspec.Meta(ge=0, le=65_535)]
 
 
 class AppSettings(Record, frozen=True):
@@ -21,14 +24,18 @@ class AppSettings(Record, frozen=True):
         nickname: The name that the player last entered, or "".
         is_playing: True if the app was at the current table when it stopped.
         guest_group: The id of the group at whose table the app last served guests.
+        guest_port: The guest server's port, or 0. A browser keeps a guest's key for each port.
+        table_port: The port that the node picked for its last table, or 0.
     """
 
-    port: int = 0
+    port: Port = 0
     token: str = ""
     used_ms: int = 0
     nickname: str = ""
     is_playing: bool = False
     guest_group: bytes = b""
+    guest_port: Port = 0
+    table_port: Port = 0
 
 
 def load_app_settings(data_dir: DataDir) -> AppSettings:

@@ -12,7 +12,7 @@ import random
 import re
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,7 +22,13 @@ from node import system
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from node.replica.names import normalize_name, validate_name
-from node.storage.files import open_regular, read_status_file, require_regular, write_file
+from node.storage.files import (
+    open_regular,
+    read_if_present,
+    read_status_file,
+    require_regular,
+    write_file,
+)
 from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings, read_internet
 from node.storage.toml import parse_toml
 from transport.base import Address, parse_address
@@ -42,12 +48,12 @@ SEAT_FILES = ("identity.key", "bitcraps.toml", "current.txt", "limits.json", "da
 SEAT_DIRS = ("tables", "results")
 """The subdirectories that move with a seat."""
 LOCAL_FILES = (
-    "control.sock", "lobby.sock", "lobby.txt", "port.txt", "guests.txt", "guests.invite",
-    "moved.txt", "node.log", "node.log.1", "node.log.2", "node.log.3", "bitcraps-import",
+    "lobby.txt", "guests.invite", "moved.txt", "node.log", "node.log.1", "node.log.2", "node.log.3",
+    "bitcraps-import",
 )  # fmt: skip
 """The other names that a node writes or deletes in its data directory, apart from the lock."""
-APP_FILES = ("bitcraps-app.bin", "bitcraps-app.lock")
-"""The files of the app. They do not move with a seat, and may exist before the player does."""
+APP_FILES = ("bitcraps-app.bin", "control.sock")
+"""The files of a running app. They do not move with a seat, and may precede the player."""
 TABLE_FILES = (
     "table.bin", "peers.bin", "store.db", "store.db-wal", "steps.bin", "sign.mark",
     "statistics.json", "internet.bin",
@@ -117,11 +123,6 @@ class DataDir:
         return self.root / "current.txt"
 
     @property
-    def port(self) -> Path:
-        """The path of the file with the port that the node picked, which later tables reuse."""
-        return self.root / "port.txt"
-
-    @property
     def lobby(self) -> Path:
         """The path of the status file that describes what the lobby is waiting for.
 
@@ -143,24 +144,14 @@ class DataDir:
         return self.root / "bitcraps-import"
 
     @property
-    def guest_port(self) -> Path:
-        """The path of the file with the guest server's port, created when that first starts."""
-        return self.root / "guests.txt"
-
-    @property
     def guest_invite(self) -> Path:
         """The path of the file with the secret in the guests' QR code, which is private."""
         return self.root / "guests.invite"
 
     @property
     def app_settings(self) -> Path:
-        """The path of the file with the app's port and token, which is private."""
+        """The path of the file with the node's ports and its page's token, which is private."""
         return self.root / "bitcraps-app.bin"
-
-    @property
-    def app_lock(self) -> Path:
-        """The path of the file that a running app keeps locked."""
-        return self.root / "bitcraps-app.lock"
 
     def table_dir(self, chain_id: bytes) -> TableDir:
         """Return the directory of the table with this chain id, which need not exist."""
@@ -182,13 +173,9 @@ class DataDir:
             OperatorError: The file that names the current table is unreadable or damaged.
         """
         path = self.current_marker
-        try:
-            with open_regular(path) as stream:
-                name = stream.read(128).decode(errors="replace").strip()
-        except FileNotFoundError:
+        if (data := read_if_present(path, 128)) is None:
             return None
-        except OSError as error:
-            raise OperatorError(f"cannot read {path}: {error.strerror}") from None
+        name = data.decode(errors="replace").strip()
         if not CHAIN_ID_HEX.fullmatch(name):
             raise OperatorError(f"{path} is damaged: delete it, then `host` or `join` your table")
         table_dir = self.table_dir(bytes.fromhex(name))
@@ -258,7 +245,7 @@ _TYPE_NAMES = {str: "a string", bool | None: "true or false", tuple[str, ...]: "
 def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
     """Raise `OperatorError` if a node in this directory would overwrite a file that is there now.
 
-    Call this before creating a seat, because names such as `guests.txt` may be the user's own.
+    Call this before creating a seat, because names such as `lobby.txt` may be the user's own.
     """
     for path in (data_dir.root / name for name in (*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES)):
         if path != ignore and os.path.lexists(path):
@@ -308,15 +295,10 @@ def read_config(data_dir: DataDir) -> Config:
         OperatorError: The file is missing or not valid TOML, or a setting is unknown or invalid.
     """
     path = data_dir.config
-    try:
-        with open_regular(path) as stream:
-            data = stream.read(CONFIG_BYTES_MAX + 1)
-    except FileNotFoundError:
+    if (data := read_if_present(path, CONFIG_BYTES_MAX + 1)) is None:
         raise OperatorError(
             f"{path} does not exist: create this data directory with `host`, `join` or `init`"
-        ) from None
-    except OSError as error:
-        raise OperatorError(f"cannot read {path}: {error.strerror}") from None
+        )
     if len(data) > CONFIG_BYTES_MAX:
         raise OperatorError(f"{path} is longer than {CONFIG_BYTES_MAX} bytes")
     try:
@@ -409,14 +391,6 @@ def write_config(data_dir: DataDir, nickname: str, listen: str = DEFAULT_LISTEN)
 def _quoted(text: str) -> str:
     """Quote `text` as a TOML basic string. It must not contain control characters."""
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
-
-
-def saved_port(data_dir: DataDir) -> int:
-    """Return the port that the node picked for an earlier table, or 0."""
-    with suppress(OSError, ValueError), open_regular(data_dir.port) as stream:
-        if (port := int(stream.read(8))) in PORTS:
-            return port
-    return 0
 
 
 @contextmanager

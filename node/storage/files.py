@@ -10,7 +10,6 @@ import stat
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from functools import partial
 from io import BufferedReader
 from pathlib import Path
 from typing import IO
@@ -19,7 +18,7 @@ from filelock import lock_descriptor, unlock_descriptor
 
 from consensus.encoding import DIGEST_BYTES, digest
 from node import system
-from node.errors import OperatorError
+from node.errors import DirectoryInUseError, OperatorError, trying_to
 
 LOCK_FILE = "store.lock"
 LOCK_BYTES_MAX = 20
@@ -66,7 +65,7 @@ def atomic_file(path: Path, *, replace: bool) -> Iterator[IO[bytes]]:
     """
     if not replace:
         require_absent(path)
-    try:
+    with trying_to(f"write {path}"):
         temp_path = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
         stream = system.create_private(temp_path)
         try:
@@ -82,8 +81,6 @@ def atomic_file(path: Path, *, replace: bool) -> Iterator[IO[bytes]]:
             system.remove(temp_path)
             raise
         system.sync_directory(path.parent)
-    except OSError as error:
-        raise OperatorError(f"cannot write {path}: {error.strerror}") from None
 
 
 def _rename_without_replacing(source: Path, path: Path) -> None:
@@ -115,10 +112,8 @@ def make_directory(path: Path) -> None:
 
 def restrict_directory(path: Path) -> None:
     """Call `system.restrict_directory` for one of the node's own. Raises `OperatorError`."""
-    try:
+    with trying_to(f"make {path} private"):
         system.restrict_directory(path)
-    except OSError as error:
-        raise OperatorError(f"cannot make {path} private: {error.strerror}") from None
 
 
 def write_file(path: Path, data: bytes, *, replace: bool) -> None:
@@ -140,17 +135,21 @@ def open_regular(path: Path) -> BufferedReader:
     return path.open("rb")
 
 
+def read_if_present(path: Path, bytes_max: int) -> bytes | None:
+    """Return the start of a regular file, or None if it is missing. Raises `OperatorError`."""
+    with trying_to(f"read {path}"), suppress(FileNotFoundError), open_regular(path) as stream:
+        return stream.read(bytes_max)
+    return None
+
+
 def read_checksummed(path: Path, tag: str, bytes_max: int) -> bytes:
     """Read a file written by `write_atomic`, verify its checksum and return its contents.
 
     Raises:
         OperatorError: The file is missing, unreadable, longer than `bytes_max`, or corrupted.
     """
-    try:
-        with open_regular(path) as stream:
-            content = stream.read(bytes_max + DIGEST_BYTES + 1)
-    except OSError as error:
-        raise OperatorError(f"cannot read {path}: {error.strerror}") from None
+    with trying_to(f"read {path}"), open_regular(path) as stream:
+        content = stream.read(bytes_max + DIGEST_BYTES + 1)
     if len(content) > bytes_max + DIGEST_BYTES:
         raise OperatorError(
             f"{path} is longer than {bytes_max} bytes, so it is not a BitCraps file"
@@ -167,36 +166,29 @@ def lock_data_dir(data_dir: Path) -> IO[bytes]:
     The lock is released when the file is closed or the process exits.
 
     Raises:
-        OperatorError: Another process holds the lock, or the lock file cannot be written.
+        DirectoryInUseError: Another process holds the lock.
+        OperatorError: The lock file cannot be written.
     """
     path = data_dir / LOCK_FILE
     make_directory(data_dir)
-    try:
+    with trying_to(f"write {path}"), ExitStack() as on_failure:
         require_regular(path)
-        lock = _open_lockable(path)
-    except OSError as error:
-        raise OperatorError(f"cannot write {path}: {error.strerror}") from None
-    if os.fstat(lock.fileno()).st_size > LOCK_BYTES_MAX:
-        lock.close()
-        raise OperatorError(f"{path} is not a lock file and will not be overwritten: rename it")
-    try:
-        is_acquired = _try_lock(lock, LOCK_RETRIES)
-    except OSError as error:  # some network file systems do not support locks
-        lock.close()
-        raise OperatorError(f"cannot lock {path}: {error.strerror}") from None
-    if not is_acquired:
-        with lock:
+        lock = on_failure.enter_context(_open_lockable(path))
+        if os.fstat(lock.fileno()).st_size > LOCK_BYTES_MAX:
+            raise OperatorError(f"{path} is not a lock file and will not be overwritten: rename it")
+        with trying_to(f"lock {path}"):  # some network file systems do not support locks
+            is_acquired = _try_lock(lock, LOCK_RETRIES)
+        if not is_acquired:
             process = _read_locked(lock).strip() or "unknown"
-        raise OperatorError(f"another node is already running in {data_dir} (process {process})")
-    if not os.fstat(lock.fileno()).st_nlink:
-        lock.close()  # the previous holder deleted the file, so this lock excludes no one
-        return lock_data_dir(data_dir)
-    try:
-        _write_locked(lock, f"{os.getpid()}\n")
-    except OSError as error:
-        lock.close()
-        raise OperatorError(f"cannot write {path}: {error.strerror}") from None
-    return lock
+            raise DirectoryInUseError(
+                f"another node is already running in {data_dir} (process {process})"
+            )
+        if os.fstat(lock.fileno()).st_nlink:
+            _write_locked(lock, f"{os.getpid()}\n")
+            on_failure.pop_all()
+            return lock
+    # The previous holder deleted the file, so that lock excluded no one.
+    return lock_data_dir(data_dir)
 
 
 def _open_lockable(path: Path) -> IO[bytes]:
@@ -255,44 +247,19 @@ def status_file(path: Path) -> Iterator[Callable[[str], None]]:
     Raises:
         OperatorError: The file cannot be created.
     """
-    try:
+    with trying_to(f"write {path}"):
         stream = _open_lockable(path)
-    except OSError as error:
-        raise OperatorError(f"cannot write {path}: {error.strerror}") from None
 
-    write_status = partial(announce_in_lock, stream)
+    def write_status(text: str) -> None:
+        with suppress(OSError):  # on a full disk, readers just see no text
+            _write_locked(stream, text)
+
     try:
         write_status("")  # a killed process may have left its status
         lock_descriptor(stream.fileno())
         yield write_status
     finally:
         system.remove_locked(stream, path)
-
-
-def try_lock_file(path: Path) -> IO[bytes] | None:
-    """Lock a private file until it is closed or the process exits. Return None if it is locked.
-
-    Raises:
-        OperatorError: The file cannot be created or locked.
-    """
-    make_directory(path.parent)
-    try:
-        require_regular(path)
-        with ExitStack() as stack:
-            stream = stack.enter_context(_open_lockable(path))
-            if not _try_lock(stream, PROBE_RETRIES):
-                return None
-            stack.pop_all()
-    except OSError as error:
-        raise OperatorError(f"cannot lock {path}: {error.strerror}") from None
-    stream.truncate(0)
-    return stream
-
-
-def announce_in_lock(lock: IO[bytes], text: str) -> None:
-    """Write `text` to a locked file, where `read_status_file` finds it."""
-    with suppress(OSError):  # on a full disk, readers just see no text
-        _write_locked(lock, text)
 
 
 def read_status_file(path: Path) -> str:

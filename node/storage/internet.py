@@ -121,10 +121,7 @@ class InternetOptions(msgspec.Struct, frozen=True, kw_only=True):
                 f"site {self.site[:80]!r} must be an https address of at most {SERVER_CHARS_MAX} "
                 "characters, without `@`, `?` or `#`"
             )
-        return InternetOptions(
-            enabled=self.enabled, relays=relays, stun=stun, site=self.site,
-            relay_only=self.relay_only,
-        )  # fmt: skip
+        return msgspec.structs.replace(self, relays=relays, stun=stun)
 
 
 NO_OPTIONS = InternetOptions()

@@ -5,10 +5,11 @@ format documentation.
 """
 
 import struct
+from contextlib import suppress
 from pathlib import Path
 from typing import IO
 
-from node.errors import OperatorError
+from node.errors import OperatorError, trying_to
 from node.storage.files import open_regular
 
 SEARCH_BYTES_MAX = 256 << 20
@@ -28,16 +29,10 @@ def check_log(path: Path) -> None:
     Raises:
         OperatorError: The log cannot be read, or SQLite would discard complete commits in it.
     """
-    try:
-        with open_regular(path.with_name(f"{path.name}-wal")) as log:
-            if has_lost_commits(log):
-                raise OperatorError(
-                    f"{path}-wal is damaged: complete commits follow a corrupted frame"
-                )
-    except FileNotFoundError:
-        pass
-    except OSError as error:
-        raise OperatorError(f"cannot read {path}-wal: {error.strerror}") from None
+    wal = path.with_name(f"{path.name}-wal")
+    with trying_to(f"read {wal}"), suppress(FileNotFoundError), open_regular(wal) as log:
+        if has_lost_commits(log):
+            raise OperatorError(f"{wal} is damaged: complete commits follow a corrupted frame")
 
 
 def has_lost_commits(log: IO[bytes]) -> bool:

@@ -8,12 +8,13 @@ secret, so bytes supplied by a peer cannot be mistaken for an entry during recov
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from struct import Struct
 
 from node import system
-from node.errors import OperatorError
+from node.errors import OperatorError, trying_to
 
 WAL_FILE = "steps.bin"
 WAL_BYTES = 1 << 20
@@ -93,30 +94,21 @@ def read_entries(data_dir: Path, position: int) -> Iterator[bytes]:
     Raises:
         OperatorError: The file cannot be read, or valid entries follow a corrupted one.
     """
-    path = data_dir / WAL_FILE
-    try:
-        with path.open("rb") as file:
-            content = file.read(WAL_BYTES)
-    except FileNotFoundError:
-        return
-    except OSError as error:
-        raise OperatorError(f"cannot read {path}: {error.strerror}") from None
+    path, content = data_dir / WAL_FILE, b""
+    with trying_to(f"read {path}"), suppress(FileNotFoundError), path.open("rb") as file:
+        content = file.read(WAL_BYTES)
     if (secret := _parse_secret(content)) is None:
         if any(content[: _FILE_HEADER.size]):
             raise OperatorError(f"{path} is damaged: its header is invalid. {_ADVICE}")
         return
     offset, number = SECTOR_BYTES, 0
-    while (parsed := _parse_entry(content, offset, secret, position)) is not None and parsed[
-        0
-    ] == number:
+    while (parsed := _parse_entry(content, offset, secret, position)) and parsed[0] == number:
         yield parsed[1]
         offset += _aligned_size(len(parsed[1]))
         number += 1
     # Each entry is synced before the next is written, so no valid entry can follow a torn write.
     for later_offset in range(offset, len(content), SECTOR_BYTES):
-        if (parsed := _parse_entry(content, later_offset, secret, position)) is not None and parsed[
-            0
-        ] > number:
+        if (parsed := _parse_entry(content, later_offset, secret, position)) and parsed[0] > number:
             raise OperatorError(
                 f"{path} is damaged: valid entries follow a corrupted one. {_ADVICE}"
             )

@@ -15,6 +15,7 @@ import logging
 import os
 import struct
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
@@ -22,7 +23,7 @@ from pathlib import Path
 from consensus.protocol.effects import FloorLogged, LogRecord, VoteLogged
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
 from node import system
-from node.errors import OperatorError
+from node.errors import trying_to
 
 log = logging.getLogger(__name__)
 
@@ -62,17 +63,13 @@ class SigningWatermark:
         self.is_blank = True
         """True if the file was missing, or a crash interrupted its first write."""
         self._slot = self._read()
-        self._is_original = self._slot is not None and 0 < self._slot.inode == _inode(self._path)
+        self.is_original = self._slot is not None and 0 < self._slot.inode == _inode(self._path)
+        """True if the watermark exists and is the file that the node wrote, not a copy of it."""
 
     @property
     def exists(self) -> bool:
         """True if the file has a valid watermark for this chain."""
         return self._slot is not None
-
-    @property
-    def is_original(self) -> bool:
-        """True if the watermark exists and is the file that the node wrote, not a copy of it."""
-        return self._is_original
 
     @property
     def position(self) -> tuple[int, int]:
@@ -88,7 +85,7 @@ class SigningWatermark:
         """Durably raise the watermark to cover a vote, and mark the file as the original."""
         if (epoch, view) > self.position:
             self._write(epoch, view + RESERVED_VIEWS)
-        elif not self._is_original:
+        elif not self.is_original:
             self._write(*self.position)
 
     def mark_as_copy(self) -> None:
@@ -122,13 +119,9 @@ class SigningWatermark:
         return SigningFloor(epoch, view)
 
     def _read(self) -> _Slot | None:
-        try:
-            with self._path.open("rb") as file:
-                data = file.read(2 * _SLOT_BYTES)
-        except FileNotFoundError:
-            return None
-        except OSError as error:
-            raise OperatorError(f"cannot read {self._path}: {error.strerror}") from None
+        path, data = self._path, b""
+        with trying_to(f"read {path}"), suppress(FileNotFoundError), path.open("rb") as file:
+            data = file.read(2 * _SLOT_BYTES)
         sectors = [data[offset : offset + _SLOT_BYTES] for offset in (0, _SLOT_BYTES)]
         slots = [slot for sector in sectors if (slot := self._parse(sector)) is not None]
         self.is_blank = not any(data)
@@ -149,7 +142,7 @@ class SigningWatermark:
 
     def _write(self, epoch: int, view: int, *, is_original: bool = True) -> None:
         writes = 1 if self._slot is None else self._slot.writes + 1
-        try:
+        with trying_to(f"write {self._path}"):
             fd = system.open_private(self._path, os.O_RDWR | os.O_CREAT)
             try:
                 inode = _inode(self._path) if is_original else 0
@@ -162,10 +155,8 @@ class SigningWatermark:
             finally:
                 os.close(fd)
             system.sync_directory(self._path.parent)
-        except OSError as error:
-            raise OperatorError(f"cannot write {self._path}: {error.strerror}") from None
         self._slot = _Slot(writes, epoch, view, inode)
-        self._is_original = is_original
+        self.is_original = is_original
 
 
 def _inode(path: Path) -> int:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from node.control.control import GetInvite, NextGame, SetGuestSeats
+from node.control.requests import CreateInvite, NextGame, SetGuestSeats
 from node.game.operations import (
     CreateSession,
     Finish,
@@ -111,7 +111,7 @@ class Help:
 
 Command: TypeAlias = (
     Play | NextGame | SetGuestSeats | Message | Redraw | WatchGame | ListPlayers | ShowStandings
-    | GetInvite | Help | Quit
+    | CreateInvite | Help | Quit
 )  # fmt: skip
 
 Complete: TypeAlias = Callable[[str], Sequence[str]]
@@ -168,7 +168,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
         case ["standings"]:
             return ShowStandings()
         case ["invite", *_]:
-            return GetInvite()
+            return CreateInvite()
         case ["open"]:
             return Play((CreateSession(NUMBERS[rules.name]),))
         case ["sit" | "game" | "finish" as word, number]:

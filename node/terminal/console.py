@@ -7,13 +7,14 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
+from io import StringIO
 from typing import TypeAlias
 
 import click
 import trio
 
 from node.control.control import NodeAccess
-from node.game.rules import GameRules
+from node.errors import NoTableError
 from node.system import is_terminal
 from node.terminal.commands import LINE_CHARS_MAX, Complete
 from node.terminal.play import Terminal
@@ -76,32 +77,58 @@ async def keyboard() -> AsyncIterator[Keyboard]:
 
 
 async def run_terminal(
-    node: NodeAccess,
-    rules: GameRules,
-    *,
-    quit_texts: QuitTexts,
-    first: str = "",
-    read: ReadLine | None = None,
+    node: NodeAccess, read: Keyboard, quit_texts: QuitTexts, first: str = ""
 ) -> None:
-    """Run the terminal UI on standard input and output.
+    """Run the terminal UI at the node's table and its successors, until `quit` or the end of input.
 
     Args:
         node: The node to play at, in this process or in another.
-        rules: The rules of the table's game.
+        read: The source of input lines.
         quit_texts: The messages that explain what `quit` does.
         first: A command to run before reading any input.
-        read: The source of input lines; by default, standard input.
+
+    Raises:
+        NoTableError: The node has closed its table without a successor, or has stopped.
     """
-    terminal = Terminal(
-        node,
-        rules,
-        lambda text: click.echo(text, nl=False),
-        columns=_columns,
-        quit_texts=quit_texts,
-    )
-    if isinstance(read, Keyboard):
-        read = partial(read, terminal.complete)
-    await terminal.run(read or read_line, first=first, sequential=not is_terminal(sys.stdin))
+    show, is_playing = partial(click.echo, nl=False), True
+    while is_playing:
+        terminal = Terminal(node, await node.rules(), show, columns=_columns, quit_texts=quit_texts)
+        try:
+            await terminal.run(
+                partial(read, terminal.complete), first=first, sequential=not is_terminal(sys.stdin)
+            )
+            is_playing = False
+        except* NoTableError:
+            first = ""
+
+
+def tell(text: str) -> None:
+    """Print a notice for the player to standard error, unless it is ""."""
+    if text:
+        click.echo(text, err=True)
+
+
+def print_invite(invite: str, *, qr: bool) -> None:
+    """Print the invite to standard output and, if `qr` is set, a QR code to standard error."""
+    if qr:
+        import segno
+
+        segno.make(invite, error="l").terminal(out=sys.stderr, compact=True)
+    click.echo(invite)
+
+
+def print_guest_link(link: str, seats: int) -> None:
+    """Print the guests' link and its QR code, colored to scan on light and dark terminals."""
+    import segno
+
+    qr_text = StringIO()
+    segno.make_qr(link).terminal(qr_text, border=2, compact=True)
+    lines = [
+        click.style(line, fg="bright_white", bg="black") for line in qr_text.getvalue().splitlines()
+    ]
+    subject = "One guest" if seats == 1 else f"{seats} guests"
+    place = "anywhere" if "#node=" in link else "on your Wi-Fi"
+    tell("\n".join((f"{subject} {place} can join from a phone: {link}", *lines)))
 
 
 def _columns() -> int:

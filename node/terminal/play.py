@@ -10,8 +10,17 @@ from typing import TypeAlias
 import msgspec
 import trio
 
-from node.control.control import GetInvite, NextGame, NodeAccess, SetGuestSeats, wait_for_change
-from node.errors import NodeEndedError, OperatorError
+from node.control.control import NodeAccess, wait_for_change
+from node.control.requests import (
+    CreateInvite,
+    GetDiagnosis,
+    GetStandings,
+    GetStatus,
+    LeaveTable,
+    NextGame,
+    SetGuestSeats,
+)
+from node.errors import NoTableError, OperatorError, TableClosedError
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.rules import GameRules
 from node.runtime.events import VIEW_EVENTS, EventSource
@@ -50,7 +59,7 @@ WAIT_NOTICE_SECONDS = 2
 A node that has just started has no links yet, and most commands finish sooner than this.
 """
 _RemoteCommand: TypeAlias = (
-    Play | WatchGame | ListPlayers | ShowStandings | NextGame | SetGuestSeats | GetInvite
+    Play | WatchGame | ListPlayers | ShowStandings | NextGame | SetGuestSeats | CreateInvite
 )
 """A command that waits for a reply from the node."""
 
@@ -101,7 +110,7 @@ class Terminal:
                 the next line. Use this for piped input.
 
         Raises:
-            NodeEndedError: The node stopped, or moved to another table.
+            NoTableError: The node has closed the table, to stop or to move to another one.
         """
         async with self._node.watch(*VIEW_EVENTS) as events, trio.open_nursery() as nursery:
             self._view = await self._first_view()
@@ -174,9 +183,9 @@ class Terminal:
                 self._pending[command] = line
                 nursery.start_soon(self._execute, line, command)
                 nursery.start_soon(self._report_delay, line, command)
-            case NextGame() | SetGuestSeats() | GetInvite() if command in self._pending:
+            case NextGame() | SetGuestSeats() | CreateInvite() if command in self._pending:
                 pass
-            case NextGame() | SetGuestSeats() | GetInvite():
+            case NextGame() | SetGuestSeats() | CreateInvite():
                 self._pending[command] = line
                 nursery.start_soon(self._execute, line, command)
             case Quit():
@@ -193,24 +202,28 @@ class Terminal:
                 case Play():
                     await self._submit(line, command)
                 case NextGame():
-                    await self._node.next_game(command)
+                    await self._node.call(command)
                     await self._refresh()
                 case SetGuestSeats(seats=seats):
-                    self._show(f"  {guest_seats_text(await self._node.set_guest_seats(seats))}\n")
-                case GetInvite():
-                    self._print(f"{await self._node.invite()}\n")  # Wrapping would break it.
+                    self._show(
+                        f"  {guest_seats_text(await self._node.call(SetGuestSeats(seats)))}\n"
+                    )
+                case CreateInvite():
+                    self._print(
+                        f"{(await self._node.call(CreateInvite())).invite}\n"
+                    )  # Wrapping would break it.
                     self._show(
                         "  Send this invite to one person, who runs `bitcraps join` with it.\n"
                     )
                 case WatchGame(session):
                     await self._show_game(session)
                 case ShowStandings():
-                    self._show(standings_text(await self._node.standings()))
+                    self._show(standings_text(await self._node.call(GetStandings())))
                 case ListPlayers():
-                    players = (await self._node.status())["players"]
+                    players = (await self._node.call(GetStatus()))["players"]
                     self._show(players_text(msgspec.convert(players, tuple[PlayerSession, ...])))
         except OperatorError as error:
-            moved = isinstance(error, NodeEndedError) and self._view.next_game.has_agreed
+            moved = isinstance(error, NoTableError) and self._view.next_game.has_agreed
             reason = "not confirmed before this game stopped" if moved else error
             self._show(f"  {line}: {reason}\n")
         finally:
@@ -222,7 +235,7 @@ class Terminal:
         if not self._view.quorum_shortfall:
             await trio.sleep(WAIT_NOTICE_SECONDS)
         if command in self._pending:
-            reason = (await self._node.why())["player"]
+            reason = (await self._node.call(GetDiagnosis()))["player"]
             if command in self._pending:
                 self._show(f"  {line}: pending. {as_sentence(reason)}\n")
 
@@ -245,7 +258,7 @@ class Terminal:
         if self._quit_texts.leaves_table:
             self._show("  Leaving the table...\n")
             self._is_quitting = True
-            reply = await self._node.leave(force=self._was_warned)
+            reply = await self._node.call(LeaveTable(force=self._was_warned))
             self._show(f"  {leave_text(reply, override='Type `quit` again to leave anyway.')}\n")
             if reply.stalls_on:
                 self._is_quitting, self._was_warned = False, True
@@ -288,9 +301,11 @@ class Terminal:
         """Fetch the current view and print the changes since the previous one."""
         session = self._shown_session
         view = await self._node.view(session, since=self._view.rolls)
-        final = await self._node.standings() if view.ended and not self._view.ended else None
-        if view.chain != self._view.chain:  # The control socket reconnected after a move.
-            raise NodeEndedError
+        if view.chain != self._view.chain:
+            raise TableClosedError
+        final = (
+            await self._node.call(GetStandings()) if view.ended and not self._view.ended else None
+        )
         if session != self._shown_session or view.height < self._view.height or view == self._view:
             return
         before, self._view = self._view, view

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from node.control.control import GuestSeatsReply, LeaveReply
+from node.control.requests import GuestSeatsReply, LeaveReply
 from node.views.table import GameView, MotionView, TableView
 from node.views.wording import join_names, plural
 

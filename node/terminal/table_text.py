@@ -21,7 +21,7 @@ from node.terminal.status_text import (
 )
 from node.views.diagnosis import pause_text
 from node.views.table import BetView, JoinRequestView, PayoutView, PlayerView, RollView, TableView
-from node.views.wording import join_names, plural
+from node.views.wording import fault_tolerance_text, join_names
 
 WIDTH = 78
 """Maximum width of the rendered table, in columns."""
@@ -90,35 +90,6 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
         *(_wrap_labeled("  ", view.next_game.text, width) if view.next_game.text else ()),
     ]
     return "\n".join(line.rstrip() for line in parts) + "\n"
-
-
-def fault_tolerance_text(members: int, tolerated: int, validators: int | None = None) -> str:
-    """Return a sentence on how many players can go offline without pausing play (PROTOCOL 5).
-
-    Args:
-        members: The number of players at the table.
-        tolerated: The number of validators that may be offline.
-        validators: The number of members who vote; by default, all of them.
-    """
-    if validators is not None and validators != members:
-        if validators == 1:
-            return "Only one player votes: the game pauses if that player goes offline."
-        if tolerated == 0:
-            return (
-                f"{validators} of {members} players vote: the game pauses if any of them goes "
-                "offline."
-            )
-        count = "1 of them" if tolerated == 1 else f"{tolerated} of them"
-        return (
-            f"{validators} of {members} players vote: "
-            f"the game continues with up to {count} offline."
-        )
-    if members == 1:
-        return "You are alone at this table, so the game never waits for anyone else."
-    if tolerated == 0:
-        return f"With {members} players, the game pauses if anyone goes offline."
-    count = plural(tolerated, "player")
-    return f"The game continues with up to {count} offline."
 
 
 def member_notices(view: TableView) -> list[str]:

@@ -60,7 +60,7 @@ class Diagnosis:
     """
 
     cause: Cause
-    slots: tuple[int, ...]
+    slots: tuple[int, ...] = ()
     player: str
     developer: str
     offenders: tuple[int, ...] = ()
@@ -127,7 +127,6 @@ def explain(status: ReplicaStatus, stalling: Sequence[int] = ()) -> Diagnosis:
         advice = f"{TOO_FEW_VALIDATORS}: type `continue` to play on at a new table"
         return Diagnosis(
             cause=Cause.ENDED,
-            slots=(),
             player=advice if status.final.membership.lacks_validators else "the game is over",
             developer=f"the table ended with the terminal seal at height {status.final.height}",
         )
@@ -179,7 +178,6 @@ def explain_offline(status: ReplicaStatus, own_votes: Sequence[VoteLogged]) -> D
     dice = f"; {len(final.closed)} rolls are waiting for shares" if final.closed else ""
     diagnosis = Diagnosis(
         cause=Cause.NOT_RUNNING,
-        slots=(),
         player=(
             f"this node is not running; it stopped after block {final.height}: start it "
             "with `bitcraps run` or `play`"
@@ -232,7 +230,6 @@ def _halted(status: ReplicaStatus) -> Diagnosis | None:
         return None
     return Diagnosis(
         cause=Cause.HALTED,
-        slots=(),
         player=f"this node has halted: {status.halted}",
         developer=f"halted at height {status.final.height}: {status.halted}",
     )
@@ -243,7 +240,6 @@ def _voting_disabled(status: ReplicaStatus) -> Diagnosis | None:
         return None
     return Diagnosis(
         cause=Cause.VOTING_DISABLED,
-        slots=(),
         player=vote_text(status.disabled_reason, status.floor, len(status.validator_slots)),
         developer=f"voting disabled: {status.disabled_reason}",
     )
@@ -256,7 +252,6 @@ def _no_signing_floor(status: ReplicaStatus) -> Diagnosis | None:
     n = len(status.validator_slots)
     return Diagnosis(
         cause=Cause.NO_SIGNING_FLOOR,
-        slots=(),
         player=vote_text(status.disabled_reason, status.floor, n),
         developer=(
             f"no signing floor: need Status from {recovery_reports_needed(n)} intact peers in "
@@ -286,7 +281,6 @@ def _behind(status: ReplicaStatus) -> Diagnosis | None:
         height, leaves = status.state_sync
         return Diagnosis(
             cause=Cause.BEHIND,
-            slots=(),
             player=(
                 f"this node is {height - status.final.height} blocks behind and is "
                 "downloading the current state: please wait"
@@ -301,7 +295,6 @@ def _behind(status: ReplicaStatus) -> Diagnosis | None:
         return None
     return Diagnosis(
         cause=Cause.BEHIND,
-        slots=(),
         player="this node is behind the others and is downloading blocks: please wait",
         developer=(
             f"block {missing_block.hex()[:16]} is certified but missing locally; final height "
@@ -426,7 +419,7 @@ def _unsettled_roll(status: ReplicaStatus) -> Diagnosis | None:
         return None
     player = "the roll is waiting for the dice shares of the voting nodes"
     developer = f"{len(status.final.closed)} rolls are waiting for shares"
-    return Diagnosis(cause=Cause.SHARES, slots=(), player=player, developer=developer)
+    return Diagnosis(cause=Cause.SHARES, player=player, developer=developer)
 
 
 def _missing_dealings(status: ReplicaStatus) -> Diagnosis | None:
@@ -460,7 +453,6 @@ def _consensus_in_progress(status: ReplicaStatus) -> Diagnosis | None:
     view = status.progress.current
     return Diagnosis(
         cause=Cause.CONSENSUS,
-        slots=(),
         player="the nodes are confirming the next block: this takes a moment",
         developer=_votes_text(
             status,

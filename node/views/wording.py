@@ -17,3 +17,38 @@ def join_names(names: Sequence[str]) -> str:
 def plural(count: int, noun: str) -> str:
     """Return a count with a noun whose plural adds an "s", such as `1 roll` or `1,200 rolls`."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def fault_tolerance_text(members: int, tolerated: int, validators: int | None = None) -> str:
+    """Return a sentence on how many players can go offline without pausing play (PROTOCOL 5).
+
+    Args:
+        members: The number of players at the table.
+        tolerated: The number of validators that may be offline.
+        validators: The number of members who vote; by default, all of them.
+    """
+    if validators is not None and validators != members:
+        if validators == 1:
+            return "Only one player votes: the game pauses if that player goes offline."
+        if tolerated == 0:
+            return (
+                f"{validators} of {members} players vote: the game pauses if any of them goes "
+                "offline."
+            )
+        count = "1 of them" if tolerated == 1 else f"{tolerated} of them"
+        return (
+            f"{validators} of {members} players vote: "
+            f"the game continues with up to {count} offline."
+        )
+    if members == 1:
+        return "You are alone at this table, so the game never waits for anyone else."
+    if tolerated == 0:
+        return f"With {members} players, the game pauses if anyone goes offline."
+    count = plural(tolerated, "player")
+    return f"The game continues with up to {count} offline."
+
+
+def align_columns(rows: Sequence[Sequence[str]], indent: str = "") -> str:
+    """Return a line for each row, with left-aligned columns. All rows must have the same length."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return "\n".join(indent + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)

@@ -1,12 +1,13 @@
 """The state that tells the page which screen to show, and its stream of updates."""
 
 from collections.abc import AsyncGenerator
-from dataclasses import dataclass, replace
-from typing import Any, Literal
+from dataclasses import dataclass
+from typing import Literal
 
 import msgspec
 import trio
 
+from node.runtime.watched import Watched
 from node.web.feed import HEARTBEAT_SECONDS
 from node.web.lobby import LobbyState, NearbyTable
 
@@ -67,30 +68,15 @@ class AppState:
     games: tuple[EarlierGame, ...] = ()
 
 
-class AppFeed:
-    """Holds the current `AppState`, and sends each new one to the subscribers."""
+async def app_events(app: Watched[AppState]) -> AsyncGenerator[bytes, None]:
+    """Yield the whole state as JSON, now and after each change.
 
-    def __init__(self) -> None:
-        """Start in the stage `table`."""
-        self.state = AppState()
-        self._changed = trio.Event()
-
-    def update(self, **changes: Any) -> None:  # noqa: ANN401  # the fields of `AppState`
-        """Change fields of the state, and wake the subscribers if it differs."""
-        previous, self.state = self.state, replace(self.state, **changes)
-        if self.state != previous:
-            self._changed.set()
-            self._changed = trio.Event()
-
-    async def events(self) -> AsyncGenerator[bytes, None]:
-        """Yield the whole state as JSON, now and after each change.
-
-        A slow consumer skips intermediate states. An empty value is a heartbeat.
-        """
-        sent = None
-        while True:
-            state, changed = self.state, self._changed
-            yield b"" if state == sent else msgspec.json.encode(state)
-            sent = state
-            with trio.move_on_after(HEARTBEAT_SECONDS):
-                await changed.wait()
+    A slow consumer skips intermediate states. An empty value is a heartbeat.
+    """
+    sent = None
+    while True:
+        state, changed = app.value, app.changed
+        yield b"" if state == sent else msgspec.json.encode(state)
+        sent = state
+        with trio.move_on_after(HEARTBEAT_SECONDS):
+            await changed.wait()

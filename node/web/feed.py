@@ -1,21 +1,18 @@
-"""Table state for the web UI: one connection to the node, shared by all viewers.
+"""Table state for the web UI: one view for each change, shared by all viewers.
 
-The feed reconnects whenever the node restarts. Each viewer gets the table from their own seat. A
-guest is identified by an identity key, and the owner (the player who runs the node) by `b""`.
+Each viewer gets the table from their own seat. A guest is identified by an identity key, and the
+owner (the player who runs the node) by `b""`.
 """
 
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from pathlib import Path
 
 import msgspec
 import trio
 
-from node.control.control import NodeAccess
-from node.control.control_socket import open_control
-from node.errors import OperatorError
+from node.errors import NodeEndedError
 from node.game.craps.board import POINT
 from node.game.craps.felt import bets_off, box_labels, combinations
 from node.game.craps.rules import CrapsRules
@@ -27,29 +24,26 @@ from node.game.felt import (
     boxes,
     static_box_labels,
 )
-from node.game.receipts import BlockResult
+from node.game.params import decode_params
 from node.game.rules import Bet, BetKey, Board, GameRules
-from node.offline.inspection import SettledRoll
+from node.lifecycle.node import AtTable, Node, Starting, Stopped
+from node.lifecycle.open_table import OpenTable
+from node.network.site_link import internet_notice, site_link
 from node.replica.effects import BlockExecuted, DiceRevealed
-from node.replica.replica import DEFER_MS_MAX
-from node.runtime.events import VIEW_EVENTS, EventsDropped
-from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
+from node.runtime.events import (
+    VIEW_EVENTS,
+    EventSource,
+    StageChanged,
+    WarningsChanged,
+)
+from node.settings.table_rules import rule_settings
 from node.views.table import TableView
+from node.web.proofs import BlockReply, TableProofs
 
 BATCH_SECONDS = 0.2
 """Longest time for which updates are batched before they are sent. A roll is sent immediately."""
 HEARTBEAT_SECONDS = 5
 """Interval between heartbeats on an idle event stream, so that a browser can detect a dead one."""
-RETRY_SECONDS = 1
-"""Delay before reconnecting to the node."""
-RESULTS_KEPT = 64
-"""Number of recent final blocks for which a browser can request a proof."""
-RESULT_TIMEOUT_SECONDS = 1
-"""How long a proof request waits for the result of a block that has not reached the feed yet."""
-STORE_RETRIES = round(2 * sum(CHECKPOINT_WAITS_SECONDS) * 1_000 / DEFER_MS_MAX)
-"""Retries when reading a final block from the store. Together they last twice as long as a busy
-node can take to write the block.
-"""
 NODE_STOPPED = "the table is not running on this computer: wait, or start BitCraps there again"
 RECENT_ROLLS = 24
 """Number of recent rolls sent to a browser."""
@@ -79,7 +73,7 @@ class PageState:
         internet_notice: For the owner, which servers internet play uses, or "" if it is off.
         warnings: For the owner, the node's warnings as complete sentences.
         full: True if the table has as many guests as this node offers seats.
-        node_error: Why the node is unreachable, or "". If set, the other fields are the last known
+        node_error: Why the node has no table, or "". If set, the other fields are the last known
             values.
         proof: Proof of the latest roll and of the finality of its block.
         oldest_provable: The height of the oldest block whose proof this server offers.
@@ -105,7 +99,7 @@ class PageState:
     warnings: tuple[str, ...] = ()
     full: bool = False
     node_error: str = ""
-    proof: "BlockReply | None" = None
+    proof: BlockReply | None = None
     oldest_provable: int = 0
 
 
@@ -151,365 +145,198 @@ def game_page_state(rules: GameRules, view: TableView) -> PageState:
     )
 
 
-def encode_update(state: PageState, previous: PageState | None) -> bytes:
-    """Return as JSON the fields of `state` and of its view that differ from `previous`."""
-    if previous is None:
-        return msgspec.json.encode(state)
-    changes = _changed_fields(state, previous)
-    if "view" in changes:
-        changes["view"] = _changed_fields(state.view, previous.view)
-    return msgspec.json.encode(changes)
+class FieldEncoder:
+    """Encodes values as JSON, and each object only once, however many viewers get it."""
+
+    def __init__(self) -> None:
+        """Start without any values. The encoder keeps those that it has seen alive."""
+        self._encoded: dict[int, tuple[object, msgspec.Raw]] = {}
+
+    def changes(
+        self, source: PageState | TableView, sent: dict[str, msgspec.Raw]
+    ) -> dict[str, object]:
+        """Return the encoded fields, except `view`, that differ from `sent`, and update `sent`."""
+        changes: dict[str, object] = {}
+        for name in source.__dataclass_fields__:
+            if name != "view" and (encoded := self._encode(getattr(source, name))) != sent.get(
+                name
+            ):
+                changes[name] = sent[name] = encoded
+        return changes
+
+    def _encode(self, value: object) -> msgspec.Raw:
+        if id(value) not in self._encoded:
+            self._encoded[id(value)] = value, msgspec.Raw(msgspec.json.encode(value))
+        return self._encoded[id(value)][1]
 
 
-def _changed_fields(new: PageState | TableView, old: PageState | TableView) -> dict[str, object]:
-    names = new.__dataclass_fields__
-    return {name: getattr(new, name) for name in names if getattr(new, name) != getattr(old, name)}
+class UpdateEncoder:
+    """Encodes the states of one viewer: the first in full, and then only what has changed."""
+
+    def __init__(self) -> None:
+        """Start without an earlier state."""
+        self._state: dict[str, msgspec.Raw] = {}
+        self._view: dict[str, msgspec.Raw] = {}
+
+    def encode(self, state: PageState, fields: FieldEncoder) -> bytes:
+        """Return as JSON the changed fields of `state` and of its view, or b"" if none has."""
+        changes = fields.changes(state, self._state)
+        if view_changes := fields.changes(state.view, self._view):
+            changes["view"] = view_changes
+        return msgspec.json.encode(changes) if changes else b""
 
 
-ProveBlock = Callable[[BlockResult], tuple[bytes, tuple[bytes, ...], bytes, tuple[bytes, ...]]]
-"""Reads the proofs for a `BlockReply` from the node's store. Raises `OperatorError` on failure."""
-
-
-@dataclass(frozen=True, slots=True)
-class BlockReply:
-    """Proof of a final block's results that can be verified without trusting the node.
-
-    Binary values are in hexadecimal. `docs/bitcraps.cddl` defines their formats.
-
-    Attributes:
-        height: The height of the block.
-        descriptor: The table's `descriptor`, whose hash is the table id.
-        epoch_steps: One `epoch-step` for each completed epoch.
-        block: `[final-header, [leaf, ...]]`, with all leaves under the block's receipts root.
-        rolls: The rolls that the block settled.
-    """
-
-    height: int
-    descriptor: str
-    epoch_steps: tuple[str, ...]
-    block: str
-    rolls: tuple["RollReply", ...]
-
-
-@dataclass(frozen=True, slots=True)
-class RollReply:
-    """A settled roll with its proof in hexadecimal. `session` is the game's serial number."""
-
-    session: int
-    number: int
-    height: int
-    dice: tuple[int, ...]
-    proof: str
-
-
-FindRoll = Callable[[int, int | None], SettledRoll]
-"""Reads a settled roll from the node's store, given its number and the game's serial number (None
-for the latest game). Raises `OperatorError` if there is no such roll.
-"""
-
-
-@dataclass(frozen=True, slots=True)
-class ServedTable:
-    """The table at which a node plays, with the functions that read proofs from its store."""
-
-    rules: GameRules
-    chain_id: bytes
-    prove_block: ProveBlock
-    find_roll: FindRoll
-    group: bytes = b""
-    terms: tuple[str, ...] = ()
-    internet_notice: str = ""
-    site_link: Callable[[bytes], str] = lambda _identity: ""
+@lru_cache(maxsize=2)
+def _terms(encoded_params: bytes, rules: GameRules) -> tuple[str, ...]:
+    return rule_settings(decode_params(encoded_params), rules)
 
 
 class TableFeed:
-    """Subscribes to a node's events and produces each viewer's `PageState` updates."""
+    """Follows a node's events, and produces the `PageState` updates of all of its viewers.
 
-    def __init__(self, data_dir: Path, load_table: Callable[[], ServedTable]) -> None:
-        """Create a source of table updates for browsers, from the node in `data_dir`.
+    Attributes:
+        node: The node.
+        guest_address: The address of the node's guest server, or "" if it is not running.
+        guest_invite: The secret in the guests' QR code, or "" if the node hosts no guests.
+    """
 
-        The node need not be running yet. `load_table` returns its current table, and is called
-        again whenever the node has moved to another one.
-        """
-        self._load_table = load_table
-        self._loaded_table: ServedTable | None = None
-        with suppress(OperatorError):  # The app has no table before its first game.
-            self._loaded_table = load_table()
-        self._connection = trio.CancelScope()
-        self._connected = trio.Event()
-        self.host = ""
-        """The name of the player who runs the node, or "" before the first connection."""
-        self.guest_address = ""
-        self.guest_invite = ""
-        self.site_link = ""
-        """The https link with which phones reach this node, or "" if the table has no site."""
-        self.guest_seats = 0
-        """The number of guest seats to set at a node that has none, such as after its restart."""
-        self.started = trio.Event()
-        """Set once the first attempt to connect to the node has succeeded or failed."""
-        self._data_dir = data_dir
-        self._node: NodeAccess | None = None
-        self._was_connected = False
-        self._node_error = "the node is not responding yet"
+    def __init__(self, node: Node) -> None:
+        """Create the feed. Its subscribers get updates while `run` is running."""
+        self.node = node
+        self.guest_address = self.guest_invite = ""
+        self._proofs: TableProofs | None = None
         self._updated = trio.Event()
         self._update_timer = trio.CancelScope()
-        self._view: TableView | None = None
-        self._proof: BlockReply | None = None
-        self._results: dict[int, BlockResult] = {}
-        self._result_added = trio.Event()
-        self._connected_height = 0  # The feed gets the results of all later blocks.
+        self._views: dict[tuple[OpenTable, bytes], TableView] = {}  # Those of the latest update.
+        self._fields = FieldEncoder()
 
     @property
-    def _table(self) -> ServedTable:
-        if self._loaded_table is None:
-            raise OperatorError("you are not at a table")
-        return self._loaded_table
+    def site_link(self) -> str:
+        """The https link with which phones reach this node, or "" if its table has no site."""
+        if (table := self.node.table) is None:
+            return ""
+        return site_link(table.runtime.mesh.internet, self.node.keys.identity.public_key)
 
-    @property
-    def rules(self) -> GameRules:
-        """The rules of the current table's game."""
-        return self._table.rules
+    def set_guest_link(self, address: str, invite: str) -> None:
+        """Show the guest server's address to all viewers, and the guest invite to the owner."""
+        self.guest_address, self.guest_invite = address, invite
+        self._schedule_update()
 
-    @property
-    def chain_id(self) -> bytes:
-        """The id of the current table."""
-        return self._table.chain_id
-
-    @property
-    def newest_block(self) -> tuple[bytes, int]:
-        """The table's id, and the height of the last block that has reached the feed or 0."""
-        return self.chain_id, max(self._results, default=0)
-
-    @property
-    def node(self) -> NodeAccess:
-        """The connection to the node. Raises `OperatorError` while the node is unreachable."""
-        if self._node is None:
-            raise OperatorError(self._node_error)
-        return self._node
+    def proofs(self, table: OpenTable) -> TableProofs:
+        """Return the proofs of the node's current table."""
+        if self._proofs is None or self._proofs.table is not table:
+            self._proofs = TableProofs(table)
+        return self._proofs
 
     async def run(self) -> None:
-        """Stay connected to the node and publish its updates to browsers until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._publish_updates)
-            while True:
-                with trio.CancelScope() as self._connection:
-                    try:
-                        await self._watch_node()
-                    except OperatorError:  # Its text names terminal commands and local paths.
-                        self._node, self._node_error = None, NODE_STOPPED
-                        self.started.set()
-                        self._schedule_update()
-                    await trio.sleep(RETRY_SECONDS)
+        """Publish the node's changes to the subscribers, until cancelled or the node stops."""
+        with self.node.events.subscribe(*VIEW_EVENTS, BlockExecuted, WarningsChanged) as events:
+            try:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._publish_updates)
+                    with suppress(NodeEndedError):
+                        await self._follow(events)
+                    nursery.cancel_scope.cancel()
+            finally:
+                self._updated.set()
 
-    async def connect_to(self, data_dir: Path, load_table: Callable[[], ServedTable]) -> None:
-        """Switch a running feed to the node in `data_dir`, and wait until it is connected."""
-        self._data_dir, self._load_table = data_dir, load_table
-        self._node, self._loaded_table, self._connected = None, None, trio.Event()
-        self.site_link = ""
-        self._connection.cancel()
-        await self._connected.wait()
-
-    async def _watch_node(self) -> None:
-        """Connect and process the node's events. Raises `OperatorError` on disconnection."""
-        async with (
-            await open_control(self._data_dir) as node,
-            node.watch(*VIEW_EVENTS, BlockExecuted) as events,
-        ):
-            await self._on_connected(node)
-            while True:
-                match await events.receive():
-                    case BlockExecuted(result=result):
-                        self._add_result(result)
-                    case DiceRevealed():
-                        self._schedule_update(0)
-                    case EventsDropped(count=0):  # The subscription has reconnected.
-                        await self._on_connected(node)
-                    case _:
-                        self._schedule_update()
-
-    async def _on_connected(self, node: NodeAccess) -> None:
-        view = await node.view()
-        self._follow_move(view)
-        self.host, self._connected_height = view.own.name, view.height
-        if view.me >= 0:
-            identity = bytes.fromhex(view.member_keys[view.me])
-            self.site_link = self._table.site_link(identity)
-        if self.guest_address:
-            await node.set_guest_address(self.guest_address)
-        # The option of a server that has just started overrides what an earlier one has set.
-        if self.guest_seats and not (view.guest_seats and self._was_connected):
-            await node.set_guest_seats(self.guest_seats)
-        self._node, self._was_connected = node, True
-        self._connected.set()
-        self.started.set()
-        self._schedule_update()
-
-    def _follow_move(self, view: TableView) -> None:
-        """Switch tables if `view` shows another one. Raises `OperatorError` during a move."""
-        if self._loaded_table is None or view.chain != self.chain_id.hex():
-            self._loaded_table = self._load_table()
-            self._view, self._proof, self._results = None, None, {}
-            self._connected_height = 0
-        if view.chain != self.chain_id.hex():
-            raise OperatorError("the node is moving to the next game")
-
-    async def _publish_updates(self) -> None:
-        """Fetch one shared view whenever an update is due, then wake all subscribers."""
+    async def _follow(self, events: EventSource) -> None:
         while True:
-            with self._update_timer:
-                await trio.sleep_forever()
-            previous, self._view = self._view, None
-            has_subscribers = self._updated.statistics().tasks_waiting > 0
-            if has_subscribers:
-                await self._prove_latest_roll()
-            # The view fetched below covers all earlier events, so the timer is reset first.
-            self._update_timer = trio.CancelScope(deadline=trio.current_time() + HEARTBEAT_SECONDS)
-            if has_subscribers:
-                with suppress(OperatorError):  # Each subscriber gets the error when it retries.
-                    self._view = await self._fetch_view(previous)
-            self._updated.set()
-            self._updated = trio.Event()
-
-    async def announce_guest_address(self, address: str) -> None:
-        """Publish the guest server's address to the viewers and to the other members.
-
-        Raises:
-            OperatorError: The request to the node failed.
-        """
-        self.set_guest_address(address)
-        if self._node is not None:
-            await self._node.set_guest_address(address)
-
-    def set_guest_address(self, address: str) -> None:
-        """Publish the guest server's address to this node's browsers, but not to other members."""
-        self.guest_address = address
-        self._schedule_update()
+            event = await events.receive()
+            proofs = None if (table := self.node.table) is None else self.proofs(table)
+            match event:
+                case BlockExecuted(result=result) if proofs is not None:
+                    proofs.add(result)
+                    if result.rolls:
+                        self._schedule_update(0)
+                case DiceRevealed() | StageChanged():
+                    self._schedule_update(0)
+                case _:
+                    self._schedule_update()
 
     def _schedule_update(self, seconds: float = BATCH_SECONDS) -> None:
         """Schedule an update for all subscribers at most `seconds` from now."""
-        self._update_timer.deadline = min(
-            self._update_timer.deadline, trio.current_time() + seconds
-        )
+        deadline = trio.current_time() + seconds
+        self._update_timer.deadline = min(self._update_timer.deadline, deadline)
 
-    def _add_result(self, result: BlockResult) -> None:
-        self._results[result.height] = result
-        if len(self._results) > RESULTS_KEPT:
-            del self._results[min(self._results)]
-        if result.rolls:
-            self._schedule_update(0)
-        self._result_added.set()
-        self._result_added = trio.Event()
+    async def _publish_updates(self) -> None:
+        while True:
+            with self._update_timer:
+                await trio.sleep_forever()
+            if (table := self.node.table) is not None and self._updated.statistics().tasks_waiting:
+                await self.proofs(table).prove_latest_roll()
+            # The subscribers' next view covers all earlier events.
+            self._update_timer = trio.CancelScope(deadline=trio.current_time() + HEARTBEAT_SECONDS)
+            self._views, self._fields = {}, FieldEncoder()
+            updated, self._updated = self._updated, trio.Event()
+            updated.set()
 
-    async def wait_for_block(self, height: int) -> None:
-        """Wait until the block at `height` has reached the feed, or until a timeout."""
-        with trio.move_on_after(RESULT_TIMEOUT_SECONDS):
-            while height > max(self._results, default=0):
-                await self._result_added.wait()
-
-    async def prove(self, height: int) -> BlockReply:
-        """Return the proof of a recent final block. Raises `OperatorError` if unavailable."""
-        if height not in self._results:
-            raise OperatorError(
-                f"no proof is available for block {height}: only the latest {RESULTS_KEPT} "
-                "blocks since this server connected to its node can be proven"
-            )
-        result = self._results[height]
-        descriptor, steps, block, proofs = await self._prove_stored(result)
-        rolls = tuple(
-            RollReply(roll.serial, roll.number, height, roll.dice, proof.hex())
-            for roll, proof in zip(result.rolls, proofs, strict=True)
-        )
-        return BlockReply(
-            height, descriptor.hex(), tuple(step.hex() for step in steps), block.hex(), rolls
-        )
-
-    async def _prove_stored(
-        self, result: BlockResult
-    ) -> tuple[bytes, tuple[bytes, ...], bytes, tuple[bytes, ...]]:
-        """Read a block's proofs from the store, with retries.
-
-        The node reports that a block is final before it stores that fact (PROTOCOL 9.1).
-        """
-        for _ in range(STORE_RETRIES):
-            with suppress(OperatorError):
-                return await trio.to_thread.run_sync(self._table.prove_block, result)
-            await trio.sleep(DEFER_MS_MAX / 1000)
-        return await trio.to_thread.run_sync(self._table.prove_block, result)
-
-    async def roll(self, number: int, serial: int | None = None) -> RollReply:
-        """Return a settled roll. Raises `OperatorError` if the store does not have it."""
-        roll = await trio.to_thread.run_sync(self._table.find_roll, number, serial)
-        return RollReply(roll.session, roll.number, roll.height, roll.dice, roll.proof.hex())
-
-    async def _prove_latest_roll(self) -> None:
-        """Cache the latest roll's proof for the next update. On failure, browsers request it."""
-        newest = next((result for result in reversed(self._results.values()) if result.rolls), None)
-        if newest is not None and (self._proof is None or self._proof.height != newest.height):
-            with suppress(OperatorError):
-                self._proof = await self.prove(newest.height)
-
-    async def _fetch_view(self, previous: TableView | None, member: bytes = b"") -> TableView:
-        """Fetch a member's view from the node, with at most `RECENT_ROLLS` rolls."""
-        since = max(0, previous.rolls - RECENT_ROLLS) if previous else 0
-        view = await self.node.view(since=since, member=member)
-        self._follow_move(view)
-        return replace(view, recent_rolls=view.recent_rolls[-RECENT_ROLLS:])
-
-    async def page_state(self, member: bytes = b"", previous: TableView | None = None) -> PageState:
-        """Return the current state for one viewer.
-
-        While at most one game is open, subscribers who are members share a cached view.
-
-        Args:
-            member: A guest's identity key, or `b""` for the owner.
-            previous: The view last sent to this viewer, if any.
+    async def page_state(self, member: bytes = b"") -> PageState:
+        """Return the current state for a guest's identity key, or for the owner if it is `b""`.
 
         Raises:
-            OperatorError: The node is unreachable.
+            NoTableError: The node is at no table.
         """
-        view = self._view
-        if (
-            previous is None
-            or previous.me < 0
-            or view is None
-            or view.chain != previous.chain  # The viewer's slot differs at the next table.
-            or view.height < previous.height  # It may not contain this member yet.
-            or len(view.games) > 1
-            or view.next_game.has_moved  # Each viewer has their own cashed-out bets.
-        ):
-            view = await self._fetch_view(previous, member)
-        elif member:
-            seq = view.players[previous.me].seq
-            view = replace(view, me=previous.me, seq=seq, join_requests=(), pending=())
+        table = await self.node.at_table()
+        return self._state_of(table, _build_view(table, member), member)
+
+    def _shared_view(self, table: OpenTable, member: bytes) -> TableView:
+        """Return a viewer's view for the latest update. Members get copies of the owner's."""
+        if (table, member) not in self._views:
+            copy = table.view_as(self._shared_view(table, b""), member) if member else None
+            self._views[table, member] = copy or _build_view(table, member)
+        return self._views[table, member]
+
+    def _state_of(self, table: OpenTable, view: TableView, member: bytes) -> PageState:
+        runtime, proofs = table.runtime, self.proofs(table)
+        descriptor, own_slot = runtime.table.descriptor, runtime.replica.player
         guests = sum(player.guest and not player.left for player in view.players)
-        return replace(
-            game_page_state(self.rules, view),
-            host=self.host,
-            chain=self.chain_id.hex(),
-            group=self._table.group.hex(),
-            terms=self._table.terms,
+        state = replace(
+            game_page_state(table.rules, view),
+            host=""
+            if own_slot is None or own_slot >= len(view.players)
+            else view.players[own_slot].name,
+            group=descriptor.group.hex(),
+            terms=_terms(descriptor.params, table.rules),
             guest_address=self.guest_address,
-            guest_invite="" if member else self.guest_invite,
-            site_link="" if member else self.site_link,
-            internet_notice="" if member else self._table.internet_notice,
             full=0 < view.guest_seats <= guests,
-            proof=self._proof,
-            oldest_provable=1 + max(self._connected_height, view.height - RESULTS_KEPT),
+            proof=proofs.latest,
+            oldest_provable=proofs.oldest_provable(view.height),
+        )
+        if member:
+            return state
+        return replace(
+            state,
+            guest_invite=self.guest_invite,
+            site_link=self.site_link,
+            internet_notice=internet_notice(runtime.mesh.internet, is_host=True),
+            warnings=self.node.notices.warnings,
         )
 
     async def events(self, member: bytes = b"") -> AsyncGenerator[bytes, None]:
         """Yield the full state as JSON, then the changed fields after each update.
 
-        A slow consumer skips intermediate states. An empty value is a heartbeat.
+        A slow consumer skips intermediate states. An empty value is a heartbeat. The stream goes on
+        at the node's next table, and ends when the node stops.
         """
-        previous: PageState | None = None
-        state: PageState | None
-        while True:
+        encoder = UpdateEncoder()
+        state: PageState | None = None
+        fields = self._fields
+        while not isinstance(self.node.stage.value, Stopped):
             updated = self._updated
-            try:
-                state = await self.page_state(member, previous.view if previous else None)
-            except OperatorError as error:
-                state = replace(previous, node_error=str(error)) if previous else None
-            yield b"" if state is None or state == previous else encode_update(state, previous)
-            previous = state
+            if (table := self.node.table) is not None:
+                # The shared view may be older than what a new subscriber has seen elsewhere.
+                view = self._shared_view(table, member) if state else _build_view(table, member)
+                fields = self._fields if state else FieldEncoder()
+                state = self._state_of(table, view, member)
+            elif state is not None and not isinstance(self.node.stage.value, Starting | AtTable):
+                state, fields = replace(state, node_error=NODE_STOPPED), self._fields
+            yield b"" if state is None else encoder.encode(state, fields)
+            if updated.is_set() and updated is self._updated:
+                return  # The feed has stopped.
             await updated.wait()
+
+
+def _build_view(table: OpenTable, member: bytes) -> TableView:
+    view = table.view(since=0, member=member)
+    return replace(view, recent_rolls=view.recent_rolls[-RECENT_ROLLS:])

@@ -20,15 +20,16 @@ from struct import Struct
 import trio
 
 from consensus.encoding import digest
+from node.clock import monotonic_ms
 from node.network.site_link import guest_secret
 from node.web.event_delta import EventEncoder
 from node.web.http import (
     REQUESTS_BURST,
     REQUESTS_PER_SECOND,
+    TOO_MANY_REQUESTS,
     EventStream,
     Handler,
     Request,
-    Response,
 )
 from transport.broker.mqtt import connect_broker
 from transport.broker.session import BrokerError, BrokerSession, BrokerUrl, ConnectBroker
@@ -82,7 +83,6 @@ GUEST_FRAME = Struct(">BI")
 """Start of a guest's frame: `FrameKind` and request id."""
 NODE_FRAME = Struct(">IHI")
 """Start of a node's frame: request id, kind and the size of the body."""
-TOO_MANY_REQUESTS = Response(429, b"too many requests\n")
 
 
 class FrameKind(enum.IntEnum):
@@ -99,10 +99,6 @@ class FrameKind(enum.IntEnum):
 def guest_topic(secret: bytes, identity: bytes) -> str:
     """Return the topic on which the node with this identity key receives from guests."""
     return f"bitcraps/{digest('guest-link/topic', secret + identity)[:16].hex()}"
-
-
-def _now_ms() -> int:
-    return round(trio.current_time() * 1000)
 
 
 @dataclass(slots=True)
@@ -334,7 +330,7 @@ class Gateway:
         """Answer a handshake if its caller's rate allows. Raises `NoiseError` if it is invalid."""
         handshake = PskResponder(self._psk, self._credentials.identity + link_id)
         key = self._proven_key(*handshake.read(hello))
-        if self._caller(key).handshakes.take(1, _now_ms()):
+        if self._caller(key).handshakes.take(1, monotonic_ms()):
             return
         reply = handshake.write(os.urandom(KEY_BYTES), self._credentials.sign)
         link = self._links[link_id] = GuestLink(reply, handshake.split(), handshake.hash, publisher)
@@ -384,13 +380,13 @@ class Gateway:
             case FrameKind.CANCEL:
                 link.streams.discard(request_id)
                 link.requests.pop(request_id, trio.CancelScope()).cancel()
-            case FrameKind.SEAT if not self._caller(link.key).requests.take(1, _now_ms()):
+            case FrameKind.SEAT if not self._caller(link.key).requests.take(1, monotonic_ms()):
                 self._set_key(link, self._proven_key(content, link.handshake_hash))
             case FrameKind.GET | FrameKind.POST | FrameKind.STREAM if (
                 request_id not in link.requests and len(link.requests) < REQUESTS_MAX
             ):
                 request = _parse_request(kind, content, self._address(link.key))
-                is_allowed = not self._caller(link.key).requests.take(1, _now_ms())
+                is_allowed = not self._caller(link.key).requests.take(1, monotonic_ms())
                 if kind == FrameKind.STREAM:
                     link.streams.add(request_id)
                     is_allowed &= len(link.streams) <= STREAMS_MAX

@@ -12,13 +12,15 @@ import re
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import TypeAlias
 
 import h11
+import msgspec
 import trio
 
+from node.errors import ErrorCode
 from transport.rate_limit import TokenBucket
 
 log = logging.getLogger(__name__)
@@ -48,6 +50,7 @@ LARGE_REQUEST_BYTES_PER_SECOND = 128 << 10
 chunks or headers takes up to 3 microseconds per byte, during which the node can do nothing else.
 """
 
+JSON = "application/json"
 DEFAULT_HEADERS = (
     ("Cache-Control", "no-store"),
     ("X-Content-Type-Options", "nosniff"),
@@ -104,6 +107,34 @@ class EventStream:
 Handler = Callable[[Request], Awaitable[Response | EventStream]]
 
 
+class ErrorReply(msgspec.Struct, frozen=True):
+    """The body of an error response. `error` is a message that can be shown to a player."""
+
+    error: str
+    code: ErrorCode
+
+
+STATUSES = {
+    ErrorCode.INVALID: 400,
+    ErrorCode.UNAUTHORIZED: 401,
+    ErrorCode.FORBIDDEN: 403,
+    ErrorCode.NOT_FOUND: 404,
+    ErrorCode.WRONG_METHOD: 405,
+    ErrorCode.REFUSED: 409,
+    ErrorCode.NO_TABLE: 409,
+    ErrorCode.RATE_LIMITED: 429,
+    ErrorCode.UNAVAILABLE: 503,
+    ErrorCode.NODE_ENDED: 503,
+}
+"""The HTTP status of each error code. A client may repeat a request after 429 and 503."""
+
+
+def error_response(code: ErrorCode, text: str, headers: Headers = ()) -> Response:
+    """Return a response with an `ErrorReply`."""
+    return Response(STATUSES[code], msgspec.json.encode(ErrorReply(text, code)), JSON, headers)
+
+
+TOO_MANY_REQUESTS = error_response(ErrorCode.RATE_LIMITED, "too many requests: wait a moment")
 WRONG_HOST = Response(
     421,
     b"BitCraps does not answer under this name, because a web site could use such a name to reach "
@@ -187,7 +218,7 @@ class HttpServer:
             wait_ms := self._bucket(request.address).take(1, self._now_ms())
         ):
             retry_after = ("Retry-After", str(-(-wait_ms // 1000)))
-            return Response(429, b"too many requests\n", headers=(retry_after,))
+            return replace(TOO_MANY_REQUESTS, headers=(retry_after,))
         return await self._handler(request)
 
     def _make_room_for(self, address: str) -> None:

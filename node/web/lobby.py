@@ -11,12 +11,12 @@ import secrets
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Annotated, Literal, Protocol, TypeAlias
+from typing import Annotated, Literal, TypeAlias
 
 import msgspec
 
 from node.admission.guest_admission import REQUEST_SECONDS, UNINVITED_MAX
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.replica.names import name_key, validate_name
 
 DeviceKind: TypeAlias = Literal["computer", "phone"]
@@ -123,13 +123,6 @@ class LobbyVisitReply:
     invite: str = ""
 
 
-class GuestLobby(Protocol):
-    """A lobby as the guest server uses it."""
-
-    def visit(self, visit: LobbyVisit, address: str, *, is_invited: bool) -> LobbyVisitReply:
-        """Handle a request from an IP address. Raises `OperatorError` if the lobby is not open."""
-
-
 @dataclass(slots=True)
 class WaitingGuest:
     """A guest in the lobby. `seen_at` is the time of their page's last request, in seconds."""
@@ -204,7 +197,7 @@ class WaitingList:
         waiting = self.with_status("waiting")
         guest = next((guest for guest in waiting if guest.id == request_id), None)
         if guest is None:
-            raise OperatorError("that player is no longer waiting to join")
+            raise OperatorError("that player is no longer waiting to join", ErrorCode.NOT_FOUND)
         if approve:
             self._seat(guest, taken, now)
             return

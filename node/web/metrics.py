@@ -12,7 +12,9 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
 
+from node.clock import monotonic_ms
 from node.control.control import NodeAccess
+from node.control.requests import GetDiagnosis, GetStatus
 from node.errors import OperatorError
 from node.runtime.events import BlockFinalized
 from node.views.diagnosis import Cause
@@ -72,7 +74,9 @@ async def serve_metrics(
     async def route(request: Request) -> Response:
         match request.method, request.path:
             case "GET", "/metrics":
-                return Response(200, render_metrics(await node.status()), CONTENT_TYPE_PLAIN_0_0_4)
+                return Response(
+                    200, render_metrics(await node.call(GetStatus())), CONTENT_TYPE_PLAIN_0_0_4
+                )
             case "GET", "/health":
                 return await check_health(node)
             case _:
@@ -82,7 +86,7 @@ async def serve_metrics(
         (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
     except OSError as error:
         raise OperatorError(f"cannot serve metrics on port {port}: {error.strerror}") from None
-    server = HttpServer(handle, now_ms=lambda: round(trio.current_time() * 1000))
+    server = HttpServer(handle, now_ms=monotonic_ms)
     task_status.started(listener.socket.getsockname()[1])
     await trio.serve_listeners(server.handle, [listener])
 
@@ -96,12 +100,12 @@ async def check_health(node: NodeAccess) -> Response:
         OperatorError: The node has stopped.
     """
     async with node.watch(BlockFinalized) as blocks:
-        diagnosis = await node.why()
+        diagnosis = await node.call(GetDiagnosis())
         if diagnosis["cause"] in _TRANSIENT_CAUSES:
             with trio.move_on_after(STALL_TIMEOUT_SECONDS):
                 await blocks.receive()
                 return Response(200, b"the table is making progress\n")
-            diagnosis = await node.why()
+            diagnosis = await node.call(GetDiagnosis())
     return Response(
         200 if diagnosis["cause"] in _HEALTHY_CAUSES else 503, f"{diagnosis['player']}\n".encode()
     )

@@ -12,7 +12,7 @@ from typing import Annotated, Literal, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.game import operations as game
 from node.game.registry import NUMBERS
 from node.game.rules import BetKey, GameRules
@@ -163,19 +163,6 @@ OperationsRequest: TypeAlias = (
     | Annotated[tuple[NamedOperation, ...], Meta(min_length=1, max_length=OPERATIONS_MAX)]
 )
 """The body of `POST /operations`: one operation, or several that are applied in order."""
-_decode = msgspec.json.Decoder(OperationsRequest).decode
-
-
-def decode_operations(body: bytes) -> tuple[NamedOperation, ...]:
-    """Decode a request's JSON body. Raises `OperatorError` if it is not an `OperationsRequest`."""
-    try:
-        request: OperationsRequest = _decode(body)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise OperatorError(
-            f"invalid operations: {str(error)[:200]}; send an object such as "
-            '{"op": "ready"}, or a list of them (see docs/api.md)'
-        ) from None
-    return request if isinstance(request, tuple) else (request,)
 
 
 def needs_default_session(operation: NamedOperation) -> bool:
@@ -251,6 +238,7 @@ def _key_of(name: str, rules: GameRules) -> BetKey:
         similar = difflib.get_close_matches(name.lower(), keys, 1)
         raise OperatorError(
             f"{rules.name} has no bet {name!r}: use a name from the table's `betting_areas`"
-            + "".join(f", such as {match!r}" for match in similar)
+            + "".join(f", such as {match!r}" for match in similar),
+            ErrorCode.INVALID,
         )
     return keys[name]

@@ -1,4 +1,4 @@
-"""Routes shared by the owner's server and the guest server: files, table, proofs and odds.
+"""What the owner's server and the guest server share: access checks, files, and the routing.
 
 Every request must have an accepted Host header, which prevents DNS rebinding. It must also be
 same-origin or come from an allowed origin, which keeps out other sites' scripts.
@@ -6,77 +6,79 @@ same-origin or come from an allowed origin, which keeps out other sites' scripts
 
 import secrets
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, replace
-from fractions import Fraction
-from functools import lru_cache, partial
+from functools import cache, lru_cache
 from io import BytesIO
-from urllib.parse import parse_qs
+from typing import Any
+from urllib.parse import parse_qsl, unquote
 
 import msgspec
 import segno
-import trio
 
-from node.errors import OperatorError
-from node.game.odds import entry_statistics
-from node.game.receipts import describe
-from node.game.rules import CatalogEntry, GameRules
+from node.control.api import ALL_FIELDS, Caller, Callers, Route, decoding
+from node.errors import ErrorCode, OperatorError
+from node.group.game_report import GameReport
 from node.network.site_link import API_VERSION
-from node.replica.effects import SubmissionResult
-from node.web.app_state import AppFeed
+from node.runtime.watched import Watched
+from node.web.app_state import AppState
 from node.web.feed import TableFeed
-from node.web.http import WRONG_HOST, EventStream, Request, Response, is_local_host
+from node.web.http import (
+    JSON,
+    WRONG_HOST,
+    EventStream,
+    Request,
+    Response,
+    error_response,
+    is_local_host,
+)
 from node.web.static_files import CONTENT_TYPES, static_response
 
 API = f"/api/{API_VERSION}"
-PROOFS_KEPT = 32
-"""Number of proof responses that are cached."""
-ODDS_KEPT = 1_024
-"""Number of bets whose odds are cached. That is enough for the catalogs of several tables."""
+EVENT_STREAM = "text/event-stream"
 
 
-@dataclass(frozen=True, slots=True)
-class OperationResult:
-    """The result of an operation: final in block `height`, or refused with a reason.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Visitor(Caller):
+    """A browser that makes a request. These methods serve the owner, and `Guest` overrides them."""
 
-    `refused` is empty on success. If both fields are set, the block included the operation and
-    refused it. An operation that is refused at height 0 is in no block and never will be.
-    """
+    feed: TableFeed
+    app: Watched[AppState]
 
-    height: int
-    refused: str
+    def viewer(self, _key: str) -> bytes:
+        """Return the feed's key for a viewer who claims an identity key in hexadecimal."""
+        return b""
 
+    def slow_request_turn(self) -> AbstractAsyncContextManager[None]:
+        """Return the context in which a request for a proof or for odds runs."""
+        return nullcontext()
 
-@dataclass(frozen=True, slots=True)
-class OddsReply:
-    """A bet's house edge and its probability of winning, both in percent."""
-
-    bet: str
-    edge_percent: str
-    wins_percent: str
+    async def game_report(self, result: str) -> GameReport:
+        """Return the report of the game that `result` names, or of the current or latest one."""
+        return await self.node.reports.game_report(result)
 
 
 class BaseServer(ABC):
-    """Base class of the web servers. Subclasses add access control and further routes."""
+    """Base class of the web servers. Subclasses decide who makes a request."""
 
-    def __init__(self, feed: TableFeed) -> None:
-        """Create a server for the table whose updates `feed` supplies."""
-        self.feed = feed
-        self.app = AppFeed()
-        self._proof_cache: dict[str, Response] = {}
+    def __init__(self, routes: Sequence[Route], role: Callers) -> None:
+        """Serve those of `routes` that have an HTTP method, to callers who have this `role`."""
+        self._routes = [route for route in routes if route.method]
+        self._role = role
+
+    @property
+    @abstractmethod
+    def feed(self) -> TableFeed:
+        """The feed of the table that this server shows."""
 
     @abstractmethod
-    def viewer_key(self, request: Request) -> bytes | None:
-        """Return the viewer's key (`b""` for the owner), or None if unauthorized."""
+    def visitor(self, request: Request) -> Visitor:
+        """Return the caller of an API request. Raises `OperatorError` to refuse it."""
 
     @abstractmethod
-    async def allows_origin(self, origin: str) -> bool:
+    def allows_origin(self, origin: str) -> bool:
         """Return True if pages from `origin` may make cross-origin API requests."""
-
-    def slow_request_turn(self, _address: str) -> AbstractAsyncContextManager[None]:
-        """Return the context in which a client's request for a proof or for odds runs."""
-        return nullcontext()
 
     async def handle_request(self, request: Request) -> Response | EventStream:
         """Check the Host and Origin headers, then serve a file or an API route. Never raises."""
@@ -87,135 +89,127 @@ class BaseServer(ABC):
         origin = request.headers.get("origin", "")
         if origin in {"", f"http://{host}"}:
             return await self.handle_api(request) if is_api else self._serve_file(request)
-        if not (is_api and await self.allows_origin(origin)):
-            return Response(
-                403, b"Other web sites may not use this table. Open its link directly.\n"
+        if not (is_api and self.allows_origin(origin)):
+            return error_response(
+                ErrorCode.FORBIDDEN,
+                "other web sites may not use this table: open its link directly",
             )
         response = await self.handle_api(request)
-        return replace(response, headers=(("Access-Control-Allow-Origin", origin),))
+        return replace(
+            response, headers=(*response.headers, ("Access-Control-Allow-Origin", origin))
+        )
 
     async def handle_api(self, request: Request) -> Response | EventStream:
         """Serve an API route, whatever the Host and Origin headers are."""
-        viewer_key = self.viewer_key(request)
-        if viewer_key is None:
-            if "authorization" not in request.headers:
-                return error_response(
-                    401, "send `Authorization: Bearer TOKEN`; TOKEN follows # in the link"
-                )
-            return error_response(
-                401, "this link has expired: start BitCraps again to get a new one"
-            )
         try:
-            return await self.route(
-                request, request.path.removeprefix(API).split("/")[1:], viewer_key
-            )
+            return await self._route(request, self.visitor(request))
         except OperatorError as error:
-            return error_response(503, str(error))
+            is_unauthorized = error.code is ErrorCode.UNAUTHORIZED
+            headers = (("WWW-Authenticate", "Bearer"),) if is_unauthorized else ()
+            return error_response(error.code, str(error), headers)
+
+    async def _route(self, request: Request, visitor: Visitor) -> Response | EventStream:
+        path = request.path.removeprefix(API)
+        matches = {
+            route.method: (route, parameters)
+            for route in self._routes
+            if (parameters := _match_path(route.path, path)) is not None
+        }
+        if not matches:
+            raise OperatorError(f"no such route: {request.path[:80]!r}", ErrorCode.NOT_FOUND)
+        if request.method not in matches:
+            allowed = ", ".join(matches)
+            text = f"this route takes {allowed}, not {request.method[:20]}"
+            return error_response(ErrorCode.WRONG_METHOD, text, (("Allow", allowed),))
+        route, parameters = matches[request.method]
+        if self._role not in route.callers:
+            callers = "the player who runs this node" if self._role is Callers.GUESTS else "a guest"
+            raise OperatorError(f"only {callers} may do that", ErrorCode.FORBIDDEN)
+        decoded: Any = route.decode(
+            _fields_of(route, query_parameters(request) | parameters, request.body)
+        )
+        if hasattr(decoded, "events") and EVENT_STREAM in request.headers.get("accept", ""):
+            return EventStream(decoded.events(visitor))
+        reply = await decoded.handle(visitor)
+        if isinstance(reply, Response):
+            return replace(reply, content_type=f"{route.media_type}; charset=utf-8")
+        return Response(200, msgspec.json.encode(reply), JSON)
 
     def _serve_file(self, request: Request) -> Response:
         if request.method not in {"GET", "HEAD"}:
-            return Response(405, headers=(("Allow", "GET"),))
-        if request.path == "/guests.svg" and (link := query_parameter(request, "link")):
+            return Response(405, headers=(("Allow", "GET, HEAD"),))
+        query = query_parameters(request)
+        if request.path == "/guests.svg" and (link := query.get("link")):
             # The request must contain the link, because that holds a secret.
             if secrets.compare_digest(link.encode(), self.feed.site_link.encode()):
                 return Response(200, _qr_svg(link), CONTENT_TYPES[".svg"])
         elif request.path == "/guests.svg" and self.feed.guest_address:
             # Anyone can request this file, so it contains the invite only if the request does.
-            invite = self.feed.guest_invite if self.has_guest_invite(request) else ""
-            link = guest_link(self.feed.guest_address, invite)
+            invite = query.get("invite", "")
+            link = guest_link(
+                self.feed.guest_address, invite if self.is_guest_invite(invite) else ""
+            )
             return Response(200, _qr_svg(link), CONTENT_TYPES[".svg"])
         return static_response(request) or Response(404, b"not found\n")
 
-    def has_guest_invite(self, request: Request) -> bool:
-        """Return True if the request's `invite` parameter is this node's guest invite."""
-        invite = query_parameter(request, "invite")
+    def is_guest_invite(self, invite: str) -> bool:
+        """Return True if `invite` is this node's guest invite."""
         return bool(invite) and secrets.compare_digest(
             invite.encode(), self.feed.guest_invite.encode()
         )
 
-    async def route(
-        self, request: Request, path: Sequence[str], viewer_key: bytes
-    ) -> Response | EventStream:
-        """Handle an API request. `path` holds the segments after `/api/v1`.
 
-        Raises:
-            OperatorError: The node is unreachable, or cannot supply the requested data.
-        """
-        match request.method, path:
-            case "GET", ["app"]:
-                if _accepts_events(request):
-                    return EventStream(self.app.events())
-                return json_response(self.app.state)
-            case "GET", ["table"]:
-                if _accepts_events(request):
-                    return EventStream(self.feed.events(viewer_key))
-                return json_response(await self.feed.page_state(viewer_key))
-            case "GET", ["odds"]:
-                name = query_parameter(request, "bet")
-                async with self.slow_request_turn(request.address):
-                    return await trio.to_thread.run_sync(_odds_response, self.feed.rules, name)
-            case "GET", ["rolls", number] if number.isascii() and number.isdigit():
-                game = query_parameter(request, "game")
-                async with self.slow_request_turn(request.address):
-                    if not (game.isascii() and game.isdigit()):
-                        return json_response(await self.feed.roll(int(number[:9])))
-                    find = partial(self.feed.roll, int(number[:9]), int(game[:18]))
-                    return await self._cached_proof(f"{number} {game}", find)
-            case "GET", ["blocks", height] if height.isascii() and height.isdigit():
-                block = int(height[:15])
-                await self.feed.wait_for_block(block)  # Waiting must not take up a turn.
-                async with self.slow_request_turn(request.address):
-                    return await self._cached_proof(height, partial(self.feed.prove, block))
-            case _:
-                target = f"{request.method} {request.path[:80]}"
-                return error_response(404, f"no such route: {target!r}")
-
-    async def _cached_proof(self, key: str, build: Callable[[], Awaitable[object]]) -> Response:
-        """Return a cached proof response, calling `build` on a cache miss.
-
-        Proofs never change, and every page requests the one for the latest roll.
-        """
-        key = f"{self.feed.chain_id.hex()} {key}"
-        if key not in self._proof_cache:
-            self._proof_cache[key] = json_response(await build())
-            if len(self._proof_cache) > PROOFS_KEPT:
-                del self._proof_cache[next(iter(self._proof_cache))]
-        return self._proof_cache[key]
-
-    def results_response(self, answers: Sequence[SubmissionResult]) -> Response:
-        """Return a JSON response with an `OperationResult` for each submitted operation."""
-        rules = self.feed.rules
-        return json_response(
-            [
-                OperationResult(
-                    answer.height, describe(answer.receipt, rules) if answer.receipt.code else ""
-                )
-                for answer in answers
-            ]
-        )
+def _match_path(template: str, path: str) -> dict[str, str] | None:
+    """Return the values of a template's `{name}` segments, or None if `path` does not fit it."""
+    names, values = template.split("/"), path.split("/")
+    if len(names) != len(values):
+        return None
+    parameters = {}
+    for name, value in zip(names, values, strict=True):
+        if name.startswith("{") and value:
+            parameters[name.strip("{}")] = unquote(value)
+        elif name != value:
+            return None
+    return parameters
 
 
-def _odds_response(rules: GameRules, name: str) -> Response:
-    offer = next((candidate for candidate in rules.bet_catalog() if candidate.name == name), None)
-    if offer is None:
-        return error_response(404, f"unknown bet {name[:40]!r}")
-    return json_response(_odds_of(rules, offer))
+@cache
+def url_fields(route: Route) -> tuple[msgspec.structs.FieldInfo, ...]:
+    """Return the fields of a route's request that are parameters in its URL."""
+    if route.body == ALL_FIELDS:
+        return ()
+    return tuple(
+        field for field in msgspec.structs.fields(route.request) if field.name != route.body
+    )
 
 
-@lru_cache(maxsize=ODDS_KEPT)
-def _odds_of(rules: GameRules, offer: CatalogEntry) -> OddsReply:
-    """Return a bet's odds. Computing them can take a second for bets on a whole hand."""
-    figures = entry_statistics(rules, offer)
-    return OddsReply(offer.name, _percent(figures.edge), _percent(figures.win))
+@cache
+def body_type(route: Route) -> Any:  # noqa: ANN401  # any annotation
+    """Return the type of a route's HTTP body, or None if it has none."""
+    if route.body == ALL_FIELDS:
+        return route.request
+    fields = msgspec.structs.fields(route.request)
+    return next((field.type for field in fields if field.name == route.body), None)
 
 
-def _accepts_events(request: Request) -> bool:
-    return "text/event-stream" in request.headers.get("accept", "")
+def _fields_of(route: Route, parameters: dict[str, str], body: bytes) -> dict[str, object]:
+    """Return the fields of a request from its URL and its body. Other parameters are ignored."""
+    fields: dict[str, object] = {}
+    for field in url_fields(route):
+        if (name := field.encode_name) in parameters:
+            with decoding(f"parameter {name}={parameters[name][:40]!r}"):
+                fields[name] = msgspec.convert(parameters[name], field.type, strict=False)
+    with decoding():
+        if route.body == ALL_FIELDS:
+            return msgspec.json.decode(body or b"{}", type=dict[str, object])
+        if route.body:
+            fields[route.body] = body if body_type(route) is bytes else msgspec.json.decode(body)
+    return fields
 
 
-def query_parameter(request: Request, name: str) -> str:
-    """Return the first value of a query parameter, or "" if it is missing."""
-    return parse_qs(request.query).get(name, [""])[0]
+def query_parameters(request: Request) -> dict[str, str]:
+    """Return the parameters in a request's query. Of several with one name, the last counts."""
+    return dict(parse_qsl(request.query, keep_blank_values=True))
 
 
 def guest_link(address: str, invite: str, table_invite: str = "") -> str:
@@ -235,17 +229,3 @@ def _qr_svg(link: str) -> bytes:
     buffer = BytesIO()
     segno.make_qr(link).save(buffer, kind="svg", xmldecl=False, border=2, omitsize=True)
     return buffer.getvalue()
-
-
-def _percent(fraction: Fraction) -> str:
-    return f"{float(fraction) * 100:.2f}"
-
-
-def json_response(value: object, status: int = 200) -> Response:
-    """Return a response with `value` encoded as JSON."""
-    return Response(status, msgspec.json.encode(value), "application/json")
-
-
-def error_response(status: int, text: str) -> Response:
-    """Return a JSON response of the form `{"error": text}`."""
-    return json_response({"error": text}, status)

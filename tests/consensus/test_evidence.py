@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from consensus.beacon.participant import BeaconState
+from consensus.beacon.state import BeaconState
 from consensus.crypto.signing import Domain, parse_envelope, sign_envelope, verify
 from consensus.encoding import decode_as, digest, encode
 from consensus.evidence import (

@@ -10,6 +10,7 @@ from typing import Any, TypeAlias
 import click
 
 from node.cli.main import COMMAND_GROUPS, commands
+from node.cli.run_options import NodeCommand
 
 Schema: TypeAlias = Mapping[str, Any]
 
@@ -50,10 +51,17 @@ def _command(command: click.Command, name: str, parent: click.Context) -> Iterat
     for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
         # In click, a paragraph that starts with a backspace keeps its line breaks.
         yield f"```text{paragraph[1:]}\n```" if paragraph.startswith("\b") else paragraph
-    for parameter in command.params:
-        if isinstance(parameter, click.Option) and (record := parameter.get_help_record(context)):
+    options = (each for each in command.params if isinstance(each, click.Option))
+    sections = {"": [row for each in options if (row := each.get_help_record(context))]}
+    if isinstance(command, NodeCommand):
+        context.help_option_names = []
+        sections = command.help_sections(context)
+    for title, rows in sections.items():
+        if title:
+            yield f"**{title}**"
+        for row in rows:
             # The default data directory would name the user who builds the site.
-            yield "`{}`\n: {}".format(*record).replace(f"default: {Path.home()}", "default: ~")
+            yield "`{}`\n: {}".format(*row).replace(f"default: {Path.home()}", "default: ~")
     if isinstance(command, click.Group):
         for subname, subcommand in command.commands.items():
             yield from _command(subcommand, subname, context)
@@ -93,6 +101,9 @@ def _object(schema: Schema) -> Iterator[str]:
     text, _, attributes = docstring.partition("Attributes:\n")
     meanings = dict(re.findall(r"^ {4}(\w+): (.*(?:\n {8}.*)*)", attributes, re.MULTILINE))
     yield text
+    if "enum" in schema:
+        yield _type(schema)
+        return
     rows = ["| Field | Type | Notes |", "|---|---|---|"]
     for name, field in schema["properties"].items():
         notes = field.get("description") or meanings.get(name, "")

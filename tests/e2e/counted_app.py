@@ -15,8 +15,7 @@ import trio
 import zeroconf
 
 from node.__main__ import main
-from node.app import app_lobby, demo_table
-from node.cli import launcher
+from node.app import demo_table, home, nearby
 from node.network import mdns
 from node.recording import ring_buffer
 from transport.broker import rendezvous
@@ -65,14 +64,10 @@ def run() -> None:
         (mdns, "multicast_works", lambda: True),
         (mdns, "SERVICE", "_bitcraps-leaks._udp.local."),  # Other tests must not find the tables.
         (mdns, "BROWSE_SECONDS", 0.02),
-        (app_lobby, "BROWSE_PAUSE_SECONDS", 0.2),
+        (nearby, "BROWSE_PAUSE_SECONDS", 0.2),
         (ring_buffer, "FLUSH_SECONDS", 0.05),  # The first flush opens a file that stays open.
         (rendezvous, "OFFLINE_RECONNECT_SECONDS", 0.1),
-        (
-            launcher,
-            "practice_plan",
-            partial(demo_table.practice_plan, nodes=1),
-        ),  # Nodes start slowly.
+        (home, "practice_plan", partial(demo_table.practice_plan, nodes=1)),  # Nodes start slowly.
     ]
     for module, name, value in replacements:
         assert hasattr(module, name), f"{module.__name__} has no {name}"

@@ -41,6 +41,7 @@ from bench.internet import TABLE_NAME, Servers, host_lobby, open_table, start_se
 from bench.servers import Server
 from consensus.encoding import encode
 from node.control.control_socket import ControlClient
+from node.control.requests import GetStatus
 from node.network.invite import parse_invite
 from tests.node.processes import run_checked
 from transport.broker.mqtt import connect_broker
@@ -148,10 +149,14 @@ def play_in_four_homes(internet: Internet, servers: Servers) -> None:
     shooter, number = place_bets(players)
     broker = stranger.busiest_broker()
     broker.process.send_signal(signal.Signals["SIGSTOP"])
-    submitted = shooter.call(ControlClient.status)["submitted"]
+
+    def count_submitted() -> int:
+        return int(shooter.call(lambda client: client.call(GetStatus()))["submitted"])
+
+    submitted = count_submitted()
     rolling = threading.Thread(target=shooter.play, args=("roll",))
     rolling.start()
-    wait_for(lambda: shooter.call(ControlClient.status)["submitted"] > submitted, "the roll")
+    wait_for(lambda: count_submitted() > submitted, "the roll")
     broker.kill()
     wait_for_roll(players, number)
     rolling.join()

@@ -12,14 +12,15 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit, TakeDown
 from node.game.params import GameParams, encode_params
 from node.game.registry import CRAPS
-from node.lifecycle.startup import serve_node, store_new_table
+from node.lifecycle.node import Node
+from node.lifecycle.stored_tables import store_new_table
 from node.offline.inspection import open_store, read_node_summary
 from node.replica import replica as replica_module, state_sync
-from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import DataDir
 from node.storage.table_file import rules_of
 from node.views.table import TableView
-from tests.node.tables import LOOPBACK_CONFIG, make_table
+from tests.node.nodes import running_node
+from tests.node.tables import make_table
 
 LAG_BLOCKS, SNAPSHOT_INTERVAL = 24, 12
 PASS = PlaceBet(0, CrapsBet.PASS, 0, 10)
@@ -37,12 +38,12 @@ class RestartableNode:
         store_new_table(self.data_dir, self.table)
         self.scope = trio.CancelScope()
 
-    async def run(
-        self, task_status: "trio.TaskStatus[ProtocolRuntime]" = trio.TASK_STATUS_IGNORED
-    ) -> None:
+    async def run(self, task_status: "trio.TaskStatus[Node]" = trio.TASK_STATUS_IGNORED) -> None:
         self.scope = trio.CancelScope()
         with self.scope:
-            await serve_node(self.data_dir, self.table, self.keys, LOOPBACK_CONFIG, task_status)
+            async with running_node(self.data_dir, self.table, self.keys) as node:
+                task_status.started(node)
+                await trio.sleep_forever()
 
     async def client(self) -> ControlClient:
         return await open_control(self.data_dir.root)
@@ -86,15 +87,14 @@ async def test_node_that_missed_many_blocks_catches_up_by_state_sync_and_votes_a
     lagging = nodes[3]
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
-            for node in nodes:
-                await nursery.start(node.run)
+            first, *_ = [await nursery.start(node.run) for node in nodes]
             async with await nodes[0].client() as client:
                 await client.submit((CreateSession(1), Sit(0)))
             await at_height(lagging, 1)
             height = (await lagging.view()).height
             lagging.scope.cancel()
             await fill_blocks(nodes[0], 4 * LAG_BLOCKS)
-            await nursery.start(lagging.run)
+            returned = await nursery.start(lagging.run)
             # The bot's pending operations get no receipt, because the synced state contains none.
             nursery.start_soon(play, lagging)
             await at_height(lagging, height + 3 * LAG_BLOCKS)
@@ -107,9 +107,8 @@ async def test_node_that_missed_many_blocks_catches_up_by_state_sync_and_votes_a
                 await at_height(lagging, reference_view.height)
                 lagging_view, reference_view = await lagging.view(), await nodes[0].view()
             assert lagging_view.state_root == reference_view.state_root
-            for node, has_gaps in ((lagging, True), (nodes[0], False)):
-                async with await node.client() as client:
-                    charts = (await client.game_report()).charts
+            for node, has_gaps in ((returned, True), (first, False)):
+                charts = (await node.reports.game_report()).charts
                 assert charts is not None
                 assert bool(charts.gaps) == has_gaps
             nursery.cancel_scope.cancel()

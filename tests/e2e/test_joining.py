@@ -12,7 +12,7 @@ import trio
 
 from consensus.crypto.signing import key_id
 from node.control.control_socket import open_control
-from node.errors import NodeEndedError
+from node.errors import OperatorError
 from node.offline.inspection import read_node_summary
 from node.storage.config import DataDir, write_config
 from node.storage.encryption import EncryptedJournal
@@ -69,14 +69,10 @@ class NodeProcesses:
     def view(self, name: str) -> TableView | None:
         async def fetch_view() -> TableView | None:
             try:
-                client = await open_control(self.data_dir(name))
-            except Exception:  # noqa: BLE001  (any failure means that the node is not up yet)
-                return None
-            async with client:
-                try:
+                async with await open_control(self.data_dir(name)) as client:
                     return await client.view()
-                except NodeEndedError:  # A node closes its socket when it moves to another table.
-                    return None
+            except OperatorError:  # The node is not up yet, or is still in the lobby.
+                return None
 
         return trio.run(fetch_view)
 

@@ -13,6 +13,7 @@ import trio
 from node.game.registry import CHECKING_EDGES
 from node.lifecycle.next_game import GAME_IS_LIVE
 from node.network.interfaces import local_addresses
+from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
 from node.system import IS_WINDOWS
 from node.views.table import TableView
@@ -98,7 +99,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         read_until(terminal.stdout, "you take a seat|the shooter needs")
         type_line(terminal, "field 10\npass 10\nroll")
         second = nodes.wait_for("ben", lambda view: view.chain != old.chain and view.rolls > 0)
-        assert stacks(second) == {"anna": 10_000, "ben": 10_000}
+        assert stacks(second) == {"anna": 1_000, "ben": 1_000}
 
         # The same page proposes another game. Its rules reach the terminal and the page.
         type_line(terminal, "end game")
@@ -116,7 +117,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         assert json.loads(fetch(f"{api}/table", token))["game"] == "sicbo"
         assert b"bitcraps_height" in fetch(metrics)
         if guests:
-            guest_page = f"http://127.0.0.1:{int(data_dir.guest_port.read_text())}/api/v1/table"
+            guest_page = f"http://127.0.0.1:{load_app_settings(data_dir).guest_port}/api/v1/table"
             wait_until(lambda: b'"game":"sicbo"' in fetch(guest_page))
         terminal.communicate("quit\n", timeout=TIMEOUT_SECONDS)
     assert terminal.returncode == 0

@@ -19,7 +19,9 @@ import trio
 from playwright.sync_api import Page, expect
 
 from node.control.control_socket import open_control
+from node.control.requests import GetStandings
 from node.errors import OperatorError
+from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from node.views.table import TableView
 from tests.node.processes import Process, run_checked, start
@@ -36,7 +38,7 @@ RULES = ("betting_min_ms=0", "betting_max_ms=3600000", "absent_ms=3600000")
 """The shooter may roll at once, and no timer rolls the dice or takes a seat away."""
 PASS_STAKES = {"Anna": 101, "Ben": 23, "Carla": 47, "Dave": 59}
 """None is a multiple of 3, 5 or 11, so every cash-out on a point has to be rounded."""
-FIELD_STAKES = {"Anna": 7, "Ben": 3, "Carla": 11, "Dave": 13}
+FIELD_STAKES = {"Anna": 7, "Ben": 17, "Carla": 11, "Dave": 13}
 GUEST_CHIP = 5
 WAYS_TO_ROLL = {4: 3, 5: 4, 6: 5, 7: 6, 8: 5, 9: 4, 10: 3}
 
@@ -214,7 +216,7 @@ class Computer:
         async def wait_for_results() -> None:
             with trio.move_on_after(WAIT_SECONDS):
                 async with await open_control(self.data) as node:
-                    while (await node.standings()).group.games < 4:  # noqa: ASYNC110
+                    while (await node.call(GetStandings())).group.games < 4:  # noqa: ASYNC110
                         await trio.sleep(POLL_SECONDS)
 
         trio.run(wait_for_results)
@@ -341,9 +343,9 @@ def open_first_game(season: Season) -> str:
     anna, ben, carla, _ = season.computers
     run_checked("init", "--data", anna.data, "--nickname", "Anna")
     (guest_port,) = free_ports(1)  # Tests that run in parallel compete for the default one.
-    DataDir(anna.data).guest_port.write_text(f"{guest_port}\n")
+    update_app_settings(DataDir(anna.data), guest_port=guest_port)
     rules = (f"--rule={rule}" for rule in RULES)
-    anna.launch("host", "--guests", 2, *rules, "--listen", "127.0.0.1:0")
+    anna.launch("host", "--guests", 2, "--buy-in", BUY_IN, *rules, "--listen", "127.0.0.1:0")
     invite = read_invite(anna)
     for computer in (ben, carla):
         computer.launch("join", invite, "--nickname", computer.name, "--listen", "127.0.0.1:0")

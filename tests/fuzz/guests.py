@@ -9,7 +9,8 @@ import msgspec
 import trio
 
 from netsim.model.broker import SimulatedBrokers
-from node.cli.web import new_guest_server
+from node.app.page import NodePages
+from node.app.requests import ROUTES
 from node.game.craps.bets import CrapsBet
 from node.game.operations import (
     Leave,
@@ -26,16 +27,17 @@ from node.game.operations import (
 )
 from node.replica.genesis import NO_INVITE, Join
 from node.replica.mempool import AnyOperation, sign_action
-from node.storage.config import DataDir
+from node.storage.config import Config, DataDir
 from node.storage.keystore import credentials_of
 from node.storage.table_file import member_of, sign_join
 from node.web.guest_gateway import GUEST_HEADER, HANDSHAKE, FrameKind, Gateway
 from node.web.guests import GuestServer
 from node.web.http import HttpServer
 from node.web.routes import API
-from tests.fuzz.links import STRANGER, running_node, table_of
+from tests.fuzz.links import STRANGER, table_of
 from tests.fuzz.structure import Attacker
 from tests.fuzz.target import Sandbox, Target
+from tests.node.nodes import running_node
 from tests.node.web.test_gateway import GROUP_SECRET, NODE, TOPIC, LinkClient
 
 CHAIN_ID = table_of([NODE]).chain_id
@@ -87,14 +89,17 @@ def _requests() -> Iterator[list[GuestRequest]]:
 
 @asynccontextmanager
 async def _guest_server(sandbox: Sandbox) -> AsyncIterator[tuple[GuestServer, trio.Nursery]]:
-    async with running_node(sandbox, [NODE]) as (_, _, nursery):
-        server = new_guest_server(DataDir(sandbox.directory))
-        server.feed.guest_seats, server.feed.guest_invite = 4, INVITE
-        server.feed.guest_address = f"{sandbox.host}:7777"
-        nursery.start_soon(server.feed.run)
-        await server.feed.started.wait()
+    address, data_dir = sandbox.free_address(), DataDir(sandbox.directory)
+    table, config = table_of([NODE], str(address)), Config(nickname="player 0", listen=address)
+    async with running_node(data_dir, table, NODE, config) as node, trio.open_nursery() as nursery:
+        pages = NodePages(node, ROUTES)
+        nursery.start_soon(pages.run)
+        server = await pages.wait_for_guests()
+        pages.feed.set_guest_link(f"{sandbox.host}:7777", INVITE)
+        (await node.at_table()).runtime.guest_admission.set_seats(4)
         yield server, nursery
-        await server.feed.page_state(STRANGER.identity.public_key)  # The node still responds.
+        await pages.feed.page_state(STRANGER.identity.public_key)  # The node still responds.
+        nursery.cancel_scope.cancel()
 
 
 def _http_seeds() -> Iterator[list[GuestRequest]]:
@@ -136,7 +141,8 @@ def _feed_http(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
                     await trio.sleep(REQUEST_SECONDS)
 
     sandbox.run_async(main)
-    return b"HTTP/1.1 200" in responses and b"HTTP/1.1 4" not in responses
+    # A well-formed request can still be for a roll that does not exist, or for the owner's route.
+    return b"HTTP/1.1 200" in responses and b"HTTP/1.1 400" not in responses
 
 
 def _gateway_seeds() -> Iterator[list[GuestRequest]]:
@@ -156,7 +162,7 @@ def _feed_gateway(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
         async with _guest_server(sandbox) as (server, nursery), brokers[0].connect() as session:
             gateway = Gateway(
                 brokers.urls, GROUP_SECRET, credentials_of(NODE), server.handle_api,
-                is_seated=server.is_seated, connect=brokers.connect,
+                is_seated=server._is_seated, connect=brokers.connect,
             )  # fmt: skip
             nursery.start_soon(gateway.run)
             await trio.sleep(1)

@@ -33,7 +33,6 @@ from node.lifecycle.result_exchange import (
     ResultOffers,
     result_frame,
 )
-from node.lifecycle.startup import serve_node, store_new_table
 from node.network.address_book import AddressEntry, PeerAddrs, genesis_entries
 from node.network.forwarding import Direction, forwarding_frame
 from node.network.frames import ServiceFrame
@@ -47,6 +46,7 @@ from node.storage.table_file import Accept, Table, member_of, sign_join
 from tests.fuzz.structure import Attacker
 from tests.fuzz.target import Sandbox, Target
 from tests.node.admission.lobbies import Lobby, frame
+from tests.node.nodes import run_node
 from transport.base import Address, Counters, LinkClosed, LinkRefused, parse_address
 from transport.link import Link, open_link
 from transport.stream_carrier import StreamCarrier
@@ -76,11 +76,9 @@ async def running_node(
     address = sandbox.free_address()
     config = Config(nickname="player 0", listen=address)
     table, data_dir = table_of(members, str(address)), DataDir(sandbox.directory)
-    store_new_table(data_dir, table)
     async with trio.open_nursery() as nursery:
-        runtime = await nursery.start(serve_node, data_dir, table, members[0], config)
-        assert isinstance(runtime, ProtocolRuntime)
-        yield runtime, address, nursery
+        node = await nursery.start(run_node, data_dir, table, members[0], config)
+        yield (await node.at_table()).runtime, address, nursery
         nursery.cancel_scope.cancel()
 
 

@@ -8,10 +8,10 @@ from typing import Any, TypeAlias
 from consensus.encoding import encode
 from consensus.protocol.effects import LogRecord, Now
 from node.game.params import GameParams
-from node.lifecycle.startup import replica_setup
 from node.replica.effects import PeerId, ReplicaEffect, Submission
 from node.replica.inbound import MessageProcessor
 from node.replica.replica import Replica
+from node.runtime.runtime import replica_setup
 from tests.node.tables import TableSetup, make_table
 
 Effects: TypeAlias = list[ReplicaEffect]

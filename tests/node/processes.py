@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from node.control.control_socket import open_control
+from node.control.requests import CloseTable
 from node.errors import OperatorError
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
@@ -109,10 +110,11 @@ def wait_until(condition: Callable[[], object]) -> None:
 
 
 def is_node_running(data_dir: Path) -> bool:
-    """Return True if a node accepts connections on the data directory's control socket."""
+    """Return True if a node runs a table in the data directory. In a lobby, it does not yet."""
 
     async def connect() -> None:
-        await (await open_control(data_dir)).aclose()
+        async with await open_control(data_dir) as client:
+            await client.rules()
 
     try:
         trio.run(connect)
@@ -123,7 +125,7 @@ def is_node_running(data_dir: Path) -> bool:
 
 async def stop_node(data_dir: Path) -> None:
     async with await open_control(data_dir) as client:
-        await client.stop()
+        await client.call(CloseTable())
 
 
 async def fetch_view(data_dir: Path) -> TableView:

@@ -7,8 +7,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from node.errors import OperatorError
-from node.storage.files import try_lock_file
+from node.errors import DirectoryInUseError, OperatorError
+from node.storage.files import lock_data_dir
 from node.system import count_cores
 from tests.release.plan import STEPS
 from tests.release.report import GUIDE, format_report, judge, write_report
@@ -64,9 +64,12 @@ def check_release(root: Path, steps: Sequence[Step], options: argparse.Namespace
         for program in step.programs:
             if store.pending_jobs(step) and not shutil.which(program):
                 raise OperatorError(f"step {step.name} needs {program}; put it on the PATH")
-    lock = try_lock_file(options.directory / "lock")
-    if lock is None:
-        raise OperatorError(f"another check is using {options.directory}; wait until it ends")
+    try:
+        lock = lock_data_dir(options.directory)
+    except DirectoryInUseError:
+        raise OperatorError(
+            f"another check is using {options.directory}; wait until it ends"
+        ) from None
     print(f"Results and logs are in {store.directory}", flush=True)
     with lock:
         run_jobs(store, selected, count_cores(), options.seconds)

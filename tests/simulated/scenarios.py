@@ -19,6 +19,7 @@ from netsim.byzantine.consensus_attacks import (
 )
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.counter_cluster import AdversaryContext, CounterCluster
+from netsim.cluster.event_loop import Network
 from netsim.model.distributions import DurationDistribution
 from netsim.model.host import SimulatedNode
 from netsim.model.network_model import Links
@@ -59,7 +60,7 @@ def _schedule_crash(table: CounterCluster, rng: random.Random, until_ms: int) ->
     index, effects = rng.randrange(table.validators.n), rng.randrange(8)
     down_ms = rng.choice((20, 200, 1_000, 5_000))
     table.network.at(
-        rng.randrange(until_ms), lambda: table.network.crash_soon(index, effects, down_ms)
+        rng.randrange(until_ms), lambda: crash_soon(table.network, index, effects, down_ms)
     )
 
 
@@ -258,3 +259,22 @@ def first_failure(scenario: Callable[[int, int], None], n: int, seeds: int) -> s
         except AssertionError as error:
             return f"seed {seed}: {error}"
     return ""
+
+
+def crash_soon(network: Network, index: int, effects: int, down_ms: int) -> None:
+    """Cut a host's power after it performs `effects` more effects.
+
+    After `down_ms` from now, the host reboots if it has crashed. Otherwise, the crash is
+    canceled.
+    """
+    host = network.hosts[index]
+    if host.node is None:
+        return
+    host.crash_after = effects
+
+    def reboot() -> None:
+        host.crash_after = None
+        if host.node is None:
+            network.boot(index)
+
+    network.at(network.now_ms + down_ms, reboot)

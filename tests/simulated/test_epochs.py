@@ -8,6 +8,7 @@ from netsim.model.network_model import Links
 from node.replica.absence import ABSENT_MS
 from node.replica.membership import EPOCH_MS_MIN, SetVote
 from tests.cases import long_cases
+from tests.simulated.scenarios import crash_soon
 
 
 def epochs(table: CrapsCluster) -> list[int]:
@@ -52,7 +53,7 @@ def test_rolls_and_epoch_changes_survive_message_loss_crashes_and_partition(
     network, rng = table.network, table.network.rng
 
     def crash() -> None:
-        network.crash_soon(rng.randrange(5), rng.randrange(6), rng.randrange(200, 3_000))
+        crash_soon(network, rng.randrange(5), rng.randrange(6), rng.randrange(200, 3_000))
 
     for i in range(14):
         network.at(1_000 + i * 2_500 + rng.randrange(2_000), crash)

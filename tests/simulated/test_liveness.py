@@ -9,7 +9,7 @@ from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from tests.cases import long_cases
 from tests.simulated import scenarios
-from tests.simulated.scenarios import schedule_increments
+from tests.simulated.scenarios import crash_soon, schedule_increments
 
 
 @pytest.mark.parametrize("n", [4, 7])
@@ -64,7 +64,7 @@ def test_cluster_recovers_from_node_crash_at_any_step(crashed: int) -> None:
     for effects in range(0, 60, 2):
         table = CounterCluster(4, seed=effects)
         table.network.run(150)
-        table.network.crash_soon(crashed, effects, down_ms=300)
+        crash_soon(table.network, crashed, effects, down_ms=300)
         schedule_increments(table, 6, every_ms=60)
         table.network.run(2_000)
         table.settle()

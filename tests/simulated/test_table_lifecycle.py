@@ -9,6 +9,7 @@ from node.game.params import GameParams, JoinRule
 from node.game.receipts import DONE
 from node.replica.absence import ABSENT_MS
 from node.replica.membership import EPOCH_MS_MIN, SetVote
+from tests.simulated.scenarios import crash_soon
 
 ROLL_MS = 30_000
 """Time limit for one roll, including an epoch change and a restart."""
@@ -28,7 +29,7 @@ class LifecycleDriver:
         """Submit a member's vote request, crash its node soon after, and wait for the change."""
         self.table.submit(index, SetVote(vote))
         network = self.table.network
-        network.crash_soon(index, self.rng.randrange(12), self.rng.randrange(300, 2_000))
+        crash_soon(network, index, self.rng.randrange(12), self.rng.randrange(300, 2_000))
         network.run(network.now_ms + 2_000)
         while self.table.replicas[index].final.membership.members[index].wants_vote != vote:
             # The node crashed before the request was durable.

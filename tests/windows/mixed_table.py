@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
+from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from tests.node.processes import ROOT, TIMEOUT_SECONDS, Process, wait_until
 from tests.node.tables import HOST, free_ports
@@ -117,7 +118,7 @@ def computers(tmp_path: Path, transport: str) -> Iterator[list[Computer]]:
         Computer(system, tmp_path / name, port, firewall)
         for (name, system), port in zip(systems.items(), ports, strict=True)
     ]
-    DataDir(computers[0].data).guest_port.write_text(f"{guest_port}\n")
+    update_app_settings(DataDir(computers[0].data), guest_port=guest_port)
     yield computers
     for computer in computers:
         computer.stop(kill=True)
@@ -154,7 +155,7 @@ def test_windows_host_plays_with_linux_nodes_and_a_guest_and_recovers_from_a_kil
     host.wait_for_roll(ROLLS_PER_STAGE)
     wait_until(lambda: host.transports() == [transport] * 3)
 
-    guest_port = int(DataDir(host.data).guest_port.read_text())
+    guest_port = load_app_settings(DataDir(host.data)).guest_port
     phone = visit(f"http://{HOST}:{guest_port}/{guest_invite}")
     phone.locator("#name").fill("Gina")
     phone.get_by_role("button", name="Take a seat").click()

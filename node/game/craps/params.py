@@ -9,7 +9,7 @@ import msgspec
 
 from consensus.encoding import Record
 from node.game.craps.bets import CRAPLESS_POINTS, FLAT_OF, KIND_NAMES, POINTS, CrapsBet, LimitClass
-from node.game.options import NO_YES, Bit, Chips, Pay, RuleHelp, StakeLimits
+from node.game.options import NO_YES, AllowUnsound, Bit, Chips, Pay, RuleHelp, StakeLimits
 from node.game.rules import BetKey
 
 MULTIPLE_SCALE = 10
@@ -200,15 +200,7 @@ class CrapsParams(Record, frozen=True):
     prize_max: Annotated[
         Chips, RuleHelp("Top bonus prize", "chips", "Maximum win of one feature bet.")
     ] = 100_000
-    allow_unsound: Annotated[
-        Bit,
-        RuleHelp(
-            "Unusual house edges",
-            "0 or 1",
-            "Allow bets that favor the player, or have a house edge over 25%.",
-            NO_YES,
-        ),
-    ] = 0
+    allow_unsound: AllowUnsound = 0
 
     @property
     def points(self) -> tuple[int, ...]:

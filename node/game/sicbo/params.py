@@ -6,7 +6,7 @@ Fields are in wire order. Payouts are to 1, amounts are in chips, and flags are 
 from typing import Annotated
 
 from consensus.encoding import Record
-from node.game.options import NO_YES, Bit, Pay, RuleHelp, StakeLimits
+from node.game.options import NO_YES, AllowUnsound, Bit, Pay, RuleHelp, StakeLimits
 
 
 class SicboParams(Record, frozen=True):
@@ -61,15 +61,7 @@ class SicboParams(Record, frozen=True):
     triple: Annotated[
         StakeLimits, RuleHelp("Triple limits", "chips", "Min-max bet on triples.")
     ] = StakeLimits(1, 200)
-    allow_unsound: Annotated[
-        Bit,
-        RuleHelp(
-            "Unusual house edges",
-            "0 or 1",
-            "Allow bets that favor the player, or have a house edge over 25%.",
-            NO_YES,
-        ),
-    ] = 0
+    allow_unsound: AllowUnsound = 0
 
     def validate(self) -> str | None:
         """Return an error message if any stake limits are invalid, or None."""

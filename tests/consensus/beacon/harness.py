@@ -10,8 +10,9 @@ from functools import cache, lru_cache
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from consensus.beacon.block_items import DealCertificate, Opening
-from consensus.beacon.participant import Beacon, BeaconContext, BeaconState, SettledRoll
+from consensus.beacon.block_items import BeaconContext, DealCertificate, Opening
+from consensus.beacon.participant import Beacon
+from consensus.beacon.state import BeaconState, SettledRoll
 from consensus.crypto.signing import (
     Domain,
     SigningKey,

@@ -18,9 +18,9 @@ from consensus.beacon.block_items import (
     Settle,
     VerifiedDealCertificate,
     check_counts,
+    recompute_seed,
 )
-from consensus.beacon.participant import BeaconState, SettledRoll, recompute_seed
-from consensus.beacon.state import PENDING_ROLLS_MAX
+from consensus.beacon.state import PENDING_ROLLS_MAX, BeaconState, SettledRoll
 from consensus.crypto.shamir import recover
 from consensus.crypto.signing import Domain, parse_envelope, sign_envelope
 from consensus.encoding import DecodeError, decode_as, digest, encode

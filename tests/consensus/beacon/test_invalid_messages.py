@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from consensus.beacon.block_items import SETTLE_KIND, RollProof
-from consensus.beacon.participant import SettledRoll
+from consensus.beacon.state import SettledRoll
 from consensus.crypto.merkle import MerkleTree
 from consensus.crypto.signing import Domain, KeyId, build_envelope, parse_envelope, sign_envelope
 from consensus.encoding import DecodeError, decode_as, encode

@@ -7,10 +7,9 @@ from itertools import pairwise
 import pytest
 
 from consensus.beacon import block_items, participant
-from consensus.beacon.block_items import SETTLE_KIND, DealCertificate
+from consensus.beacon.block_items import SETTLE_KIND, DealCertificate, recompute_seed
 from consensus.beacon.dealer import ACK_GRACE_MS_MAX, ACK_TIMEOUT_DELTAS, RETRY_DELTAS, RETRY_MS_MAX
-from consensus.beacon.participant import BeaconState, SettledRoll, recompute_seed
-from consensus.beacon.state import DealerInventory
+from consensus.beacon.state import BeaconState, DealerInventory, SettledRoll
 from consensus.crypto.signing import Domain, sign_envelope
 from consensus.encoding import decode_as, encode
 from consensus.protocol.effects import DealCertificateLogged, Effect, Persist, Send, SharesLogged

@@ -15,9 +15,15 @@ from consensus.beacon.block_items import (
     SecretPosition,
     Settle,
     check_counts,
+    recompute_seed,
 )
-from consensus.beacon.participant import BeaconState, SettledRoll, recompute_seed
-from consensus.beacon.state import PENDING_ROLLS_MAX, UNUSED_BATCHES_MAX, RollsLeaf
+from consensus.beacon.state import (
+    PENDING_ROLLS_MAX,
+    UNUSED_BATCHES_MAX,
+    BeaconState,
+    RollsLeaf,
+    SettledRoll,
+)
 from consensus.crypto.shamir import PRIME, recover
 from consensus.encoding import DecodeError, decode_as, digest, encode
 from consensus.protocol.validators import quorum

@@ -10,7 +10,7 @@ from trio.testing import MockClock
 
 from consensus.encoding import decode_as, encode
 from node.admission.join import join
-from node.admission.lobby import host
+from node.admission.lobby import OpenLobby, host
 from node.admission.lobby_messages import LobbyFrameType, LobbyRefusal, LobbyView
 from node.errors import OperatorError
 from node.network.invite import parse_invite
@@ -93,12 +93,16 @@ class Lobby:
         self.changed = trio.Event()
         self.ended_at: float | None = None
         self.links: list[Link] = []
-        self.start, self._starts = trio.open_memory_channel[None](1)
+        self._opened: list[OpenLobby] = []
 
     @property
     def invite(self) -> str:
         """The invite text that the host displays."""
         return self.views[0].invite
+
+    def start(self) -> None:
+        """Start with the seated players."""
+        self._opened[0].start()
 
     def record_view(self, view: LobbyView) -> None:
         """Record a lobby view of the host and wake tasks that are waiting for a change."""
@@ -115,7 +119,7 @@ class Lobby:
         """Run the host until it has handed over the table, and record the finish time."""
         await host(
             KEYS[0], "host", "friday", self.params, self.seats, LOOPBACK,
-            on_change=self.record_view, save=self.tables.append, next_start=self._starts.receive,
+            on_change=self.record_view, save=self.tables.append, on_open=self._opened.append,
         )  # fmt: skip
         self.ended_at = trio.current_time()
 

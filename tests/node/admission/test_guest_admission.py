@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from node.admission.guest_admission import REQUEST_SECONDS, UNINVITED_MAX
 from node.bots.player import AutoApprover
-from node.control.control import Control, Decline
+from node.control.control import Control
+from node.control.requests import Decline, SetGuestSeats
 from node.errors import OperatorError
 from node.game.operations import CreateSession, Sit
 from node.game.params import GameParams, JoinRule, encode_params
@@ -26,12 +27,12 @@ from node.storage.keystore import Keys
 from node.storage.table_file import member_of, rules_of, sign_join
 from node.terminal.commands import Message, Play, parse_line
 from node.views.table import TableView
-from tests.node.runtime.test_runtime_table import MemberNode, wait_for_agreement
+from tests.node.runtime.test_runtime_table import FullMember, wait_for_agreement
 from tests.node.tables import make_table
 
 
 @asynccontextmanager
-async def running(members: list[MemberNode]) -> AsyncIterator[trio.Nursery]:
+async def running(members: list[FullMember]) -> AsyncIterator[trio.Nursery]:
     async with trio.open_nursery() as nursery:
         for member in members:
             await nursery.start(member.run)
@@ -40,13 +41,13 @@ async def running(members: list[MemberNode]) -> AsyncIterator[trio.Nursery]:
         nursery.cancel_scope.cancel()
 
 
-def make_members(root: Path, size: int, rule: JoinRule = JoinRule.MAJORITY) -> list[MemberNode]:
+def make_members(root: Path, size: int, rule: JoinRule = JoinRule.MAJORITY) -> list[FullMember]:
     table, keys, ports = make_table(size, params=encode_params(GameParams(join_rule=rule)))
-    return [MemberNode(root, table, keys, ports, index) for index in range(size)]
+    return [FullMember(root, table, keys, ports, index) for index in range(size)]
 
 
 async def ask(
-    host: MemberNode,
+    host: FullMember,
     number: int,
     name: str = "",
     *,
@@ -60,21 +61,21 @@ async def ask(
     join = Join(NO_INVITE, member_of(keys, name or f"guest {number}"), ())
     envelope = sign_join(keys, host.table.chain_id, join)
     host.runtime.guest_admission.seats = seats
-    reply = await Control(host.runtime).join_as_guest(
-        envelope, address=address, invited=invited, restores=restores
+    _, refusal = await host.runtime.guest_admission.receive(
+        envelope, address=address, is_invited=invited, restores=restores
     )
-    return reply.refusal
+    return refusal
 
 
-def waiting(member: MemberNode) -> list[str]:
+def waiting(member: FullMember) -> list[str]:
     return [request.name for request in table_view(member.runtime).join_requests]
 
 
-def guests(member: MemberNode) -> list[str]:
+def guests(member: FullMember) -> list[str]:
     return [player.name for player in table_view(member.runtime).players if player.guest]
 
 
-async def approve_first(member: MemberNode) -> None:
+async def approve_first(member: FullMember) -> None:
     (result,) = await member.runtime.submit(
         [Admit(table_view(member.runtime).join_requests[0].join, 10_000, ())]
     )
@@ -110,28 +111,28 @@ async def test_more_guests_than_the_chain_holds_requests_for_all_join(tmp_path: 
 async def test_guest_is_told_once_too_many_have_declined_and_can_ask_again(tmp_path: Path) -> None:
     members = anna, ben, carla = make_members(tmp_path, 3)
 
-    async def decline(member: MemberNode) -> None:
+    async def decline(member: FullMember) -> None:
         join = table_view(member.runtime).join_requests[0].join
-        await Control(member.runtime).call(Decline(join=join))
+        await Control(member.node).call(Decline(join=join))
         assert not waiting(member)
 
     async with running(members):
-        await Control(anna.runtime).wait_for_view(lambda view: not view.offline)
+        await Control(anna.node).wait_for_view(lambda view: not view.offline)
         await ask(anna, 1, invited=False)
         await decline(anna)
         assert "declined your request" in await ask(anna, 1, invited=False)
         await ask(anna, 1)
-        await Control(ben.runtime).wait_for_view(lambda view: bool(view.join_requests))
+        await Control(ben.node).wait_for_view(lambda view: bool(view.join_requests))
         await decline(ben)
-        await Control(carla.runtime).wait_for_view(lambda view: bool(view.join_requests))
+        await Control(carla.node).wait_for_view(lambda view: bool(view.join_requests))
         assert not await ask(anna, 1), "two validators can still approve"
         await decline(carla)
-        await Control(anna.runtime).wait_for_view(lambda view: not view.join_requests)
+        await Control(anna.node).wait_for_view(lambda view: not view.join_requests)
         assert "declined your request" in await ask(anna, 1)
         await ask(anna, 1)
-        await Control(ben.runtime).wait_for_view(lambda view: bool(view.join_requests))
+        await Control(ben.node).wait_for_view(lambda view: bool(view.join_requests))
         with pytest.raises(OperatorError, match="no longer waiting"):
-            await Control(ben.runtime).call(Decline(join=bytes(32)))
+            await Control(ben.node).call(Decline(join=bytes(32)))
 
 
 @pytest.mark.slow
@@ -158,7 +159,7 @@ async def test_seats_stay_taken_after_a_restart(tmp_path: Path) -> None:
             phones.start_soon(partial(ask, anna, number, seats=2))
     assert len(guests(anna)) == 2
     async with running(members):
-        await Control(anna.runtime).wait_for_view(lambda view: len(view.players) == 3)
+        await Control(anna.node).wait_for_view(lambda view: len(view.players) == 3)
         assert "is full" in await ask(anna, 3, seats=2)
 
 
@@ -173,7 +174,7 @@ async def test_strangers_need_the_owner_and_cannot_keep_invited_guests_out(tmp_p
         assert "another player named" in await stranger(20, "Guest 0")
         await stranger(0, "renamed")
         assert waiting(anna) == [f"guest {number}" for number in range(UNINVITED_MAX)]
-        nursery.start_soon(AutoApprover(Control(anna.runtime)).run)
+        nursery.start_soon(AutoApprover(Control(anna.node)).run)
         assert await ask(anna, 21, "guest 1", seats=3) == ""
         assert await ask(anna, 2, seats=3) == ""  # This stranger has scanned the code by now.
         assert guests(anna) == ["guest 1", "guest 2"]
@@ -213,7 +214,9 @@ async def test_locked_table_and_a_request_that_is_not_a_guests_are_refused(tmp_p
     async with running(members):
         for envelope in (b"junk", sign_join(keys, anna.table.chain_id, join)):
             with pytest.raises(OperatorError, match="not a valid guest join request"):
-                await Control(anna.runtime).join_as_guest(envelope, address="", invited=True)
+                await anna.runtime.guest_admission.receive(
+                    envelope, address="", is_invited=True, restores=False
+                )
         assert await ask(anna, 1) == ""
         await anna.runtime.submit([SetLocked(1)])
         assert await ask(anna, 1) == "", "a member's repeated request is not a new one"
@@ -268,12 +271,12 @@ async def test_guest_can_open_the_first_game_by_sitting_down_but_no_other(tmp_pa
         assert await ask(anna, 0) == ""
         key = Keys(bytes([100]) * 32).identity
         action = sign_action(key, anna.table.chain_id, 1, 1, [Sit(0), CreateSession(1)])
-        _, receipts = await anna.runtime.relay(action.envelope)
+        _, receipts = await anna.runtime.forward(action.envelope)
         assert [receipt.code for receipt in receipts] == [ReceiptCode.DONE, ReceiptCode.GUEST]
         assert len(table_view(anna.runtime).games) == 1
 
 
-def typed(member: MemberNode, line: str) -> object:
+def typed(member: FullMember, line: str) -> object:
     return parse_line(line, table_view(member.runtime), rules_of(member.table))
 
 
@@ -283,7 +286,7 @@ async def test_only_people_approve_a_restore_and_it_needs_no_free_seat(tmp_path:
     restore = partial(ask, anna, restores=True, seats=1)
     async with running(members) as nursery:
         for member in members:
-            nursery.start_soon(AutoApprover(Control(member.runtime)).run)
+            nursery.start_soon(AutoApprover(Control(member.node)).run)
         assert await ask(anna, 0, "Bob") == ""
         await anna.runtime.submit([SetLocked(1)])
         assert "nobody at the table is named Bea" in await restore(1, "Bea")
@@ -310,19 +313,18 @@ async def test_removed_guest_frees_a_seat_and_the_number_of_seats_is_checked(
 ) -> None:
     members = (anna,) = make_members(tmp_path, 1)
     async with running(members):
+        with pytest.raises(OperatorError, match="does not host guests"):
+            await Control(anna.node).call(SetGuestSeats(2))
         assert await ask(anna, 0, seats=1) == ""
         assert "is full" in await ask(anna, 1, seats=1)
         await anna.runtime.submit([Remove(1)])
         assert await ask(anna, 1, seats=1) == ""
-        node = Control(anna.runtime)
-        with pytest.raises(OperatorError, match="does not host guests"):
-            await node.set_guest_seats(2)
-        await node.set_guest_address("10.0.0.1:7777")
+        node = Control(anna.node)
         for seats in (0, 65):
             with pytest.raises(OperatorError, match=f"{seats} guest seats: .* from 1 to 64"):
-                await node.set_guest_seats(seats)
+                await node.call(SetGuestSeats(seats))
         assert (await node.view()).guest_seats == 1
-        assert (await node.set_guest_seats(2)).guests == 1
+        assert (await node.call(SetGuestSeats(2))).guests == 1
         assert (await node.view()).guest_seats == 2
 
 
@@ -330,18 +332,20 @@ async def test_removed_guest_frees_a_seat_and_the_number_of_seats_is_checked(
 async def test_guests_bet_ends_the_automatic_pause(tmp_path: Path) -> None:
     params = encode_params(GameParams(betting_min_ms=200, betting_max_ms=200))
     table, keys, ports = make_table(1, params=params)
-    anna, key = MemberNode(tmp_path, table, keys, ports, 0), Keys(bytes([100]) * 32).identity
+    anna, key = FullMember(tmp_path, table, keys, ports, 0), Keys(bytes([100]) * 32).identity
     async with running([anna]):
-        node, seq = Control(anna.runtime), 0
+        node, seq = Control(anna.node), 0
         assert await ask(anna, 0) == ""
 
         async def play(line: str) -> TableView:
             nonlocal seq
             seq += 1
-            command = parse_line(line, await node.view(member=key.public_key), rules_of(table))
+            command = parse_line(
+                line, table_view(anna.runtime, member=key.public_key), rules_of(table)
+            )
             assert isinstance(command, Play), command
             action = sign_action(key, table.chain_id, 1, seq, command.operations)
-            await anna.runtime.relay(action.envelope)
+            await anna.runtime.forward(action.envelope)
             return await node.view()
 
         view = await play("sit")

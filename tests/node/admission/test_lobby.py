@@ -104,14 +104,14 @@ async def test_start_begins_with_the_seated_players_and_is_canceled_if_one_leave
     async with lobby(16) as harness, trio.open_nursery() as nursery:
         leaving = await harness.join_raw(1)
         await harness.wait_for_players("host", "guest 1")
-        harness.start.send_nowait(None)
+        harness.start()
         await receive_next(leaving, LobbyFrameType.DESCRIPTOR)
         await leaving.aclose()
         await harness.wait_for_players("host")
         nursery.start_soon(harness.join_as, 2)
         await harness.wait_for_players("host", "guest 2")
         assert harness.tables == []
-        harness.start.send_nowait(None)
+        harness.start()
     assert {member.nickname for member in harness.tables[0].descriptor.members} == {
         "host",
         "guest 2",

@@ -10,9 +10,10 @@ import trio
 
 from node.admission.lobby_messages import LobbyFrameType, lobby_frame
 from node.cli.main import run_command
+from node.game.params import GameParams, encode_params
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.replica.genesis import RULES_VERSION, Join
-from node.runtime.reporting import diagnose, table_view
+from node.runtime.reporting import table_view
 from node.storage.keystore import VERSION, Keys, credentials_of
 from node.storage.table_file import member_of, sign_join, verify_join
 from node.terminal.status_text import as_sentence, waiting_changes
@@ -20,7 +21,14 @@ from node.terminal.table_text import member_notices
 from node.views.versions import OTHER_RULES_REFUSAL
 from tests.node.admission.lobbies import KEYS, LOOPBACK, lobby, refusal_reason
 from tests.node.processes import new_data_dir
-from tests.node.runtime.test_runtime_table import running_members, wait_for_view
+from tests.node.runtime.test_runtime_table import (
+    FullMember,
+    MemberNode,
+    running_members,
+    started,
+    wait_for_view,
+)
+from tests.node.tables import make_table
 from transport.base import Counters, parse_address
 from transport.endpoint import LinkListener, dial
 from transport.link import Link
@@ -53,7 +61,9 @@ async def test_linked_members_with_different_releases_both_see_who_should_update
         f"different versions of BitCraps can slow or stop the game: player 0 ({RELEASE}) should "
         "update to the version that player 1 has (9.1.2)"
     )
-    async with running_members(tmp_path, 2, start=[0]) as (members, nursery):
+    seating = make_table(2, params=encode_params(GameParams()))
+    members = FullMember(tmp_path, *seating, 0), MemberNode(tmp_path, *seating, 1)
+    async with started(members, start=[0]) as nursery:
         before = table_view(members[0].runtime)
         assert not before.version_text
         members[1].credentials = replace(members[1].credentials, version=(RULES_VERSION, 9, 1, 2))
@@ -62,7 +72,7 @@ async def test_linked_members_with_different_releases_both_see_who_should_update
             view = await wait_for_view(member, lambda view: view.version_text != "")
             assert as_sentence(notice) in member_notices(view)
             assert as_sentence(notice) in waiting_changes(before, view)
-            assert diagnose(member.runtime).player.endswith(notice)
+        assert (await members[0].node.at_table()).diagnose().player.endswith(notice)
 
 
 @pytest.mark.slow

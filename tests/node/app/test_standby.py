@@ -50,8 +50,8 @@ def test_standby_takes_over_after_a_crash_or_hang_but_not_after_sigterm(tmp_path
             # A node that hangs before it has logged its takeover is not being watched yet.
             wait_until(lambda: len(takeover_reasons(anna)) == len(holders))
             holders.append(lock_holder(anna))
-        output, _ = player.communicate("sit\nquit\n")
-        assert "The node has stopped. Reconnecting..." in output
+        output, notices = player.communicate("sit\nquit\n")
+        assert "The node has stopped. Reconnecting..." in notices
         assert "you take a seat" in output
         os.kill(holders[-1], signal.SIGTERM)
         assert first.stderr is not None

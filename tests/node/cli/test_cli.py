@@ -110,6 +110,21 @@ def test_every_command_and_option_has_help_text() -> None:
                 assert parameter.opts[0] in text, (name, parameter.name)
 
 
+@pytest.mark.parametrize("name", ["host", "join", "run"])
+def test_options_for_bots_and_operators_have_sections_of_their_own(name: str) -> None:
+    from node.cli.main import commands
+
+    command = commands.commands[name]
+    text = command.get_help(click.Context(command, info_name=name))
+    _, players, bots, operators = (
+        re.findall(r"^  (--[a-z-]+)", section, re.MULTILINE)
+        for section in re.split(r"\nOptions(?: for bots| for operators)?:\n", text)
+    )
+    assert {"--data", "--page", "--guests"} <= set(players)
+    assert bots == ["--bot", "--rolls", "--pace"]
+    assert {"--metrics", "--exit-on-eof", "--relay"} <= set(operators) - set(players)
+
+
 @pytest.mark.process
 def test_help_lists_a_complete_summary_of_each_command_in_order_of_use() -> None:
     from node.cli.main import COMMAND_GROUPS

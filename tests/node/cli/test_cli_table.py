@@ -113,21 +113,19 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
     params = decode_params(load_table(DataDir(anna).require_current().table).descriptor.params)
     assert params.bank == 5000
     status, _ = run_checked("status", "--data", ben)
-    assert (
-        "rules   craps, bank 5,000, buy-in 10,000, odds=2.5x, closed=replay, field=5-50" in status
-    )
+    assert "rules   craps, bank 5,000, buy-in 1,000, odds=2.5x, closed=replay, field=5-50" in status
 
     output, _ = run_checked("play", "--data", anna, stdin_text="sit\npass 10\nfield 51\nready\n\n")
     assert "you bet pass 10" in output
     assert re.search(r"field 51: .*50", output)
     output, _ = run_checked("play", "--data", ben, stdin_text="sit\nready\n\nquit\nnever read\n")
-    assert re.search(r"anna +9,990 +0 +ready +pass 10", output)
+    assert re.search(r"anna +990 +0 +ready +pass 10", output)
     balances = json.loads(run_checked("status", "--data", ben, "--json")[0])["chips"]
-    assert balances == {"anna": 10_000, "ben": 10_000}
+    assert balances == {"anna": 1_000, "ben": 1_000}
 
     assert stop(host) == stop(joiner) == 0
     assert re.search(
-        r"chips .*anna 10,000.*; open bets included", run_checked("status", "--data", ben)[0]
+        r"chips .*anna 1,000.*; open bets included", run_checked("status", "--data", ben)[0]
     )
     restarted = [
         start("host", "--data", anna, "--name", "friday", "--seats", 2, *options),
@@ -502,7 +500,7 @@ def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
     terminal.type("")
     while "pending" in (output := terminal.read_until(r"(?s)stack +net +bets.*?goes offline")):
         terminal.type("")  # the block is final, but its receipt has not arrived yet
-    assert re.search(r"> you +9,990 +0 +pass 10", output)
+    assert re.search(r"> you +990 +0 +pass 10", output)
     terminal.type("ready")
     terminal.roll()
     terminal.type("quit")

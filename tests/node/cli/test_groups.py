@@ -15,18 +15,21 @@ from netsim.cluster.genesis import build_signed_table
 from node.admission.join import Admitted
 from node.cli.main import run_command
 from node.cli.options import command_text
-from node.cli.seating import stack_notices
-from node.cli.table_options import TableArguments
 from node.errors import OperatorError
 from node.game.params import GameParams, decode_params, encode_params
 from node.game.registry import CHECKING_EDGES
 from node.group.result_store import ResultStore, Source
 from node.group.summary import PlayerResult, Result, Status, Summary
-from node.lifecycle.startup import store_admitted, store_new_table
+from node.lifecycle.notices import Notices
+from node.lifecycle.seating import check_stacks
+from node.lifecycle.stored_tables import store_admitted, store_new_table
 from node.network.address_book import genesis_entries
 from node.offline.seat_export import export_seat, import_seat
 from node.offline.stored_games import delete_table, latest_game, list_games
-from node.replica.genesis import build_descriptor
+from node.replica.genesis import Descriptor, build_descriptor
+from node.runtime.events import EventDispatcher, Notice
+from node.settings.new_table import TableRequest, table_settings
+from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import change_params
 from node.storage.config import DataDir, read_config
 from node.storage.files import lock_data_dir, write_atomic, write_file
@@ -269,11 +272,35 @@ def test_joiner_compares_the_opening_stacks_with_its_own_results(
         members[index].identity: PlayerResult(members[index].identity, "x", 0, 0, 0, stack)
         for index, stack in known.items()
     }
-    text = "\n".join(stack_notices(descriptor, host, entries))
+
+    def notices_of(offered: Descriptor) -> str:
+        dispatcher = EventDispatcher()
+        with dispatcher.subscribe(Notice) as events:
+            check_stacks(offered, host, entries, Notices(dispatcher))
+            return "\n".join(event.text for event in events.drain() if isinstance(event, Notice))
+
+    text = notices_of(descriptor)
     assert "Stacks: anna 9,000, ben 10,000." in text
     assert notice in text
     fresh = msgspec.structs.replace(descriptor, keeps_stacks=0)
-    assert "Stacks" not in "".join(stack_notices(fresh, host, entries))
+    assert "Stacks" not in notices_of(fresh)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("options", "form"),
+    [
+        ((), TableRequest("anna")),
+        (("--game", "sicbo", "--buy-in", 50_000), TableRequest("anna", "", "sicbo", 50_000)),
+    ],
+)
+def test_host_and_the_form_open_the_same_table(
+    anna: DataDir, processes: list[Process], options: tuple[object, ...], form: TableRequest
+) -> None:
+    processes.append(start("host", "--data", anna.root, "--seats", 1, *options))
+    wait_until(anna.current)
+    descriptor = load_table(anna.require_current().table).descriptor
+    assert (descriptor.name, descriptor.params) == table_settings(form)
 
 
 def stop(process: Process) -> str:
@@ -341,13 +368,13 @@ def test_new_players_start_a_game_and_later_its_next_game(
     assert result is not None
     stacks = {player.identity: player.stack for player in result.summary.players}
     assert second.descriptor.stacks == tuple(stacks[m.identity] for m in second.descriptor.members)
-    assert "Stacks: anna 10,000, ben 10,000.\nThese stacks match" in errors
+    assert "Stacks: anna 1,000, ben 1,000.\nThese stacks match" in errors
     assert second.descriptor.group == first.descriptor.group
     assert second.addresses == first.addresses
     params = decode_params(second.descriptor.params)
     assert params == change_params(decode_params(first.descriptor.params), ["buy_in=500"])
     status, _ = run_checked("status", "--data", ben.root, "--table", first.chain_id.hex()[:8])
-    assert "buy-in 10,000" in status
+    assert "buy-in 1,000" in status
 
     processes.append(joiner := start("join", first_invite, "--data", ben.root))
     wait_until(lambda: is_node_running(ben.root))

@@ -6,10 +6,9 @@ import pytest
 
 from consensus.encoding import Record
 from node.cli.main import run_command
-from node.cli.rules import rule_rows
 from node.game.options import rule_help
 from node.game.params import GameParams
-from node.game.registry import NUMBERS, OPTION_FORMATS, OPTIONS
+from node.game.registry import NUMBERS, OPTIONS
 from node.settings.table_rules import parse_params
 
 
@@ -56,10 +55,13 @@ def test_game_option_leaves_out_the_rules_of_other_games(
 
 
 @pytest.mark.parametrize("game", NUMBERS)
-def test_listed_defaults_passed_as_rule_options_give_the_default_table(game: str) -> None:
-    number = NUMBERS[game]
-    rows = [*rule_rows(GameParams, {}), *rule_rows(OPTIONS[number], OPTION_FORMATS[number])]
-    params, _ = parse_params(game, [f"{row.name}={row.default}" for row in rows])
+def test_listed_defaults_passed_as_rule_options_give_the_default_table(
+    capsys: pytest.CaptureFixture[str], game: str
+) -> None:
+    output = output_of(capsys, "rules", "--game", game)
+    listed = re.findall(r"^  (?!rule )(\w+) +(\d\S*)", output, re.MULTILINE)
+    assert "5-500" in dict(listed).values()
+    params, _ = parse_params(game, [f"{name}={default}" for name, default in listed])
     assert params == parse_params(game, [])[0]
 
 

@@ -12,12 +12,14 @@ import trio
 from node.cli.main import run_command
 from node.control.control import Control
 from node.game.operations import PlaceBet, Sit
+from node.game.params import GameParams, encode_params
 from node.group.result_store import ResultStore, Source
+from node.lifecycle.stored_tables import store_new_table
 from node.storage.config import DataDir
-from tests.node.control.test_control import running_with_control
-from tests.node.fake_replicas import single_player_replica
 from tests.node.group.summaries import key_of, result_of
+from tests.node.nodes import running_node
 from tests.node.signed_table import SignedTable
+from tests.node.tables import make_table
 
 Run: TypeAlias = Callable[..., str]
 
@@ -125,15 +127,15 @@ def test_stopped_node_shows_the_last_block_of_its_store(tmp_path: Path, run: Run
 async def test_running_node_shows_its_live_state_and_takes_the_decision(
     tmp_path: Path, run: Run
 ) -> None:
-    replica, journal, table = single_player_replica()
-    async with running_with_control(tmp_path, replica, journal=journal, table=table) as runtime:
-        runtime.results = store = ResultStore(tmp_path / "elsewhere", key_of("me"))
-        group = runtime.table.descriptor.group
+    table, (keys,), _ = make_table(1, params=encode_params(GameParams()))
+    store_new_table(DataDir(tmp_path), table)
+    async with running_node(DataDir(tmp_path), table, keys) as node:
+        store, group = node.results, table.descriptor.group
         store.add(result_of("old", {"bob": 5}, group=group), Source.UNVERIFIED, key_of("bob"))
-        await Control(runtime).submit([Sit(0), PlaceBet(0, 1, 0, 10)])
+        await Control(node).submit([Sit(0), PlaceBet(0, 1, 0, 10)])
         report = json.loads(await trio.to_thread.run_sync(run, "--json"))
         assert report["result"]["height"] > 0
         assert [player["stack"] for player in report["history"]["players"]] == [10_000]
         (waiting,) = (result for result in report["results"] if result["state"] == "waiting")
         assert "You confirmed it" in await trio.to_thread.run_sync(run, "--confirm", waiting["id"])
-        assert len(store.results(group)) == 1
+        assert "old" in [result.summary.name for result in store.results(group)]

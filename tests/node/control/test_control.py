@@ -2,16 +2,17 @@
 
 import contextlib
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 import trio
 import trio.testing
 
 from node.control import control_socket as control_module
-from node.control.control import OPERATIONS_MAX, Control, NodeAccess
+from node.control.control import Control, NodeAccess
 from node.control.control_socket import (
     CLIENTS_MAX,
     LINE_BYTES_MAX,
@@ -19,44 +20,49 @@ from node.control.control_socket import (
     SOCKET_FILE,
     ControlClient,
     open_control,
-    serve_control,
 )
 from node.control.local_socket import connect_local
-from node.errors import NODE_ENDED, NodeEndedError, OperatorError
+from node.control.requests import OPERATIONS_MAX, CloseTable, Decline, GetStatus
+from node.errors import (
+    NodeEndedError,
+    NoTableError,
+    OperatorError,
+    TableClosedError,
+)
 from node.game.operations import CreateSession, PlaceBet, Ready, Sit
+from node.game.params import GameParams, encode_params
 from node.game.receipts import Receipt
+from node.lifecycle.node import Node
 from node.replica.effects import BlockExecuted, SubmissionResult
+from node.replica.membership import JOIN_BYTES_MAX
 from node.runtime.events import EVENTS_MAX, BlockFinalized, EventsDropped, Halted
-from node.runtime.guest_actions import RELAYED_BYTES_MAX
-from node.runtime.reporting import collect_statistics
 from node.runtime.runtime import ProtocolRuntime
-from tests.node.fake_replicas import AnyReplica, ScriptedReplica, single_player_replica
-from tests.node.runtime.test_runtime import make_runtime
+from node.storage.config import DataDir
+from tests.node.nodes import running_node, solo_client, solo_node
+from tests.node.tables import make_table
+
+PENDING = CreateSession(1)
+"""An operation that the node accepts, and that stays pending at a `stalled_node`."""
+SUBMIT_LINE = b'{"do":"Submit","with":{"operations":[%s]}}\n' % msgspec.json.encode(PENDING)
 
 
 @contextlib.asynccontextmanager
-async def running_with_control(
-    data_dir: Path, machine: AnyReplica, **kwargs: Any
-) -> AsyncIterator[ProtocolRuntime]:
-    """Run a runtime with a control socket in `data_dir`. Fail after 10 seconds."""
-    runtime, address = make_runtime(machine, **kwargs)
+async def stalled_node(data_dir: Path) -> AsyncIterator[Node]:
+    """Run a node whose table has no quorum, and so finalizes nothing. Fail after 10 seconds."""
+    params = GameParams(max_sessions=100, sessions_per_player=100)
+    table, keys, _ = make_table(2, params=encode_params(params))
     with trio.fail_after(10):
-        async with trio.open_nursery() as nursery:
-            await nursery.start(runtime.run, address)
-            await nursery.start(serve_control, runtime, data_dir)
-            yield runtime
-            nursery.cancel_scope.cancel()
+        async with running_node(DataDir(data_dir), table, keys[0]) as node:
+            yield node
 
 
-@contextlib.asynccontextmanager
-async def real_node(data_dir: Path) -> AsyncIterator[ControlClient]:
-    """Run a one-member node with a real replica, and yield a client of its control socket."""
-    replica, journal, table = single_player_replica()
-    async with (
-        running_with_control(data_dir, replica, journal=journal, table=table),
-        await open_control(data_dir) as client,
-    ):
-        yield client
+def runtime_of(node: Node) -> ProtocolRuntime:
+    assert node.table is not None
+    return node.table.runtime
+
+
+def submitted_count(node: Node) -> int:
+    return runtime_of(node).counters.counts.submitted
 
 
 class RawConnection:
@@ -86,7 +92,7 @@ async def raw_connection(data_dir: Path) -> AsyncIterator[RawConnection]:
 
 
 async def test_client_can_view_submit_and_wait_at_a_real_node(tmp_path: Path) -> None:
-    async with real_node(tmp_path) as client:
+    async with solo_client(DataDir(tmp_path)) as client:
         assert (await client.view()).session == -1
         (result,) = await client.submit([CreateSession(1)])
         assert result == SubmissionResult(0, 1, Receipt(0, (0,)))
@@ -99,7 +105,7 @@ async def test_client_can_view_submit_and_wait_at_a_real_node(tmp_path: Path) ->
         assert view.height >= 3  # The first bet triggers dealing, which takes additional blocks.
         assert (view.own.stack, view.chips) == (9_990, view.minted)
         assert [(bet.kind, bet.stake) for bet in view.own.bets] == [(1, 10)]
-        status = await client.status()
+        status = await client.call(GetStatus())
         # The count includes the node's own operation that registers its next keys.
         assert (status["operations"], status["refused_locally"]) == (4, 1)
         assert status["latency_p50_us"] > 0
@@ -112,20 +118,20 @@ async def test_pending_submit_does_not_block_later_requests_of_the_same_client(
     tmp_path: Path,
 ) -> None:
     async with (
-        running_with_control(tmp_path, ScriptedReplica()) as runtime,
+        stalled_node(tmp_path) as node,
         await open_control(tmp_path) as client,
     ):
         results: list[SubmissionResult] = []
 
         async def submit() -> None:
-            results.extend(await client.submit([Ready(0)]))
+            results.extend(await client.submit([PENDING]))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(submit)
-            while not (await client.status())["operations_pending"]:
+            while not (await client.call(GetStatus()))["operations_pending"]:
                 await trio.testing.wait_all_tasks_blocked(0.01)
             assert results == []
-            runtime.submissions.answer([SubmissionResult(1, 7, Receipt(0))])
+            runtime_of(node).submissions.answer([SubmissionResult(1, 7, Receipt(0))])
         assert results == [SubmissionResult(0, 7, Receipt(0))]
 
 
@@ -133,12 +139,11 @@ async def test_pending_submit_does_not_block_later_requests_of_the_same_client(
 async def test_subscribers_receive_only_the_event_types_they_requested(
     tmp_path: Path, access: str
 ) -> None:
-    replica, journal, table = single_player_replica()
     async with (
-        running_with_control(tmp_path, replica, journal=journal, table=table) as runtime,
+        solo_node(DataDir(tmp_path)) as own,
         await open_control(tmp_path) as client,
     ):
-        node: NodeAccess = Control(runtime) if access == "in-process" else client
+        node: NodeAccess = Control(own) if access == "in-process" else client
         async with (
             node.watch() as events,
             node.watch(BlockExecuted) as blocks,
@@ -151,7 +156,7 @@ async def test_subscribers_receive_only_the_event_types_they_requested(
             assert isinstance(executed, BlockExecuted)
             assert await blocks.receive() == executed
             assert executed.result.actions
-            runtime.stop()
+            own.go_home()
             with pytest.raises(NodeEndedError):
                 await halts.receive()
 
@@ -159,19 +164,18 @@ async def test_subscribers_receive_only_the_event_types_they_requested(
 async def test_invalid_submissions_get_the_same_errors_in_process_and_over_the_socket(
     tmp_path: Path,
 ) -> None:
-    machine = ScriptedReplica()
     async with (
-        running_with_control(tmp_path, machine) as runtime,
+        stalled_node(tmp_path) as node,
         await open_control(tmp_path) as client,
     ):
         errors = set()
-        for node in (Control(runtime), client):
+        for access in (Control(node), client):
             for operations in ([PlaceBet(0, 1, 0, -5)], [Ready(0)] * (OPERATIONS_MAX + 1)):
                 with pytest.raises(OperatorError) as refused:
-                    await node.submit(operations)
+                    await access.submit(operations)
                 errors.add(str(refused.value))
         assert len(errors) == 2
-        assert machine.calls_of("submit") == []
+        assert submitted_count(node) == 0
 
 
 @pytest.mark.slow
@@ -179,18 +183,18 @@ async def test_subscriber_that_does_not_read_loses_events_and_receives_the_count
     tmp_path: Path,
 ) -> None:
     async with (
-        running_with_control(tmp_path, ScriptedReplica()) as runtime,
+        stalled_node(tmp_path) as node,
         raw_connection(tmp_path) as connection,
     ):
-        await connection.stream.send_all(b'{"do":"watch","id":7}\n')
-        while not len(runtime.events):
+        await connection.stream.send_all(b'{"do":"Watch","id":7}\n')
+        while not len(node.events):
             await trio.testing.wait_all_tasks_blocked(0.01)
         count = 0
         # Large events fill the socket buffers quickly, even the megabytes of loopback TCP.
-        while not runtime.events.lost:
+        while not node.events.lost:
             count += EVENTS_MAX
             for _ in range(EVENTS_MAX):
-                runtime.events.publish(Halted("x" * 4_000))
+                node.events.publish(Halted("x" * 4_000))
             await trio.testing.wait_all_tasks_blocked()
         received = lost = 0
         while received + lost < count:
@@ -200,32 +204,30 @@ async def test_subscriber_that_does_not_read_loses_events_and_receives_the_count
                 lost += reply["data"]["count"]
             else:
                 received += 1
-        assert lost == runtime.events.lost > 0
+        assert lost == node.events.lost > 0
         assert received > EVENTS_MAX
 
 
-async def test_stop_request_ends_the_node_and_fails_all_pending_requests(tmp_path: Path) -> None:
-    machine = ScriptedReplica()
-    runtime, address = make_runtime(machine)
-    errors: list[str] = []
+async def test_closing_the_table_ends_the_node_and_fails_all_pending_requests(
+    tmp_path: Path,
+) -> None:
+    async def submit(client: ControlClient) -> None:
+        with pytest.raises(NoTableError, match=str(TableClosedError())):
+            await client.submit([PENDING])
 
-    async def record_error(call: Callable[..., Awaitable[object]], *args: object) -> None:
-        try:
-            await call(*args)
-        except OperatorError as error:
-            errors.append(str(error))
-
-    with trio.fail_after(5):
-        async with trio.open_nursery() as nursery:
-            await nursery.start(runtime.run, address)
-            await nursery.start(serve_control, runtime, tmp_path)
-            first, second = await open_control(tmp_path), await open_control(tmp_path)
-            async with first, second, trio.open_nursery() as waiting:
-                waiting.start_soon(record_error, first.submit, [Ready(0)])
-                waiting.start_soon(record_error, first.submit, [Ready(1)])
-                await trio.testing.wait_all_tasks_blocked(0.02)
-                waiting.start_soon(record_error, second.stop)
-    assert set(errors) == {NODE_ENDED}
+    async with (
+        stalled_node(tmp_path) as node,
+        await open_control(tmp_path) as first,
+        await open_control(tmp_path) as second,
+    ):
+        async with trio.open_nursery() as waiting:
+            waiting.start_soon(submit, first)
+            waiting.start_soon(submit, first)
+            while submitted_count(node) < 2:
+                await trio.testing.wait_all_tasks_blocked(0.01)
+            await second.call(CloseTable())
+        with pytest.raises(NodeEndedError):
+            await first.view()
     assert not (tmp_path / SOCKET_FILE).exists()
     with pytest.raises(OperatorError, match="no node is running in"):
         await open_control(tmp_path)
@@ -246,45 +248,51 @@ async def test_missing_data_directory_raises_operator_error(tmp_path: Path) -> N
         (b"", "invalid request"),
         (b"\xff\xfe", "invalid request"),
         (b"[1,2]", "invalid request: Expected `object`, got `array`"),
-        (b'{"do":"dance","id":1}', "Invalid value 'dance'"),
-        (b'{"id":1}', "missing required field `do`"),
-        (b'{"do":"view","id":-1}', "Expected `int` >= 0"),
-        (b'{"do":"view","extra":1}', "unknown field `extra`"),
-        (b'{"do":"submit","id":1}', "missing required field `operations`"),
-        (b'{"do":"submit","operations":[[99,0]]}', "Invalid value 99"),
-        (b'{"do":"submit","operations":[[4,0,1,0,-5]]}', "Expected `int` >= 0"),
-        (b'{"do":"submit","operations":[[4,0,1,0,5.5]]}', "Expected `int`, got `float`"),
-        (b'{"do":"submit","operations":[' + b"[8,0]," * 4096 + b"[8,0]]}", "length <= 4096"),
+        (b'{"do":"dance","id":1}', "there is no request 'dance'"),
+        (b'{"id":1}', "there is no request ''"),
+        (b'{"do":"GetView","id":-1}', "Expected `int` >= 0"),
+        (b'{"do":"GetView","extra":1}', "unknown field `extra`"),
+        (b'{"do":"GetView","with":{"extra":1}}', "unknown field `extra`"),
+        (b'{"do":"Watch","with":{"only":["Dance"]}}', "unknown event 'Dance'"),
+        (b'{"do":"GetView","with":{"a":' + b"[" * 100_000 + b"}}", "invalid request"),
+        (b'{"do":"Submit","id":1}', "missing required field `operations`"),
+        (b'{"do":"Submit","with":{"operations":[[99,0]]}}', "Invalid value 99"),
+        (b'{"do":"Submit","with":{"operations":[[4,0,1,0,-5]]}}', "Expected `int` >= 0"),
+        (b'{"do":"Submit","with":{"operations":[[4,0,1,0,5.5]]}}', "Expected `int`, got `float`"),
+        (
+            b'{"do":"Submit","with":{"operations":[' + b"[8,0]," * 4096 + b"[8,0]]}}",
+            "length <= 4096",
+        ),
     ],
+    ids=lambda value: ascii(value[:40]),
 )
 async def test_invalid_request_gets_an_error_reply_and_the_connection_stays_usable(
     tmp_path: Path, line: bytes, expected_error: str
 ) -> None:
-    machine = ScriptedReplica()
-    async with running_with_control(tmp_path, machine), raw_connection(tmp_path) as connection:
+    async with stalled_node(tmp_path) as node, raw_connection(tmp_path) as connection:
         reply = await connection(line)
-        assert reply.keys() == {"id", "error"}
+        assert reply.keys() == {"id", "error", "code"}
         assert expected_error in reply["error"]
-        assert (await connection(b'{"do":"status","id":5}'))["status"]["height"] == 0
-        assert machine.calls_of("submit") == []
+        assert (await connection(b'{"do":"GetStatus","id":5}'))["reply"]["height"] == 0
+        assert submitted_count(node) == 0
 
 
 async def test_invalid_request_fails_its_own_call_and_no_other(tmp_path: Path) -> None:
     async with (
-        running_with_control(tmp_path, ScriptedReplica()),
+        stalled_node(tmp_path),
         await open_control(tmp_path) as client,
         trio.open_nursery() as nursery,
     ):
-        nursery.start_soon(client.submit, [Ready(0)])  # Waits, and reads replies for all calls.
+        nursery.start_soon(client.submit, [PENDING])  # Waits, and reads replies for all calls.
         await trio.testing.wait_all_tasks_blocked()
-        with pytest.raises(OperatorError, match=f"length <= {RELAYED_BYTES_MAX}"):
-            await client.relay(bytes(RELAYED_BYTES_MAX + 1))
+        with pytest.raises(OperatorError, match=f"length <= {JOIN_BYTES_MAX}"):
+            await client.call(Decline(bytes(JOIN_BYTES_MAX + 1)))
         nursery.cancel_scope.cancel()
 
 
 async def test_request_line_over_the_size_limit_is_refused_and_disconnected(tmp_path: Path) -> None:
     async with (
-        running_with_control(tmp_path, ScriptedReplica()),
+        stalled_node(tmp_path),
         raw_connection(tmp_path) as connection,
     ):
         with contextlib.suppress(trio.BrokenResourceError):
@@ -294,50 +302,45 @@ async def test_request_line_over_the_size_limit_is_refused_and_disconnected(tmp_
             "error"
         ] == f"the request is longer than {LINE_BYTES_MAX} bytes"
         async with await open_control(tmp_path) as client:
-            assert (await client.status())["height"] == 0
+            assert (await client.call(GetStatus()))["height"] == 0
 
 
 @pytest.mark.slow
 async def test_client_over_the_limit_is_refused_until_other_clients_disconnect(
     tmp_path: Path,
 ) -> None:
-    async with running_with_control(tmp_path, ScriptedReplica()):
+    async with stalled_node(tmp_path):
         async with contextlib.AsyncExitStack() as stack:
             clients = [
                 await stack.enter_async_context(await open_control(tmp_path))
                 for _ in range(CLIENTS_MAX)
             ]
-            await clients[-1].status()
+            await clients[-1].call(GetStatus())
             async with await open_control(tmp_path) as late:
                 with pytest.raises(
                     OperatorError, match="too many clients: this node serves at most 64"
                 ):
-                    await late.status()
+                    await late.call(GetStatus())
         await trio.testing.wait_all_tasks_blocked(0.02)
         async with await open_control(tmp_path) as client:
-            await client.status()
+            await client.call(GetStatus())
 
 
 async def test_reading_from_a_client_pauses_while_it_has_too_many_pending_requests(
     tmp_path: Path,
 ) -> None:
-    machine = ScriptedReplica()
     async with (
-        running_with_control(tmp_path, machine) as runtime,
+        stalled_node(tmp_path) as node,
         raw_connection(tmp_path) as connection,
     ):
         for _ in range(REQUESTS_MAX + 1):
-            await connection.stream.send_all(b'{"do":"submit","operations":[[8,0]]}\n')
+            await connection.stream.send_all(SUBMIT_LINE)
         await trio.testing.wait_all_tasks_blocked(0.02)
-        assert submitted_count(machine) == REQUESTS_MAX
-        runtime.submissions.answer([SubmissionResult(1, 0, Receipt(1))])
-        assert (await connection.reply())["answers"] == [[0, [1, []]]]
+        assert submitted_count(node) == REQUESTS_MAX
+        runtime_of(node).submissions.answer([SubmissionResult(1, 0, Receipt(1))])
+        assert (await connection.reply())["reply"] == [[0, [1, []]]]
         await trio.testing.wait_all_tasks_blocked(0.02)
-        assert submitted_count(machine) == REQUESTS_MAX + 1
-
-
-def submitted_count(machine: ScriptedReplica) -> int:
-    return sum(len(batch) for (batch,) in machine.calls_of("submit"))
+        assert submitted_count(node) == REQUESTS_MAX + 1
 
 
 @pytest.mark.slow
@@ -346,27 +349,25 @@ async def test_client_that_does_not_read_replies_is_disconnected(
 ) -> None:
     monkeypatch.setattr(control_module, "WRITE_TIMEOUT_SECONDS", 0.2)
     async with (
-        running_with_control(tmp_path, ScriptedReplica()),
+        stalled_node(tmp_path),
         raw_connection(tmp_path) as connection,
     ):
         with contextlib.suppress(trio.BrokenResourceError):
             while True:
-                await connection.stream.send_all(b'{"do":"status"}\n' * 10)
+                await connection.stream.send_all(b'{"do":"GetStatus"}\n' * 10)
         async with await open_control(tmp_path) as client:
-            await client.status()
+            await client.call(GetStatus())
 
 
 async def test_client_disconnect_releases_its_subscription_and_pending_operations(
     tmp_path: Path,
 ) -> None:
-    async with running_with_control(tmp_path, ScriptedReplica()) as runtime:
+    async with stalled_node(tmp_path) as node:
         async with raw_connection(tmp_path) as connection:
-            await connection.stream.send_all(
-                b'{"do":"submit","operations":[[8,0]]}\n{"do":"watch"}\n{"do"'
-            )
-            while not (len(runtime.events) and collect_statistics(runtime).operations_pending):
+            await connection.stream.send_all(SUBMIT_LINE + b'{"do":"Watch"}\n{"do"')
+            while not (len(node.events) and len(runtime_of(node).submissions)):
                 await trio.testing.wait_all_tasks_blocked(0.01)
-        while len(runtime.events) or collect_statistics(runtime).operations_pending:
+        while len(node.events) or len(runtime_of(node).submissions):
             await trio.testing.wait_all_tasks_blocked(0.01)
 
 
@@ -374,7 +375,7 @@ async def test_call_cancelled_before_its_request_is_written_leaves_the_connectio
     tmp_path: Path,
 ) -> None:
     async with (
-        running_with_control(tmp_path, ScriptedReplica()),
+        stalled_node(tmp_path),
         await open_control(tmp_path) as client,
         trio.open_nursery() as nursery,
     ):
@@ -389,23 +390,23 @@ async def test_call_cancelled_before_its_request_is_written_leaves_the_connectio
         for _ in range(20):
             with trio.CancelScope() as scope:
                 nursery.start_soon(cancel_when_writing, scope)
-                await client.submit([Ready(0)])
+                await client.submit([PENDING])
             assert scope.cancelled_caught
-        assert (await client.status())["height"] == 0
+        assert (await client.call(GetStatus()))["height"] == 0
         assert client._connection is connection
         assert connection._replies == {}
 
 
 async def test_cancelled_call_does_not_consume_the_replies_to_other_calls(tmp_path: Path) -> None:
     async with (
-        running_with_control(tmp_path, ScriptedReplica()),
+        stalled_node(tmp_path),
         await open_control(tmp_path) as client,
     ):
         with trio.move_on_after(0.05):
-            await client.submit([Ready(0)])
+            await client.submit([PENDING])
         async with trio.open_nursery() as nursery:
             for _ in range(20):
-                nursery.start_soon(client.status)
+                nursery.start_soon(client.call, GetStatus())
         assert client._connection._replies == {}
 
 
@@ -415,23 +416,22 @@ async def test_cancelled_call_does_not_consume_the_replies_to_other_calls(tmp_pa
 async def test_client_reconnects_after_a_broken_connection_without_resubmitting(
     tmp_path: Path,
 ) -> None:
-    machine = ScriptedReplica()
-    async with running_with_control(tmp_path, machine), await open_control(tmp_path) as client:
+    async with stalled_node(tmp_path) as node, await open_control(tmp_path) as client:
 
         async def submit() -> None:
             with pytest.raises(
                 OperatorError, match="check the table to see whether your request went"
             ):
-                await client.submit([Ready(0)])
+                await client.submit([PENDING])
 
         async with client.watch() as events, trio.open_nursery() as nursery:
             nursery.start_soon(submit)
-            while not machine.calls_of("submit"):
+            while not submitted_count(node):
                 await trio.testing.wait_all_tasks_blocked(0.01)
             assert isinstance(events, control_module._RemoteEvents)
             for connection in (client._connection, events._connection):
                 assert connection is not None
                 connection._stream.socket.shutdown(trio.socket.SHUT_RDWR)
             assert await events.receive() == EventsDropped(0)
-        assert (await client.status())["height"] == 0
-        assert submitted_count(machine) == 1
+        assert (await client.call(GetStatus()))["height"] == 0
+        assert submitted_count(node) == 1

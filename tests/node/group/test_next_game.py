@@ -30,7 +30,7 @@ from node.group.next_game import (
     validate_terms,
 )
 from node.replica.genesis import MEMBERS_MAX
-from node.settings.table_rules import change_params, changed_settings, describe_params
+from node.settings.table_rules import change_params, changed_settings, describe_params, parse_params
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_accept
 from tests.node.tables import make_table
@@ -443,7 +443,7 @@ def test_validators_are_the_founders_that_want_a_vote_or_else_all(
 def test_proposal_lists_only_the_changes_in_the_words_of_the_new_table_form(
     changes: list[str], settings: list[str]
 ) -> None:
-    old = change_params(PARAMS, ["rake_bp=5", "crapless=1"])
+    old = parse_params("craps", ["rake_bp=5", "crapless=1"])[0]
     assert changed_settings(old, change_params(old, changes)) == settings
 
 
@@ -453,7 +453,7 @@ def test_changed_rules_keep_the_others_and_another_game_drops_the_house_rules() 
         assert not isinstance(rules, str)
         return describe_params(params, rules)
 
-    first = change_params(PARAMS, ["rake_bp=5", "crapless=1"])
+    first = parse_params("craps", ["rake_bp=5", "crapless=1"])[0]
     second = change_params(first, ["buy_in=500"])
     assert described(second) == "craps, bank 1,000,000, buy-in 500, rake_bp=5, crapless=1"
     third = change_params(second, ["game=sicbo", "rake_bp=7"])
@@ -463,20 +463,21 @@ def test_changed_rules_keep_the_others_and_another_game_drops_the_house_rules() 
 
 
 @pytest.mark.parametrize(
-    ("changes", "maximum"),
+    ("changes", "limits"),
     [
-        (["buy_in=500"], 100),
-        (["buy_in=1"], 1),
-        (["buy_in=500", "buy_in=5000"], 1_000),
-        (["buy_in=500", "buy_in=50000"], 2_000),
-        (["buy_in=500", "field=1-2000", "buy_in=600"], 2_000),
+        (["buy_in=500"], (5, 500)),
+        (["buy_in=1"], (1, 500)),
+        (["buy_in=1", "buy_in=50000"], (5, 500)),
+        (["buy_in=500", "field=1-2000", "buy_in=600"], (1, 2_000)),
     ],
 )
-def test_default_bet_limits_follow_a_small_buy_in(changes: list[str], maximum: int) -> None:
-    params = PARAMS
+def test_default_minimum_bet_is_at_most_the_buy_in(
+    changes: list[str], limits: tuple[int, int]
+) -> None:
+    params, _ = parse_params("craps", ())
     for change in changes:
         params = change_params(params, [change])
     rules = rules_of_table(params.rules)
     assert not isinstance(rules, str)
     assert isinstance(rules.options, CrapsParams)
-    assert rules.options.field.maximum == maximum
+    assert (rules.options.field.minimum, rules.options.field.maximum) == limits

@@ -12,7 +12,7 @@ from node.group import result_store
 from node.group.result_store import RESULT_BYTES_MIN, ResultStore, Source
 from node.group.standings import Decision, HeldResult, counted, merge
 from node.group.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summary_id
-from node.runtime.result_keeper import is_stored
+from node.lifecycle.result_keeper import is_stored
 from tests.node.group.summaries import GROUP, key_of, result_of
 
 ME, BOB, EVE = map(key_of, ("me", "bob", "eve"))

@@ -13,14 +13,15 @@ from consensus.encoding import DecodeError
 from consensus.protocol.messages import FrameType
 from node.admission.join import join_running_table
 from node.admission.readmission import known_entry, returning_stack
-from node.control.control import Control, NextGame
+from node.control.control import Control
+from node.control.requests import NextGame
 from node.errors import OperatorError
 from node.game.params import GameParams, JoinRule, encode_params
 from node.group.result_store import ResultStore, Source
 from node.group.summary import PlayerResult, Result, Status, Summary
-from node.lifecycle.next_game import NextGameService
-from node.lifecycle.rejoining import Rejoining
-from node.lifecycle.startup import serve_node, store_new_table
+from node.lifecycle.node import Node
+from node.lifecycle.open_table import OpenTable
+from node.lifecycle.stored_tables import store_new_table
 from node.lifecycle.table_offer import OFFER_BYTES_MAX, TableOffer, offer_frame, parse_offer
 from node.network.frames import ServiceFrame
 from node.network.invite import parse_invite
@@ -33,15 +34,15 @@ from node.replica.membership import (
     genesis_members,
     new_member,
 )
-from node.runtime.reporting import diagnose, table_view
-from node.runtime.runtime import ProtocolRuntime
+from node.runtime.events import VIEW_EVENTS
 from node.storage.config import DataDir
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, member_of, sign_accept, sign_join
 from node.terminal.table_text import member_notices
 from node.views.next_game import OfferView
 from node.views.table import TableView
-from tests.node.tables import HOST, LOOPBACK_CONFIG, free_ports
+from tests.node.nodes import run_node
+from tests.node.tables import HOST, free_ports
 from transport.base import Address, Counters, LinkClosed
 from transport.endpoint import dial
 from transport.link import Link
@@ -111,7 +112,7 @@ class Group:
 
     def __init__(self, root: Path, nursery: trio.Nursery) -> None:
         self.root, self.nursery = root, nursery
-        self.stopped: dict[str, trio.Event] = {}
+        self.nodes: dict[str, Node] = {}
         self.ports = dict(zip(NAMES, free_ports(len(NAMES)), strict=True))
 
     def table(self, *names: str, validators: int | None = None) -> Table:
@@ -124,17 +125,18 @@ class Group:
             earlier_results(data_dir.results, name, carla_stack)
         return data_dir
 
-    async def start(self, name: str, table: Table, carla_stack: int = 8_400) -> ProtocolRuntime:
+    async def start(self, name: str, table: Table, carla_stack: int = 8_400) -> OpenTable:
         data_dir = self.data_dir(name, carla_stack)
-        store_new_table(data_dir, table)
-        self.stopped[name] = stopped = trio.Event()
+        self.nodes[name] = await self.nursery.start(run_node, data_dir, table, KEYS[name])
+        return await self.nodes[name].at_table()
 
-        async def serve(task_status: "trio.TaskStatus[ProtocolRuntime]") -> None:
-            await serve_node(data_dir, table, KEYS[name], LOOPBACK_CONFIG, task_status)
-            stopped.set()
+    async def stop(self, name: str) -> None:
+        self.nodes[name].go_home()
+        await self.nodes[name].wait_stopped()
 
-        runtime: ProtocolRuntime = await self.nursery.start(serve)
-        return runtime
+    async def next_table(self, name: str, closing: OpenTable) -> OpenTable:
+        await closing.runtime.ended.wait()
+        return await self.nodes[name].at_table()
 
     async def dial(self, caller: str, name: str) -> Link:
         """Open a link to a node as a computer that is at another table of the group."""
@@ -153,8 +155,11 @@ async def running_group(root: Path) -> AsyncIterator[Group]:
             nursery.cancel_scope.cancel()
 
 
-async def wait_for(runtime: ProtocolRuntime, condition: Callable[[TableView], object]) -> TableView:
-    return await Control(runtime).wait_for_view(lambda view: bool(condition(view)))
+async def wait_for(table: OpenTable, condition: Callable[[TableView], object]) -> TableView:
+    with table.runtime.events.subscribe(*VIEW_EVENTS) as events:
+        while not condition(view := table.view()):
+            await events.receive()
+    return view
 
 
 async def frames_until_closed(link: Link) -> list[bytes]:
@@ -173,8 +178,8 @@ async def next_offer(link: Link) -> TableOffer | None:
                 return parse_offer(frame)
 
 
-async def submit_ok(runtime: ProtocolRuntime, operation: Admit | EndGame | SetLocked) -> None:
-    (result,) = await runtime.submit([operation])
+async def submit_ok(table: OpenTable, operation: Admit | EndGame | SetLocked) -> None:
+    (result,) = await table.runtime.submit([operation])
     assert not result.receipt.code
 
 
@@ -239,11 +244,10 @@ async def test_returning_computer_rejoins_with_its_stack_through_a_member_that_d
         assert text in member_notices(view)
         assert view.offer is not None
         assert (view.offer.stack, view.offer.house) == (8_400, "Anna")
-        assert f"{diagnose(carla).player}." == text
-        await carla.accept_offer()
-        assert carla.next_table == table
-        await group.stopped["Carla"].wait()
-        view = await wait_for(await group.start("Carla", table), lambda view: view.me >= 0)
+        assert f"{carla.diagnose().player}." == text
+        await carla.rejoining.accept()
+        assert carla.succession.table == table
+        view = await wait_for(await group.next_table("Carla", carla), lambda view: view.me >= 0)
         assert (view.own.stack, view.own.bought_in) == (8_400, 8_400)
         assert "Welcome back. Your stack is 8,400." in member_notices(view)
 
@@ -265,11 +269,11 @@ async def test_validators_with_different_results_agree_on_the_smaller_stack(
 async def test_strangers_guests_and_players_removed_earlier_get_nothing(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         anna = await group.start("Anna", group.table("Anna"))
-        anna.invite()  # With an open invite, anyone can complete a handshake.
+        anna.runtime.invite()  # With an open invite, anyone can complete a handshake.
         for name in ("Stranger", "Guest", "Troll"):
             assert await frames_until_closed(await group.dial(name, "Anna")) == []
-            assert not rejoining_of(anna).knows(identity(name))
-        assert anna.mesh.group_links.opened == 0
+            assert not anna.rejoining.knows(identity(name))
+        assert anna.runtime.mesh.group_links.opened == 0
 
 
 @pytest.mark.slow
@@ -293,15 +297,15 @@ async def test_group_link_is_single_and_closes_on_any_frame_but_a_result_or_an_o
         with trio.fail_after(5):  # less than the idle timeout
             await link.send([frame])
             await frames_until_closed(link)
-        assert anna.mesh.group_links.opened == 1
-        assert not any(peer.counters.links for peer in anna.mesh.statistics())
+        assert anna.runtime.mesh.group_links.opened == 1
+        assert not any(peer.counters.links for peer in anna.runtime.mesh.statistics())
 
 
 @pytest.mark.slow
 async def test_locked_table_stops_inviting_and_tells_applicants_why(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         anna = await group.start("Anna", group.table("Anna"))
-        invite, is_waiting = parse_invite(anna.invite()), trio.Event()
+        invite, is_waiting = parse_invite(anna.runtime.invite()), trio.Event()
 
         async def expect_refusal() -> None:
             with pytest.raises(OperatorError, match="this table is locked"):
@@ -316,13 +320,13 @@ async def test_locked_table_stops_inviting_and_tells_applicants_why(tmp_path: Pa
             await submit_ok(anna, SetLocked(1))
         await expect_refusal()
         with pytest.raises(OperatorError, match="this table is locked"):
-            anna.invite()
-        assert anna.nearby_invite(f"{HOST}:1") is None
+            anna.runtime.invite()
+        assert anna.runtime.nearby_invite(f"{HOST}:1") is None
 
         carla = await group.start("Carla", group.table("Carla", "Anna"))
         view = await wait_for(carla, lambda view: view.offer_text)
         assert view.offer_text == "Anna continued without you, but that table admits nobody now."
-        assert not carla.offers
+        assert not carla.rejoining.offers
         await submit_ok(anna, SetLocked(0))
         await wait_for(carla, lambda view: "8,400" in view.offer_text)
 
@@ -337,13 +341,13 @@ async def test_two_live_tables_exchange_results_on_one_link_and_keep_their_playe
         await group.start("Ben", first)
         carla = await group.start("Carla", first)
         await wait_for(carla, lambda view: not view.quorum_shortfall)
-        assert carla.results is not None
-        while carla.results.get(second.chain_id) is None:  # noqa: ASYNC110  (no event to wait for)
+        assert carla.runtime.results is not None
+        while carla.runtime.results.get(second.chain_id) is None:  # noqa: ASYNC110  (no event to wait for)
             await trio.sleep(0.05)
-        assert carla.mesh.group_links.opened == 1
-        assert not carla.offers
-        assert not table_view(carla).offer_text
-        assert not anna.offers
+        assert carla.runtime.mesh.group_links.opened == 1
+        assert not carla.rejoining.offers
+        assert not carla.view().offer_text
+        assert not anna.rejoining.offers
 
 
 @pytest.mark.slow
@@ -353,28 +357,26 @@ async def test_bot_accepts_an_offer_but_not_that_of_a_table_it_has_left(tmp_path
         await group.start("Ben", left)
         store_new_table(group.data_dir("Carla"), left)
         carla = await group.start("Carla", group.table("Carla", "Anna", "Ben"))
-        assert carla.results is not None
-        assert carla.rejoining is not None
-        while carla.results.get(left.chain_id) is None:  # noqa: ASYNC110  (no event to wait for)
+        assert carla.runtime.results is not None
+        while carla.runtime.results.get(left.chain_id) is None:  # noqa: ASYNC110  (no event to wait for)
             await trio.sleep(0.05)
-        assert not carla.offers
+        assert not carla.rejoining.offers
         await group.start("Anna", newer)
         await carla.rejoining.accept_for_bot()
-        assert carla.next_table == newer
+        assert carla.succession.table == newer
 
 
 @pytest.mark.slow
 async def test_offer_that_fails_is_explained_and_withdraws_the_consent(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
-        anna = await group.start("Anna", group.table("Anna"))
+        await group.start("Anna", group.table("Anna"))
         carla = await group.start("Carla", group.table("Carla", "Anna"))
         await wait_for(carla, lambda view: view.offer_text)
-        anna.stop()
-        await group.stopped["Anna"].wait()
-        assert (await Control(carla).next_game(NextGame())).has_agreed
+        await group.stop("Anna")
+        assert (await Control(group.nodes["Carla"]).call(NextGame())).has_agreed
         view = await wait_for(carla, lambda view: view.offer_text.startswith("You could not"))
         assert not view.next_game.has_agreed  # Otherwise she would found a table alone.
-        assert not carla.offers
+        assert not carla.rejoining.offers
         assert view.offer_text.startswith("You could not rejoin the others: the host")
 
 
@@ -386,10 +388,10 @@ async def test_member_found_at_a_new_address_makes_an_offer_there(tmp_path: Path
         old_ports = {"Carla": group.ports["Carla"], "Anna": group.ports["Ben"]}
         carla = await group.start("Carla", group_table(old_ports))
         advertised = Address(HOST, group.ports["Anna"])
-        group.nursery.start_soon(carla.mesh.dial_group_member, identity("Anna"), advertised)
+        group.nursery.start_soon(carla.runtime.mesh.dial_group_member, identity("Anna"), advertised)
         await wait_for(carla, lambda view: view.offer_text)
-        await carla.accept_offer()
-        assert carla.next_table == table
+        await carla.rejoining.accept()
+        assert carla.succession.table == table
 
 
 @pytest.mark.slow
@@ -406,13 +408,8 @@ async def test_member_of_this_table_found_at_a_new_address_is_linked_there(tmp_p
         await group.start("Anna", as_known_to("Anna"))
         carla = await group.start("Carla", as_known_to("Carla"))
         advertised = Address(HOST, group.ports["Anna"])
-        group.nursery.start_soon(carla.mesh.dial_group_member, identity("Anna"), advertised)
+        group.nursery.start_soon(carla.runtime.mesh.dial_group_member, identity("Anna"), advertised)
         await wait_for(carla, lambda view: view.me >= 0 and not view.offline)
-
-
-def rejoining_of(runtime: ProtocolRuntime) -> Rejoining:
-    assert isinstance(runtime.rejoining, Rejoining)
-    return runtime.rejoining
 
 
 @pytest.mark.slow
@@ -421,17 +418,15 @@ async def test_newcomer_that_has_not_caught_up_can_neither_offer_nor_continue_th
 ) -> None:
     async with running_group(tmp_path) as group:
         table = group.table("Anna")
-        anna = await group.start("Anna", table)
+        await group.start("Anna", table)
         carla = await group.start("Carla", group.table("Carla", "Anna"))
         await wait_for(carla, lambda view: view.offer_text)
-        await carla.accept_offer()
-        anna.stop()
-        for stopped in group.stopped.values():
-            await stopped.wait()
-        newcomer = await group.start("Carla", table)
-        assert not rejoining_of(newcomer).is_live
+        await carla.rejoining.accept()
+        await group.stop("Anna")
+        newcomer = await group.next_table("Carla", carla)
+        assert not newcomer.rejoining.is_live
         with pytest.raises(OperatorError, match="still catching up"):
-            await Control(newcomer).next_game(NextGame())
+            await Control(group.nodes["Carla"]).call(NextGame())
 
 
 @pytest.mark.slow
@@ -440,16 +435,19 @@ async def test_table_is_not_live_for_a_removed_player_or_after_a_halt_or_the_end
 ) -> None:
     async with running_group(tmp_path) as group:
         anna = await group.start("Anna", group.table("Anna"))
-        rejoining, membership = rejoining_of(anna), anna.replica.final.membership
+        rejoining, membership = anna.rejoining, anna.runtime.replica.final.membership
         assert rejoining.is_live
         removed = (replace(membership.members[0], removed=1),)
-        for owner, name, value in ((anna, "halted", "a fork"), (membership, "members", removed)):
+        for owner, name, value in (
+            (anna.runtime, "halted", "a fork"),
+            (membership, "members", removed),
+        ):
             with monkeypatch.context() as patch:
                 patch.setattr(owner, name, value)
-                assert not rejoining_of(anna).is_live
+                assert not anna.rejoining.is_live
         await submit_ok(anna, EndGame())
         await wait_for(anna, lambda view: view.ended)
-        assert not rejoining_of(anna).is_live
+        assert not anna.rejoining.is_live
 
 
 @pytest.mark.slow
@@ -458,9 +456,11 @@ async def test_players_who_lack_a_quorum_together_still_see_an_offer(tmp_path: P
         table = group.table("Carla", "Ben", "Anna")
         await group.start("Ben", table)
         carla = await group.start("Carla", table)
-        await wait_for(carla, lambda _: any(peer.channel for peer in carla.mesh.other_peers))
-        rejoining_of(carla).receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
-        assert carla.offers == (OfferView(("Anna",), 8_400, ""),)
+        await wait_for(
+            carla, lambda _: any(peer.channel for peer in carla.runtime.mesh.other_peers)
+        )
+        carla.rejoining.receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
+        assert carla.rejoining.offers == (OfferView(("Anna",), 8_400, ""),)
 
 
 async def test_player_alone_sees_an_offer_and_joins_only_after_asking_to_continue(
@@ -468,12 +468,11 @@ async def test_player_alone_sees_an_offer_and_joins_only_after_asking_to_continu
 ) -> None:
     async with running_group(tmp_path) as group:
         carla = await group.start("Carla", group.table("Carla"))
-        rejoining, service = rejoining_of(carla), carla.next_game
-        assert isinstance(service, NextGameService)
+        rejoining, service = carla.rejoining, carla.next_game
         with pytest.raises(OperatorError, match="no longer available"):
             await rejoining.accept()
         rejoining.receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
-        assert carla.offers == (OfferView(("Anna",), 8_400, ""),)
+        assert carla.rejoining.offers == (OfferView(("Anna",), 8_400, ""),)
         with pytest.raises(OperatorError, match="that offer has changed"):
             await service.continue_game("an offer that nobody made")
         await service.new_game((), keeps_stacks=False)
@@ -490,7 +489,7 @@ async def test_only_one_request_to_rejoin_runs_and_it_fails_if_nobody_answers(
 ) -> None:
     monkeypatch.setattr("node.lifecycle.rejoining.JOIN_SECONDS", 0)
     async with running_group(tmp_path) as group:
-        rejoining = rejoining_of(await group.start("Carla", group.table("Carla")))
+        rejoining = (await group.start("Carla", group.table("Carla"))).rejoining
         rejoining.receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
         errors: list[str] = []
 
@@ -512,9 +511,9 @@ async def test_admission_is_not_stored_if_the_node_has_moved_meanwhile(tmp_path:
         await group.start("Anna", group.table("Anna"))
         carla = await group.start("Carla", group.table("Carla", "Anna"))
         await wait_for(carla, lambda view: view.offer_text)
-        carla.next_table = group.table("Carla")
+        carla.succession.table = group.table("Carla")
         with pytest.raises(OperatorError, match="moved to another game"):
-            await rejoining_of(carla).accept()
+            await carla.rejoining.accept()
 
 
 def test_oversized_offer_is_refused_before_it_is_decoded() -> None:

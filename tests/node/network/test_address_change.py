@@ -6,10 +6,11 @@ import pytest
 import trio
 
 from node.control.control_socket import open_control
+from node.control.requests import GetStatus
 from node.game.params import GameParams, encode_params
-from node.lifecycle.startup import serve_node, store_new_table
 from node.storage.config import Config, DataDir, write_config
 from tests.e2e.test_joining import NodeProcesses, linked, nodes  # noqa: F401  (a fixture)
+from tests.node.nodes import run_node
 from tests.node.tables import HOST, free_ports, make_table
 from transport.base import Address
 
@@ -23,9 +24,6 @@ async def test_two_members_that_change_address_in_turn_reconnect_using_announcem
     """The table file lists neither member's new address."""
     table, keys, _ = make_table(2, params=encode_params(GameParams()))
     data_dirs = [DataDir(tmp_path / str(index)) for index in range(2)]
-    for data_dir in data_dirs:
-        data_dir.root.mkdir()
-        store_new_table(data_dir, table)
     first, second = free_ports(2)
 
     async def run_until_connected(*ports: int) -> None:
@@ -34,11 +32,11 @@ async def test_two_members_that_change_address_in_turn_reconnect_using_announcem
             async with trio.open_nursery() as nursery:
                 for data_dir, key, port in zip(data_dirs, keys, ports, strict=True):
                     config = Config(nickname="player", listen=Address(HOST, port))
-                    await nursery.start(serve_node, data_dir, table, key, config)
+                    await nursery.start(run_node, data_dir, table, key, config)
                 for data_dir in data_dirs:
                     async with await open_control(data_dir.root) as client:
                         while not all(  # noqa: ASYNC110  (no event to wait for)
-                            peer["up"] for peer in (await client.status())["peers"]
+                            peer["up"] for peer in (await client.call(GetStatus()))["peers"]
                         ):
                             await trio.sleep(0.05)
                 nursery.cancel_scope.cancel()

@@ -9,20 +9,17 @@ import msgspec
 import pytest
 import trio
 
+from bench.runtimes import play
 from node.admission.join import join
-from node.admission.lobby import host
+from node.admission.lobby import OpenLobby, host
 from node.admission.lobby_messages import LobbyView
-from node.bots.player import Bot
-from node.bots.strategies import STRATEGIES
 from node.cli.main import run_command
-from node.control.control import Control
 from node.game.params import encode_params
-from node.game.registry import CRAPS
 from node.network.bluetooth import BleLinks, scan_tables
 from node.network.invite import format_invite
 from node.network.mdns import DiscoveredTable
 from node.storage.keystore import credentials_of
-from node.storage.table_file import Table, rules_of
+from node.storage.table_file import Table
 from tests.node.admission.lobbies import KEYS, LOOPBACK, PARAMS
 from tests.node.network.netns_lan import TerminalPlayer
 from tests.node.runtime.test_runtime_table import (
@@ -66,17 +63,17 @@ async def test_player_in_range_discovers_and_joins_a_lobby_without_a_network(
     monkeypatch.setattr("transport.ble.adapter.SCAN_SECONDS", 1)
     async with computers(2) as (_, (first, second), nursery):
         anna, ben = KEYS[:2]
-        approval_sender, approval_receiver = trio.open_memory_channel[str](10)
+        opened = list[OpenLobby]()
         tables = list[Table]()
 
-        def approve_all(view: LobbyView) -> None:
-            for nickname in view.awaiting_approval:
-                approval_sender.send_nowait(nickname)
+        def approve_all(_view: LobbyView) -> None:
+            for identity in opened[0].requests():
+                opened[0].decide(identity, approve=True)
 
         nursery.start_soon(
             partial(
                 host, anna, "anna", "friday", PARAMS, 2, LOOPBACK, on_change=approve_all,
-                save=tables.append, next_approval=approval_receiver.receive,
+                save=tables.append, on_open=opened.append, advertises=True,
                 bluetooth=partial(BleLinks, first, credentials_of(anna)),
             )
         )  # fmt: skip
@@ -142,17 +139,12 @@ async def test_five_members_play_when_two_are_out_of_range_and_need_a_forwarder(
         # No member listens on the address in the table file, so only Bluetooth links work.
         table, keys, _ = make_table(5, params=encode_params(GAME_PARAMS))
         members = [MemberNode(tmp_path, table, keys, [0] * 5, index) for index in range(5)]
-        rules = rules_of(table)
         for member, adapter in zip(members, adapters, strict=True):
             member.local_links = BleLinks(
                 adapter, credentials_of(member.keys), table.descriptor.group, table.chain_id
             )
             await nursery.start(member.run)
-            strategy = STRATEGIES[CRAPS]["pass"].make(rules, member.index)
-            bot = Bot(
-                Control(member.runtime), strategy, rules, pace_seconds=0, ready_timeout_seconds=60
-            )
-            nursery.start_soon(bot.run, ROLLS)
+            nursery.start_soon(play, member.runtime, ROLLS)
         for member in members:
             await wait_for_view(member, lambda view: view.rolls >= ROLLS)
         assert (await wait_for_agreement(members))[0].rolls == ROLLS

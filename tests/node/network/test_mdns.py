@@ -57,7 +57,6 @@ class NearbyLobby:
     host: OpenLobby
     views: list[LobbyView]
     address: Address
-    approvals: trio.MemorySendChannel[str]
     links: list[Link] = field(default_factory=list)
 
     async def send_request(self, keys: Keys, nickname: str, secret: bytes | None = None) -> Link:
@@ -70,6 +69,11 @@ class NearbyLobby:
         await link.send([lobby_frame(LobbyFrameType.JOIN, sign_join(keys, lobby_id, request))])
         return link
 
+    def approve(self, nickname: str) -> None:
+        """Approve the only request with this nickname."""
+        (identity,) = (key for key, name in self.host.requests().items() if name == nickname)
+        self.host.decide(identity, approve=True)
+
     async def wait_for_pending(self, *nicknames: str) -> None:
         """Wait until the host lists exactly these nicknames as awaiting approval."""
         await wait_until(lambda: bool(self.views) and self.views[-1].awaiting_approval == nicknames)
@@ -79,14 +83,12 @@ class NearbyLobby:
 async def nearby_lobby() -> AsyncIterator[NearbyLobby]:
     views: list[LobbyView] = []
     host = OpenLobby(KEYS[0], member_of(KEYS[0], "anna"), "friday", b"p", 3, views.append)
-    approval_sender, approval_receiver = trio.open_memory_channel[str](0)
     async with (
         listening(KEYS[0], host.lobby_id, host.serve_joiner) as address,
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(host.run, [address])
-        nursery.start_soon(host.process_approvals, approval_receiver.receive)
-        harness = NearbyLobby(host, views, address, approval_sender)
+        harness = NearbyLobby(host, views, address)
         yield harness
         for link in harness.links:
             await link.aclose()
@@ -95,15 +97,15 @@ async def nearby_lobby() -> AsyncIterator[NearbyLobby]:
 
 @pytest.mark.slow
 @in_virtual_time
-async def test_nearby_player_is_seated_only_after_the_host_approves_its_nickname() -> None:
+async def test_nearby_player_is_seated_only_after_the_host_approves_it() -> None:
     async with nearby_lobby() as lobby:
         ben = await lobby.send_request(KEYS[1], "ben")
         carla = await lobby.send_request(KEYS[2], "carla")
         await receive_next(ben, LobbyFrameType.WAITING)
         await receive_next(carla, LobbyFrameType.WAITING)
         assert set(lobby.views[-1].awaiting_approval) == {"ben", "carla"}
-        await lobby.approvals.send("dora")
-        await lobby.approvals.send("BEN")
+        lobby.host.decide(KEYS[3].identity.public_key, approve=True)
+        lobby.approve("ben")
         seated = decode_as(await receive_next(ben, LobbyFrameType.ROOM), RoomMessage)
         assert seated.nicknames == ("anna", "ben")
         await lobby.wait_for_pending("carla")
@@ -167,7 +169,7 @@ async def test_nearby_player_that_reconnects_before_its_old_link_closes_can_be_a
         await receive_next(new, LobbyFrameType.WAITING)
         await old.aclose()
         await lobby.wait_for_pending("ben")
-        await lobby.approvals.send("ben")
+        lobby.approve("ben")
         await receive_next(new, LobbyFrameType.ROOM)
 
 
@@ -183,7 +185,7 @@ async def test_second_lan_join_request_with_the_same_nickname_is_refused() -> No
         assert (
             reason == "another player named ben is already waiting to join; choose a different name"
         )
-        await lobby.approvals.send("ben")
+        lobby.approve("ben")
         await receive_next(ben, LobbyFrameType.ROOM)
 
 

@@ -13,7 +13,7 @@ from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
 from netsim.tiers.node import NodeTierRun, deterministic_environment
 from node.doctor.diagnostics import DiagnosticResult, check_paths
-from node.runtime.reporting import diagnose
+from node.runtime.reporting import diagnose_table
 from node.views.diagnosis import Cause, Diagnosis
 from tests.namespaces import UNSHARE_PREFIX
 
@@ -48,7 +48,9 @@ def nodes_after(seconds: int, root: Path, **values: object) -> list[Observation]
             for node in run._nodes:
                 assert node.runtime is not None
                 paths = check_paths(map(asdict, node.runtime.mesh.statistics()))
-                observations.append((node.runtime.progress[1], diagnose(node.runtime), [*paths]))
+                observations.append(
+                    (node.runtime.progress[1], diagnose_table(node.runtime), [*paths])
+                )
 
     with deterministic_environment(1), run.network.patch_udp():
         trio.run(run.run, seconds * 1000 + 500, observe, clock=MockClock(autojump_threshold=0))

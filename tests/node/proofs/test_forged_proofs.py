@@ -36,7 +36,6 @@ from node.cli.proofs import EXIT_INCONCLUSIVE, _run_check
 from node.game.params import decode_params
 from node.game.receipts import BetResult, Receipt, ReceiptCode, RollResult
 from node.game.rules import BetKey
-from node.lifecycle.startup import replica_setup
 from node.proofs.audit import AuditResult, audit_data_dir, audit_file
 from node.proofs.bet_outcome import is_decided
 from node.proofs.prover import PlacedBet
@@ -46,6 +45,7 @@ from node.replica.epoch_change import Leaf, member_leaves
 from node.replica.membership import Member
 from node.replica.replica import Replica
 from node.replica.state import ActionReceipts
+from node.runtime.runtime import replica_setup
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE, FinalBlock, _put_meta
 from node.storage.table_file import Table

@@ -40,7 +40,9 @@ async def test_replay_sends_the_frames_that_peers_recorded_as_received(
     nodes = [RestartableNode(tmp_path, index) for index in range(4)]
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
-            meshes = [(await nursery.start(node.run)).mesh for node in nodes]
+            meshes = [
+                (await (await nursery.start(node.run)).at_table()).runtime.mesh for node in nodes
+            ]
             # A node that starts late is forwarded at first, and on a forwarded link a short frame
             # can overtake a long one.
             while any({*mesh.path_ranks().values()} != {PathRank.DIRECT} for mesh in meshes):  # noqa: ASYNC110
@@ -91,7 +93,7 @@ async def test_link_down_and_up_in_one_event_loop_turn_are_recorded_in_order(
 ) -> None:
     node = RestartableNode(tmp_path, 0)
     async with trio.open_nursery() as nursery:
-        mesh = (await nursery.start(node.run)).mesh
+        mesh = (await (await nursery.start(node.run)).at_table()).runtime.mesh
         for up in (True, False, True):  # A node sees this sequence when it wakes from sleep.
             mesh._record_link_change(mesh._peers[1], up=up)
         await wait_all_tasks_blocked()

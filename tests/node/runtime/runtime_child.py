@@ -7,52 +7,33 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-import trio
+import pytest
 
-from consensus.crypto.signing import key_id
-from consensus.encoding import encode
 from consensus.protocol.effects import Now
 from node.app.signals import run_until_ended
-from node.control.control_socket import serve_control
-from node.game.params import GameParams
-from node.lifecycle.log_setup import logging_to
-from node.lifecycle.startup import replica_setup
 from node.replica.effects import ReplicaEffect, Submission
 from node.replica.replica import Replica
-from node.runtime.runtime import ProtocolRuntime
-from node.storage.journal import NodeJournal
-from node.storage.keystore import credentials_of
-from tests.node.tables import HOST, make_table
-from transport.base import Address
+from node.storage.config import DataDir
+from tests.node.nodes import solo_node
 
 
-class BuggyReplica(Replica):
-    """A replica with a simulated bug: submitting any operation fails an assertion."""
-
-    def submit(  # type: ignore[explicit-override]  # typing.override is 3.12
-        self, batch: Sequence[Submission], now: Now
-    ) -> list[ReplicaEffect]:
-        assert not batch, "chips do not add up"
-        return super().submit(batch, now)
+def broken_submit(_replica: Replica, batch: Sequence[Submission], _now: Now) -> list[ReplicaEffect]:
+    """`Replica.submit` with a simulated bug: any operation fails an assertion."""
+    assert not batch, "chips do not add up"
+    return []
 
 
-async def serve(data_dir: Path, case: str) -> None:
-    table, keys, _ = make_table(1, params=encode(GameParams()))
-    journal = NodeJournal(data_dir, table.chain_id, key_id(keys[0].identity.public_key))
-    replica = (BuggyReplica if case == "broken" else Replica)(
-        replica_setup(table, keys[0]), journal.load(), journal.block
-    )
-    runtime = ProtocolRuntime(replica, journal, table, credentials_of(keys[0]))
-    async with trio.open_nursery() as nursery:
-        await nursery.start(runtime.run, Address(HOST, 0))
-        await nursery.start(serve_control, runtime, data_dir)
+async def serve(data_dir: Path) -> None:
+    async with solo_node(DataDir(data_dir)) as node:
         print("ready", end="", flush=True)
+        await node.wait_stopped()
 
 
 def main() -> None:
-    data_dir = Path(sys.argv[1])
-    with logging_to(data_dir):
-        run_until_ended(lambda: serve(data_dir, sys.argv[2]))
+    with pytest.MonkeyPatch.context() as patch:
+        if sys.argv[2] == "broken":
+            patch.setattr(Replica, "submit", broken_submit)
+        run_until_ended(lambda: serve(Path(sys.argv[1])))
 
 
 if __name__ == "__main__":

@@ -2,20 +2,20 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 
 import pytest
 import trio
 
 from node.bots.player import Bot
-from node.control.control import Control, LeaveReply
-from node.errors import NodeEndedError
+from node.control.control import Control
+from node.control.requests import LeaveReply, LeaveTable
+from node.errors import NoTableError
 from node.runtime.reporting import table_view
 from node.terminal.status_text import QUIT_STOPS_NODE
 from tests.node.runtime.test_runtime_table import (
-    MemberNode,
-    running_members,
+    FullMember,
+    running_full_members,
     sit_and_bet,
     wait_for_view,
 )
@@ -25,7 +25,7 @@ from tests.node.view_fixtures import RULES
 pytestmark = pytest.mark.slow
 
 
-async def wait_for_links(members: Sequence[MemberNode], absent: int = 0) -> None:
+async def wait_for_links(members: Sequence[FullMember], absent: int = 0) -> None:
     for member in members:
         await wait_for_view(member, lambda view: len(view.offline) == absent)
 
@@ -34,12 +34,12 @@ async def wait_for_links(members: Sequence[MemberNode], absent: int = 0) -> None
 async def test_simultaneous_departures_leave_the_rest_playing_or_end_the_game(
     tmp_path: Path, leaver_count: int
 ) -> None:
-    async with running_members(tmp_path, 4) as (members, _):
+    async with running_full_members(tmp_path, 4) as (members, _):
         await wait_for_links(members)
         replies = []
 
-        async def leave(member: MemberNode) -> None:
-            replies.append(await Control(member.runtime).leave(force=False))
+        async def leave(member: FullMember) -> None:
+            replies.append(await Control(member.node).call(LeaveTable(force=False)))
 
         async with trio.open_nursery() as nursery:
             for member in members[:leaver_count]:
@@ -54,20 +54,20 @@ async def test_simultaneous_departures_leave_the_rest_playing_or_end_the_game(
 async def test_player_with_a_bot_leaves_the_seat_and_gets_removable_bets_back(
     tmp_path: Path,
 ) -> None:
-    async def run_bot(member: MemberNode) -> None:
+    async def run_bot(member: FullMember) -> None:
         bot = Bot(
-            Control(member.runtime), lambda _view: (), RULES,
+            Control(member.node), lambda _view: (), RULES,
             pace_seconds=600, ready_timeout_seconds=600,
         )  # fmt: skip
-        with suppress(NodeEndedError):
+        with suppress(NoTableError):
             await bot.run(None)
 
-    async with running_members(tmp_path, 3) as (members, nursery):
+    async with running_full_members(tmp_path, 3) as (members, nursery):
         await wait_for_links(members)
         await sit_and_bet(members)
         nursery.start_soon(run_bot, members[2])
         await wait_for_view(members[2], lambda view: view.own.ready)
-        nursery.start_soon(partial(Control(members[2].runtime).leave, force=False))
+        nursery.start_soon(Control(members[2].node).call, LeaveTable())
         view = await wait_for_view(members[0], lambda view: not view.players[2].wants_vote)
         assert (view.players[2].seated, view.players[2].stack) == (False, view.buy_in)
 
@@ -75,9 +75,9 @@ async def test_player_with_a_bot_leaves_the_seat_and_gets_removable_bets_back(
 async def test_quit_warns_before_it_stalls_the_table_and_leaves_when_repeated(
     tmp_path: Path,
 ) -> None:
-    async with running_members(tmp_path, 4, start=range(3)) as (members, nursery):
+    async with running_full_members(tmp_path, 4, start=range(3)) as (members, nursery):
         await wait_for_links(members[:3], absent=1)
-        driver = TerminalDriver(Control(members[0].runtime), QUIT_STOPS_NODE)
+        driver = TerminalDriver(Control(members[0].node), QUIT_STOPS_NODE)
         nursery.start_soon(driver.run)
         for line in ("quit", "games", "quit"):
             driver.type(line)
@@ -89,13 +89,13 @@ async def test_quit_warns_before_it_stalls_the_table_and_leaves_when_repeated(
 
 
 async def test_leaving_a_table_without_a_quorum_submits_nothing(tmp_path: Path) -> None:
-    async with running_members(tmp_path, 2, start=(0,)) as (members, _):
-        assert await Control(members[0].runtime).leave(force=False) == LeaveReply()
+    async with running_full_members(tmp_path, 2, start=(0,)) as (members, _):
+        assert await Control(members[0].node).call(LeaveTable(force=False)) == LeaveReply()
         assert members[0].runtime.replica.pending == ()
 
 
 async def test_no_vote_gives_up_a_vote_unless_that_would_end_the_game(tmp_path: Path) -> None:
-    async with running_members(tmp_path, 3) as (members, _):
+    async with running_full_members(tmp_path, 3) as (members, _):
         await wait_for_links(members)
         await members[0].runtime.departure.request_vote(votes=False)
         await wait_for_view(members[1], lambda view: len(view.voters) == 2)

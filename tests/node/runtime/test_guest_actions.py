@@ -11,7 +11,7 @@ from node.errors import OperatorError
 from node.game.operations import Operation, Sit, TakeDown
 from node.game.receipts import DONE, BlockResult, ReceiptCode
 from node.replica.mempool import ACTIONS_AHEAD_MAX, Action, sign_action
-from node.runtime.guest_actions import RELAYED_BYTES_BURST, RELAYED_BYTES_MAX, GuestActions
+from node.runtime.guest_actions import FORWARDED_BYTES_BURST, FORWARDED_BYTES_MAX, GuestActions
 
 KEY = SigningKey(b"k" * 32)
 GUEST = 3
@@ -24,13 +24,13 @@ def make_action(seq: int, operation: Operation) -> Action:
 async def test_action_finalized_through_another_node_returns_its_receipts_here_too() -> None:
     """A different action with a sequence number that is already used is refused."""
     guest_actions, action = GuestActions(lambda: None), make_action(7, Sit(0))
-    assert (await guest_actions.relay(action, final_seq=7))[0] == 0  # No result is cached yet.
+    assert (await guest_actions.forward(action, final_seq=7))[0] == 0  # No result is cached yet.
     guest_actions.on_block_executed(
         BlockResult(12, 0, ((GUEST, 7, (DONE,)),), (), ()), [action.envelope]
     )
-    assert await guest_actions.relay(action, final_seq=7) == (12, (DONE,))
+    assert await guest_actions.forward(action, final_seq=7) == (12, (DONE,))
     for other in (make_action(7, TakeDown(0, 1, 0)), make_action(6, Sit(0))):
-        height, (receipt,) = await guest_actions.relay(other, final_seq=7)
+        height, (receipt,) = await guest_actions.forward(other, final_seq=7)
         assert (height, receipt.code) == (0, ReceiptCode.OTHER_DEVICE)
     assert guest_actions.take() == []
 
@@ -38,13 +38,13 @@ async def test_action_finalized_through_another_node_returns_its_receipts_here_t
 async def test_only_the_latest_request_of_a_guest_waits(mock_clock: trio.abc.Clock) -> None:
     guest_actions = GuestActions(lambda: None)
 
-    async def relay_with_a_gap(seq: int) -> None:
+    async def forward_with_a_gap(seq: int) -> None:
         with pytest.raises(OperatorError, match="send it again"):
-            await guest_actions.relay(make_action(seq, Sit(0)), final_seq=0)
+            await guest_actions.forward(make_action(seq, Sit(0)), final_seq=0)
 
     async with trio.open_nursery() as nursery:
         for seq in (2, 2, 3):
-            nursery.start_soon(relay_with_a_gap, seq)
+            nursery.start_soon(forward_with_a_gap, seq)
         await trio.testing.wait_all_tasks_blocked()
         assert len(nursery.child_tasks) == 1
         nursery.cancel_scope.cancel()
@@ -58,10 +58,10 @@ async def test_guest_over_the_rate_limit_must_wait_and_other_guests_need_not(
     async def is_forwarded(player: int, seq: int) -> bool:
         action = sign_action(KEY, bytes(32), player, seq, [Sit(0)] * 1_000)
         with trio.move_on_after(0), suppress(OperatorError):
-            await guest_actions.relay(action, final_seq=seq - 1)
+            await guest_actions.forward(action, final_seq=seq - 1)
         return bool(guest_actions.take())
 
-    allowed = RELAYED_BYTES_BURST // 3_100  # The size of one of these actions.
+    allowed = FORWARDED_BYTES_BURST // 3_100  # The size of one of these actions.
     for seq in range(1, allowed + 1):
         assert await is_forwarded(GUEST, seq)
     assert not await is_forwarded(GUEST, allowed + 1)
@@ -77,9 +77,9 @@ async def test_action_is_forwarded_once_and_gets_only_its_own_receipts(
     guest_actions, action = GuestActions(lambda: None), make_action(1, Sit(0))
     rival, too_early = make_action(1, Sit(1)), make_action(ACTIONS_AHEAD_MAX + 1, Sit(0))
     with pytest.raises(OperatorError, match="send it again"):
-        await guest_actions.relay(action, final_seq=0)
+        await guest_actions.forward(action, final_seq=0)
     for refused in (rival, too_early):
-        assert (await guest_actions.relay(refused, final_seq=0))[0] == 0
+        assert (await guest_actions.forward(refused, final_seq=0))[0] == 0
 
     async def finalize() -> None:
         await trio.testing.wait_all_tasks_blocked()
@@ -88,11 +88,11 @@ async def test_action_is_forwarded_once_and_gets_only_its_own_receipts(
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(finalize)
-        height, _ = await guest_actions.relay(action, final_seq=0)
+        height, _ = await guest_actions.forward(action, final_seq=0)
     assert (height, guest_actions.take()) == (0 if is_replaced else 12, [action.envelope])
 
 
 def test_action_that_is_too_large_for_a_guest_is_not_cached() -> None:
     guest_actions, result = GuestActions(lambda: None), BlockResult(1, 0, ((GUEST, 1, ()),), (), ())
-    guest_actions.on_block_executed(result, [bytes(RELAYED_BYTES_MAX + 1)])
+    guest_actions.on_block_executed(result, [bytes(FORWARDED_BYTES_MAX + 1)])
     assert not guest_actions._last_results

@@ -12,7 +12,7 @@ import trio.testing
 from trio.testing import MockClock
 
 from consensus.protocol.effects import Halt, PeerFault, Persist, RequestEntropy, Send, VoteLogged
-from node.errors import NODE_ENDED, OperatorError
+from node.errors import OperatorError, TableClosedError
 from node.game.operations import Ready
 from node.game.receipts import Receipt
 from node.network import mesh as mesh_module
@@ -413,7 +413,7 @@ async def test_exception_in_the_event_loop_stops_the_node_and_fails_pending_subm
         async with trio.open_nursery() as nursery:
             await nursery.start(run)
             nursery.start_soon(submit_and_record_error)
-    assert errors == [NODE_ENDED]
+    assert errors == [str(TableClosedError())]
 
 
 # Events

@@ -15,7 +15,8 @@ import pytest
 import trio
 
 from node.control.control_socket import SOCKET_FILE, open_control
-from node.errors import OperatorError
+from node.control.requests import CloseTable
+from node.errors import NoTableError, OperatorError
 from node.game.operations import CreateSession
 from node.lifecycle import log_setup as logs_module
 from node.lifecycle.log_setup import LOG_FILE, STATE_CHANGES_MAX, logging_to
@@ -68,7 +69,7 @@ async def test_node_shuts_down_gracefully_on_a_signal_or_stop_request(
             if isinstance(trigger, signal.Signals):
                 node.process.send_signal(trigger)
             else:
-                await client.stop()
+                await client.call(CloseTable())
         code = await node.process.wait()
         errors = await node.errors.receive_some(10_000)
     assert not (tmp_path / SOCKET_FILE).exists()
@@ -86,7 +87,7 @@ async def test_failed_assertion_exits_the_node_with_a_traceback_and_code_1(
 ) -> None:
     async with node_process(tmp_path, "broken") as node:
         async with await open_control(tmp_path) as client:
-            with pytest.raises(OperatorError, match="the node has stopped"):
+            with pytest.raises(NoTableError):
                 await client.submit([CreateSession(1)])
         assert await node.process.wait() == 1
         errors = b""

@@ -12,24 +12,26 @@ from pathlib import Path
 import pytest
 import trio
 
+from bench import runtimes
 from consensus.crypto.signing import key_id
 from consensus.protocol.messages import FrameType
-from node.control.control import Control
+from node.clock import wall_clock_ms
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit, TakeDown
 from node.game.params import GameParams, encode_params
 from node.game.receipts import ReceiptCode
-from node.lifecycle.startup import replica_setup
+from node.lifecycle.node import Node
 from node.network.mesh import LocalLinkProvider
 from node.replica.replica import Replica
-from node.runtime.clock import wall_clock_ms
 from node.runtime.reporting import collect_statistics, node_status, table_view
-from node.runtime.runtime import ProtocolRuntime
+from node.runtime.runtime import ProtocolRuntime, replica_setup
+from node.storage.config import Config, DataDir
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
 from node.terminal.table_text import member_notices
 from node.views.table import TableView
+from tests.node.nodes import running_node
 from tests.node.tables import HOST, make_table
 from transport.base import Address, Counters
 from transport.endpoint import dial
@@ -39,7 +41,7 @@ PASS = PlaceBet(0, CrapsBet.PASS, 0, 10)
 
 
 class MemberNode:
-    """One member's data directory and keys, with a node that can be started and stopped."""
+    """One member's data directory and keys, with a bare runtime that can be started and stopped."""
 
     def __init__(
         self, root: Path, table: Table, keys: Sequence[Keys], ports: Sequence[int], index: int
@@ -89,9 +91,24 @@ class MemberNode:
         await wait_for_view(self, lambda view: view.rolls > before)
 
 
+class FullMember(MemberNode):
+    """A member whose runtime runs in a `Node`, so that it can have clients."""
+
+    node: Node
+
+    async def run(  # type: ignore[explicit-override]  # typing.override is 3.12
+        self, task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        config = Config(nickname="player", listen=self.address)
+        async with running_node(DataDir(self.data_dir), self.table, self.keys, config) as self.node:
+            self._runtime = (await self.node.at_table()).runtime
+            task_status.started(list(self._runtime.bound_addresses))
+            await self.node.wait_stopped()
+
+
 async def wait_for_view(member: MemberNode, condition: Callable[[TableView], bool]) -> TableView:
     """Wait until a member's table view satisfies `condition`, and return that view."""
-    return await Control(member.runtime).wait_for_view(condition)
+    return await runtimes.wait_for_view(member.runtime, condition)
 
 
 def has_reached(height: int, view: TableView) -> bool:
@@ -120,11 +137,29 @@ async def running_members(
     members = [MemberNode(root, table, keys, ports, index) for index in range(size)]
     for member, ms in zip(members, ahead_ms, strict=False):
         member.clock_ahead_ms = ms
+    async with started(members, start) as nursery:
+        yield members, nursery
+
+
+@contextlib.asynccontextmanager
+async def running_full_members(
+    root: Path, size: int, start: Sequence[int] | None = None
+) -> AsyncIterator[tuple[list[FullMember], trio.Nursery]]:
+    table, keys, ports = make_table(size, params=encode_params(PARAMS))
+    members = [FullMember(root, table, keys, ports, index) for index in range(size)]
+    async with started(members, start) as nursery:
+        yield members, nursery
+
+
+@contextlib.asynccontextmanager
+async def started(
+    members: Sequence[MemberNode], start: Sequence[int] | None
+) -> AsyncIterator[trio.Nursery]:
     with trio.fail_after(30):
         async with trio.open_nursery() as nursery:
-            for index in range(size) if start is None else start:
+            for index in range(len(members)) if start is None else start:
                 await nursery.start(members[index].run)
-            yield members, nursery
+            yield nursery
             nursery.cancel_scope.cancel()
 
 

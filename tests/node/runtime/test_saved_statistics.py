@@ -2,7 +2,6 @@
 
 import contextlib
 import shutil
-from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -10,37 +9,19 @@ import pytest
 import trio
 
 from node.cli.fairness import fairness
-from node.control.control_socket import ControlClient, open_control
+from node.control.control import Control, NodeAccess
+from node.control.requests import GetStatus
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
-from node.game.params import GameParams, encode_params
-from node.lifecycle.startup import serve_node, store_new_table
 from node.runtime.saved_statistics import STATISTICS_FILE
 from node.storage.config import DataDir
 from node.views.table import TableView
-from tests.node.tables import HOST, LOOPBACK_CONFIG, make_table
+from tests.node.nodes import solo_client, solo_node
 
-PARAMS = GameParams(betting_min_ms=0)
 ROLLS = 4
 
 
-@contextlib.asynccontextmanager
-async def running_node(data_dir: DataDir) -> AsyncIterator[ControlClient]:
-    """Run a one-member node in `data_dir`, and yield a client of its control socket."""
-    table, keys, _ = make_table(1, ports=[0], params=encode_params(PARAMS))
-    table = type(table)(table.descriptor, table.accepts, ((f"{HOST}:0",),))
-    data_dir.root.mkdir(exist_ok=True)
-    if data_dir.current() is None:
-        store_new_table(data_dir, table)
-    with trio.fail_after(30):
-        async with trio.open_nursery() as nursery:
-            await nursery.start(serve_node, data_dir, table, keys[0], LOOPBACK_CONFIG)
-            async with await open_control(data_dir.root) as client:
-                yield client
-            nursery.cancel_scope.cancel()
-
-
-async def play(client: ControlClient, rolls: int) -> TableView:
+async def play(client: NodeAccess, rolls: int) -> TableView:
     view = await client.view()
     if view.session < 0:
         await client.submit([CreateSession(1), Sit(0)])
@@ -64,11 +45,11 @@ def data_dir(tmp_path: Path) -> DataDir:
 
 
 async def test_recent_rolls_and_counters_survive_a_restart(data_dir: DataDir) -> None:
-    async with running_node(data_dir) as client:
-        before, status = await play(client, ROLLS), await client.status()
+    async with solo_client(data_dir) as client:
+        before, status = await play(client, ROLLS), await client.call(GetStatus())
         assert (await client.view()).height == before.height
-    async with running_node(data_dir) as client:
-        after, status_after = await client.view(), await client.status()
+    async with solo_client(data_dir) as client:
+        after, status_after = await client.view(), await client.call(GetStatus())
     assert [roll.number for roll in after.recent_rolls] == list(range(1, ROLLS + 1))
     assert any(roll.payouts for roll in after.recent_rolls)
     assert after.recent_rolls == before.recent_rolls
@@ -82,12 +63,13 @@ async def test_recent_rolls_and_counters_survive_a_restart(data_dir: DataDir) ->
 async def test_statistics_missing_from_the_file_are_rebuilt_from_the_store_after_a_kill(
     data_dir: DataDir, file_state: str
 ) -> None:
-    async with running_node(data_dir) as client:
-        await play(client, 2)
+    async with solo_node(data_dir) as node:
+        await play(Control(node), 2)
     old = (data_dir.require_current().root / STATISTICS_FILE).read_bytes()
-    async with running_node(data_dir) as client:
-        before, status = await play(client, 2), await client.status()
-        charts = (await client.game_report()).charts
+    async with solo_node(data_dir) as node:
+        client = Control(node)
+        before, status = await play(client, 2), await client.call(GetStatus())
+        charts = (await node.reports.game_report()).charts
         killed = DataDir(data_dir.root.with_name("killed"))
         shutil.copytree(data_dir.root, killed.root, ignore=shutil.ignore_patterns("*.sock"))
     contents = {
@@ -99,9 +81,10 @@ async def test_statistics_missing_from_the_file_are_rebuilt_from_the_store_after
     (killed.require_current().root / STATISTICS_FILE).write_bytes(contents[file_state])
     if file_state == "missing":
         (killed.require_current().root / STATISTICS_FILE).unlink()
-    async with running_node(killed) as client:
-        after, status_after = await client.view(), await client.status()
-        assert (await client.game_report()).charts == charts
+    async with solo_node(killed) as node:
+        client = Control(node)
+        after, status_after = await client.view(), await client.call(GetStatus())
+        assert (await node.reports.game_report()).charts == charts
     assert charts is not None
     assert (charts.rolls, charts.gaps) == (before.rolls, ())
     assert after.recent_rolls == before.recent_rolls
@@ -109,12 +92,12 @@ async def test_statistics_missing_from_the_file_are_rebuilt_from_the_store_after
     assert status_after["fairness"] == status["fairness"]
 
 
-async def test_fairness_command_computes_from_the_store_what_the_running_node_reported(
+async def test_fairness_command_computes_from_the_store_what_the_solo_client_reported(
     data_dir: DataDir, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async with running_node(data_dir) as client:
+    async with solo_client(data_dir) as client:
         await play(client, ROLLS)
-        live = (await client.status())["fairness"]
+        live = (await client.call(GetStatus()))["fairness"]
     with contextlib.suppress(SystemExit):
         fairness.main(["--data", str(data_dir.root), "--json"])
     output = capsys.readouterr().out

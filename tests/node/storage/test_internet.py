@@ -8,9 +8,9 @@ import pytest
 import segno
 
 from node.admission.lobby import OpenLobby
-from node.cli.seating import make_current
 from node.errors import OperatorError
-from node.lifecycle.startup import store_new_table
+from node.lifecycle.seating import LocalPlayer, make_current
+from node.lifecycle.stored_tables import store_new_table
 from node.network.invite import Invite, format_invite, parse_invite
 from node.network.mdns import parse_advertisement
 from node.storage.config import DataDir, load_internet, parse_config
@@ -26,7 +26,7 @@ from node.storage.internet import (
 )
 from node.storage.table_file import member_of
 from tests.node.admission.lobbies import KEYS, PARAMS
-from tests.node.tables import make_table
+from tests.node.tables import LOOPBACK_CONFIG, make_table
 
 PRIVATE = InternetSettings(("wss://anna:hunter2@a.invalid",), ("s.invalid:3478",), "", b"s" * 16)
 PUBLIC = InternetSettings(tuple(PUBLIC_RELAYS), tuple(PUBLIC_STUN_SERVERS), "", b"s" * 16)
@@ -142,8 +142,9 @@ def test_invite_for_a_stored_table_replaces_its_relays_but_not_the_players_choic
     own = InternetSettings(OTHER_RELAYS, (), "", bytes(16), relay_only=1)
     store_new_table(data_dir, table, internet=own)
     invite = msgspec.structs.replace(LAN_INVITE, host=keys[0].identity.public_key)
-    make_current(data_dir, table, invite, keys[1])
+    player = LocalPlayer(data_dir=data_dir, keys=keys[1], config=LOOPBACK_CONFIG)
+    make_current(player, table, invite)
     assert load_internet(data_dir.require_current()) == own
-    make_current(data_dir, table, invite.with_internet(PRIVATE), keys[1])
+    make_current(player, table, invite.with_internet(PRIVATE))
     expected = msgspec.structs.replace(PRIVATE, relay_only=1)
     assert load_internet(data_dir.require_current()) == expected

@@ -11,6 +11,7 @@ import trio
 from node.app.demo_table import DemoPlan, NodeProcess, open_table, prepare
 from node.control.control import NodeAccess
 from node.control.control_socket import ControlClient, open_control
+from node.control.requests import GetDiagnosis, GetStatus
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Finish, PlaceBet, Roll, Sit
 from node.network.invite import parse_invite
@@ -22,7 +23,8 @@ from node.terminal.table_text import WIDTH, describe_changes, turn_text
 from node.views.players import PlayerSession, players_text
 from node.views.table import GameView
 from node.views.wording import join_names
-from tests.node.runtime.test_saved_statistics import data_dir, play, running_node  # noqa: F401  (a fixture)
+from tests.node.nodes import solo_client
+from tests.node.runtime.test_saved_statistics import data_dir, play  # noqa: F401  (a fixture)
 from tests.node.view_fixtures import RULES, TABLE
 
 FIRST_GAME = GameView(session=0, opener=0, seated=(0, 1, 2), betting=True, rolls=17, layout=92)
@@ -141,7 +143,7 @@ async def open_terminal(client: ControlClient) -> AsyncIterator[TerminalDriver]:
 
 
 async def test_terminal_prints_an_invite_on_one_line(data_dir: DataDir) -> None:  # noqa: F811
-    async with running_node(data_dir) as client, open_terminal(client) as driver:
+    async with solo_client(data_dir) as client, open_terminal(client) as driver:
         driver.type("invite")
         await driver.expect("bitcraps6:")
         assert parse_invite("bitcraps6:" + driver.text.splitlines()[0]).addresses
@@ -150,7 +152,7 @@ async def test_terminal_prints_an_invite_on_one_line(data_dir: DataDir) -> None:
 async def test_terminal_prints_standings_on_request_and_when_the_game_ends(
     data_dir: DataDir,  # noqa: F811
 ) -> None:
-    async with running_node(data_dir) as client, open_terminal(client) as driver:
+    async with solo_client(data_dir) as client, open_terminal(client) as driver:
         driver.type("standings")
         await driver.expect("(not ended)")
         await driver.expect("player 0   10,000  10,000    0")
@@ -162,7 +164,7 @@ async def test_terminal_prints_standings_on_request_and_when_the_game_ends(
 async def test_player_opens_joins_and_finishes_a_second_game_in_the_terminal(
     data_dir: DataDir,  # noqa: F811
 ) -> None:
-    async with running_node(data_dir) as client, open_terminal(client) as driver:
+    async with solo_client(data_dir) as client, open_terminal(client) as driver:
         await driver.expect("No game is open yet")
         driver.type("sit")
         await driver.expect("you take a seat")
@@ -193,9 +195,9 @@ async def test_player_opens_joins_and_finishes_a_second_game_in_the_terminal(
 async def test_player_status_separates_replicated_fields_from_local_ones(
     data_dir: DataDir,  # noqa: F811
 ) -> None:
-    async with running_node(data_dir) as client:
+    async with solo_client(data_dir) as client:
         view = await play(client, 3)
-        (player,) = (await client.status())["players"]
+        (player,) = (await client.call(GetStatus()))["players"]
         agreed, local = player["agreed"], player["local"]
         assert (agreed["name"], agreed["games"], agreed["votes"]) == ("player 0", [0], True)
         assert agreed["balance"] + agreed["at_stake"] == view.own.stack + view.layout
@@ -243,7 +245,7 @@ async def test_table_of_processes_pauses_without_a_quorum_and_resumes_automatica
             await driver.expect("you bet pass 10")
             assert (await first.view()).quorum_shortfall == 0
             # Until the dealings for the dice are complete, the diagnosis reports those instead.
-            while (await first.why())["cause"] == "dealings":  # noqa: ASYNC110  (polls another process)
+            while (await first.call(GetDiagnosis()))["cause"] == "dealings":  # noqa: ASYNC110  (polls another process)
                 await trio.sleep(0.05)
 
             for node in (ben, carla):
@@ -261,7 +263,7 @@ async def test_table_of_processes_pauses_without_a_quorum_and_resumes_automatica
                 await new_driver.expect("pass 5: already pending")
             await spectator.expect("Waiting for 1 more voting player: ben and carla are offline.")
             assert (await first.view()).own.bets[0].stake == 10
-            status = await first.status()
+            status = await first.call(GetStatus())
             assert (status["quorum_shortfall"], sorted(status["offline"])) == (1, ["ben", "carla"])
 
             await carla.start()
@@ -284,7 +286,7 @@ async def test_table_of_processes_pauses_without_a_quorum_and_resumes_automatica
 async def test_terminal_that_fell_behind_prints_every_missed_roll(
     data_dir: DataDir,  # noqa: F811
 ) -> None:
-    async with running_node(data_dir) as client:
+    async with solo_client(data_dir) as client:
         driver = TerminalDriver(client)
         before = driver._terminal._view = await play(client, 2)
         after = await play(client, 9)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.cli.demo import QUIT_ENDS_DEMO
+from node.app.run import QUIT_ENDS_DEMO
 from node.game.operations import (
     Leave,
     Operation,
@@ -28,7 +28,6 @@ from node.terminal.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts,
 from node.terminal.table_text import (
     WIDTH,
     describe_changes,
-    fault_tolerance_text,
     help_text,
     render_table,
     turn_text,
@@ -36,6 +35,7 @@ from node.terminal.table_text import (
 )
 from node.views.next_game import NextGameView
 from node.views.table import BetView, MotionView, PayoutView, RollView, TableView
+from node.views.wording import fault_tolerance_text
 from tests.node.view_fixtures import ANNA, BEN, CARLA, DMITRI, RULES, TABLE
 
 GOLDEN = Path(__file__).parents[2] / "data" / "terminal"

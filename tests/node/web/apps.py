@@ -11,6 +11,7 @@ from typing import Any, Self
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
+from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
 from tests.fork_server import QuickPopen
@@ -121,7 +122,7 @@ class App:
     def start_game(self) -> None:
         """Start the game of the hosted lobby, and wait until the app is at the table."""
         reply = self.call("app/start", {})
-        assert not reply["error"], reply
+        assert "error" not in reply, reply
         self.wait_for_stage("table")
 
 
@@ -132,7 +133,7 @@ def create_player(data_dir: Path, nickname: str) -> Keys:
     The first test's pages would then reconnect to the wrong table.
     """
     write_config(DataDir(data_dir), nickname, LISTEN)
-    DataDir(data_dir).guest_port.write_text(f"{free_ports(1)[0]}\n")
+    update_app_settings(DataDir(data_dir), guest_port=free_ports(1)[0])
     return create_keys(DataDir(data_dir).identity)
 
 

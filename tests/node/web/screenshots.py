@@ -3,19 +3,22 @@
 The script runs four nodes and four scripted guests, and shows Anna's seat in a browser.
 """
 
+import json
 import sys
 import tempfile
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
+from urllib.request import urlopen
 
 import trio
 from playwright.sync_api import Page, sync_playwright
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
-from bench.web import ScriptedGuest, serve_web_ui, start_guest_server
+from bench.web import ScriptedGuest, start_guest_server
 from node.app.demo_table import DemoPlan, open_table, prepare
+from node.app.servers import GetLinks
 from node.control.control import NodeAccess
 from node.control.control_socket import open_control
 from node.game.craps.bets import CrapsBet
@@ -45,18 +48,26 @@ ROLLS_MIN = 5
 ANIMATION_MS = 700
 
 
+def post_action(guest_link: str, envelope: bytes) -> None:
+    """Send a guest's action to a guest server, and assert success."""
+    with urlopen(f"{guest_link.partition('#')[0]}api/v1/actions", envelope) as response:
+        results = json.load(response)
+    assert not any(result["refused"] for result in results), results
+
+
 class Players:
     """Plays for all players, which are given by name. The guests play through Anna's node."""
 
     def __init__(
-        self, nodes: Mapping[str, NodeAccess], guests: Mapping[str, ScriptedGuest]
+        self, nodes: Mapping[str, NodeAccess], guests: Mapping[str, ScriptedGuest], guest_link: str
     ) -> None:
         self._node, self._nodes, self._guests = nodes["Anna"], nodes, guests
+        self._guest_link = guest_link
 
     async def _submit(self, slot: int, *operations: Operation) -> None:
         name = (await self._node.view()).players[slot].name
         if name in self._guests:
-            await self._guests[name].submit(self._node, *operations)
+            post_action(self._guest_link, self._guests[name].sign(*operations))
         else:
             await self._nodes[name].submit(operations)
 
@@ -141,15 +152,16 @@ async def main(directory: Path, root: Path) -> None:
         await anna.submit((CreateSession(CRAPS),))
         for node in nodes.values():
             await node.submit((Sit(0),))
+        address = (await anna.call(GetLinks())).owner
+        guest_link = start_guest_server(address)
         guests = {name: ScriptedGuest(number, chain_id) for number, name in enumerate(GUESTS)}
         for name, guest in guests.items():
             guest.name = name
             for node in nodes.values():
                 await node.submit((Admit(guest.join, (await node.view()).buy_in, ()),))
-            await guest.submit(anna, Sit(0))
-        with serve_web_ui(data_dir.root) as (address, _):
-            start_guest_server(address)
-            await trio.to_thread.run_sync(capture_all, directory, address, Players(nodes, guests))
+            post_action(guest_link, guest.sign(Sit(0)))
+        players = Players(nodes, guests, guest_link)
+        await trio.to_thread.run_sync(capture_all, directory, address, players)
 
 
 if __name__ == "__main__":

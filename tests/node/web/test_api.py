@@ -14,15 +14,17 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from node.app.requests import ROUTES
 from node.web.http import REQUESTS_BURST
 from node.web.openapi import openapi
-from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS
+from tests.node.processes import is_node_running, wait_until
+from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, start_node, store_table
 
 DOCS = Path(__file__).parents[3] / "docs"
 
 
 def test_openapi_document_matches_served_types(*, rewrite: bool) -> None:
-    generated = json.dumps(openapi(), indent=1) + "\n"
+    generated = json.dumps(openapi(ROUTES), indent=1) + "\n"
     if rewrite:
         (DOCS / "openapi.json").write_text(generated, encoding="utf-8")
     assert (DOCS / "openapi.json").read_text(encoding="utf-8") == generated
@@ -71,6 +73,13 @@ def http_status(url: str, headers: Mapping[str, str], data: bytes | None = None)
 
 
 @pytest.mark.process
+def test_every_route_needs_the_token(address: str) -> None:
+    for route in (route for route in ROUTES if route.method):
+        url = address.partition("#")[0] + "api/v1" + re.sub(r"\{\w+\}", "0", route.path)
+        assert http_status(url, {}, b"{}" if route.method == "POST" else None) == 401, route.path
+
+
+@pytest.mark.process
 @pytest.mark.parametrize(
     ("path", "headers", "data", "status"),
     [
@@ -97,10 +106,14 @@ def http_status(url: str, headers: Mapping[str, str], data: bytes | None = None)
         ("api/v1/operations", {}, b'{"op":"unlock"}', 200),
         ("api/v1/operations", {}, b"[]", 400),
         ("api/v1/operations", {}, b"\xff", 400),
-        ("api/v1/rolls/9999999999999", {}, None, 503),
+        ("api/v1/rolls/9999999999999", {}, None, 404),
+        ("api/v1/rolls/0", {}, None, 404),
+        ("api/v1/rolls/0", {}, b"", 405),
+        ("api/v1/operations", {}, None, 405),
+        ("api/v1/actions", {}, b"", 403),
         ("api/v1/standings", {}, None, 200),
-        ("api/v1/standings?group=nowhere", {}, None, 503),
-        ("api/v1/results/0123456789abcdef/confirm", {}, b"", 503),
+        ("api/v1/standings?group=nowhere", {}, None, 404),
+        ("api/v1/results/0123456789abcdef/confirm", {}, b"", 404),
         ("api/v1/results/0123456789abcdef/reject", {"Authorization": ""}, b"", 401),
         ("api/v1/odds?bet=x", {}, None, 404),
     ],
@@ -114,17 +127,20 @@ def test_unauthorized_and_invalid_requests_get_error_status(
 
 
 @pytest.mark.process
-def test_page_port_that_is_in_use_is_reported_in_one_line(address: str, data_dir: Path) -> None:
+def test_page_port_that_is_in_use_is_reported_in_one_line(address: str, tmp_path: Path) -> None:
     port = urlsplit(address).port
-    result = subprocess.run(
-        [*BITCRAPS, "play", "--data", data_dir, "--page-port", str(port)],
-        cwd=ROOT,
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        encoding="utf-8",
-        timeout=TIMEOUT_SECONDS,
-        check=False,
-    )
+    store_table({"Ben": tmp_path})
+    with start_node("run", "--data", tmp_path, "--exit-on-eof"):
+        wait_until(lambda: is_node_running(tmp_path))
+        result = subprocess.run(
+            [*BITCRAPS, "play", "--data", str(tmp_path), "--page-port", str(port)],
+            cwd=ROOT,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding="utf-8",
+            timeout=TIMEOUT_SECONDS,
+            check=False,
+        )
     assert result.returncode == 1
     assert re.fullmatch(f"bitcraps: cannot serve the page on port {port}: .*\n", result.stderr)
 

@@ -18,12 +18,12 @@ from node.game.craps.rules import CrapsRules
 from node.game.operations import PlaceBet
 from node.game.registry import CRAPS
 from node.views.table import BetView, PayoutView, RollView, TableView, build_view
-from node.web.feed import encode_update, game_page_state
-from node.web.operations import decode_operations, to_protocol
+from node.web.feed import game_page_state
 from tests.node.game.tables import GameHarness
 from tests.node.game.test_craps_table import craps_game, outcome_of
-from tests.node.view_fixtures import ANNA, BEN, CARLA, RULES, TABLE
+from tests.node.view_fixtures import ANNA, BEN, CARLA, TABLE
 from tests.node.web.test_next_step import page_state
+from tests.node.web.test_operations import translate
 
 pytestmark = pytest.mark.extended
 
@@ -104,7 +104,7 @@ def test_guest_signs_what_the_node_signs_for_the_same_named_operation(show: Show
           return [JSON.stringify(named), named.slice(0, 12).map(toProtocol)];
         }"""
     )
-    operations = [to_protocol(each, RULES, 0) for each in decode_operations(named.encode())]
+    operations = translate(json.loads(named), session=0)
     assert json.loads(msgspec.json.encode(operations[:12])) == signed
 
 
@@ -219,7 +219,7 @@ def test_dont_areas_show_the_barred_total(show: Show) -> None:
     for name in ("dont", "dontcome"):
         expect(page.locator(f"#bet-{name}")).to_contain_text("Bar 12")
     rules = CrapsRules(CrapsParams(bar=2))
-    page.evaluate(SHOW_JS, json.loads(encode_update(game_page_state(rules, table(point=0)), None)))
+    page.evaluate(SHOW_JS, json.loads(msgspec.json.encode(game_page_state(rules, table(point=0)))))
     expect(page.locator("#bet-dont")).to_have_accessible_name(re.compile("Bar 2"))
 
 

@@ -1,32 +1,26 @@
 """A guest's seat must survive the loss of the serving node and a change of browser."""
 
+import json
 import re
 import socket
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import aclosing
 from pathlib import Path
-from typing import NoReturn
 
 import pytest
 import trio
-import trio.testing
 from playwright.sync_api import Page, expect
 
 from consensus.crypto.signing import SigningKey
 from node.errors import OperatorError
-from node.game.craps.params import CrapsParams
-from node.game.craps.rules import CrapsRules
 from node.game.operations import Leave
 from node.game.receipts import BlockResult
-from node.network.interfaces import is_on_local_network
 from node.replica.mempool import sign_action
 from node.replica.replica import DEFER_MS_MAX
 from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
-from node.storage.guest_server import PortFile
-from node.web.feed import ServedTable, TableFeed
-from node.web.guests import GuestServer
-from node.web.http import Request
+from node.storage.app_settings import load_app_settings, update_app_settings
+from node.web.guests import PORTS
 from tests.node.processes import run_checked
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.conftest import (
@@ -37,6 +31,7 @@ from tests.node.web.conftest import (
     Visit,
     play_one_roll,
 )
+from tests.node.web.guest_host import hosting_table
 from tests.node.web.test_guests import fetch, sit_down
 
 pytestmark = pytest.mark.extended
@@ -47,117 +42,57 @@ pytestmark = pytest.mark.extended
     "late_ms", [2 * DEFER_MS_MAX, DEFER_MS_MAX + 1_000 * sum(CHECKPOINT_WAITS_SECONDS)]
 )
 async def test_block_proof_is_retried_until_finality_is_stored(
-    tmp_path: Path, late_ms: float
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, late_ms: float
 ) -> None:
     requested: list[int] = []
     tries = 1 + round(late_ms / DEFER_MS_MAX)
 
-    def prove(result: BlockResult) -> tuple[bytes, tuple[bytes, ...], bytes, tuple[bytes, ...]]:
+    def prove(_directory: Path, _descriptor: object, result: BlockResult) -> object:
         requested.append(result.height)
         if len(requested) < tries:
             raise OperatorError("the finalization certificate is not stored yet")
         return b"terms", (), b"block", ()
 
-    def find_roll(*_args: object) -> NoReturn:
-        raise AssertionError("no roll should be requested")
-
-    feed = TableFeed(
-        tmp_path, lambda: ServedTable(CrapsRules(CrapsParams()), bytes(32), prove, find_roll)
-    )
-    feed._add_result(BlockResult(7, 1, (), (), (), (), ()))
-    assert (await feed.prove(7)).block == b"block".hex()
+    monkeypatch.setattr("node.web.proofs.prove_block", prove)
+    async with hosting_table(tmp_path) as host:
+        proofs = host.feed.proofs(host.table)
+        proofs.add(BlockResult(7, 1, (), (), (), (), ()))
+        assert (await proofs.block(7)).block == b"block".hex()
     assert requested == [7] * tries
 
 
-@pytest.mark.slow
-async def test_guest_server_saves_its_port_and_waits_if_it_is_in_use(tmp_path: Path) -> None:
-    notices: list[str] = []
-    port_file = tmp_path / "guests.txt"
+async def get_index(port: int) -> bytes:
+    async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
+        await stream.send_all(f"GET / HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\n\r\n".encode())
+        return bytes(await stream.receive_some())
 
-    def no_store(*_args: object) -> NoReturn:
-        raise OperatorError("no node is running")
 
-    def make_server() -> GuestServer:
-        feed = TableFeed(
-            tmp_path, lambda: ServedTable(CrapsRules(CrapsParams()), bytes(32), no_store, no_store)
-        )
-        return GuestServer(
-            feed,
-            lambda: "127.0.0.1",
-            PortFile(port_file),
-            notices.append,
-            lambda: "invite",
-            allows_address=is_on_local_network,
-        )
-
-    async def get_index(port: int) -> bytes:
-        async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
-            await stream.send_all(f"GET / HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\n\r\n".encode())
-            return bytes(await stream.receive_some())
-
-    async with trio.open_nursery() as nursery:
-        guest_url = await make_server().open(1, nursery)
-        port = int(guest_url.rpartition(":")[2])
+async def test_guest_server_saves_the_port_that_it_chooses(tmp_path: Path) -> None:
+    async with hosting_table(tmp_path) as host:
+        update_app_settings(host.node.data_dir, guest_port=0)
+        await host.server.open()
+        port = load_app_settings(host.node.data_dir).guest_port
+        assert port in PORTS
+        assert host.feed.guest_address.endswith(f":{port}")
         assert (await get_index(port)).startswith(b"HTTP/1.1 200")
-        nursery.cancel_scope.cancel()
-    assert int(port_file.read_text()) == port
-    with trio.fail_after(TIMEOUT_SECONDS):
-        async with trio.open_nursery() as nursery:
-            with socket.create_server(("", 0)) as other:
-                port = other.getsockname()[1]
-                port_file.write_text(str(port))
-                assert await make_server().open(1, nursery) == f"127.0.0.1:{port}"
-                await trio.testing.wait_all_tasks_blocked()
-            (notice,) = notices
-            assert notice.startswith(f"Port {port} is in use by another program. Your guests")
-            while True:
-                with suppress(OSError):
-                    assert (await get_index(port)).startswith(b"HTTP/1.1 200")
-                    break
-                await trio.sleep(0.1)
-            nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize(
-    ("height", "addresses", "turns"),
-    [(7, 1, 1), (9, 20, 0)],
-    ids=["one address, a block that is not stored", "many addresses, a future block"],
-)
-async def test_backlog_of_slow_requests_delays_another_address_by_at_most_one_turn(
-    tmp_path: Path, autojump_clock: trio.abc.Clock, height: int, addresses: int, turns: int
-) -> None:
-    def no_store(*_args: object) -> NoReturn:
-        raise OperatorError("no node is running")
+async def test_page_warns_of_a_busy_guest_port_until_it_is_free(tmp_path: Path) -> None:
+    async def next_warnings() -> list[str]:
+        while "warnings" not in (changes := json.loads(await anext(events) or b"{}")):
+            pass
+        return list(changes["warnings"])
 
-    feed = TableFeed(
-        tmp_path, lambda: ServedTable(CrapsRules(CrapsParams()), bytes(32), no_store, no_store)
-    )
-    server = GuestServer(
-        feed,
-        lambda: "127.0.0.1",
-        PortFile(tmp_path / "guests.txt"),
-        print,
-        str,
-        allows_address=is_on_local_network,
-    )
-    feed._add_result(BlockResult(7, 1, (), (), (), (), ()))
-    answered: list[str] = []
-
-    async def request_block(address: str, height: int) -> None:
-        request = Request(
-            address=address, method="GET", path=f"/api/v1/blocks/{height}", query="",
-            headers={"host": "localhost"}, body=b"",
-        )  # fmt: skip
-        await server.handle_request(request)
-        answered.append(address)
-
-    async with trio.open_nursery() as nursery:
-        for number in range(20):
-            nursery.start_soon(request_block, f"10.0.1.{number % addresses}", height)
-        await trio.testing.wait_all_tasks_blocked()
-        await request_block("10.0.0.2", 1)
-        nursery.cancel_scope.cancel()
-    assert answered.index("10.0.0.2") == turns
+    async with hosting_table(tmp_path) as host, aclosing(host.feed.events()) as events:
+        port = load_app_settings(host.node.data_dir).guest_port
+        assert await next_warnings() == []
+        with socket.create_server(("", port)):
+            await host.server.open()
+            assert host.feed.guest_address.endswith(f":{port}")
+            (warning,) = await next_warnings()
+            assert warning.startswith(f"Port {port} is in use by another program. Your guests")
+        assert await next_warnings() == []
+        assert (await get_index(port)).startswith(b"HTTP/1.1 200")
 
 
 def binary_output(*args: object) -> bytes:

@@ -10,6 +10,7 @@ from urllib.request import urlopen
 import pytest
 from playwright.sync_api import expect
 
+from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from tests.node.tables import free_ports
 from tests.node.web.conftest import (
@@ -66,7 +67,7 @@ def new_table(root: Path, guest_port: int) -> DataDir:
     """Create a data directory with a table in a group of its own and this port for guests."""
     store_table({"Anna": root}, group=root.name.encode().ljust(16))
     data_dir = DataDir(root)
-    data_dir.guest_port.write_text(str(guest_port))
+    update_app_settings(data_dir, guest_port=guest_port)
     return data_dir
 
 

@@ -26,8 +26,7 @@ from node.storage.internet import InternetSettings, write_internet
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
 from node.web.guest_gateway import Gateway
-from node.web.http import EventStream, Request, Response
-from node.web.routes import json_response
+from node.web.http import JSON, EventStream, Request, Response
 from tests.fork_server import QuickPopen
 from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, store_table
 from tests.transport.test_noise_psk import VECTOR
@@ -148,7 +147,7 @@ def test_guest_is_approved_and_then_switches_relay_and_node(
         link_to([first.url], nodes["Anna"])
         state = call("table")
         assert set(state["view"]["member_keys"]) == set(nodes.values())
-        assert "no such route" in call("invite", b"{}")["error"]
+        assert call("invite", b"{}")["code"] == "forbidden"
         join = Join(NO_INVITE, member_of(guest, "Dev"), ())
         assert not call("join", sign_join(guest, bytes.fromhex(state["chain"]), join))[0]["refused"]
         own_view = f"table?as={guest.identity.public_key.hex()}"
@@ -188,7 +187,9 @@ def test_page_gets_exact_events_and_only_from_the_node_with_the_identity_key(
 
     def gateway(url: str, credentials: Credentials, name: str) -> Gateway:
         async def handle(request: Request) -> Response | EventStream:
-            return EventStream(events()) if request.path == "/events" else json_response(name)
+            if request.path == "/events":
+                return EventStream(events())
+            return Response(200, f'"{name}"'.encode(), JSON)
 
         return Gateway([parse_broker_url(url)], SECRET, credentials, handle, is_seated=bool)
 

@@ -57,7 +57,7 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         shows(phone, "#sheet", "The roll checks out.")
         run_checked("end", *data)
         run_checked("new-game", *data, "--rule", "buy_in=500")
-        shows(phone, "#lobby", "Changed: Buy-in: 500, Line bet limits: 1-100, ")
+        shows(phone, "#lobby", "Changed: Buy-in: 500")
         other = visit(guest_url)
         enter_code(other, code)
         shows(other, "#lobby", "Welcome back, Bob.")

@@ -130,9 +130,9 @@ def test_guest_server_rejects_owner_routes_and_foreign_origins(party: Party) -> 
     for path in ("operations", "invite", "guests", "results/0123456789abcdef/confirm"):
         assert (
             fetch(f"{guest_url}api/v1/{path}", b"[[9,0]]", Authorization=f"Bearer {secret}")[0]
-            == 404
+            == 403
         )
-    standings = fetch(f"{guest_url}api/v1/standings?group=another")[1]
+    standings = fetch(f"{guest_url}api/v1/report?result=another")[1]["standings"]
     assert standings["game"]["players"]
     assert standings["results"] == standings["groups"] == []
     assert fetch(f"{guest_url}api/v1/join", b"x")[0] == 400

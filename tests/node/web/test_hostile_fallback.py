@@ -3,6 +3,7 @@
 import json
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -13,13 +14,17 @@ import pytest
 import trio
 from playwright.sync_api import Dialog, Page, expect
 
-from node.control.control_socket import open_control
+from node.app.servers import Servers
+from node.lifecycle.node import Node, NodeOptions
+from node.storage.config import DataDir, read_config
+from node.storage.table_file import load_table
 from tests.node.web.conftest import (
     GUEST_INVITES,
     TIMEOUT_SECONDS,
     Visit,
-    single_node_table,
     start_guest_server,
+    store_table,
+    wait_for_table,
 )
 from tests.node.web.test_guest_failover import bet_on_field
 from tests.node.web.test_guests import fetch, sit_down
@@ -82,30 +87,51 @@ class HostileHandler(BaseHTTPRequestHandler):
 
 
 @pytest.fixture(scope="module")
-def guest_url(data_dir: Path) -> Iterator[str]:
-    with single_node_table(data_dir) as (address, _):
-        yield start_guest_server(address)
+def host(data_dir: Path) -> Iterator[tuple[Node, str, trio.lowlevel.TrioToken]]:
+    """Anna's node, its page's link and its event loop. Playwright's loop occupies this thread."""
+    keys, directory = store_table({"Anna": data_dir})["Anna"], DataDir(data_dir)
+    node = Node(directory, NodeOptions(), keys)
+    started: Queue[tuple[Node, str, trio.lowlevel.TrioToken]] = Queue()
+
+    async def run() -> None:
+        async with node.running() as nursery:
+            node.resume(read_config(directory), load_table(directory.require_current().table))
+            link = await Servers(node, nursery).page.link(0, "")
+            started.put((node, link, trio.lowlevel.current_trio_token()))
+            await node.wait_stopped()
+
+    with ThreadPoolExecutor(1) as thread:
+        running = thread.submit(trio.run, run)
+        yield (result := started.get(timeout=TIMEOUT_SECONDS))
+        result[2].run_sync_soon(node.go_home)
+        running.result()
+
+
+@pytest.fixture(scope="module")
+def guest_url(host: tuple[Node, str, trio.lowlevel.TrioToken]) -> str:
+    wait_for_table(host[1])
+    return start_guest_server(host[1])
 
 
 @pytest.fixture
-def hostile(data_dir: Path, guest_url: str) -> Iterator[HostileServer]:
+def hostile(
+    host: tuple[Node, str, trio.lowlevel.TrioToken], guest_url: str
+) -> Iterator[HostileServer]:
     """A hostile server that the table lists as Anna's, while the real one serves the page."""
+    node, _, loop = host
 
     async def announce(address: str) -> None:
-        async with await open_control(data_dir) as node:
-            await node.set_guest_address(address)
-            with trio.fail_after(TIMEOUT_SECONDS):
-                while True:
-                    if (await node.view()).guest_servers == (("Anna", address),):
-                        return
-                    await trio.sleep(0.05)
+        table = await node.at_table()
+        table.runtime.announcer.set_guest_address(address)
+        with trio.fail_after(TIMEOUT_SECONDS):
+            while True:
+                if table.view().guest_servers == (("Anna", address),):
+                    return
+                await trio.sleep(0.05)
 
     with HostileServer(guest_url) as server:
         threading.Thread(target=server.serve_forever, args=(0.05,)).start()
-        # Playwright's event loop runs in this thread.
-        announcer = threading.Thread(target=trio.run, args=(announce, server.address))
-        announcer.start()
-        announcer.join()
+        trio.from_thread.run(announce, server.address, trio_token=loop)
         yield server
         server.stopped.set()
         server.shutdown()

@@ -8,13 +8,15 @@ import trio
 from prometheus_client.parser import text_string_to_metric_families
 
 from node.control.control import Control
-from node.errors import NODE_ENDED, OperatorError
+from node.control.requests import CloseTable, GetDiagnosis, GetStatus
+from node.errors import NodeEndedError, OperatorError
 from node.game.operations import CreateSession
-from node.runtime.reporting import diagnose
+from node.game.params import GameParams, encode_params
+from node.storage.config import DataDir
 from node.views.diagnosis import Cause
 from node.web.metrics import check_health, serve_metrics
-from tests.e2e.test_catching_up import RestartableNode
-from tests.node.control.test_control import real_node
+from tests.node.nodes import run_node, running_node, solo_node
+from tests.node.tables import make_table
 
 
 async def get(port: int, path: str, host: str = "localhost") -> tuple[int, str]:
@@ -36,7 +38,8 @@ async def get(port: int, path: str, host: str = "localhost") -> tuple[int, str]:
 
 
 async def test_metrics_and_health_endpoints_reflect_the_node_status(tmp_path: Path) -> None:
-    async with real_node(tmp_path) as client, trio.open_nursery() as nursery:
+    async with solo_node(DataDir(tmp_path)) as node, trio.open_nursery() as nursery:
+        client = Control(node)
         port = await nursery.start(serve_metrics, client, 0)
         await client.submit([CreateSession(1)])
         status, text = await get(port, "/metrics")
@@ -45,22 +48,25 @@ async def test_metrics_and_health_endpoints_reflect_the_node_status(tmp_path: Pa
             for family in text_string_to_metric_families(text)
             for sample in family.samples
         }
-        node_status = await client.status()
+        node_status = await client.call(GetStatus())
         assert status == 200
         assert samples["bitcraps_operations_total",] == node_status["operations"] > 0
         assert samples["bitcraps_height",] == node_status["height"] > 0
         assert samples["bitcraps_latency_seconds", "0.5"] == node_status["latency_p50_us"] / 1e6 > 0
         assert ("bitcraps_peer_up", "player 0") in samples
-        assert await get(port, "/health") == (200, (await client.why())["player"] + "\n")
+        assert await get(port, "/health") == (
+            200,
+            (await client.call(GetDiagnosis()))["player"] + "\n",
+        )
         assert (await get(port, "/"))[0] == 404
         for path in ("/metrics", "/health"):  # DNS rebinding
             assert (await get(port, path, f"bank.example:{port}"))[0] == 421
         with pytest.raises(OperatorError, match=f"cannot serve metrics on port {port}"):
             await serve_metrics(client, port)
-        await client.stop()
+        await client.call(CloseTable())
         while (last := await get(port, "/metrics"))[0] == 200:
             pass
-        assert last == (503, f"{NODE_ENDED}\n")
+        assert last == (503, f"{NodeEndedError()}\n")
         nursery.cancel_scope.cancel()
 
 
@@ -68,17 +74,18 @@ async def test_metrics_and_health_endpoints_reflect_the_node_status(tmp_path: Pa
 async def test_health_check_fails_only_if_awaited_votes_do_not_arrive_in_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first, *others = (RestartableNode(tmp_path, index) for index in range(3))
-    async with trio.open_nursery() as nursery:
-        runtime = await nursery.start(first.run)
-        nursery.start_soon(runtime.submit, [CreateSession(1)])
+    stored, keys, _ = make_table(4, params=encode_params(GameParams()))
+    first, *others = ((DataDir(tmp_path / str(n)), stored, keys[n]) for n in range(3))
+    async with running_node(*first) as node, trio.open_nursery() as nursery:
+        table = await node.at_table()
+        nursery.start_soon(table.runtime.submit, [CreateSession(1)])
         monkeypatch.setattr("node.web.metrics.STALL_TIMEOUT_SECONDS", 0.1)
-        response = await check_health(Control(runtime))
+        response = await check_health(Control(node))
         assert response.status == 503
-        assert response.body == f"{diagnose(runtime).player}\n".encode()
-        assert diagnose(runtime).cause is Cause.VOTES
+        assert response.body == f"{table.diagnose().player}\n".encode()
+        assert table.diagnose().cause is Cause.VOTES
         monkeypatch.setattr("node.web.metrics.STALL_TIMEOUT_SECONDS", 60)
-        for node in others:
-            nursery.start_soon(nursery.start, node.run)
-        assert (await check_health(Control(runtime))).status == 200
+        for member in others:
+            nursery.start_soon(run_node, *member)
+        assert (await check_health(Control(node))).status == 200
         nursery.cancel_scope.cancel()

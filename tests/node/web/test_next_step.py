@@ -6,12 +6,13 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+import msgspec
 import pytest
 from playwright.sync_api import Page
 
 from consensus.encoding import encode
 from node.views.table import PayoutView, RollView, TableView
-from node.web.feed import encode_update, game_page_state
+from node.web.feed import game_page_state
 from tests.node.view_fixtures import ANNA, BEN, CARLA, DMITRI, RULES, TABLE
 
 pytestmark = pytest.mark.extended
@@ -53,7 +54,7 @@ GetTexts = Callable[..., PageTexts]
 def page_state(view: TableView) -> Any:
     """Return the JSON state that the server would send for `view`."""
     state = replace(game_page_state(RULES, view), host="anna")
-    return json.loads(encode_update(state, None))
+    return json.loads(msgspec.json.encode(state))
 
 
 @pytest.fixture

@@ -1,6 +1,5 @@
 """The named operations of the HTTP API translate to the protocol's, and are all documented."""
 
-import json
 import re
 import typing
 from pathlib import Path
@@ -14,7 +13,8 @@ from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_of_table
 from node.game.rules import GameRules
 from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.replica.mempool import AnyOperation
-from node.web.operations import NamedOperation, decode_operations, to_protocol
+from node.web.operations import NamedOperation, to_protocol
+from node.web.requests import ROUTES, SubmitOperations
 from tests.node.view_fixtures import RULES
 
 SESSION = 3
@@ -52,9 +52,12 @@ TRANSLATIONS: list[tuple[dict[str, object], AnyOperation]] = [
 ]
 
 
-def translate(body: object, rules: GameRules = RULES) -> list[AnyOperation]:
-    named = decode_operations(json.dumps(body).encode())
-    return [to_protocol(operation, rules, SESSION) for operation in named]
+def translate(body: object, rules: GameRules = RULES, session: int = SESSION) -> list[AnyOperation]:
+    (route,) = (route for route in ROUTES if route.request is SubmitOperations)
+    request = route.decode({"operations": body})
+    assert isinstance(request, SubmitOperations)
+    named = request.operations if isinstance(request.operations, tuple) else (request.operations,)
+    return [to_protocol(operation, rules, session) for operation in named]
 
 
 def test_every_named_operation_translates_alone_and_in_a_list() -> None:
@@ -85,10 +88,13 @@ def test_every_bet_of_a_game_has_a_name_of_its_own(name: str) -> None:
 @pytest.mark.parametrize(
     ("body", "message"),
     [
-        ([[4, 0, 1, 0, 10]], 'send an object such as {"op": "ready"}'),
+        ([[4, 0, 1, 0, 10]], "Expected `object`, got `array`"),
         ({"op": "shout"}, "Invalid value 'shout'"),
         ({"op": "bet", "bet": "pass"}, "missing required field `amount`"),
-        ({"op": "bet", "bet": "pass", "amount": -1}, "Expected `int` >= 0 - at `$.amount`"),
+        (
+            {"op": "bet", "bet": "pass", "amount": -1},
+            "`int` >= 0 - at `$.operations.amount`",
+        ),
         ({"op": "take_down", "bet": "pass", "amuont": 5}, "unknown field `amuont`"),
         ({"op": "bet", "bet": "feild", "amount": 5}, "craps has no bet 'feild'"),
         ({"op": "bet", "bet": "Field", "amount": 5}, "such as 'field'"),

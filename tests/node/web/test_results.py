@@ -5,22 +5,28 @@ import subprocess
 from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
-from urllib.request import urlopen
 
 import msgspec
 import pytest
 import trio
 from playwright.sync_api import Page, Route, expect
 
+from node.app.requests import ROUTES
 from node.group.result_store import ResultStore, Source
 from node.group.summary import Status
+from node.lifecycle.node import Node, NodeOptions
 from node.offline.stored_reports import StoredReports
 from node.runtime.saved_statistics import write_statistics
 from node.runtime.statistics import LifetimeCounts, SavedStatistics
+from node.runtime.watched import Watched
 from node.storage.config import DataDir
+from node.storage.keystore import Keys
 from node.views.history import GameHistory, Hand
-from node.web.http import Request
-from node.web.reports import route_reports
+from node.web.app_state import AppState
+from node.web.feed import TableFeed
+from node.web.http import Request, Response
+from node.web.routes import Visitor
+from node.web.server import OwnerServer
 from tests.node.group.summaries import key_of, result_of
 from tests.node.processes import run_checked
 from tests.node.web.accessibility import assert_accessible
@@ -69,8 +75,7 @@ def test_phone_keeps_the_result_and_its_csv_after_the_host_has_stopped(
         assert_accessible(host)
         report = fetch(f"{guest_url}api/v1/report?result=another")[1]
         assert report["standings"]["results"] == report["standings"]["groups"] == []
-        with urlopen(f"{guest_url}api/v1/standings.csv") as response:
-            served = response.read()
+        served = report["csv"].encode()
     command = [*BITCRAPS, "standings", "--csv", "--data", str(data_dir)]
     printed = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
     assert ",'=1+Zoë,".encode() in served
@@ -106,10 +111,16 @@ def store_games(data_dir: DataDir) -> bytes:
 
 
 def answer_from_files(data_dir: DataDir, route: Route) -> None:
-    url, method = urlsplit(route.request.url), route.request.method
-    request = Request(address="", method=method, path="", query=url.query, headers={}, body=b"")
-    response = trio.run(route_reports, StoredReports(data_dir), request, url.path.split("/")[3:])
-    assert response is not None
+    """Answer as a node at Home would."""
+    node = Node(data_dir, NodeOptions(), Keys(bytes(32)))
+    owner = Visitor(node, feed=TableFeed(node), app=Watched(AppState()))
+    url = urlsplit(route.request.url)
+    request = Request(
+        address="", method=route.request.method, path=url.path, query=url.query,
+        headers={"authorization": "Bearer token"}, body=b"",
+    )  # fmt: skip
+    response = trio.run(OwnerServer(ROUTES, "token", lambda: owner).handle_api, request)
+    assert isinstance(response, Response)
     route.fulfill(body=response.body, content_type=response.content_type)
 
 

@@ -21,7 +21,7 @@ from node.network.invite import format_invite, parse_invite
 from node.network.site_link import site_link
 from node.replica.genesis import NO_INVITE, Join
 from node.storage.config import DataDir
-from node.storage.guest_server import load_guest_invite
+from node.storage.guest_invite import load_guest_invite
 from node.storage.internet import InternetSettings
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join

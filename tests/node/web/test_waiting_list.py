@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.admission.guest_admission import REQUEST_SECONDS, UNINVITED_MAX
-from node.app.app_lobby import NearbyTables
+from node.app.nearby import NearbyTables
 from node.errors import OperatorError
 from node.network.invite import Invite, format_invite, parse_invite
 from node.network.mdns import DiscoveredTable

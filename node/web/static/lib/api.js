@@ -184,8 +184,8 @@ export async function request(method, path, body) {
 }
 
 /**
- * POST a signed envelope, and retry after a network error or a 503. Retrying is safe because the
- * table applies an envelope at most once.
+ * POST a signed envelope, and retry after a network error, a 429 or a 503. Retrying is safe because
+ * the table applies an envelope at most once.
  *
  * @param {object} [source] The `server` of the state from which the envelope was built. If that is
  *   a fallback, no other server gets the envelope: a forged state can make it one that never
@@ -197,7 +197,7 @@ export async function postSigned(path, body, source) {
     if (source?.url && source !== server) return [null, false];
     try {
       const response = await apiFetch(path, { method: "POST", body });
-      if (response.status !== 503) return [await response.json(), isFirstAttempt];
+      if (![429, 503].includes(response.status)) return [await response.json(), isFirstAttempt];
     } catch {
       // Retry below, possibly at another server.
     }

@@ -13,6 +13,7 @@ from node.game.craps.option_format import OPTION_FORMATS
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
 from node.game.odds import OddsRow, analyze
+from node.settings.table_rules import parse_params
 
 RULES_DOC = Path(__file__).parents[4] / "docs" / "craps.md"
 FRACTION_CHARS_MAX = 15
@@ -22,7 +23,7 @@ def options_table() -> Iterator[str]:
     """Yield the Markdown table of the house rules, with the rows that `bitcraps rules` prints."""
     yield "| rule | default | unit | meaning |"
     yield "|---|---|---|---|"
-    for row in rule_rows(CrapsParams, OPTION_FORMATS):
+    for row in rule_rows(parse_params("craps", ())[1].options, OPTION_FORMATS):
         yield f"| `{row.name}` | {row.default} | {row.unit} | {row.meaning} |"
 
 

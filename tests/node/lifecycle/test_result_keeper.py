@@ -16,16 +16,17 @@ from node.game.params import GameParams, encode_params
 from node.group.result_store import ResultStore, Source
 from node.group.summary import Status, Summary
 from node.lifecycle.result_exchange import ResultExchange
-from node.lifecycle.startup import load_results, serve_node, store_new_table
+from node.lifecycle.result_keeper import WRITE_INTERVAL_SECONDS, ResultKeeper
+from node.lifecycle.stored_tables import read_games, store_new_table
 from node.replica.effects import PeerId
-from node.runtime.result_keeper import WRITE_INTERVAL_SECONDS, ResultKeeper
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.store import NodeStore
 from node.storage.table_file import Table
 from tests.node.group.stalled_tables import REVEALS, ResultTable
-from tests.node.tables import LOOPBACK_CONFIG, make_table
+from tests.node.nodes import run_node
+from tests.node.tables import make_table
 
 pytestmark = pytest.mark.slow
 
@@ -39,11 +40,8 @@ async def running(
     async with trio.open_nursery() as nursery:
         runtimes = []
         for data_dir, own_keys in zip(dirs, keys, strict=True):
-            data_dir.root.mkdir(exist_ok=True)
-            store_new_table(data_dir, table)
-            runtimes.append(
-                await nursery.start(serve_node, data_dir, table, own_keys, LOOPBACK_CONFIG)
-            )
+            node = await nursery.start(run_node, data_dir, table, own_keys)
+            runtimes.append((await node.at_table()).runtime)
         with trio.fail_after(60):
             yield runtimes
         nursery.cancel_scope.cancel()
@@ -114,7 +112,7 @@ def test_unreadable_old_table_does_not_stop_the_node(tmp_path: Path) -> None:
     table, keys, _ = make_table(1, params=PARAMS)
     store_new_table(DataDir(tmp_path), table)
     (DataDir(tmp_path).table_dir(table.chain_id).root / "store.db").write_bytes(b"damaged")
-    assert load_results(DataDir(tmp_path), keys[0]).get(table.chain_id) is None
+    assert read_games(DataDir(tmp_path), keys[0])[0].get(table.chain_id) is None
 
 
 def keeper_of(table: ResultTable, results: ResultStore, store: NodeStore) -> ResultKeeper:

@@ -15,15 +15,17 @@ import psutil
 import pytest
 from playwright.sync_api import expect
 
-from node.cli.app import TOKEN_IDLE_MS_MAX
+from bench.servers import Server
+from node.clock import wall_clock_ms
 from node.replica.genesis import NO_INVITE, Join
-from node.runtime.clock import wall_clock_ms
-from node.storage.app_settings import update_app_settings
-from node.storage.config import DataDir, saved_port
+from node.storage.app_settings import load_app_settings, update_app_settings
+from node.storage.config import DataDir
 from node.storage.keystore import Keys, create_keys
 from node.storage.table_file import member_of, sign_join
+from node.web.server import TOKEN_IDLE_MS_MAX
+from tests.node.processes import is_node_running, wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, App, running_app
-from tests.node.web.conftest import Visit, play_one_roll, single_node_table, wait_for_table
+from tests.node.web.conftest import Visit, play_one_roll, read_page_url, start_node, store_table
 from tests.node.web.test_table import sit
 
 pytestmark = pytest.mark.extended
@@ -130,7 +132,7 @@ def test_app_routes_need_the_token_a_local_host_and_the_same_origin(
         ("join", {"nickname": "Ida", "nearby": "00"}, "no longer nearby"),
         ("practice", {"nickname": "a\x07"}, "unprintable"),
         ("resume", {"id": "00"}, "has ended or was deleted"),
-        ("requests/00/approve", {}, "not hosting"),
+        ("requests/00/approve", {}, "not at a table"),
         ("unknown", {}, "no such route"),
     ],
 )
@@ -157,9 +159,7 @@ def test_plain_bitcraps_shows_the_app_that_is_already_running(idle_app: App) -> 
 @pytest.mark.posix("file modes")
 @pytest.mark.process
 def test_only_the_owner_can_read_the_token(idle_app: App) -> None:
-    data_dir = DataDir(idle_app.data_dir)
-    for path in (data_dir.app_settings, data_dir.app_lock):
-        assert path.stat().st_mode & 0o077 == 0
+    assert DataDir(idle_app.data_dir).app_settings.stat().st_mode & 0o077 == 0
 
 
 @pytest.mark.process
@@ -180,7 +180,7 @@ def test_killed_app_returns_to_its_game_under_the_same_link(start_app: StartApp)
     app.start()
     assert app.call("app")["stage"] == "home"
 
-    with occupy(saved_port(DataDir(app.data_dir))):
+    with occupy(load_app_settings(DataDir(app.data_dir)).table_port):
         app.call("app/resume", {"id": chain})
         assert "Cannot listen" in app.wait_for_stage("home")["error"]
     app.call("app/resume", {"id": chain})
@@ -244,8 +244,10 @@ def test_settings_that_were_deleted_during_a_game_yield_a_new_token(tmp_path: Pa
 @pytest.mark.process
 def test_encrypted_key_without_a_terminal_still_allows_practice(start_app: StartApp) -> None:
     app = start_app("Anna")
+    app.stop()
     DataDir(app.data_dir).identity.unlink()
     create_keys(DataDir(app.data_dir).identity, "open sesame")
+    app.start()
     assert "set BITCRAPS_PASSPHRASE" in app.call("app/tables", {"nickname": "Anna"})["error"]
 
     app.call("app/practice", {"nickname": "Anna"})
@@ -259,9 +261,34 @@ def test_encrypted_key_without_a_terminal_still_allows_practice(start_app: Start
 
 @pytest.mark.process
 def test_app_shows_the_table_of_a_node_that_a_terminal_runs(tmp_path: Path) -> None:
-    with single_node_table(tmp_path / "anna"), App(tmp_path / "anna") as app:
-        app.wait_for_stage("table")
-        wait_for_table(app.link)
+    store_table({"Anna": tmp_path})
+    with start_node("run", "--data", tmp_path, "--exit-on-eof"):
+        wait_until(lambda: is_node_running(tmp_path))
+        with App(tmp_path) as app:
+            assert app.process.wait(TIMEOUT_SECONDS) == 0
+            app.process.communicate()
+            assert not app.wait_for_stage("table")["has_home"]
+            assert app.call("table")["host"] == "Anna"
+
+
+@pytest.mark.posix("fork")
+@pytest.mark.process
+def test_link_still_works_after_a_standby_has_taken_over(tmp_path: Path) -> None:
+    store_table({"Anna": tmp_path})
+    with start_node("run", "--data", tmp_path, "--standby", "--exit-on-eof", "--page") as node:
+        link = read_page_url(node)
+        node.kill()
+        assert read_page_url(node) == link  # This also requests the table.
+        node.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin stops the standby.
+
+
+@pytest.mark.process
+def test_relay_only_host_without_a_site_gets_from_the_lobby_to_the_table(
+    mosquitto: Server, tmp_path: Path
+) -> None:
+    with running_app(tmp_path / "Anna", "--relay", mosquitto.url, "--relay-only") as app:
+        assert app.open_lobby(internet=True)["lobby"]["link"]
+        app.start_game()
         assert app.call("table")["host"] == "Anna"
 
 

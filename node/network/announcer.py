@@ -6,10 +6,10 @@ from collections.abc import Sequence
 import trio
 
 from consensus.crypto.signing import Signer
+from node.clock import wall_clock_ms
 from node.network.address_book import ANNOUNCEMENT_BURST, ANNOUNCEMENT_INTERVAL_SECONDS, AddressBook
 from node.network.interfaces import ADDRESS_POLL_SECONDS, current_addresses
 from node.network.mesh import Mesh
-from node.runtime.clock import wall_clock_ms
 from transport.base import Address
 
 log = logging.getLogger(__name__)

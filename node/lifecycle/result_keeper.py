@@ -7,7 +7,6 @@ stalls, and when the node stops.
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol
 
 import trio
 
@@ -19,6 +18,7 @@ from node.errors import OperatorError
 from node.group.evidence import build_evidence, merge_result, read_evidence, result_of
 from node.group.result_store import ResultStore, Source
 from node.group.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summarize
+from node.lifecycle.result_exchange import ResultExchange
 from node.proofs.replay import RefutedError, StoredChain, finality_of
 from node.replica.replica import Replica
 from node.replica.state import ChainState
@@ -43,16 +43,6 @@ def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
     )
 
 
-class ResultPublisher(Protocol):
-    """The part of `ResultExchange` that the keeper uses."""
-
-    live_table: bytes
-
-    def announce(self) -> None:
-        """Offer the results that have changed to the peers."""
-        ...
-
-
 @dataclass(frozen=True, slots=True)
 class _Draft:
     """A final state and its evidence, which is empty if the journal cannot prove the state yet."""
@@ -63,12 +53,7 @@ class _Draft:
 
 
 class ResultKeeper:
-    """Keeps the stored result of one of this node's tables up to date.
-
-    Attributes:
-        newest_block: The block that the replica finalized last. The journal may not have its
-            certificate yet.
-    """
+    """Keeps the stored result of one of this node's tables up to date."""
 
     def __init__(
         self,
@@ -77,6 +62,8 @@ class ResultKeeper:
         store: Store,
         replica: Callable[[], Replica],
         load_own_shares: Callable[[], Recovered],
+        *,
+        newest_block: Callable[[], Committed | None] = lambda: None,
     ) -> None:
         """Create the keeper. It writes nothing until `write_now` or `run` is called.
 
@@ -86,8 +73,9 @@ class ResultKeeper:
             store: The table's journal.
             replica: Returns the table's replica, which need not be started.
             load_own_shares: Returns the journal's seals and decrypted shares, in any thread.
+            newest_block: Returns `ProtocolRuntime.newest_block`, if the table is running.
         """
-        self.newest_block: Committed | None = None
+        self._newest_block = newest_block
         self._results, self._table, self._store = results, table, store
         self._replica, self._load_own_shares = replica, load_own_shares
         self._identity = replica().setup.identity.public_key
@@ -109,7 +97,7 @@ class ResultKeeper:
         assert best is not None, "the store accepts every result of this node's own tables"
         return best.summary
 
-    async def run(self, exchange: ResultPublisher, is_blocked: Callable[[], bool]) -> None:
+    async def run(self, exchange: ResultExchange, is_blocked: Callable[[], bool]) -> None:
         """Write the result whenever that is due, until cancelled. Write errors are only logged.
 
         Args:
@@ -149,7 +137,7 @@ class ResultKeeper:
     def _draft(self) -> _Draft:
         replica, store = self._replica(), self._store
         state, seals = replica.final, store.all_records(SealLogged)
-        newest = self.newest_block
+        newest = self._newest_block()
         if newest is not None and newest.height == state.height and newest.certificate:
             block: FinalHeader | None = FinalHeader(encode(newest.header), (), newest.certificate)
         else:

@@ -1,139 +1,43 @@
-"""Rate limits for clients and peers, and the player's personal loss and time limits."""
+"""The player's personal loss and time limits."""
 
-import itertools
 import json
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import trio.testing
+import trio
 from click.testing import CliRunner, Result
-from hypothesis import given, strategies as st
 
-from consensus.encoding import encode
-from consensus.protocol.effects import Now, PeerFault, Send
-from consensus.protocol.messages import FrameType
 from node.cli.main import commands
-from node.control import control
+from node.control.control import Control, NodeAccess
+from node.control.requests import GetStatus
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
-from node.game.params import GameParams
+from node.game.params import GameParams, encode_params
 from node.game.receipts import Receipt, ReceiptCode, describe
-from node.lifecycle.startup import replica_setup
-from node.replica.effects import PeerId
-from node.replica.peer_budget import Stopwatch
-from node.replica.replica import Replica
 from node.runtime.personal_limits import (
     COOLING_OFF_MS,
     DAY_MS,
-    DayBalance,
     Limit,
     LimitSettings,
     PersonalLimits,
+    TableBalance,
     read_limits,
     write_limits,
 )
-from node.runtime.reporting import collect_statistics
 from node.storage.config import DataDir, write_config
-from tests.node.fake_replicas import ScriptedReplica
-from tests.node.runtime.test_runtime import running_table, wait_until_idle
-from tests.node.runtime.test_saved_statistics import data_dir, running_node  # noqa: F401  (a fixture)
+from tests.node.lifecycle.test_node import end_and_continue
+from tests.node.nodes import running_node, solo_client
+from tests.node.runtime.test_saved_statistics import data_dir  # noqa: F401  (a fixture)
 from tests.node.tables import make_table
-from transport.rate_limit import TokenBucket
 
 NOW = 1_700_000_000_000
 MINUTE = 60_000
 BET = PlaceBet(0, CrapsBet.PASS, 0, 100)
-FIRST_PEER = PeerId(0)
-EVEN_BALANCE = DayBalance(0, 0, 0)
+CHAIN = bytes(32)
+EVEN_BALANCE = TableBalance(CHAIN, 0, 0)
 LimitsFactory = Callable[..., PersonalLimits]
-
-
-# Rate limits.
-
-
-def test_token_bucket_allows_its_burst_and_then_its_rate() -> None:
-    bucket = TokenBucket(10, 20)
-    assert [bucket.take(1, 1_000) for _ in range(21)] == [0] * 20 + [100]
-    assert bucket.take(1, 1_099) == 1
-    assert bucket.take(1, 1_100) == 0
-    assert bucket.take(20, 1_100 + 2_000) == 0
-
-
-async def test_token_bucket_delays_a_paced_caller_even_for_more_than_its_burst(
-    autojump_clock: trio.testing.MockClock,
-) -> None:
-    bucket, times = TokenBucket(10, 2), []
-    for count in (1, 1, 1, 5):
-        await bucket.pace(count)
-        times.append(autojump_clock.current_time())
-    assert times == pytest.approx([0, 0, 0.1, 0.6])
-
-
-def test_idle_replica_sets_a_deadline_to_process_a_throttled_peers_frames() -> None:
-    """A busy computer is enough to exhaust a peer's work budget, so the delay must be short."""
-    table, keys, _ = make_table(2, params=encode(GameParams()))
-    clock_ns = itertools.count(0, 100_000_000)  # Each message takes 100 ms to process.
-    slow_setup = replace(replica_setup(table, keys[0]), stopwatch=Stopwatch(lambda: next(clock_ns)))
-    replica, junk = Replica(slow_setup), (PeerId(1), b"\xff")
-    replica.start(Now(1_000, NOW))
-    replica.peer_up(PeerId(1), Now(1_000, NOW))
-    assert PeerFault in map(type, replica.receive([junk], Now(1_001, NOW + 1)))
-    assert replica.receive([junk], Now(1_002, NOW + 2)) == []
-    assert replica.deadline_ms is not None
-    assert replica.deadline_ms < 2_000
-    effects = replica.handle_deadline(Now(replica.deadline_ms, NOW + 1_000))
-    assert PeerFault in map(type, effects)
-
-
-@pytest.mark.slow
-@given(st.lists(st.tuples(st.integers(0, 500), st.integers(0, 8)), max_size=60))
-def test_token_bucket_never_allows_more_than_its_burst_plus_its_rate(
-    steps: list[tuple[int, int]],
-) -> None:
-    bucket, now, allowed = TokenBucket(7, 8), 0, 0
-    for wait, count in steps:
-        now += wait
-        retry_ms = bucket.take(count, now)
-        if retry_ms:
-            assert bucket.take(count, now + retry_ms - 1) != 0  # A refused call takes no tokens.
-            now += retry_ms
-            assert bucket.take(count, now) == 0
-        allowed += count
-        assert allowed * 1_000 <= 8_000 + 7 * now
-
-
-@pytest.mark.slow
-async def test_client_over_its_rate_limit_gets_an_error_with_the_limit_and_retry_time(
-    data_dir: DataDir,  # noqa: F811
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(control, "OPERATIONS_PER_SECOND", 10)
-    monkeypatch.setattr(control, "OPERATIONS_BURST", 12)
-    async with running_node(data_dir) as client:
-        await client.submit([CreateSession(1), Sit(0)])
-        await client.submit([BET] * 10)
-        with pytest.raises(
-            OperatorError, match=r"submit 10 operations per second; retry these 10 in \d+ ms"
-        ):
-            await client.submit([BET] * 10)
-        assert (await client.view()).own.bets[0].stake == 1_000
-
-
-@pytest.mark.slow
-async def test_peer_that_forwards_many_actions_is_not_blamed() -> None:
-    action = bytes((FrameType.ACTION, 0))
-    machines = [ScriptedReplica(), ScriptedReplica(peer_up=[[Send(FIRST_PEER, action)] * 6_000])]
-    async with running_table(machines) as runtimes:
-        await wait_until_idle()
-        received = [frame for (batch,) in machines[0].calls_of("receive") for _, frame in batch]
-        assert received == [action] * 6_000
-        assert collect_statistics(runtimes[0]).peer_faults == {}
-
-
-# Personal limits.
 
 
 @pytest.fixture
@@ -142,7 +46,7 @@ def make_limits(tmp_path: Path) -> LimitsFactory:
         write_limits(
             tmp_path, LimitSettings(**{name: Limit(value) for name, value in limits.items()})
         )
-        return PersonalLimits(tmp_path)
+        return PersonalLimits(tmp_path, lambda _: None)
 
     return make
 
@@ -156,9 +60,9 @@ def test_bet_is_refused_if_losses_plus_stakes_would_exceed_the_loss_limit(
 ) -> None:
     limits = make_limits(loss=500)
     # This first bet starts the 24-hour period.
-    assert limits.check_bet(100, DayBalance(1_000, 700, 0), NOW) is None
-    assert limits.check_bet(100, DayBalance(1_000, 1_000, 100), NOW + 1) is None
-    refusal = limits.check_bet(100, DayBalance(1_000, 1_000, 101), NOW + 2)
+    assert limits.check_bet(100, TableBalance(CHAIN, 300, 0), NOW) is None
+    assert limits.check_bet(100, TableBalance(CHAIN, 0, 100), NOW + 1) is None
+    refusal = limits.check_bet(100, TableBalance(CHAIN, 0, 101), NOW + 2)
     assert refusal is not None
     assert refusal.code == ReceiptCode.LOSS_LIMIT
     assert describe(refusal) == (
@@ -166,7 +70,7 @@ def test_bet_is_refused_if_losses_plus_stakes_would_exceed_the_loss_limit(
         "would exceed it: bet less, or wait 1440 minutes"
     )
     # The player has won some chips back.
-    assert limits.check_bet(100, DayBalance(1_200, 1_000, 101), NOW + 3) is None
+    assert limits.check_bet(100, TableBalance(CHAIN, 200, 101), NOW + 3) is None
 
 
 def test_bets_are_refused_after_the_time_limit_until_24_hours_have_passed(
@@ -184,13 +88,14 @@ def test_bets_are_refused_after_the_time_limit_until_24_hours_have_passed(
 def test_daily_losses_and_playing_time_survive_a_restart(
     make_limits: LimitsFactory, tmp_path: Path
 ) -> None:
-    make_limits(loss=500, minutes=60).check_bet(100, DayBalance(0, 9_000, 0), NOW)
-    limits = PersonalLimits(tmp_path)
+    make_limits(loss=500, minutes=60).check_bet(100, TableBalance(CHAIN, -9_000, 0), NOW)
+    limits = PersonalLimits(tmp_path, lambda _: None)
     assert (
-        code_of(limits.check_bet(100, DayBalance(0, 9_450, 0), NOW + 1)) == ReceiptCode.LOSS_LIMIT
+        code_of(limits.check_bet(100, TableBalance(CHAIN, -9_450, 0), NOW + 1))
+        == ReceiptCode.LOSS_LIMIT
     )
     assert (
-        code_of(limits.check_bet(100, DayBalance(0, 9_000, 0), NOW + 61 * MINUTE))
+        code_of(limits.check_bet(100, TableBalance(CHAIN, -9_000, 0), NOW + 61 * MINUTE))
         == ReceiptCode.TIME_LIMIT
     )
 
@@ -231,16 +136,53 @@ async def test_node_refuses_bets_over_the_loss_limit_locally(
 ) -> None:
     data_dir.root.mkdir()
     write_limits(data_dir.root, LimitSettings(loss=Limit(250)))
-    async with running_node(data_dir) as client:
+    async with solo_client(data_dir) as client:
         results = await client.submit([CreateSession(1), Sit(0), BET, BET, BET])
         assert [result.receipt.code for result in results] == [0, 0, 0, 0, ReceiptCode.LOSS_LIMIT]
         results = await client.submit([BET, PlaceBet(0, CrapsBet.PASS, 0, 50)])
         assert [result.receipt.code for result in results] == [ReceiptCode.LOSS_LIMIT, 0]
-        status = await client.status()
+        status = await client.call(GetStatus())
         assert status["refused_locally"] == 2
         write_limits(data_dir.root, LimitSettings(loss=Limit(1_000)))
         (result,) = await client.submit([BET])
         assert result.receipt.code == 0
+
+
+async def bet_on_seven(client: NodeAccess, chips: int) -> int:
+    """Make a bet that the next roll decides, wait for that, and return the receipt's code."""
+    await client.wait_for_view(lambda view: view.own.seated and view.betting)
+    (result,) = await client.submit([PlaceBet(0, CrapsBet.ANY_SEVEN, 0, chips)])
+    await client.wait_for_view(lambda view: not view.own.bets)
+    return result.receipt.code
+
+
+async def lose_until(client: NodeAccess, stack: int) -> None:
+    """Bet until the player has exactly `stack` chips. Five of six bets lose."""
+    while excess := (await client.view()).own.stack - stack:
+        assert await bet_on_seven(client, min(excess, 1_000)) == ReceiptCode.DONE
+
+
+@pytest.mark.slow
+async def test_loss_limit_holds_over_continued_games_and_a_restart(tmp_path: Path) -> None:
+    params = GameParams(betting_min_ms=0, betting_max_ms=50)
+    table, (keys,), _ = make_table(1, params=encode_params(params))
+    write_limits(tmp_path, LimitSettings(loss=Limit(200)))
+    with trio.fail_after(120):
+        async with running_node(DataDir(tmp_path), table, keys) as node:
+            client = Control(node)
+            await client.submit([Sit(0)])
+            for lost in (80, 160):
+                await lose_until(client, params.buy_in - lost)
+                old = await node.at_table()
+                await end_and_continue(client)
+                await old.runtime.ended.wait()
+                assert await bet_on_seven(client, 201 - lost) == ReceiptCode.LOSS_LIMIT
+            table = (await node.at_table()).runtime.table
+        async with running_node(DataDir(tmp_path), table, keys) as node:
+            client = Control(node)
+            assert await bet_on_seven(client, 41) == ReceiptCode.LOSS_LIMIT
+            await lose_until(client, params.buy_in - 200)
+            assert await bet_on_seven(client, 1) == ReceiptCode.LOSS_LIMIT
 
 
 def test_limits_command_shows_sets_and_validates_limits(tmp_path: Path) -> None:

@@ -8,8 +8,8 @@ import time
 
 import pytest
 
-from node.runtime import clock as clock_module
-from node.runtime.clock import STEP_SECONDS_MAX, RunningClock
+from node import clock as clock_module
+from node.clock import STEP_SECONDS_MAX, RunningClock
 
 STOPPED_SECONDS = 3.2
 WAIT_SCRIPT = """

@@ -1,99 +1,78 @@
-"""The browser app's lobby: connects the network lobby, the waiting guests and nearby tables."""
+"""A lobby in the browser: connects the computers' lobby and the waiting guests."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import replace
 from functools import lru_cache
 
 import segno
 import trio
 
-from consensus.encoding import DecodeError, digest, encode
+from consensus.encoding import DecodeError
 from consensus.protocol.validators import faults_tolerated
 from node.admission.lobby import DECLINES_PER_ADDRESS, OpenLobby
 from node.admission.lobby_messages import LOBBY_GUESTS_MAX, LobbyView
 from node.errors import OperatorError
 from node.game.params import JoinRule, decode_params
 from node.game.registry import rules_of_table
-from node.network.invite import TABLE_INVITE, Invite
-from node.network.mdns import DiscoveredTable, browse_tables
+from node.lifecycle.node import Hosting
 from node.network.site_link import internet_notice, site_link
 from node.replica.names import normalize_name
 from node.settings.new_table import table_summary
 from node.terminal.status_text import as_sentence
-from node.web.guests import GuestServer
+from node.web.feed import TableFeed
 from node.web.lobby import (
     LobbyPlayer,
     LobbyState,
     LobbyVisit,
     LobbyVisitReply,
-    NearbyTable,
     SeatRequest,
     WaitingGuest,
     WaitingList,
 )
 from node.web.routes import guest_link
-from transport.base import parse_address
 
 REFRESH_SECONDS = 0.25
 """Interval at which the guests' changes reach the host and the joiners. It bounds the number of
 updates that a flood of requests can cause.
 """
-BROWSE_PAUSE_SECONDS = 1
-"""Pause between two searches for nearby tables."""
 NO_PHONES = "Phones cannot join, because this table allows no late arrivals."
 NO_NETWORK = "This computer is not on a network, so phones cannot join."
 
 
 class HostedLobby:
-    """The lobby of a host who uses the browser app.
+    """Adds the waiting guests to the lobby that a node hosts, and shows both to browsers."""
 
-    Pass `attach` as `on_open` and `show` as `on_change` to `node.admission.lobby.host`, and keep
-    `run` going until that returns.
-    """
-
-    def __init__(
-        self, guest_server: GuestServer, identity: bytes, on_change: Callable[[], None]
-    ) -> None:
-        """Create the lobby of the host `identity`. `on_change` is called if `state` may differ."""
-        self._identity = identity
-        self._guest_server = guest_server
+    def __init__(self, feed: TableFeed, on_change: Callable[[], None]) -> None:
+        """Serve the lobby of the feed's node. `on_change` is called if the guests have changed."""
+        self._feed, self._stage = feed, feed.node.stage
         self._on_change = on_change
         self._guests = WaitingList(LOBBY_GUESTS_MAX, DECLINES_PER_ADDRESS)
-        self._lobby: OpenLobby | None = None
-        self._view: LobbyView | None = None
 
-    def attach(self, lobby: OpenLobby) -> None:
-        """Take control of the network lobby."""
-        self._lobby = lobby
-
-    def show(self, view: LobbyView) -> None:
-        """Store the network lobby's latest state."""
-        self._view = view
-        self._on_change()
+    @property
+    def is_open(self) -> bool:
+        """True while the node hosts a lobby."""
+        return isinstance(self._stage.value, Hosting)
 
     async def run(self) -> None:
-        """Let guests wait at the guest server, until cancelled."""
-        self._guest_server.lobby = self
+        """Pass the guests' changes on to the host and the joiners, until cancelled."""
         published = None
-        try:
-            while True:
-                await trio.sleep(REFRESH_SECONDS)
-                self._guests.expire(trio.current_time())
-                if self._lobby is not None and self._view is not None:
-                    self._lobby.set_guests(self._seated_names())
-                if (state := self.state()) != published:
-                    published = state
-                    self._on_change()
-        finally:
-            self._guest_server.lobby = None
+        while True:
+            await self._stage.wait_for(lambda _: self.is_open)
+            self._guests.expire(trio.current_time())
+            lobby, view = self._require_open()
+            if view.guests != lobby.guests:
+                lobby.update()
+            if (state := self.state()) != published:
+                published = state
+                self._on_change()
+            await trio.sleep(REFRESH_SECONDS)
 
-    def state(self) -> LobbyState | None:
-        """Return the lobby as the host sees it, or None before it is open."""
-        if self._lobby is None or (view := self._view) is None:
-            return None
+    def state(self) -> LobbyState:
+        """Return the lobby as the host sees it. Raises `OperatorError` if none is open."""
+        lobby, view = self._require_open()
         address, phone_link, link = self._links(view)
         warning = view.relay_warning or view.version_text
-        computers = self._lobby.requests().items()
+        computers = lobby.requests().items()
         phones = self._guests.with_status("waiting")
         return replace(
             self._public_state(view.nicknames[0]),
@@ -115,18 +94,13 @@ class HostedLobby:
         """Return the address that phones can type, their link, and the link for everyone."""
         if self._is_closed:
             return "", "", view.invite
-        if phone_link := site_link(view.internet, self._identity):
-            return "", phone_link, site_link(view.internet, self._identity, view.invite)
-        if not (address := self._guest_server.feed.guest_address):
+        identity = self._feed.node.keys.identity.public_key
+        if phone_link := site_link(view.internet, identity):
+            return "", phone_link, site_link(view.internet, identity, view.invite)
+        if not (address := self._feed.guest_address):
             return "", "", view.invite
         invite = self._guest_invite
         return address, guest_link(address, invite), guest_link(address, invite, view.invite)
-
-    def start(self) -> None:
-        """Start the game with the players who have arrived. Raises `OperatorError` if too early."""
-        lobby, _ = self._require_open()
-        lobby.set_guests(self._seated_names())  # The joiners approve the guests that they saw.
-        lobby.start()
 
     def decide(self, request_id: str, *, approve: bool) -> None:
         """Approve or decline one of `LobbyState.requests`.
@@ -140,11 +114,19 @@ class HostedLobby:
         else:
             now = trio.current_time()
             self._guests.decide(request_id, approve=approve, taken=view.nicknames, now=now)
+            lobby.set_guests(self._seated_names())
             self._on_change()
 
     def visit(self, visit: LobbyVisit, address: str, *, is_invited: bool) -> LobbyVisitReply:
-        """Handle a guest's request. See `GuestLobby`."""
-        _, view = self._require_open()
+        """Handle a request from an IP address. Raises `OperatorError` if no lobby is open."""
+        lobby, view = self._require_open()
+        reply = self._answer(visit, address, view, is_invited=is_invited)
+        lobby.set_guests(self._seated_names())
+        return reply
+
+    def _answer(
+        self, visit: LobbyVisit, address: str, view: LobbyView, *, is_invited: bool
+    ) -> LobbyVisitReply:
         if not visit.name:
             self._guests.leave(visit.ticket)
             return LobbyVisitReply(self._public_state(""))
@@ -168,12 +150,12 @@ class HostedLobby:
 
     @property
     def _guest_invite(self) -> str:
-        return self._guest_server.feed.guest_invite
+        return self._feed.guest_invite
 
     def _require_open(self) -> tuple[OpenLobby, LobbyView]:
-        if self._lobby is None or self._view is None:
-            raise OperatorError("the lobby is not open yet")
-        return self._lobby, self._view
+        if not isinstance(stage := self._stage.value, Hosting):
+            raise OperatorError("you are not hosting a lobby")
+        return stage.controls, stage.lobby
 
     def _seated_names(self) -> tuple[str, ...]:
         return tuple(guest.name for guest in self._guests.with_status("seated"))
@@ -225,52 +207,3 @@ def _terms(encoded_params: bytes) -> str:
 @lru_cache(maxsize=1)
 def _qr_rows(link: str) -> tuple[str, ...]:
     return tuple("".join(map(str, row)) for row in segno.make_qr(link).matrix)
-
-
-class NearbyTables:
-    """The tables that are advertised on the local network.
-
-    An advertisement is not authenticated. Each id is therefore a hash of the whole invite, so that
-    a click joins the entry that the player saw, even if a forged one appears at that moment.
-    """
-
-    def __init__(self, on_change: Callable[[], None]) -> None:
-        """Create an empty list. `on_change` is called whenever `listing` has changed."""
-        self._on_change = on_change
-        self._tables: dict[str, DiscoveredTable] = {}
-        self._latest: dict[str, DiscoveredTable] = {}
-
-    async def run(self) -> None:
-        """Search again and again, until cancelled. The list starts empty."""
-        self._tables, self._latest = {}, {}
-        while True:
-            try:
-                self.update(await browse_tables())
-            except OperatorError:  # There is no network now, or a firewall blocks the search.
-                self.update(())
-            await trio.sleep(BROWSE_PAUSE_SECONDS)
-
-    def update(self, found: Iterable[DiscoveredTable]) -> None:
-        """List the results of this search and of the previous one, since a reply can get lost."""
-        latest = {digest("nearby", encode(table.invite))[:16].hex(): table for table in found}
-        tables, self._latest = self._latest | latest, latest
-        if tables != self._tables:
-            self._tables = tables
-            self._on_change()
-
-    def listing(self) -> tuple[NearbyTable, ...]:
-        """Return the tables, sorted by name."""
-        entries = (
-            NearbyTable(
-                key, table.name, table.member, parse_address(table.invite.addresses[0]).host,
-                started=table.invite.version == TABLE_INVITE,
-            )
-            for key, table in self._tables.items()
-        )  # fmt: skip
-        return tuple(sorted(entries, key=lambda entry: (entry.table, entry.host, entry.id)))
-
-    def invite(self, table_id: str) -> Invite:
-        """Return the open invite of a listed table. Raises `OperatorError` if it is gone."""
-        if table_id not in self._tables:
-            raise OperatorError("that table is no longer nearby: pick another, or paste its link")
-        return self._tables[table_id].invite

@@ -1,11 +1,9 @@
-"""The `--bluetooth` option, which connects to nearby players without a network."""
+"""Opens this computer's Bluetooth adapter, whose packages are optional."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
-
-import click
+from typing import TYPE_CHECKING
 
 from node.errors import OperatorError, install_hint
 from node.network.mdns import DiscoveredTable
@@ -14,16 +12,6 @@ from node.storage.keystore import Keys, credentials_of
 if TYPE_CHECKING:  # Every command imports this module, and most need neither of these.
     from node.network.mesh import LocalLinkFactory
     from transport.ble.adapter import Bluetooth
-
-C = TypeVar("C", bound=Callable[..., object])
-
-
-def bluetooth_option(command: C) -> C:
-    """Add the `--bluetooth` flag to a command."""
-    return click.option(
-        "--bluetooth", is_flag=True,
-        help="Also connect to nearby players over Bluetooth, which needs no network.",
-    )(command)  # fmt: skip
 
 
 @asynccontextmanager

@@ -20,6 +20,11 @@ def wall_clock_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
+def monotonic_ms() -> int:
+    """Return the time on trio's clock in milliseconds. Only differences have a meaning."""
+    return round(trio.current_time() * 1000)
+
+
 class RunningClock(trio.abc.Clock):
     """A clock for `trio.run` that advances only while this process is running.
 

@@ -1,0 +1,324 @@
+"""Home: the screen from which the app's player opens, joins and resumes tables, or practices.
+
+A request from the page is validated at once, and changes nothing if it is refused. What it begins
+runs in other tasks, because an HTTP handler can be cancelled at any time.
+"""
+
+import traceback
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import TypeAlias
+
+import msgspec
+import trio
+
+from node.admission.join import report_version
+from node.app.demo_table import DemoPlan, demo_directory, practice_plan, practice_table
+from node.app.nearby import NearbyTables
+from node.app.page import NodePages, OwnerPage
+from node.clock import wall_clock_ms
+from node.control.api import Route
+from node.errors import (
+    ErrorCode,
+    OperatorError,
+    invalid_input,
+    printable_line,
+    unwrap_operator_error,
+)
+from node.lifecycle.node import AtHome, AtTable, Node
+from node.lifecycle.seating import NewTable, invited_table
+from node.network.invite import Invite, OtherRulesError, parse_invite
+from node.network.site_link import internet_notice
+from node.offline.stored_games import StoredGame, latest_game
+from node.settings.new_table import TableForm, TableRequest, table_form, table_settings
+from node.storage.app_settings import load_app_settings, update_app_settings
+from node.storage.config import Config, DataDir
+from node.storage.internet import InternetOptions, choose_internet
+from node.storage.player import parse_nickname, player_config
+from node.storage.table_file import Table
+from node.terminal.console import tell
+from node.terminal.status_text import as_sentence
+from node.web.app_state import EarlierGame
+
+Excursion: TypeAlias = Callable[[], Awaitable[str]]
+"""Runs while the page is away from Home, and returns a sentence for Home, or ""."""
+
+GAMES_LISTED = 100
+"""Number of earlier games on Home. `bitcraps tables` lists all of them."""
+UNEXPECTED_ERROR = "BitCraps stopped because of a bug; the terminal has the details to report."
+
+
+class Home(OwnerPage):
+    """The page of the app. Each action raises `OperatorError` to refuse."""
+
+    def __init__(self, node: Node, routes: Sequence[Route], nursery: trio.Nursery) -> None:
+        """Create the page. Call `start` before anyone asks for its link."""
+        self._opens_guests = False
+        super().__init__(node, routes, nursery)
+        self._data_dir = node.data_dir
+        self._update(nickname=_saved_nickname(node.data_dir))
+        self._nearby = NearbyTables(lambda: self._update(nearby=self._nearby.listing()))
+        self._games: list[StoredGame] = []
+        self._send_excursion, self._excursions = trio.open_memory_channel[Excursion](1)
+        self._excursion_scope = trio.CancelScope()
+
+    async def start(self, *, resumes: bool) -> None:
+        """Show Home. With `resumes`, return to the game that the app was at when it stopped."""
+        await self._show_home("")
+        self._nursery.start_soon(self._run_excursions)
+        self._nursery.start_soon(self._node.for_each_activity, self._accompany_activity)
+        if resumes and load_app_settings(self._data_dir).is_playing:
+            for game in self._games:
+                if game.is_current and game.unfinished_table is not None:
+                    self.resume(game.chain_id.hex())
+
+    async def _run_excursions(self) -> None:
+        while True:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._nearby.run)
+                excursion = await self._excursions.receive()
+                nursery.cancel_scope.cancel()
+            message = ""
+            try:
+                with self._excursion_scope:
+                    message = await excursion()
+            except Exception as error:  # noqa: BLE001  # The page must outlive a failed table.
+                message = _report(unwrap_operator_error(error))
+            # If the app is stopping, this wait does not end, and the app resumes the game later.
+            await self._node.stage.wait_for(lambda stage: isinstance(stage, AtHome))
+            await trio.lowlevel.checkpoint()
+            with suppress(OperatorError):
+                update_app_settings(self._data_dir, is_playing=False)
+            await self._show_home(message)
+
+    async def _follow_node(self) -> str:
+        """Wait until the node is at Home again, and say why it is."""
+        while not isinstance(stage := self._node.stage.value, AtHome):
+            await self._node.stage.changed.wait()
+        if stage.error is not None:
+            return _report(stage.error)
+        return stage.left and f"You have left {stage.left}."
+
+    async def _accompany_activity(self) -> None:
+        """Let phones in if the activity calls for it, and store what a restart has to repeat."""
+        guests = await self._own_pages.wait_for_guests()
+        if self._opens_guests:
+            with suppress(OperatorError):  # Without a network, the game goes on without phones.
+                await guests.open()
+            self._opens_guests = False
+            self._show_stage()
+        while not isinstance(stage := self._node.stage.value, AtTable):
+            await self._node.stage.changed.wait()
+        group = stage.table.runtime.table.descriptor.group
+        with suppress(OperatorError):
+            update_app_settings(self._data_dir, is_playing=True, used_ms=wall_clock_ms())
+            await guests.address.wait_for(bool)  # The player may let phones in at any time.
+            update_app_settings(self._data_dir, guest_group=group)
+
+    @property
+    def _is_lobby_ready(self) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
+        return not self._opens_guests
+
+    async def _show_home(self, message: str) -> None:
+        games: tuple[EarlierGame, ...] = ()
+        try:
+            games = await trio.to_thread.run_sync(self._load_games)
+        except OperatorError as error:
+            message = message or _report(error)
+        self._update(
+            stage="home", error=message, progress="", practice=False, lobby=None, games=games
+        )
+
+    def _load_games(self) -> tuple[EarlierGame, ...]:
+        self._games = self._node.games()
+        newest = [game for game in reversed(self._games) if game.group][:GAMES_LISTED]
+        return tuple(_describe_game(game, self._node.keys.identity.public_key) for game in newest)
+
+    def _config(self, nickname: str | None = None) -> Config:
+        if nickname is not None:
+            with invalid_input():
+                parse_nickname(nickname)
+        return player_config(self._data_dir, nickname)
+
+    def _remember(self, nickname: str) -> None:
+        update_app_settings(self._data_dir, nickname=nickname)
+        self._update(nickname=nickname)
+
+    def _require_home(self) -> None:
+        if self.state.value.stage != "home":
+            raise OperatorError("you already have a table open: go to Home first")
+
+    def _leave_home(
+        self, excursion: Excursion, progress: str, *, opens_guests: bool = False
+    ) -> None:
+        self._excursion_scope, self._opens_guests = trio.CancelScope(), opens_guests
+        self._send_excursion.send_nowait(excursion)
+        self._update(
+            stage="joining", progress=progress, error="", games=(), nearby=(), internet_notice=""
+        )
+
+    def table_form(self) -> TableForm:
+        """Return the New table form, with this player's settings for internet play."""
+        form, is_on = table_form(), False
+        try:
+            saved = self._node.options.internet.over(self._config().internet)
+            is_on = bool(saved.enabled)
+            internet = choose_internet(InternetOptions(enabled=True), saved, is_new_table=True)
+            notice = internet_notice(internet, is_host=True)
+        except OperatorError as error:
+            notice = as_sentence(str(error))
+        defaults = msgspec.structs.replace(form.defaults, internet=is_on)
+        return replace(form, defaults=defaults, internet_notice=notice)
+
+    async def create_table(self, request: TableRequest) -> None:
+        """Begin to open a lobby. A table with an earlier game's name belongs to the same group."""
+
+        def show_progress(text: str) -> None:
+            if self.state.value.stage == "home":  # Another tab may have left Home.
+                self._update(progress=text)
+
+        self._require_home()
+        with invalid_input():
+            name, params = await trio.to_thread.run_sync(
+                table_settings, request, lambda text: trio.from_thread.run_sync(show_progress, text)
+            )
+        self._require_home()
+        last, config = latest_game(self._games, name), self._config(request.nickname)
+        plan = NewTable(
+            name=name, params=params, advertises=True,
+            internet=InternetOptions(enabled=request.internet),
+            group=last.group if last else None, previous=last.chain_id if last else b"",
+        )  # fmt: skip
+        self._node.host(config, plan)
+        self._leave_home(self._follow_node, "Opening the table…", opens_guests=True)
+        self._remember(config.nickname)
+
+    def join(self, nickname: str, link: str, nearby: str) -> None:
+        """Begin to join the table in `link` or else `nearby`, or to return to it."""
+        self._require_home()
+        config = self._config(nickname)
+        try:
+            invite = self._nearby.invite(nearby) if nearby else _parse_link(link)
+        except OtherRulesError as error:
+            is_hidden = bool(self._node.options.internet.over(config.internet).relay_only)
+            self._leave_home(
+                partial(_refuse_version, config.nickname, error, is_hidden=is_hidden), ""
+            )
+            return
+        if (stored := invited_table(self._games, invite)) is None:
+            self._node.join(config, invite)
+            self._leave_home(self._follow_node, "Looking for the table…")
+        else:
+            self._return_to(config, stored, invite)
+        self._update(internet_notice=internet_notice(invite.internet, is_host=False))
+        self._remember(config.nickname)
+
+    def resume(self, game_id: str) -> None:
+        """Begin to return to an unfinished game."""
+        self._require_home()
+        tables = {game.chain_id.hex(): game.unfinished_table for game in self._games}
+        if (table := tables.get(game_id)) is None:
+            raise OperatorError(
+                "that game has ended or was deleted: open a new table instead", ErrorCode.NOT_FOUND
+            )
+        self._return_to(self._config(), table)
+
+    def _return_to(self, config: Config, table: Table, invite: Invite | None = None) -> None:
+        self._node.resume(config, table, invite)
+        had_guests = load_app_settings(self._data_dir).guest_group == table.descriptor.group
+        self._leave_home(self._follow_node, "Returning to the table…", opens_guests=had_guests)
+
+    def practice(self, nickname: str) -> None:
+        """Begin to open a practice table. It has its own keys, and leaves no result."""
+        self._require_home()
+        if nickname:
+            with invalid_input():
+                nickname = parse_nickname(nickname)
+            self._remember(nickname)
+
+        async def play() -> str:
+            with demo_directory(None) as root:
+                return await self._practice(practice_plan(root, nickname))
+
+        self._leave_home(play, "Seating the bots…")
+
+    def demonstrate(self, plan: DemoPlan, also_run: Callable[[NodePages], Awaitable[None]]) -> None:
+        """Begin to open the practice table of `plan`, and run `also_run` while it is open."""
+        self._leave_home(partial(self._practice, plan, also_run), "Seating the bots…")
+
+    async def _practice(
+        self, plan: DemoPlan, also_run: Callable[[NodePages], Awaitable[None]] | None = None
+    ) -> str:
+        self._update(practice=True)
+        async with practice_table(plan) as node, trio.open_nursery() as nursery:
+            self.shown = NodePages(node, self._routes)
+            try:
+                nursery.start_soon(self.shown.run)
+                await self.shown.wait_for_guests()
+                self._update(stage="table", progress="")
+                if also_run is not None:
+                    nursery.start_soon(also_run, self.shown)
+                await node.wait_stopped()
+            finally:
+                self.shown = self._own_pages
+            nursery.cancel_scope.cancel()
+        return "You have left the practice table."
+
+    async def go_home(self) -> None:
+        """Close the lobby or the table, and wait until the page shows Home. The seat is kept."""
+        self._excursion_scope.cancel()
+        self._node.go_home()
+        await self.state.wait_for(lambda state: state.stage == "home")
+        self._update(error="")
+
+
+def _parse_link(text: str) -> Invite:
+    """Return the invite in a pasted link or message. Raises `OperatorError`."""
+    with invalid_input():
+        if ("#invite=" in text or "#node=" in text) and "table=" not in text:
+            raise OperatorError(
+                "this link is for phones: open it in a browser, or ask the host to copy the "
+                "full link"
+            )
+        return parse_invite(text)
+
+
+async def _refuse_version(nickname: str, error: OtherRulesError, *, is_hidden: bool) -> str:
+    """Let the host know that a player with another version has tried to join, then fail."""
+    if not is_hidden:
+        await report_version(nickname, error.invite)
+    raise error
+
+
+def _saved_nickname(data_dir: DataDir) -> str:
+    """Return the name last entered, or else the one in the settings, or else the user name."""
+    with suppress(OperatorError):
+        last_entered = load_app_settings(data_dir).nickname or None
+        return player_config(data_dir, last_entered).nickname
+    return ""
+
+
+def _report(error: BaseException) -> str:
+    """Print an error, and return a sentence on it for Home."""
+    if not isinstance(error, OperatorError):
+        traceback.print_exception(error)
+        return UNEXPECTED_ERROR
+    tell(sentence := as_sentence(printable_line(str(error))))
+    return sentence
+
+
+def _describe_game(game: StoredGame, identity: bytes) -> EarlierGame:
+    players = game.summary.players if game.summary else ()
+    founders = len(game.table.descriptor.members) if game.table else 0
+    return EarlierGame(
+        id=game.chain_id.hex(),
+        group=game.group.hex(),
+        name=game.name,
+        date_ms=game.time_ms,
+        players=len(players) or founders,
+        net=sum(player.net for player in players if player.identity == identity),
+        can_resume=game.unfinished_table is not None,
+        has_result=game.summary is not None,
+    )

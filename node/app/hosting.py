@@ -1,0 +1,65 @@
+"""Decides what `bitcraps host` opens: an unfinished game, a group's next game, or a new group."""
+
+from node.errors import OperatorError
+from node.group.result_store import ResultStore
+from node.lifecycle.seating import NewTable, last_entries
+from node.offline.stored_games import StoredGame, previous_params
+from node.settings.table_arguments import TableArguments
+from node.settings.table_rules import describe_params
+from node.storage.table_file import Table, params_of
+from node.terminal.console import tell
+
+
+def plan_table(
+    name: str,
+    arguments: TableArguments,
+    seats: int,
+    last: StoredGame | None,
+    results: ResultStore,
+    *,
+    is_new: bool,
+    keeps_stacks: bool,
+) -> Table | NewTable:
+    """Return the unfinished table to rejoin, or else the settings of a lobby, and print which.
+
+    Args:
+        name: The table's name, if it is the first of a new group.
+        arguments: The settings that the host has chosen.
+        seats: The number of computers with which the game starts by itself.
+        last: The last game with this name, if any.
+        results: The host's results.
+        is_new: Open the group's next game even if `last` is unfinished.
+        keeps_stacks: In a group's next game, players keep their last stacks.
+
+    Raises:
+        OperatorError: A setting is invalid, or differs from that of the unfinished game.
+    """
+    if last is None:
+        params = arguments.encode(seats)
+        arguments.check_sound(tell)
+        return NewTable(name=name, params=params, seats=seats)
+    if last.unfinished_table is not None and not is_new:
+        if arguments.changes(params_of(last.unfinished_table)):
+            raise OperatorError(
+                f"your unfinished game {last.name!r} has different rules: leave them out to "
+                "rejoin it, or add --new-game"
+            )
+        if not keeps_stacks:
+            tell("Rejoining your unfinished game. For fresh stacks, add --new-game.")
+        return last.unfinished_table
+    if (previous := previous_params(last, results)) is not None:
+        arguments = arguments.with_defaults(previous)
+    params = arguments.encode(seats)
+    arguments.check_sound(tell)
+    chips = "keep their stacks" if keeps_stacks else "start with the buy-in"
+    tell(f"This is the next game of {last.name}. Returning players {chips}.")
+    if previous is None:
+        tell("The rules of the last game cannot be read, so the defaults apply.")
+    tell(f"Rules: {describe_params(*arguments.parse())}.")
+    stacks = {
+        identity: entry.stack for identity, entry in last_entries(results, last.group).items()
+    }
+    return NewTable(
+        name=last.name, params=params, seats=seats, group=last.group, previous=last.chain_id,
+        stacks=stacks if keeps_stacks else None,
+    )  # fmt: skip

@@ -1,0 +1,157 @@
+"""The owner's page: which screen it shows, and the web servers behind it."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import trio
+
+from node.control.api import Route, operation_rate
+from node.errors import NoTableError
+from node.lifecycle.node import AtTable, Hosting, Joining, Node
+from node.runtime.events import StageChanged, WarningsChanged
+from node.runtime.watched import Watched
+from node.web.app_state import AppState
+from node.web.feed import TableFeed
+from node.web.guests import GuestServer
+from node.web.hosted_lobby import joined_lobby_state, joining_progress
+from node.web.routes import Visitor, guest_link
+from node.web.server import OwnerServer, listen_again, page_link
+
+
+class NodePages:
+    """Serves the table of one node to browsers.
+
+    Attributes:
+        feed: The node's updates for all viewers.
+        guests: The guest server of the node's current activity, or None.
+    """
+
+    def __init__(
+        self,
+        node: Node,
+        routes: Sequence[Route],
+        on_lobby_change: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Create the feed. `on_lobby_change` is called when the guests in a lobby have changed."""
+        self.feed = TableFeed(node)
+        self.guests = Watched[GuestServer | None](None)
+        self._routes, self._on_lobby_change = routes, on_lobby_change
+
+    async def run(self) -> None:
+        """Run the feed, and a guest server for each activity, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.feed.run)
+            await self.feed.node.for_each_activity(self._serve_guests)
+
+    async def _serve_guests(self) -> None:
+        server = GuestServer(self.feed, self._routes, self._on_lobby_change)
+        self.guests.set(server)
+        try:
+            await server.run()
+        finally:
+            self.guests.set(None)
+
+    def require_guests(self) -> GuestServer:
+        """Return the guest server. Raises `NoTableError` if the node is at Home."""
+        if self.guests.value is None:
+            raise NoTableError("you are not at a table: open or join one first")
+        return self.guests.value
+
+    async def wait_for_guests(self) -> GuestServer:
+        """Return the guest server of an activity that has begun."""
+        await self.guests.wait_for(bool)
+        return self.require_guests()
+
+    async def invite_guests(self, seats: int) -> str:
+        """Admit up to `seats` guests, and return their link. Raises `OperatorError`."""
+        await self.feed.node.at_table()
+        await (await self.wait_for_guests()).open(seats)
+        return self.guest_link
+
+    @property
+    def guest_link(self) -> str:
+        """The link that phones open: that of the table's site, or else of the guest server."""
+        return self.feed.site_link or guest_link(self.feed.guest_address, self.feed.guest_invite)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Owner(Visitor):
+    """The player who runs the node, as a caller of the page's server."""
+
+    page: "OwnerPage"
+
+
+class OwnerPage:
+    """The page of a node that has no Home screen.
+
+    Attributes:
+        state: Selects the page's screen.
+        shown: The node whose table the page shows.
+    """
+
+    def __init__(self, node: Node, routes: Sequence[Route], nursery: trio.Nursery) -> None:
+        """Create the page of `node`. Its server starts in `nursery` when `link` is first called."""
+        self._node, self._routes, self._nursery = node, routes, nursery
+        self.state = Watched(AppState(stage="joining", has_home=node.options.has_home))
+        self.shown = self._own_pages = NodePages(node, routes, self._show_stage)
+        self._rate = operation_rate()
+        self._link = ""
+        self._listening = trio.Lock()
+        self._show_stage()
+
+    async def run(self) -> None:
+        """Keep the state up to date with the node, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._own_pages.run)
+            with self._node.events.subscribe(StageChanged, WarningsChanged) as events:
+                while not events.is_closed:
+                    self._show_stage()
+                    await events.wait()
+
+    async def link(self, port: int, option: str) -> str:
+        """Return the owner's private link, and start its server unless that is running.
+
+        Raises:
+            OperatorError: `port` is not available. The message names `option`, which sets it.
+        """
+        async with self._listening:
+            if not self._link:
+                listener, token = await listen_again(self._node.data_dir, port, option)
+                self._link = page_link(listener.socket.getsockname()[1], token)
+                self._nursery.start_soon(
+                    OwnerServer(self._routes, token, self._owner).run, listener
+                )
+        return self._link
+
+    def _owner(self) -> Owner:
+        feed = self.shown.feed
+        return Owner(feed.node, self._rate, feed=feed, app=self.state, page=self)
+
+    def _update(self, **changes: Any) -> None:  # noqa: ANN401  # the fields of `AppState`
+        self.state.set(replace(self.state.value, **changes))
+
+    def _show_stage(self) -> None:
+        """Show the node's stage. While a table is starting or closing, the screen stays."""
+        self._update(warnings=self._node.notices.warnings)
+        match self._node.stage.value:
+            case Hosting() if self._is_lobby_ready and (guests := self._own_pages.guests.value):
+                self._update(stage="lobby", lobby=guests.lobby.state(), progress="")
+            case Joining(None, progress) if progress:
+                self._update(progress=progress)
+            case Joining(lobby, progress, nickname) if lobby is not None:
+                if (state := joined_lobby_state(lobby, nickname)) is None:
+                    self._update(
+                        stage="joining", lobby=None, progress=progress or joining_progress(lobby)
+                    )
+                else:
+                    self._update(stage="lobby", lobby=state, progress=progress)
+            case AtTable():
+                self._update(stage="table", lobby=None, progress="")
+            case _:
+                pass
+
+    @property
+    def _is_lobby_ready(self) -> bool:
+        """False while the link that the lobby shows is still being prepared."""
+        return True

@@ -1,0 +1,342 @@
+"""Assembles a process: a node, its servers, and whoever plays at it.
+
+`app`, `host`, `join`, `run` and `play` differ only in the node's first activity and in the user
+interface that they attach.
+"""
+
+import os
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING
+
+import trio
+
+from node.app.lobby_console import LobbyConsole
+from node.app.servers import GetLinks, Servers
+from node.app.table_services import BotOptions, serve_table
+from node.control.control import Control, NodeAccess
+from node.control.control_socket import ControlClient, open_control
+from node.control.requests import GetWarnings
+from node.errors import (
+    DirectoryInUseError,
+    NodeEndedError,
+    NoTableError,
+    OperatorError,
+    install_hint,
+)
+from node.lifecycle.node import AtTable, Node, NodeOptions, Starting, Stopped
+from node.runtime.events import Event, EventsDropped, Notice, StageChanged
+from node.storage.config import DataDir
+from node.storage.files import is_locked
+from node.storage.internet import InternetOptions
+from node.storage.keystore import Keys
+from node.system import has_desktop, is_terminal
+from node.terminal.console import Keyboard, keyboard, print_guest_link, run_terminal, tell
+from node.terminal.status_text import QUIT_STOPS_NODE, QuitTexts
+
+if TYPE_CHECKING:
+    from node.app.demo_table import DemoPlan
+    from node.app.page import NodePages
+
+RECONNECT_TIMEOUT_SECONDS = 10
+"""How long a client waits for a node that is starting, or for the standby of one that stopped."""
+RECONNECT_POLL_SECONDS = 0.1
+QUIT_ENDS_DEMO = QuitTexts(
+    "end the demo and stop its bots", "Game over. The demo table is closed.", ends_table=True
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RunOptions:
+    """What a terminal command runs beside its node.
+
+    Attributes:
+        node: How the node takes part in its tables.
+        bot: The bot that plays, if any.
+        admits_all: Approve every request to join.
+        exit_on_eof: Stop the node when standard input closes.
+        page_port: Serve the page on this loopback port, or on any if it is 0.
+        guests: The number of seats for players who have only a browser.
+        metrics: The loopback port for `/metrics` and `/health`.
+        qr: Print a lobby's invite as a QR code too.
+        how_to_start: The start of the sentence that tells a host how to start the game.
+    """
+
+    node: NodeOptions = field(default_factory=NodeOptions)
+    bot: BotOptions | None = None
+    admits_all: bool = False
+    exit_on_eof: bool = False
+    page_port: int | None = None
+    guests: int | None = None
+    metrics: int | None = None
+    qr: bool = False
+    how_to_start: str = "Type `start`"
+
+    @property
+    def is_interactive(self) -> bool:
+        """True if a person plays at this process's terminal."""
+        return is_terminal(sys.stdin) and not (self.exit_on_eof or self.bot)
+
+
+@asynccontextmanager
+async def _printing(node: Node, show_stage: Callable[[StageChanged], None]) -> AsyncIterator[None]:
+    """Print the node's notices while the context is active, and the last ones when it exits."""
+
+    def show(event: Event | EventsDropped) -> None:
+        if isinstance(event, Notice):
+            tell(event.text)
+        elif isinstance(event, StageChanged):
+            show_stage(event)
+
+    async def follow() -> None:
+        with suppress(NodeEndedError):
+            while True:
+                show(await events.receive())
+
+    with node.events.subscribe(Notice, StageChanged) as events:
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(follow)
+                yield
+                nursery.cancel_scope.cancel()
+        finally:
+            for event in events.drain():
+                show(event)
+
+
+async def run_node(
+    data_dir: DataDir,
+    keys: Keys | None,
+    options: RunOptions,
+    begin: Callable[[Node], None],
+    *,
+    has_terminal: bool,
+    at_table: Callable[[], Awaitable[None]] | None = None,
+) -> None:
+    """Run a node for a terminal command, until its player quits or the node is stopped.
+
+    Args:
+        data_dir: The node's data directory.
+        keys: The node's unlocked keys, or None if the node can load or create them itself.
+        options: What to run beside the node.
+        begin: Begins the node's activity.
+        has_terminal: Whether to take commands from standard input.
+        at_table: A further task, which starts once the first table runs.
+
+    Raises:
+        OperatorError: The node has failed. It may be in an exception group.
+    """
+    node = Node(data_dir, options.node, keys)
+    console = LobbyConsole(
+        node, qr=options.qr, admits_all=options.admits_all, how_to_start=options.how_to_start
+    )
+    async with AsyncExitStack() as stack:
+        read = await stack.enter_async_context(keyboard()) if has_terminal else None
+        await stack.enter_async_context(_printing(node, console.show))
+        nursery = await stack.enter_async_context(node.running())
+        begin(node)
+        servers = Servers(node, nursery)
+        await servers.open_socket()
+        serve = partial(serve_table, node, bot=options.bot, admits_all=options.admits_all)
+        nursery.start_soon(node.for_each_table, serve)
+        async with trio.open_nursery() as lobby:
+            if read is not None and not isinstance(node.stage.value, Starting):
+                lobby.start_soon(console.read_commands, read)
+            await node.stage.wait_for(lambda stage: isinstance(stage, Starting | AtTable | Stopped))
+            lobby.cancel_scope.cancel()
+        with suppress(NoTableError):  # The node reports the reason itself.
+            await node.at_table()
+            if at_table is not None:
+                nursery.start_soon(at_table)
+            await _start_servers(node, servers, options, nursery)
+            if read is not None:
+                await run_terminal(Control(node), read, QUIT_STOPS_NODE)
+                node.go_home()
+        await node.wait_stopped()
+
+
+async def _start_servers(
+    node: Node, servers: Servers, options: RunOptions, nursery: trio.Nursery
+) -> None:
+    """Start the servers that the options ask for. With internet play, serve remote guests."""
+    if options.metrics is not None:
+        try:
+            from node.web.metrics import serve_metrics
+        except ImportError:
+            raise OperatorError(
+                f"--metrics needs a package that is not installed: {install_hint('metrics')}"
+            ) from None
+        port = await nursery.start(serve_metrics, Control(node), options.metrics)
+        tell(f"Metrics: http://127.0.0.1:{port}/metrics")
+    if options.page_port is not None or options.guests:
+        link = await servers.page.link(options.page_port or 0, "--page-port")
+        await _show_link(link, opens_browser=is_terminal(sys.stdout))
+    if options.guests:
+        await nursery.start(_invite_guests, servers.page.shown, options.guests)
+    elif (await node.at_table()).runtime.mesh.internet is not None:
+        await servers.page.shown.wait_for_guests()
+
+
+async def _invite_guests(
+    pages: "NodePages", seats: int, task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED
+) -> None:
+    """Admit up to `seats` guests, and print their link now and whenever it changes."""
+    print_guest_link(link := await pages.invite_guests(seats), seats)
+    address = pages.require_guests().address
+    task_status.started()
+    while True:
+        await address.changed.wait()
+        if pages.guest_link != link:
+            print_guest_link(link := pages.guest_link, seats)
+
+
+async def _show_link(link: str, *, opens_browser: bool) -> None:
+    """Print the owner's link, and open it if that is wanted and the user would see the browser."""
+    tell(f"Your private link:\n  {link}")
+    if opens_browser and "SSH_CONNECTION" not in os.environ and has_desktop():
+        import webbrowser
+
+        await trio.to_thread.run_sync(webbrowser.open, link, abandon_on_cancel=True)
+
+
+async def run_app(
+    data_dir: DataDir,
+    keys: Keys | None,
+    internet: InternetOptions,
+    *,
+    port: int = 0,
+    opens_browser: bool = True,
+    demo: "tuple[DemoPlan, int | None] | None" = None,
+) -> None:
+    """Run the app until the process is stopped, or show the page of the node that already runs.
+
+    Args:
+        data_dir: The player's data directory.
+        keys: The player's keys, if the player has typed their passphrase.
+        internet: Overrides the configuration file's settings for internet play.
+        port: The page's loopback port, or 0 for the previous one if that is free.
+        opens_browser: Whether to open the link as well as print it.
+        demo: Start at this practice table, with this number of guest seats. The terminal plays the
+            same seat, and quitting there stops the app.
+
+    Raises:
+        OperatorError: `port` or the data directory cannot be used.
+    """
+    from node.app.home import Home
+
+    node = Node(data_dir, NodeOptions(has_home=True, internet=internet), keys)
+    async with AsyncExitStack() as stack:
+        await stack.enter_async_context(_printing(node, lambda _change: None))
+        while (nursery := await _try_to_run(node, stack)) is None:
+            if demo is not None:
+                raise OperatorError("the app is already running: run `bitcraps` to open it")
+            if link := await _ask_for_link(data_dir):
+                tell("BitCraps is already running.")
+                await _show_link(link, opens_browser=opens_browser)
+                return
+        servers = Servers(node, nursery)
+        home, has_quit = servers.page, trio.Event()
+        assert isinstance(home, Home), "the node has a Home"
+        await home.start(resumes=demo is None)
+        nursery.start_soon(node.for_each_table, partial(serve_table, node))
+        link = await home.link(port, "--port")
+        await servers.open_socket()
+        if demo is None:
+            tell("Keep this window open while you play. Ctrl-C quits.")
+        else:
+            tell("Seating the bots. `help` lists the commands, `quit` ends the demo.")
+            home.demonstrate(demo[0], partial(_play_demo, guests=demo[1], has_quit=has_quit))
+        await _show_link(link, opens_browser=opens_browser)
+        await has_quit.wait()
+
+
+async def _try_to_run(node: Node, stack: AsyncExitStack) -> trio.Nursery | None:
+    """Enter `Node.running`, or return None if another process uses the data directory."""
+    with suppress(DirectoryInUseError):
+        return await stack.enter_async_context(node.running())
+    return None
+
+
+async def _ask_for_link(data_dir: DataDir) -> str:
+    """Return the link to the page of another process's node, or "" if that process has ended.
+
+    The link comes through the local socket, and never from the page's port: whatever listens on the
+    port of an app that was killed must not receive the token.
+    """
+    with trio.move_on_after(RECONNECT_TIMEOUT_SECONDS):
+        while is_locked(data_dir.root):
+            with suppress(OperatorError):  # The node is starting or stopping.
+                async with await open_control(data_dir.root) as client:
+                    return (await client.call(GetLinks())).owner
+            await trio.sleep(RECONNECT_POLL_SECONDS)
+        return ""
+    raise OperatorError(f"another command is using {data_dir.root}: wait until it has ended")
+
+
+async def _play_demo(pages: "NodePages", *, guests: int | None, has_quit: trio.Event) -> None:
+    async with keyboard() as read, trio.open_nursery() as nursery:
+        with suppress(NoTableError):  # The player has left the table on the page.
+            if guests:
+                await nursery.start(_invite_guests, pages, guests)
+            await run_terminal(Control(pages.feed.node), read, QUIT_ENDS_DEMO, first="sit")
+            has_quit.set()
+        nursery.cancel_scope.cancel()
+
+
+async def attach_terminal(
+    data_dir: DataDir, client: ControlClient, options: RunOptions, quit_texts: QuitTexts
+) -> None:
+    """Run the terminal for a node in another process, and follow it to a standby process.
+
+    Raises:
+        NoTableError: The node is at no table, or it has stopped and nothing has replaced it.
+    """
+    if options.page_port is not None or options.guests:
+        links = await client.call(GetLinks(options.page_port or 0, options.guests or 0))
+        await _show_link(links.owner, opens_browser=is_terminal(sys.stdout))
+        if options.guests:
+            print_guest_link(links.guests, options.guests)
+    async with keyboard() as read:
+        while not await _play_remotely(client, read, quit_texts):
+            tell("\n  The node has stopped. Reconnecting...")
+            client = await _reconnect(data_dir)
+
+
+async def _play_remotely(client: ControlClient, read: Keyboard, quit_texts: QuitTexts) -> bool:
+    """Run the terminal and print the node's notices. Return False if the node has stopped."""
+    has_quit = False
+    try:
+        async with client, trio.open_nursery() as nursery:
+            await nursery.start(_print_remote_notices, client)
+            await run_terminal(client, read, quit_texts)
+            has_quit = True
+            nursery.cancel_scope.cancel()
+    except* NodeEndedError:
+        pass
+    return has_quit
+
+
+async def _print_remote_notices(node: NodeAccess, task_status: "trio.TaskStatus[None]") -> None:
+    async with node.watch(Notice) as events:
+        tell("\n".join(await node.call(GetWarnings())))
+        task_status.started()
+        while True:
+            if isinstance(event := await events.receive(), Notice):
+                tell(event.text)
+
+
+async def _reconnect(data_dir: DataDir) -> ControlClient:
+    """Wait for a node to start on the data directory and return a connection to it.
+
+    Raises:
+        NodeEndedError: No node started within `RECONNECT_TIMEOUT_SECONDS`.
+    """
+    with trio.move_on_after(RECONNECT_TIMEOUT_SECONDS):
+        while True:
+            with suppress(OperatorError):
+                return await open_control(data_dir.root)
+            await trio.sleep(RECONNECT_POLL_SECONDS)
+    raise NodeEndedError

@@ -1,0 +1,96 @@
+"""The tasks that act for a node's player at each table: a bot, approvals and advertising."""
+
+import secrets
+from dataclasses import dataclass
+
+import trio
+
+from node.bots.player import AutoApprover, Bot, agree_to_offers
+from node.bots.strategies import STRATEGIES, find_strategy, is_strategy_file
+from node.bots.strategies.moves import Strategy
+from node.bots.strategies.user_file import StrategyError
+from node.control.control import Control
+from node.errors import unwrap_operator_error
+from node.game.registry import NUMBERS
+from node.game.rules import GameRules
+from node.lifecycle.node import Node
+from node.lifecycle.open_table import OpenTable
+from node.network.mdns import LAN_POLL_SECONDS, advertise_table
+from node.storage.table_file import params_of
+from node.terminal.console import tell
+
+
+@dataclass(frozen=True, slots=True)
+class BotOptions:
+    """A bot that plays instead of a person.
+
+    Attributes:
+        strategy: The name of its strategy, or the path of its file.
+        rolls: It stops betting once this many rolls are settled.
+        pace_seconds: The time between its bets and its roll.
+    """
+
+    strategy: str
+    rolls: int | None = None
+    pace_seconds: float = 0
+
+
+async def serve_table(
+    node: Node, table: OpenTable, *, bot: BotOptions | None = None, admits_all: bool = False
+) -> None:
+    """Run the tasks of one table until cancelled. A bot approves every request to join."""
+    async with trio.open_nursery() as nursery:
+        if admits_all or bot is not None:
+            nursery.start_soon(AutoApprover(Control(node)).run)
+        elif node.options.has_home and node.lobby_guests:  # The terminal does not list guests.
+            nursery.start_soon(AutoApprover(Control(node), node.lobby_guests).run)
+        if bot is None:  # A bot's table is not advertised, because a bot admits everyone.
+            nursery.start_soon(_advertise, table)
+        else:
+            nursery.start_soon(agree_to_offers, Control(node))
+            nursery.start_soon(table.rejoining.accept_for_bot)
+            nursery.start_soon(_run_bot, node, table, bot)
+
+
+async def _run_bot(node: Node, table: OpenTable, options: BotOptions) -> None:
+    # Wait for other players for half of the time until the automatic roll, in seconds.
+    ready_timeout = params_of(table.runtime.table).betting_max_ms / 2000
+    try:
+        bot = Bot(
+            Control(node), _make_strategy(table.rules, options.strategy), table.rules,
+            pace_seconds=options.pace_seconds, ready_timeout_seconds=ready_timeout,
+        )  # fmt: skip
+        await bot.run(options.rolls)
+    except* StrategyError as errors:
+        # The other players may need this node's vote, so only the bot stops.
+        node.notices.warn(f"bitcraps: {unwrap_operator_error(errors)}")
+        node.notices.warn(
+            "The bot has stopped betting, and the node keeps running. Correct the file, then "
+            "restart the node."
+        )
+
+
+def _make_strategy(rules: GameRules, name: str) -> Strategy:
+    """Return the named strategy, or the game's first one after a move to a game that lacks it.
+
+    Raises:
+        StrategyError: The strategy's file cannot be read or compiled.
+    """
+    strategies = STRATEGIES[NUMBERS[rules.name]]
+    if not (is_strategy_file(name) or name in strategies):
+        name = next(iter(strategies))
+    return find_strategy(rules, name, tell)(rules, secrets.randbits(64))
+
+
+async def _advertise(table: OpenTable) -> None:
+    """Advertise the table on the LAN and over Bluetooth, until cancelled."""
+    runtime = table.runtime
+    advertisement = (
+        runtime.bound_addresses[0], runtime.nearby_invite, runtime.table.descriptor.name,
+        table.player.config.nickname,
+    )  # fmt: skip
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(advertise_table, *advertisement)
+        while runtime.mesh.local_links is not None:
+            runtime.mesh.local_links.advertise(*advertisement)  # The table may have been locked.
+            await trio.sleep(LAN_POLL_SECONDS)

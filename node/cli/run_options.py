@@ -1,0 +1,203 @@
+"""The options of the commands that run a node: its player, its servers and its links."""
+
+import math
+from collections.abc import Callable
+from functools import wraps
+from typing import TypeVar
+
+import click
+
+from node.admission.guest_admission import GUEST_SEATS_MAX
+from node.app.run import RunOptions
+from node.app.table_services import BotOptions
+from node.bots.strategies import STRATEGIES, is_strategy_file
+from node.bots.strategies.user_file import check_strategy_file
+from node.cli.options import input_validation, internet_options
+from node.lifecycle.node import NodeOptions
+from node.storage.internet import InternetOptions
+
+R = TypeVar("R")
+_STRATEGY_NAMES = tuple(
+    dict.fromkeys(name for strategies in STRATEGIES.values() for name in strategies)
+)
+OPTION_SECTIONS = {
+    "Options for bots": ("bot", "rolls", "pace"),
+    "Options for operators": (
+        "listen", "public", "page_port", "relays", "stun", "site", "no_vote", "admit_all",
+        "standby", "exit_on_eof", "metrics", "log_format",
+    ),
+}  # fmt: skip
+"""The parameters that most players never need, by the title of their section in the help."""
+
+
+class NodeCommand(click.Command):
+    """A command that runs a node. Its help has the sections of `OPTION_SECTIONS`."""
+
+    def help_sections(self, context: click.Context) -> dict[str, list[tuple[str, str]]]:
+        """Return each option's usage and help by section, with those for players first."""
+        options = (each for each in self.get_params(context) if isinstance(each, click.Option))
+        rows = {each.name: row for each in options if (row := each.get_help_record(context))}
+        sections = {
+            title: [rows.pop(name) for name in names if name in rows]
+            for title, names in OPTION_SECTIONS.items()
+        }
+        return {"Options": list(rows.values()), **sections}
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Write the options in their sections."""
+        for title, rows in self.help_sections(ctx).items():
+            with formatter.section(title):
+                formatter.write_dl(rows)
+
+
+def page_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add `--page` and `--page-port` to a command, combined in the parameter `page_port`.
+
+    It is None if neither option is given, and 0 if any free port will do.
+    """
+
+    @click.option("--page", is_flag=True, help="Also show the table in your browser.")
+    @click.option(
+        "--page-port", type=click.IntRange(1, 65_535), metavar="PORT",
+        help="Like --page, but on this loopback port, for example to forward it with `ssh -L`.",
+    )  # fmt: skip
+    @wraps(command)
+    def with_page_port(*args: object, page: bool, page_port: int | None, **rest: object) -> R:
+        return command(*args, page_port=page_port or (0 if page else None), **rest)
+
+    return with_page_port
+
+
+guests_option = click.option(
+    "--guests", type=click.IntRange(1, GUEST_SEATS_MAX), metavar="N",
+    help="Let people on your network play from just a browser, up to N at the table.",
+)  # fmt: skip
+"""Adds the `--guests` option to a command."""
+
+
+bluetooth_option = click.option(
+    "--bluetooth", is_flag=True,
+    help="Also connect to nearby players over Bluetooth, which needs no network.",
+)  # fmt: skip
+"""Adds the `--bluetooth` flag to a command."""
+
+
+_MONITORING_OPTIONS = (
+    click.option(
+        "--log-format",
+        type=click.Choice(("text", "json")),
+        default="text",
+        show_default=True,
+        help="Format of the node's log file, `node.log`.",
+    ),
+    click.option(
+        "--metrics",
+        type=click.IntRange(0, 65_535),
+        metavar="PORT",
+        help="Serve Prometheus /metrics and /health on this loopback port.",
+    ),
+)
+"""Options for monitoring a node."""
+
+
+no_vote_option = click.option(
+    "--no-vote",
+    is_flag=True,
+    help="Play without voting on blocks, so that the table never waits for this computer.",
+)
+
+
+def _check_bot(_context: click.Context, _option: click.Parameter, bot: str | None) -> str | None:
+    """Check `--bot` as far as possible while the table's game is not known."""
+    if bot is not None and is_strategy_file(bot):
+        with input_validation():
+            check_strategy_file(bot)
+    elif bot is not None and bot not in _STRATEGY_NAMES:
+        raise click.BadParameter(
+            f"{bot!r} is not one of {', '.join(_STRATEGY_NAMES)}, or a file that ends in .py"
+        )
+    return bot
+
+
+_bot_option = click.option(
+    "--bot",
+    callback=_check_bot,
+    metavar="STRATEGY",
+    help="Let a bot play with the strategy in a Python file of your own (FILE.py), or with a "
+    f"built-in one: {', '.join(_STRATEGY_NAMES)}.",
+)
+
+
+def run_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add the options of `RunOptions` to a command, collected in the parameter `options`."""
+
+    @wraps(command)
+    def with_options(
+        *args: object,
+        bot: str | None,
+        rolls: int | None,
+        pace: float,
+        exit_on_eof: bool,
+        admit_all: bool,
+        no_vote: bool,
+        page_port: int | None,
+        guests: int | None,
+        bluetooth: bool,
+        internet: InternetOptions,
+        log_format: str,
+        metrics: int | None,
+        **rest: object,
+    ) -> R:
+        if math.isnan(pace):  # NaN passes click's range check.
+            raise click.UsageError("--pace nan is not in the range 0<=x<=3600")
+        if bot is None and (rolls is not None or pace):
+            raise click.UsageError("--rolls and --pace need a bot: choose one with --bot")
+        options = RunOptions(
+            node=NodeOptions(
+                votes=not no_vote,
+                bluetooth=bluetooth,
+                internet=internet,
+                json_log=log_format == "json",
+            ),
+            bot=None if bot is None else BotOptions(bot, rolls, pace),
+            admits_all=admit_all,
+            exit_on_eof=exit_on_eof,
+            page_port=page_port,
+            guests=guests,
+            metrics=metrics,
+        )
+        return command(*args, options=options, **rest)
+
+    for option in (
+        guests_option,
+        bluetooth_option,
+        no_vote_option,
+        *_MONITORING_OPTIONS,
+        click.option(
+            "--admit-all",
+            is_flag=True,
+            help="Approve every request to join. A bot always does.",
+        ),
+        click.option(
+            "--exit-on-eof",
+            is_flag=True,
+            help="Exit when standard input closes. For nodes started by another program.",
+        ),
+        click.option(
+            "--pace",
+            type=click.FloatRange(0, 3600),
+            default=0,
+            show_default=True,
+            metavar="SECONDS",
+            help="With --bot: seconds to wait between betting and rolling.",
+        ),
+        click.option(
+            "--rolls",
+            type=click.IntRange(min=0),
+            metavar="N",
+            help="With --bot: stop betting and rolling after N rolls.",
+        ),
+        _bot_option,
+    ):
+        with_options = option(with_options)
+    return page_options(internet_options(with_options))

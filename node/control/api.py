@@ -1,0 +1,139 @@
+"""How a request of the API is declared.
+
+A request is a struct with the method `handle`, whose return type is the type of the reply. A
+request that can also be streamed has the method `events`. The decorator `Routes.add` says where it
+is served and who may call it. Routing, decoding and the OpenAPI file all follow from that
+declaration. HTTP, the guest link and the local socket only carry requests. `requests.py` has
+examples.
+"""
+
+import enum
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any, Protocol, TypeVar
+
+import msgspec
+
+from node.clock import monotonic_ms
+from node.errors import ErrorCode, OperatorError
+from node.lifecycle.node import Node
+from transport.rate_limit import TokenBucket
+
+OPERATIONS_PER_SECOND = 2_000
+"""Sustained rate limit per client: more than any player needs, less than a table can finalize."""
+OPERATIONS_BURST = 8_192
+ERROR_CHARS_MAX = 400
+ALL_FIELDS = "*"
+"""The `body` of a route whose HTTP body is a JSON object with the request's fields."""
+
+Caller_contra = TypeVar("Caller_contra", contravariant=True)
+Reply_co = TypeVar("Reply_co", covariant=True)
+RequestType = TypeVar("RequestType", bound="type[Request]")
+
+
+class Callers(enum.Flag):
+    """Who may make a request: the player who runs the node, or the guests at its table."""
+
+    OWNER = enum.auto()
+    GUESTS = enum.auto()
+    EVERYONE = OWNER | GUESTS
+
+
+def operation_rate() -> TokenBucket:
+    """Return the rate limit of a new client."""
+    return TokenBucket(OPERATIONS_PER_SECOND, OPERATIONS_BURST)
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """One client of a node, with its rate limit."""
+
+    node: Node
+    rate: TokenBucket = field(default_factory=operation_rate)
+
+    def charge(self, operations: int) -> None:
+        """Count operations toward the rate limit. Raises `OperatorError` beyond it."""
+        if wait_ms := self.rate.take(operations, monotonic_ms()):
+            raise OperatorError(
+                f"rate limit exceeded: a client may submit {OPERATIONS_PER_SECOND} "
+                f"operations per second; retry these {operations} in {wait_ms} ms",
+                ErrorCode.RATE_LIMITED,
+            )
+
+
+class Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Base class of requests. The docstring of each becomes its description in the OpenAPI file."""
+
+
+class Handled(Protocol[Caller_contra, Reply_co]):
+    """A request with the types of its caller and of its reply."""
+
+    async def handle(self, caller: Caller_contra) -> Reply_co:
+        """Carry out the request. Raises `OperatorError` to refuse it."""
+        ...
+
+
+def reply_type(request: type[Any]) -> Any:  # noqa: ANN401  # any annotation
+    """Return the type of the reply to a type of request."""
+    return request.handle.__annotations__["return"]
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """Where a request is served, and for whom.
+
+    Attributes:
+        request: The type of the request. Its name identifies it on the local socket.
+        method: The HTTP method, or "" if only the local socket serves the request.
+        path: The URL path below the API's root. A segment `{name}` is a field of the request.
+        callers: Who may make the request.
+        body: The field that the HTTP body holds, `ALL_FIELDS`, or "" if there is no body. A field
+            of type `bytes` is sent as it is. The other fields are parameters in the URL.
+        media_type: The media type of a reply that is not JSON, or "".
+    """
+
+    request: type[Any]
+    method: str
+    path: str
+    callers: Callers
+    body: str
+    media_type: str
+
+    def decode(self, fields: Mapping[str, object]) -> Handled[Any, object]:
+        """Return the request with these fields. Raises `OperatorError` if they are invalid."""
+        with decoding():
+            request: Handled[Any, object] = msgspec.convert(fields, self.request)
+        return request
+
+
+class Routes(list[Route]):
+    """The routes that one module declares."""
+
+    def add(
+        self,
+        http: str = "",
+        *,
+        callers: Callers = Callers.OWNER,
+        body: str = "",
+        media_type: str = "",
+    ) -> Callable[[RequestType], RequestType]:
+        """Return the decorator that declares a request. `http` is like `GET /table`."""
+        method, _, path = http.partition(" ")
+
+        def declare(request: RequestType) -> RequestType:
+            self.append(Route(request, method, path, callers, body, media_type))
+            return request
+
+        return declare
+
+
+@contextmanager
+def decoding(what: str = "request") -> Iterator[None]:
+    """Turn the errors of decoding a client's data into an `OperatorError` that names `what`."""
+    try:
+        yield
+    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        raise OperatorError(
+            f"invalid {what}: {str(error)[:ERROR_CHARS_MAX]}", ErrorCode.INVALID
+        ) from None

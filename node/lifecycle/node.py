@@ -1,0 +1,418 @@
+"""One player's running program, which outlives its tables.
+
+The life cycle has these stages:
+
+    AtHome --host--> Joining --> Hosting --+
+    AtHome --join--> Joining --------------+--> Starting --> AtTable --> AtHome
+    AtHome --resume------------------------+       ^------------+
+                                                    the next game
+
+`go_home` and every failure lead back to `AtHome`. A node that has no Home screen to show goes to
+`Stopped` instead. The time from leaving `AtHome` until the return is called an activity.
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import TypeAlias
+
+import trio
+
+from node import system
+from node.admission.lobby import OpenLobby
+from node.admission.lobby_messages import LobbyView
+from node.errors import (
+    ErrorCode,
+    NodeEndedError,
+    NoTableError,
+    OperatorError,
+    unwrap_operator_error,
+)
+from node.group.result_store import ResultStore
+from node.lifecycle.notices import Notices
+from node.lifecycle.open_table import OpenTable, open_table
+from node.lifecycle.seating import (
+    LocalPlayer,
+    NewTable,
+    host_table,
+    join_table,
+    lobby_status,
+    make_current,
+)
+from node.lifecycle.stored_tables import recover_results
+from node.lifecycle.succession import Handover
+from node.network.adapter import open_bluetooth
+from node.network.invite import Invite
+from node.offline.stored_games import StoredGame, list_games
+from node.offline.stored_reports import StoredReports
+from node.runtime.events import EventDispatcher, StageChanged
+from node.runtime.personal_limits import PersonalLimits
+from node.runtime.watched import Watched
+from node.storage.config import Config, DataDir, require_no_links, require_not_exported
+from node.storage.files import LOCK_FILE, lock_data_dir
+from node.storage.internet import NO_OPTIONS, InternetOptions
+from node.storage.keystore import Keys
+from node.storage.player import create_player, created_text, is_new_player, unlock_keys
+from node.storage.table_file import Table
+
+
+@dataclass(frozen=True, slots=True)
+class AtHome:
+    """Stage: the node has no lobby or table.
+
+    `left` is the name of the table that the player has just left for good, and `error` is the
+    failure that has ended the last activity.
+    """
+
+    left: str = ""
+    error: BaseException | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Joining:
+    """Stage: the node is opening its lobby, or waits for a seat.
+
+    `progress` is a sentence or "", and `nickname` is the player's name in `lobby`.
+    """
+
+    lobby: LobbyView | None = None
+    progress: str = ""
+    nickname: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Hosting:
+    """Stage: the node hosts a lobby."""
+
+    lobby: LobbyView
+    controls: OpenLobby = field(compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Starting:
+    """Stage: the node is loading a stored table. Requests for the table wait."""
+
+
+@dataclass(frozen=True, slots=True)
+class AtTable:
+    """Stage: the node runs a table."""
+
+    table: OpenTable
+
+
+@dataclass(frozen=True, slots=True)
+class Stopped:
+    """Stage: the node has stopped for good."""
+
+
+Stage: TypeAlias = AtHome | Joining | Hosting | Starting | AtTable | Stopped
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeOptions:
+    """How a node takes part in its tables.
+
+    Attributes:
+        has_home: Return to `AtHome` after an activity, instead of stopping.
+        votes: Ask for a vote, so that this node is a validator.
+        bluetooth: Also connect to nearby peers over Bluetooth.
+        internet: Overrides the stored settings for internet play.
+        json_log: Write `node.log` as JSON lines.
+    """
+
+    has_home: bool = False
+    votes: bool = True
+    bluetooth: bool = False
+    internet: InternetOptions = NO_OPTIONS
+    json_log: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Activity:
+    config: Config
+    find_table: Callable[[LocalPlayer], Awaitable[Table]]
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    ended: trio.Event = field(default_factory=trio.Event)
+
+
+class Node:
+    """Owns a data directory with its keys, results and personal limits, and one event stream.
+
+    `host`, `join` and `resume` begin an activity and return at once, so a caller that is cancelled
+    interrupts nothing. They raise `OperatorError` if the node is not at Home or has no usable keys.
+    They may be called before `running`.
+
+    Attributes:
+        stage: Where the node is in its life cycle. Only the node sets it.
+        events: The events of the node and of all of its tables.
+        notices: What the node has to tell its player.
+        lobby_guests: The guests whom the player saw in another host's lobby for this table.
+    """
+
+    def __init__(self, data_dir: DataDir, options: NodeOptions, keys: Keys | None = None) -> None:
+        """Create a node at Home. Without `keys`, it loads or creates them when it needs them."""
+        self.data_dir = data_dir
+        self.options = options
+        self.stage = Watched[Stage](AtHome())
+        self.events = EventDispatcher()
+        self.notices = Notices(self.events)
+        self.lobby_guests: tuple[str, ...] = ()
+        self._keys = keys
+        self._results: ResultStore | None = None
+        self._limits: PersonalLimits | None = None
+        self._activity = Watched[_Activity | None](None)
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[trio.Nursery]:
+        """Lock the data directory, and carry out activities until the context exits.
+
+        Yields the nursery for the node's servers, which thus outlive its tables.
+
+        Raises:
+            DirectoryInUseError: Another process has locked the data directory.
+            OperatorError: An activity of a node without Home failed. It is in an exception group.
+        """
+        with lock_data_dir(self.data_dir.root) as lock:
+            try:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._run)
+                    yield nursery
+                    nursery.cancel_scope.cancel()
+            finally:
+                if not self.data_dir.table_ids():  # Leave the directory as it was.
+                    system.remove_locked(lock, self.data_dir.root / LOCK_FILE)
+
+    # Transitions.
+
+    def host(self, config: Config, plan: NewTable) -> None:
+        """Open a lobby, and play at its table."""
+
+        async def find_table(player: LocalPlayer) -> Table:
+            return await host_table(
+                player,
+                plan,
+                self.notices,
+                lambda controls, view: self._enter(Hosting(view, controls)),
+            )
+
+        self._begin(config, find_table, Joining())
+
+    def join(self, config: Config, invite: Invite) -> None:
+        """Ask for a seat at a table that the player does not have yet, and play there."""
+
+        def show_progress(text: str) -> None:
+            assert isinstance(self.stage.value, Joining), "the table has not been stored yet"
+            self._enter(replace(self.stage.value, progress=text))
+
+        def show_lobby(view: LobbyView) -> None:
+            self.lobby_guests = view.guests
+            self._enter(Joining(view, nickname=config.nickname))
+
+        async def find_table(player: LocalPlayer) -> Table:
+            return await join_table(
+                player, invite, self.results, self.notices,
+                on_change=show_lobby, on_wait=show_progress,
+            )  # fmt: skip
+
+        self._begin(config, find_table, Joining())
+
+    def resume(self, config: Config, table: Table, invite: Invite | None = None) -> None:
+        """Play at a stored table. Another member's `invite` updates that member's address."""
+
+        async def find_table(player: LocalPlayer) -> Table:
+            make_current(player, table, invite)
+            return table
+
+        self._begin(config, find_table, Starting())
+
+    def go_home(self) -> None:
+        """Close the lobby or the table, if there is one. The player keeps their seat."""
+        if (activity := self._activity.value) is not None:
+            activity.scope.cancel()
+
+    def require_home(self) -> None:
+        """Raise `OperatorError` unless the node is at Home."""
+        if not isinstance(self.stage.value, AtHome):
+            raise OperatorError("you already have a table open: go to Home first")
+
+    def _begin(
+        self, config: Config, find_table: Callable[[LocalPlayer], Awaitable[Table]], stage: Stage
+    ) -> None:
+        self.require_home()
+        if self._keys is None and is_new_player(self.data_dir):
+            self._keys = create_player(self.data_dir, config)
+            self.notices.tell(created_text(self.data_dir, config.nickname, self._keys))
+        self._keys = self.keys
+        require_no_links(self.data_dir)
+        require_not_exported(self.data_dir)
+        self.notices.clear()
+        self.lobby_guests = ()
+        self._activity.set(_Activity(config, find_table))
+        self._enter(stage)
+
+    def _enter(self, stage: Stage) -> None:
+        if stage == self.stage.value:
+            return
+        self.stage.set(stage)
+        match stage:
+            case Joining(lobby, progress):
+                self.events.publish(StageChanged(lobby, progress))
+            case Hosting(lobby):
+                self.events.publish(StageChanged(lobby))
+            case _:
+                self.events.publish(StageChanged())
+
+    async def _run(self) -> None:
+        try:
+            while True:
+                activity = await self._activity.wait_for(bool)
+                assert activity is not None, "it was awaited"
+                home = AtHome()
+                try:
+                    with activity.scope:
+                        home = AtHome(left=await self._play(activity))
+                except Exception as error:
+                    if not self.options.has_home:
+                        raise
+                    home = AtHome(error=unwrap_operator_error(error))
+                finally:
+                    self._activity.set(None)
+                    activity.ended.set()
+                if not self.options.has_home:
+                    return
+                await trio.lowlevel.checkpoint_if_cancelled()  # A stopping node is not at Home.
+                self.notices.clear()
+                self._enter(home)
+        finally:
+            self._enter(Stopped())
+            self.events.close()
+
+    async def _play(self, activity: _Activity) -> str:
+        """Find a table, and play there and at its successors. Return the last one's name."""
+        options = self.options
+        async with open_bluetooth(self.keys, enabled=options.bluetooth) as bluetooth:
+            player = LocalPlayer(
+                data_dir=self.data_dir, keys=self.keys, config=activity.config,
+                votes=options.votes, internet=options.internet, bluetooth=bluetooth,
+                json_log=options.json_log,
+            )  # fmt: skip
+            table: Table | None = await activity.find_table(player)
+            name, handover = "", None
+            while table is not None:
+                name = table.descriptor.name
+                table, handover = await self._play_at(player, table, handover)
+        return name
+
+    async def _play_at(
+        self, player: LocalPlayer, table: Table, handover: Handover | None
+    ) -> tuple[Table | None, Handover | None]:
+        """Run one table until it closes. Return its successor, if the node moves to one."""
+        self._enter(Starting())
+        self._limits = self._limits or PersonalLimits(self.data_dir.root, self._closing_net)
+        async with open_table(
+            player, table, self.results, self.events, limits=self._limits, handover=handover
+        ) as opened:
+            if (internet := opened.runtime.mesh.internet) is not None:
+                self.notices.tell_once(internet.notice)
+            self.notices.tell(f"{table.descriptor.name}: at the table")
+            self._enter(AtTable(opened))
+            await opened.runtime.ended.wait()
+        self.lobby_guests = ()  # At the next table, anyone can take these names.
+        successor = opened.succession.table
+        return successor, None if successor is None else Handover.of(opened.runtime)
+
+    # What the node owns.
+
+    @property
+    def keys(self) -> Keys:
+        """The player's keys. Raises `OperatorError` if they are missing or cannot be unlocked."""
+        self._keys = self._keys or unlock_keys(self.data_dir)
+        return self._keys
+
+    @property
+    def results(self) -> ResultStore:
+        """The results of the player's games. Raises `OperatorError` as `keys` does."""
+        if self._keys is None and is_new_player(self.data_dir):
+            return ResultStore(self.data_dir.results, b"")  # Only adding a result needs a key.
+        if self._results is None:
+            self._results = ResultStore(self.data_dir.results, self.keys.identity.public_key)
+        return self._results
+
+    def games(self) -> list[StoredGame]:
+        """Return the player's games, oldest first. Call it at Home; a thread may be used.
+
+        Raises:
+            OperatorError: The keys or the data directory cannot be read.
+        """
+        if self.data_dir.table_ids():
+            recover_results(self.results, self.data_dir, self.keys)
+        return list_games(self.data_dir, self.results)
+
+    @property
+    def reports(self) -> OpenTable | StoredReports:
+        """The source of standings and game reports: the running table, or else the files."""
+        return self.table or StoredReports(self.data_dir)
+
+    def _closing_net(self, chain_id: bytes) -> int | None:
+        held, identity = self.results.best(chain_id), self.keys.identity.public_key
+        players = () if held is None else held.summary.players
+        return next((player.net for player in players if player.identity == identity), None)
+
+    # Following the life cycle.
+
+    @property
+    def table(self) -> OpenTable | None:
+        """The table that is running at this moment, or None."""
+        stage = self.stage.value
+        if isinstance(stage, AtTable) and not stage.table.runtime.ended.is_set():
+            return stage.table
+        return None
+
+    async def at_table(self) -> OpenTable:
+        """Return the running table. If the node is starting or closing one, wait for the outcome.
+
+        Raises:
+            NoTableError: The node is at Home or in a lobby, or has stopped.
+        """
+        while (table := self.table) is None:
+            match self.stage.value:
+                case AtHome():
+                    raise NoTableError("you are not at a table: open or join one first")
+                case Joining(None):
+                    raise NoTableError("the table has not started", ErrorCode.UNAVAILABLE)
+                case Joining(LobbyView() as lobby) | Hosting(lobby):
+                    raise NoTableError(lobby_status(lobby), ErrorCode.UNAVAILABLE)
+                case Stopped():
+                    raise NodeEndedError
+                case _:
+                    await self.stage.changed.wait()
+        return table
+
+    async def wait_stopped(self) -> None:
+        """Return once the node has stopped."""
+        await self.stage.wait_for(lambda stage: isinstance(stage, Stopped))
+
+    async def for_each_activity(self, serve: Callable[[], Awaitable[None]]) -> None:
+        """Run `serve` during each activity and cancel it at the end, until cancelled."""
+        while True:
+            if (activity := await self._activity.wait_for(bool)) is not None:
+                await _run_until(activity.ended, serve)
+
+    async def for_each_table(self, serve: Callable[[OpenTable], Awaitable[None]]) -> None:
+        """Run `serve` at each table and cancel it when the table closes, until cancelled."""
+        while True:
+            await self.stage.wait_for(lambda _: self.table)
+            if (table := self.table) is not None:
+                await _run_until(table.runtime.ended, partial(serve, table))
+
+
+async def _run_until(ended: trio.Event, serve: Callable[[], Awaitable[None]]) -> None:
+    """Run `serve`, and return once `ended` is set. The end of a table is not an error in it."""
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(serve)
+            await ended.wait()
+            nursery.cancel_scope.cancel()
+    except* NoTableError:
+        await ended.wait()

@@ -1,0 +1,49 @@
+"""What a node tells its player, through whichever user interfaces are attached."""
+
+from node.errors import printable_line
+from node.runtime.events import EventDispatcher, Notice, WarningsChanged
+
+WARNINGS_MAX = 8
+"""Number of warnings that are kept. A host can cause a new one with each table that it offers."""
+
+
+class Notices:
+    """Publishes notices as events, and keeps the warnings for a page or terminal that opens later.
+
+    Attributes:
+        warnings: The warnings that still apply, oldest first.
+    """
+
+    def __init__(self, events: EventDispatcher) -> None:
+        """Publish to `events`."""
+        self._events = events
+        self._told_last = ""
+        self.warnings: tuple[str, ...] = ()
+
+    def tell(self, text: str) -> None:
+        """Publish a notice. A page leaves it out, because its screens show the same facts."""
+        self._events.publish(Notice(text))
+
+    def tell_once(self, text: str) -> None:
+        """Like `tell`, but do nothing if the previous call had the same text."""
+        if text != self._told_last:
+            self._told_last = text
+            self.tell(text)
+
+    def warn(self, text: str) -> None:
+        """Publish a warning, unless it already applies."""
+        if (line := printable_line(text)) not in self.warnings:
+            self.tell(line)
+            self._set_warnings((*self.warnings, line)[-WARNINGS_MAX:])
+
+    def withdraw(self, text: str) -> None:
+        """Drop a warning that no longer applies."""
+        self._set_warnings(tuple(warning for warning in self.warnings if warning != text))
+
+    def clear(self) -> None:
+        """Drop all warnings."""
+        self._set_warnings(())
+
+    def _set_warnings(self, warnings: tuple[str, ...]) -> None:
+        self.warnings = warnings
+        self._events.publish(WarningsChanged())

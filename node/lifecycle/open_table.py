@@ -1,0 +1,388 @@
+"""A table at which the node is playing: its event loop, and the services around that."""
+
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing, suppress
+from dataclasses import asdict, replace
+from functools import partial
+
+import trio
+
+from consensus.crypto.signing import key_id
+from consensus.encoding import DecodeError
+from consensus.protocol.effects import Now
+from node.clock import monotonic_ms, wall_clock_ms
+from node.errors import LeftTableError, NoTableError, OperatorError
+from node.game.operations import Sit
+from node.group.game_report import GameReport, build_game_report
+from node.group.report import StandingsReport, build_report
+from node.group.result_store import ResultStore
+from node.group.summary import summarize
+from node.lifecycle.group_sessions import GroupSessions
+from node.lifecycle.log_setup import logging_to
+from node.lifecycle.next_game import NextGameService
+from node.lifecycle.rejoining import Rejoining
+from node.lifecycle.result_exchange import ResultExchange
+from node.lifecycle.result_keeper import ResultKeeper
+from node.lifecycle.seating import LocalPlayer
+from node.lifecycle.status_log import CLEAN_SHUTDOWN, is_blocked, log_start, run_status_log
+from node.lifecycle.stored_tables import (
+    own_shares,
+    recover_results,
+    store_admitted,
+    store_new_table,
+)
+from node.lifecycle.succession import Handover, Succession
+from node.network.address_book import AddressBook, load_address_book
+from node.network.upnp import maintain_port_mapping
+from node.recording.entries import InputKind, describe_error
+from node.recording.recorder import RecordedReplica, RecordingTape
+from node.recording.ring_buffer import RecordingRing
+from node.replica.replica import Replica
+from node.runtime.events import VIEW_EVENTS, EventDispatcher, NextGameChanged
+from node.runtime.personal_limits import PersonalLimits
+from node.runtime.reporting import (
+    diagnose_table,
+    node_status,
+    table_view,
+    version_text,
+    welcome_text,
+)
+from node.runtime.runtime import ProtocolRuntime, replica_setup
+from node.runtime.saved_statistics import (
+    load_statistics,
+    read_history,
+    save_statistics_periodically,
+)
+from node.storage.config import Config, TableDir, load_internet
+from node.storage.encryption import EncryptedJournal
+from node.storage.files import restrict_directory
+from node.storage.internet import (
+    InternetOptions,
+    InternetSettings,
+    choose_internet,
+    public_hosts,
+    write_internet,
+)
+from node.storage.journal import NodeJournal
+from node.storage.keystore import Keys, credentials_of
+from node.storage.table_file import Table, rules_of
+from node.storage.watermark import SigningWatermark
+from node.views.diagnosis import Diagnosis
+from node.views.history import GameHistory
+from node.views.next_game import NextGameView
+from node.views.table import TableView
+from transport.base import Address, parse_address
+
+log = logging.getLogger(__name__)
+
+
+class OpenTable:
+    """A running table with the services that lead to the next one. `open_table` creates it.
+
+    Attributes:
+        player: The player of this computer.
+        runtime: The table's event loop.
+        rules: The rules of the table's game.
+        succession: Holds the next table, once the node has one.
+        rejoining: Holds the offers of the group's other tables.
+        next_game: Serves `continue` and `new game`.
+    """
+
+    def __init__(
+        self,
+        player: LocalPlayer,
+        runtime: ProtocolRuntime,
+        results: ResultStore,
+        inherited: InternetSettings | None,
+        handover: Handover | None,
+    ) -> None:
+        """Create the services of a table. Its successor gets the internet settings `inherited`."""
+        data_dir, keys = player.data_dir, player.keys
+        self.player, self.runtime, self.rules = player, runtime, rules_of(runtime.table)
+        self._results, self._handover = results, handover
+        self._is_seating = handover is not None and handover.was_seated
+        self.succession = Succession(runtime.events)
+        store_joined = partial(
+            store_admitted, data_dir, keys.identity.public_key, internet=inherited
+        )
+        self.rejoining = Rejoining(
+            runtime, data_dir, keys, store_joined, player.bluetooth, succession=self.succession
+        )
+        store_founded = partial(store_new_table, data_dir, internet=inherited)
+        self.next_game = NextGameService(
+            runtime, keys, store_founded, self.succession, self.rejoining
+        )
+        if handover is not None and handover.guest_seats:
+            runtime.guest_admission.set_seats(handover.guest_seats)
+
+    async def run(self) -> None:
+        """Take the player's vote and seat, and follow the group to its next table."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.rejoining.run)
+            nursery.start_soon(self.next_game.run)
+            if self._is_seating:
+                nursery.start_soon(self._take_seat)
+            with suppress(NoTableError):
+                await self.runtime.departure.request_vote(votes=self.player.votes)
+
+    async def _take_seat(self) -> None:
+        runtime = self.runtime
+        with suppress(OperatorError):  # The table has closed, or the player can still type `sit`.
+            with runtime.events.subscribe(*VIEW_EVENTS) as events:
+                while runtime.replica.player is None:
+                    await events.receive()
+            await runtime.submit((Sit(max(0, table_view(runtime).session)),))
+        self._is_seating = False
+        runtime.events.publish(NextGameChanged())
+
+    def view(
+        self, session: int | None = None, since: int | None = None, member: bytes = b""
+    ) -> TableView:
+        """Return `table_view`, with the ways to the next table."""
+        view = table_view(self.runtime, session, since, member)
+        if member:
+            return replace(view, next_game=self.next_game_view(member))
+        offer = next(iter(self.rejoining.offers), None)
+        return replace(
+            view, next_game=self.next_game_view(), offer=offer, offer_text=self.rejoining.text
+        )
+
+    def view_as(self, view: TableView, member: bytes) -> TableView | None:
+        """Return a member's view as a cheap copy of the owner's, or None if it differs too much."""
+        if member.hex() not in view.member_keys or len(view.games) > 1:
+            return None
+        slot = view.member_keys.index(member.hex())
+        return replace(
+            view, me=slot, seq=view.players[slot].seq, join_requests=(), pending=(), offer=None,
+            offer_text="", welcome_text=welcome_text(self.runtime, slot),
+            next_game=self.next_game_view(member),
+        )  # fmt: skip
+
+    def next_game_view(self, member: bytes = b"") -> NextGameView:
+        """Return the state of the agreement, with the cashed-out bets of `member` or the owner."""
+        view, handover = self.next_game.view(), self._handover
+        if handover is None or view.is_checking or self.runtime.rolls:
+            return view
+        return replace(
+            view,
+            has_moved=True,
+            cashed_out=handover.cashed_out.get(member or self.player.keys.identity.public_key, ()),
+            is_seating=self._is_seating and not member,
+            was_locked=handover.was_locked and not self.runtime.replica.final.membership.is_locked,
+        )
+
+    def status(self) -> dict[str, object]:
+        """Return the node's full status as a JSON-serializable dict, as in `status --json`."""
+        next_game = asdict(self.next_game_view())
+        return node_status(self.runtime) | {"next_game": next_game, "offer": self.rejoining.text}
+
+    def diagnose(self) -> Diagnosis:
+        """Return `diagnose_table`, with advice on other versions and on the next table."""
+        diagnosis = diagnose_table(self.runtime)
+        if offer := self.rejoining.text:
+            return replace(diagnosis, player=offer.removesuffix("."))
+        if notice := version_text(self.runtime):
+            diagnosis = replace(diagnosis, player=f"{diagnosis.player}; {notice}")
+        if advice := self.next_game.view().text:
+            diagnosis = replace(diagnosis, player=f"{diagnosis.player}. {advice.removesuffix('.')}")
+        return diagnosis
+
+    async def standings(self, group: str = "", result: str = "") -> StandingsReport:
+        """Return the standings as `build_report` does, with this table at its last final block.
+
+        It runs in a thread, because the first cash-out with side bets can take over a second.
+        """
+        final, stored, damaged = (
+            self.runtime.replica.final,
+            self._results.all(),
+            self._results.damaged,
+        )
+
+        def build() -> StandingsReport:
+            current = summarize(self.runtime.table.descriptor, final)
+            return build_report(stored, current, group=group, result=result, damaged=damaged)
+
+        return await trio.to_thread.run_sync(build)
+
+    async def game_report(self, result: str = "") -> GameReport:
+        """Return the report of the game that `result` names, or of this table if it is ""."""
+        history: GameHistory | None = self.runtime.counters.history.copy()
+        standings = await self.standings(result=result)
+        if (chain_id := bytes.fromhex(standings.result.chain)) != self.runtime.table.chain_id:
+            history = await trio.to_thread.run_sync(read_history, self.player.data_dir, chain_id)
+        return await trio.to_thread.run_sync(build_game_report, standings, history)
+
+
+@asynccontextmanager
+async def open_table(
+    player: LocalPlayer,
+    table: Table,
+    results: ResultStore,
+    events: EventDispatcher,
+    *,
+    limits: PersonalLimits,
+    handover: Handover | None,
+) -> AsyncIterator[OpenTable]:
+    """Run a stored table until the context exits. The caller holds the data directory's lock.
+
+    If the configured port is 0, the node listens on the port that it announced earlier. It
+    announces its current addresses to its peers; links over Bluetooth need no address.
+
+    Raises:
+        OperatorError: A file is invalid, or listening or a disk write failed.
+        LeftTableError: The other players have removed this one.
+    """
+    data_dir, keys, config = player.data_dir, player.keys, player.config
+    identity, table_dir = keys.identity.public_key, data_dir.table_dir(table.chain_id)
+    book = load_address_book(table_dir.address_book, table)
+    port = announced_port(table, book, keys)
+    listen = Address(config.listen.host, config.listen.port or port)
+    restrict_directory(table_dir.root)
+    watermark = SigningWatermark(table_dir.root, table.chain_id)
+    with (
+        closing(NodeJournal(table_dir.root, table.chain_id, key_id(identity), watermark)) as store,
+        closing(RecordingRing(table_dir.root)) as ring,
+        logging_to(data_dir.root, as_json=player.json_log),
+    ):
+        journal, tape = EncryptedJournal(store, keys), RecordingTape(ring.append)
+        ring.get_report = tape.encode_reports
+        resume = partial(
+            _load_replica, table, keys, book, store, watermark=watermark, journal=journal, tape=tape
+        )
+        replica = resume()
+        restored = load_statistics(table_dir.root, store, rules_of(table), replica.pop_replayed())
+        internet, inherited = _choose_internet(table_dir, player.internet, config)
+        bluetooth = player.bluetooth and player.bluetooth(table.descriptor.group, table.chain_id)
+        runtime = ProtocolRuntime(
+            replica, journal, table, credentials_of(keys),
+            events=events, results=results, book=book, limits=limits, resume=resume,
+            is_restart_due=ring.is_run_too_long, on_sync=tape.record_sync,
+            counters=restored.counters, rolls=restored.rolls, internet=internet,
+            local_links=bluetooth,
+        )  # fmt: skip
+        runtime.sync_members()
+        opened = OpenTable(player, runtime, results, inherited, handover)
+        keeper, exchange = _keep_results(opened, results, store)
+        if table.slot_of(identity) is None:
+            # So far only the inviting member has this newcomer's address.
+            book.announce(keys.identity, book.addresses_of(identity), wall_clock_ms())
+        log_start(runtime, table_dir.root)
+        async with _recording_shutdown(tape, runtime, keeper), trio.open_nursery() as nursery:
+            nursery.start_soon(ring.run)
+            public = public_hosts(config.public, internet)
+            nursery.start_soon(runtime.announcer.run, keys.identity, listen, public)
+            if not public:
+                nursery.start_soon(
+                    maintain_port_mapping, listen, runtime.announcer.set_external_address
+                )
+            await nursery.start(runtime.run, listen)
+            nursery.start_soon(opened.run)
+            nursery.start_soon(save_statistics_periodically, runtime, table_dir.root)
+            nursery.start_soon(keeper.run, exchange, partial(is_blocked, runtime))
+            nursery.start_soon(run_status_log, runtime, opened.diagnose, tape, data_dir.root)
+            yield opened
+            nursery.cancel_scope.cancel()
+
+
+def announced_port(table: Table, book: AddressBook, keys: Keys) -> int:
+    """Return the port that this node has announced to the other members.
+
+    Raises:
+        OperatorError: The keys belong to no member, or the member has no address.
+    """
+    own_identity = keys.identity.public_key
+    if own_identity not in {identity for identity, _ in book.members}:
+        raise OperatorError(
+            f"these keys do not belong to a member of the table {table.descriptor.name!r}"
+        )
+    addresses = book.addresses_of(own_identity)
+    if not addresses:
+        raise OperatorError(f"this node has no address at the table {table.descriptor.name!r}")
+    return parse_address(addresses[0]).port
+
+
+def _load_replica(
+    table: Table,
+    keys: Keys,
+    book: AddressBook,
+    store: NodeJournal,
+    *,
+    watermark: SigningWatermark,
+    journal: EncryptedJournal,
+    tape: RecordingTape,
+) -> Replica:
+    setup = replica_setup(table, keys, slots=len(book.members))
+    signing_floor = watermark.signing_floor(store.newest_vote())
+    try:
+        return RecordedReplica(tape, setup, journal.load(), store.block, signing_floor)
+    except DecodeError as error:
+        raise OperatorError(f"{store.path} is damaged: {error}") from None
+
+
+def _keep_results(
+    opened: OpenTable, results: ResultStore, store: NodeJournal
+) -> tuple[ResultKeeper, ResultExchange]:
+    """Bring the player's results up to date, and exchange them on all links of the table."""
+    runtime, data_dir, keys = opened.runtime, opened.player.data_dir, opened.player.keys
+    table, load = runtime.table, partial(own_shares, data_dir, keys)
+    recover_results(results, data_dir, keys, running=table.chain_id)
+    keeper = ResultKeeper(
+        results, table, store, lambda: runtime.replica, partial(load, table.chain_id),
+        newest_block=lambda: runtime.newest_block,
+    )  # fmt: skip
+    keeper.write_now()
+    exchange = ResultExchange(results, table.descriptor.group, keys.identity.public_key, load)
+    exchange.live_table = table.chain_id
+    exchange.register(runtime.mesh)
+    runtime.mesh.group_links.register(GroupSessions(opened.rejoining, opened.next_game, exchange))
+    return keeper, exchange
+
+
+def _choose_internet(
+    table_dir: TableDir, options: InternetOptions, config: Config
+) -> tuple[InternetSettings | None, InternetSettings | None]:
+    """Store the table's internet settings. Return those for this run and for its successors.
+
+    Turning internet play off lasts for one run, so that the group's secret is not lost.
+    """
+    stored = load_internet(table_dir)
+    if (internet := choose_internet(options, config.internet, stored)) is None:
+        return None, stored
+    if internet != stored:
+        write_internet(table_dir.internet, internet)
+    return internet, internet
+
+
+def _now() -> Now:
+    return Now(monotonic_ms(), wall_clock_ms())
+
+
+@asynccontextmanager
+async def _recording_shutdown(
+    tape: RecordingTape, runtime: ProtocolRuntime, keeper: ResultKeeper
+) -> AsyncIterator[None]:
+    """On exit, write the reason for stopping to the recording and the log.
+
+    After a clean stop, also flush the replica's deferred records and write the table's result.
+    """
+    failure = ""
+    try:
+        yield
+    except BaseException as error:
+        cause: BaseException = error
+        while isinstance(cause, BaseExceptionGroup):
+            cause = cause.exceptions[0]
+        failure = (
+            "" if isinstance(cause, trio.Cancelled | LeftTableError) else describe_error(cause)
+        )
+        raise
+    finally:
+        if not failure:
+            runtime.flush()
+            try:
+                keeper.write_now()
+            except OperatorError as error:  # The next start writes it from the journal.
+                log.warning("result not written reason=%s", error)
+        tape.record_event(InputKind.END, _now(), error=failure)
+        log.info("stop height=%d reason=%s", runtime.progress[0], failure or CLEAN_SHUTDOWN)

@@ -1,0 +1,147 @@
+"""The tables in a data directory: storing a new one, and recovering the results of old ones."""
+
+import logging
+from contextlib import closing
+from functools import partial
+
+from consensus.encoding import DecodeError
+from consensus.protocol.effects import NOTHING_RECOVERED, Recovered
+from node.admission.join import Admitted
+from node.errors import OperatorError
+from node.group.result_store import ResultStore
+from node.lifecycle.result_keeper import ResultKeeper, is_stored
+from node.network.address_book import AddressBook
+from node.offline.stored_games import StoredGame, list_games
+from node.replica.replica import Replica
+from node.runtime.runtime import replica_setup
+from node.storage.config import DataDir
+from node.storage.encryption import read_own_shares, without_secrets
+from node.storage.files import lock_data_dir, make_directory
+from node.storage.internet import (
+    InternetSettings,
+    write_internet,
+)
+from node.storage.journal import open_for_reading
+from node.storage.keystore import Keys
+from node.storage.store import Store
+from node.storage.table_file import Table, load_table, save_table
+from node.storage.watermark import SigningWatermark
+
+log = logging.getLogger(__name__)
+
+
+def store_new_table(
+    data_dir: DataDir,
+    table: Table,
+    may_have_voted: bool = False,
+    *,
+    internet: InternetSettings | None = None,
+) -> None:
+    """Store a table and, as the last and atomic step, make it the current one.
+
+    If this node has been at the table before, it keeps its signing watermark and its store.
+    `internet` is stored with the table, unless it is None.
+
+    Pass `may_have_voted` if the table may have run before this call. If the directory may come
+    from a backup, the node then runs the recovery check before it votes (PROTOCOL 9.2).
+
+    Raises:
+        OperatorError: A file cannot be written.
+    """
+    table_dir = data_dir.table_dir(table.chain_id)
+    if not table_dir.table.exists():
+        # Create the signing watermark first: a table file without one means that the watermark was
+        # lost. A deleted table leaves its watermark behind.
+        make_directory(table_dir.root)
+        watermark = SigningWatermark(table_dir.root, table.chain_id)
+        if may_have_voted and not watermark.exists and not _is_original(data_dir):
+            watermark.mark_as_copy()
+        elif watermark.is_blank:
+            watermark.initialize()
+        save_table(table_dir.table, table)
+    if internet is not None:
+        write_internet(table_dir.internet, internet)
+    data_dir.make_current(table.chain_id)
+
+
+def read_games(data_dir: DataDir, keys: Keys | None) -> tuple[ResultStore, list[StoredGame]]:
+    """Return the results and the games of a player who has no running node.
+
+    `keys` is None if the player has no tables.
+
+    Raises:
+        OperatorError: A node is running in the data directory, or a file cannot be read.
+    """
+    results = ResultStore(data_dir.results, keys.identity.public_key if keys else b"")
+    if keys is not None:
+        with lock_data_dir(data_dir.root):
+            recover_results(results, data_dir, keys)
+    return results, list_games(data_dir, results)
+
+
+def recover_results(
+    results: ResultStore, data_dir: DataDir, keys: Keys, running: bytes = b""
+) -> None:
+    """Add the results that a crash left only in the store of a table.
+
+    The caller must hold the lock of the data directory. The table whose chain id is `running` is
+    skipped. A table that cannot be read is logged, and keeps its stored result.
+    """
+    for message in results.damaged:
+        log.warning("result skipped reason=%s", message)
+    for chain_id in data_dir.table_ids():
+        table_dir = data_dir.table_dir(chain_id)
+        if chain_id == running or not table_dir.table.exists():
+            continue
+        try:
+            with closing(open_for_reading(table_dir.root)) as store:
+                height, stored = store.final_height(), results.verified(chain_id)
+                is_behind = stored is not None and stored.summary.height > height
+                if not (is_behind or is_stored(results, chain_id, height)):
+                    _write_result(results, load_table(table_dir.table), store, data_dir, keys)
+        except (OperatorError, DecodeError) as error:
+            log.info("result not updated table=%s reason=%s", chain_id[:4].hex(), error)
+
+
+def _write_result(
+    results: ResultStore, table: Table, store: Store, data_dir: DataDir, keys: Keys
+) -> None:
+    """Write the result of a table that is not running. Its replica only executes stored blocks."""
+    replica = Replica(replica_setup(table, keys), without_secrets(store.load()), store.block)
+    load = partial(own_shares, data_dir, keys, table.chain_id)
+    ResultKeeper(results, table, store, lambda: replica, load).write_now()
+
+
+def own_shares(data_dir: DataDir, keys: Keys, chain_id: bytes) -> Recovered:
+    """Return the seals and shares in this node's store of a table; none if it has no store."""
+    try:
+        return read_own_shares(data_dir.table_dir(chain_id).root, keys)
+    except OperatorError as error:
+        log.warning("shares not available table=%s reason=%s", chain_id[:4].hex(), error)
+        return NOTHING_RECOVERED
+
+
+def store_admitted(
+    data_dir: DataDir,
+    identity: bytes,
+    admitted: Admitted,
+    *,
+    internet: InternetSettings | None = None,
+) -> None:
+    """Store the address book of a table that this node has joined, and then the table.
+
+    A directory without any table counts as new, unless its player is a founder.
+    """
+    table = admitted.table
+    table_dir = data_dir.table_dir(table.chain_id)
+    AddressBook(table.chain_id, admitted.entries, table_dir.address_book).save()
+    has_played = table.slot_of(identity) is not None or data_dir.current() is not None
+    store_new_table(data_dir, table, may_have_voted=has_played, internet=internet)
+
+
+def _is_original(data_dir: DataDir) -> bool:
+    """Return True if the current table's watermark shows that the directory is not a copy."""
+    current = data_dir.current()
+    if current is None:
+        return False
+    return SigningWatermark(current.root, bytes.fromhex(current.root.name)).is_original

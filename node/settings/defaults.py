@@ -1,0 +1,39 @@
+"""The chips and bet limits of a new table, wherever it is opened.
+
+The defaults of `GameParams` and of a game's house rules belong to the protocol, and only the
+simulator plays with them.
+"""
+
+import msgspec
+
+from node.game.options import StakeLimits
+from node.game.registry import NUMBERS, OPTIONS
+
+BUY_IN = 1_000
+MIN_BET = 5
+MAX_BET = 500
+BANK_MIN = 1_000_000
+BUY_INS_PER_BANK = 100
+
+
+def default_bank(buy_in: int) -> int:
+    """Return the bank's chips. They grow with a large buy-in, so that they still cover the bets."""
+    return max(BANK_MIN, BUY_INS_PER_BANK * buy_in)
+
+
+def stake_limits(options: msgspec.Struct) -> dict[str, StakeLimits]:
+    """Return the bet limits in a game's house rules, by name. The first are for its main bets."""
+    values = msgspec.structs.asdict(options)
+    return {name: value for name, value in values.items() if isinstance(value, StakeLimits)}
+
+
+def bet_limits(game: str, min_bet: int, max_bet: int) -> dict[str, StakeLimits]:
+    """Return every bet limit of a game, by name. Long shots keep their own lower limits."""
+    own = stake_limits(OPTIONS[NUMBERS[game]]())
+    main = next(iter(own.values()))
+    return {
+        name: StakeLimits(min_bet, max_bet)
+        if limits == main
+        else StakeLimits(limits.minimum, min(limits.maximum, max_bet))
+        for name, limits in own.items()
+    }

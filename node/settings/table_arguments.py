@@ -1,0 +1,75 @@
+"""A table's settings as a command line gives them, on top of the defaults or of an earlier game."""
+
+from dataclasses import dataclass, replace
+
+from node.errors import OperatorError
+from node.game.params import GameParams, encode_params, validate_params
+from node.game.registry import OnProgress, rules_of_table, validate_edges
+from node.game.rules import GameRules
+from node.settings.table_rules import inherited_rules, parse_params
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TableArguments:
+    """Unvalidated table options of `bitcraps host`; `rules` holds the `NAME=VALUE` strings."""
+
+    game: str
+    buy_in: int
+    bank: int | None
+    """None if the bank's chips follow from the buy-in."""
+    rules: tuple[str, ...]
+    given: frozenset[str] = frozenset()
+    """Which of `game`, `buy_in` and `bank` were on the command line."""
+
+    def with_defaults(self, previous: GameParams) -> "TableArguments":
+        """Return these options, with everything that they do not set taken from an earlier game.
+
+        The house rules of another game are dropped.
+
+        Raises:
+            OperatorError: The earlier game's house rules are invalid.
+        """
+        old_rules = rules_of_table(previous.rules)
+        if isinstance(old_rules, str):
+            raise OperatorError(f"house rules of the previous game: {old_rules}")
+        game = self.game if "game" in self.given else old_rules.name
+        inherited = inherited_rules(previous, old_rules, game, self.rules)
+        return TableArguments(
+            game=game,
+            buy_in=self.buy_in if "buy_in" in self.given else previous.buy_in,
+            bank=self.bank if "bank" in self.given else previous.bank,
+            rules=(*inherited, *self.rules),
+        )
+
+    def changes(self, previous: GameParams) -> bool:
+        """Return True if an option differs from a table's parameters. Raises `OperatorError`."""
+        unchanged = replace(self, rules=(), given=frozenset())
+        return (
+            self.with_defaults(previous).parse()[0] != unchanged.with_defaults(previous).parse()[0]
+        )
+
+    def encode(self, players: int) -> bytes:
+        """Return the encoded `GameParams` for a table with this number of players.
+
+        Raises:
+            OperatorError: An option is invalid. The message names it.
+        """
+        if self.buy_in < 1:
+            raise OperatorError(f"--buy-in {self.buy_in}: must be at least 1, or nobody could bet")
+        params, _ = self.parse()
+        if problem := validate_params(params, players):
+            raise OperatorError(problem)
+        return encode_params(params)
+
+    def check_sound(self, on_progress: OnProgress) -> None:
+        """Raise `OperatorError` if any bet favors the player or has an excessive house edge.
+
+        This takes seconds if the rules are unusual, and then calls `on_progress` first.
+        """
+        params, rules = self.parse()
+        if error := validate_edges(params, rules, on_progress):
+            raise OperatorError(f"house rules: {error}")
+
+    def parse(self) -> tuple[GameParams, GameRules]:
+        """Return the table parameters and the game's rules. Raises `OperatorError`."""
+        return parse_params(self.game, self.rules, buy_in=self.buy_in, bank=self.bank)

@@ -1,0 +1,118 @@
+"""The player of a data directory: their settings, and their keys."""
+
+import getpass
+import os
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from node.errors import OperatorError
+from node.storage.config import (
+    Config,
+    DataDir,
+    parse_config,
+    parse_listen,
+    parse_public,
+    read_config,
+    require_no_links,
+    require_not_exported,
+    require_unused,
+    write_config,
+)
+from node.storage.keystore import Keys, create_keys, is_encrypted, load_keys
+
+PASSPHRASE_VARIABLE = "BITCRAPS_PASSPHRASE"  # noqa: S105  (a name, not a secret)
+NO_PASSPHRASE = (
+    f"a passphrase is needed and there is no terminal to type it: set {PASSPHRASE_VARIABLE}"
+)
+
+
+def is_new_player(data_dir: DataDir) -> bool:
+    """Return True if a data directory has neither keys nor tables."""
+    return not (os.path.lexists(data_dir.identity) or data_dir.table_ids())
+
+
+def require_no_player(data_dir: DataDir) -> None:
+    """Raise `OperatorError` if creating a player would overwrite a file."""
+    require_unused(data_dir, ignore=data_dir.config)
+    if data_dir.config.exists():
+        read_config(data_dir)  # Replace only settings, not another file with that name.
+
+
+def player_config(
+    data_dir: DataDir,
+    nickname: str | None = None,
+    listen: str | None = None,
+    public: Sequence[str] = (),
+    *,
+    ask_nickname: Callable[[str | None], str] | None = None,
+) -> Config:
+    """Return the saved settings as the arguments override them, without writing anything.
+
+    A new player without `nickname` gets the user name, or what `ask_nickname` makes of it.
+
+    Raises:
+        OperatorError: An argument or setting is invalid, or a new player would overwrite a file.
+    """
+    if is_new_player(data_dir):
+        require_no_player(data_dir)
+    if is_new_player(data_dir) and not data_dir.config.exists():
+        name = _new_nickname(ask_nickname) if nickname is None else nickname
+        saved = parse_config({"nickname": name})
+    else:
+        saved = read_config(data_dir)
+    return Config(
+        nickname=saved.nickname if nickname is None else parse_nickname(nickname),
+        listen=parse_listen(listen) if listen else saved.listen,
+        public=parse_public(public) if public else saved.public,
+        internet=saved.internet,
+    )
+
+
+def parse_nickname(text: str) -> str:
+    """Return the normalized nickname. Raises `OperatorError` if it is invalid."""
+    return parse_config({"nickname": text}).nickname
+
+
+def _new_nickname(ask: Callable[[str | None], str] | None) -> str:
+    user_name = None
+    with suppress(KeyError, OSError, OperatorError):  # A user id in a container may have no name.
+        user_name = parse_nickname(getpass.getuser())
+    if ask is not None:
+        return ask(user_name)
+    if user_name is None:
+        raise OperatorError("your user name cannot be a nickname: choose one with --nickname")
+    return user_name
+
+
+def create_player(data_dir: DataDir, config: Config) -> Keys:
+    """Store a new player's settings and keys. Raises `OperatorError`.
+
+    The keys are written last, because this can be repeated as long as no key exists.
+    """
+    if not data_dir.config.exists():
+        write_config(data_dir, config.nickname, str(config.listen))
+    return create_keys(data_dir.identity)
+
+
+def created_text(data_dir: DataDir, nickname: str, keys: Keys) -> str:
+    """Return the sentence that announces a new player."""
+    key_prefix = keys.identity.public_key.hex()[:16]
+    return f'Created player "{nickname}" in {data_dir.root} (key {key_prefix}).'
+
+
+def unlock_keys(data_dir: DataDir, ask_passphrase: Callable[[], str] | None = None) -> Keys:
+    """Load the player's keys. A passphrase comes from the environment, or else is asked for.
+
+    Raises:
+        OperatorError: The seat was exported, the directory has a link in place of a node's file, or
+            the keys cannot be read or decrypted.
+    """
+    require_no_links(data_dir)
+    require_not_exported(data_dir)
+    if not is_encrypted(data_dir.identity):
+        return load_keys(data_dir.identity)
+    if not (passphrase := os.environ.get(PASSPHRASE_VARIABLE)):
+        if ask_passphrase is None:
+            raise OperatorError(NO_PASSPHRASE)
+        passphrase = ask_passphrase()
+    return load_keys(data_dir.identity, passphrase)

@@ -1,0 +1,279 @@
+"""The requests with which a page shows a table and plays at it, for the owner and for guests."""
+
+from collections.abc import AsyncGenerator, Iterable
+from dataclasses import dataclass
+from fractions import Fraction
+from functools import lru_cache
+from typing import Annotated
+
+import msgspec
+import trio
+from msgspec import Meta
+
+from consensus.crypto.signing import verify
+from node.control.api import Caller, Callers, Request, Routes
+from node.control.requests import Submit
+from node.errors import ErrorCode, OperatorError
+from node.game.odds import entry_statistics
+from node.game.receipts import Receipt, describe
+from node.game.rules import CatalogEntry, GameRules
+from node.group.game_report import GameReport
+from node.replica.membership import JOIN_BYTES_MAX, validate_join_nickname, verify_join_request
+from node.runtime.guest_actions import FORWARDED_BYTES_MAX
+from node.terminal.standings_text import standings_csv
+from node.web.app_state import AppState, app_events
+from node.web.feed import PageState
+from node.web.guests import Guest
+from node.web.http import Response
+from node.web.lobby import LobbyVisit, LobbyVisitReply
+from node.web.operations import OperationsRequest, needs_default_session, to_protocol
+from node.web.proofs import BlockReply, RollReply
+from node.web.routes import Visitor
+
+ROUTES = Routes()
+ODDS_KEPT = 1_024
+"""Number of bets whose odds are cached. That is enough for the catalogs of several tables."""
+
+Number = Annotated[int, Meta(ge=0, le=2**53 - 1)]
+
+
+@ROUTES.add("GET /app", callers=Callers.EVERYONE)
+class GetApp(Request, frozen=True):
+    """Get the state that selects the page's screen, or stream each new state as an event."""
+
+    async def handle(self, caller: Visitor) -> AppState:
+        return caller.app.value
+
+    def events(self, caller: Visitor) -> AsyncGenerator[bytes, None]:
+        return app_events(caller.app)
+
+
+@ROUTES.add("GET /table", callers=Callers.EVERYONE)
+class GetTable(Request, frozen=True):
+    """Get the table's state, or stream it and its changes as events.
+
+    A guest passes their identity key in hexadecimal as `as`. It is not authenticated, because
+    players at a table have no private state.
+    """
+
+    viewer: str = msgspec.field(default="", name="as")
+
+    async def handle(self, caller: Visitor) -> PageState:
+        return await caller.feed.page_state(caller.viewer(self.viewer))
+
+    def events(self, caller: Visitor) -> AsyncGenerator[bytes, None]:
+        return caller.feed.events(caller.viewer(self.viewer))
+
+
+@dataclass(frozen=True, slots=True)
+class OddsReply:
+    """A bet's house edge and its probability of winning, both in percent."""
+
+    bet: str
+    edge_percent: str
+    wins_percent: str
+
+
+@ROUTES.add("GET /odds", callers=Callers.EVERYONE)
+class GetOdds(Request, frozen=True):
+    """Get a bet's house edge and win rate."""
+
+    bet: Annotated[str, Meta(examples=["field"])]
+
+    async def handle(self, caller: Visitor) -> OddsReply:
+        rules = (await caller.node.at_table()).rules
+        offer = next((entry for entry in rules.bet_catalog() if entry.name == self.bet), None)
+        if offer is None:
+            raise OperatorError(f"unknown bet {self.bet[:40]!r}", ErrorCode.NOT_FOUND)
+        async with caller.slow_request_turn():
+            return await trio.to_thread.run_sync(_odds_of, rules, offer)
+
+
+@lru_cache(maxsize=ODDS_KEPT)
+def _odds_of(rules: GameRules, offer: CatalogEntry) -> OddsReply:
+    """Return a bet's odds. Computing them can take a second for bets on a whole hand."""
+    figures = entry_statistics(rules, offer)
+    return OddsReply(offer.name, _percent(figures.edge), _percent(figures.win))
+
+
+def _percent(fraction: Fraction) -> str:
+    return f"{float(fraction) * 100:.2f}"
+
+
+@ROUTES.add("GET /rolls/{number}", callers=Callers.EVERYONE)
+class GetRoll(Request, frozen=True):
+    """Get a settled roll with its proof. `game` is a serial number; the default is the latest."""
+
+    number: Number
+    game: Number | msgspec.UnsetType = msgspec.UNSET
+
+    async def handle(self, caller: Visitor) -> RollReply:
+        proofs = caller.feed.proofs(await caller.node.at_table())
+        async with caller.slow_request_turn():
+            return await proofs.roll(self.number, None if self.game is msgspec.UNSET else self.game)
+
+
+@ROUTES.add("GET /blocks/{height}", callers=Callers.EVERYONE)
+class GetBlock(Request, frozen=True):
+    """Get the proof of a recent final block's results."""
+
+    height: Number
+
+    async def handle(self, caller: Visitor) -> BlockReply:
+        proofs = caller.feed.proofs(await caller.node.at_table())
+        await proofs.wait_for_block(self.height)  # Waiting must not take up a turn.
+        async with caller.slow_request_turn():
+            return await proofs.block(self.height)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReportReply(GameReport):
+    """A game's report. It includes the CSV, so that a page can save that after its node stops."""
+
+    csv: str
+
+
+@ROUTES.add("GET /report", callers=Callers.EVERYONE)
+class GetReport(Request, frozen=True):
+    """Get a game's standings and charts.
+
+    `result` is a result's or a table's id. Guests always get the current game.
+    """
+
+    result: str = ""
+
+    async def handle(self, caller: Visitor) -> ReportReply:
+        report = await caller.game_report(self.result)
+        standings, csv = report.standings, standings_csv(report.standings)
+        return ReportReply(standings=standings, owner=report.owner, charts=report.charts, csv=csv)
+
+
+@ROUTES.add("GET /standings.csv", media_type="text/csv")
+class GetStandingsCsv(Request, frozen=True):
+    """Get the standings as `bitcraps standings --csv` prints them. See `GetStandings`."""
+
+    group: str = ""
+    result: str = ""
+
+    async def handle(self, caller: Caller) -> Response:
+        standings = await caller.node.reports.standings(self.group, self.result)
+        return Response(200, standings_csv(standings).encode())
+
+
+@dataclass(frozen=True, slots=True)
+class OperationResult:
+    """The result of an operation: final in block `height`, or refused with a reason.
+
+    `refused` is empty on success. If both fields are set, the block included the operation and
+    refused it. An operation that is refused at height 0 is in no block and never will be.
+    """
+
+    height: int
+    refused: str
+
+
+def _results(
+    answers: Iterable[tuple[int, Receipt]], rules: GameRules
+) -> tuple[OperationResult, ...]:
+    return tuple(
+        OperationResult(height, describe(receipt, rules) if receipt.code else "")
+        for height, receipt in answers
+    )
+
+
+@ROUTES.add("POST /operations", body="operations")
+class SubmitOperations(Request, frozen=True):
+    """Submit operations and wait until each is final or refused.
+
+    If one of them is invalid, none is submitted.
+    """
+
+    operations: OperationsRequest
+
+    async def handle(self, caller: Caller) -> tuple[OperationResult, ...]:
+        named = self.operations if isinstance(self.operations, tuple) else (self.operations,)
+        table, session = await caller.node.at_table(), 0
+        if any(map(needs_default_session, named)):
+            session = max(0, table.view().session)  # Sitting at 0 opens the first game.
+        operations = tuple(to_protocol(operation, table.rules, session) for operation in named)
+        return _results(await Submit(operations).handle(caller), table.rules)
+
+
+@ROUTES.add("POST /lobby", callers=Callers.GUESTS, body="visit")
+class VisitLobby(Request, frozen=True):
+    """Wait in the lobby. The reply is null if none is open, and a page then keeps asking."""
+
+    visit: LobbyVisit
+    invite: str = ""
+
+    async def handle(self, caller: Guest) -> LobbyVisitReply | None:
+        return caller.server.visit_lobby(self.visit, self.invite, caller)
+
+
+@ROUTES.add("POST /join", callers=Callers.GUESTS, body="envelope")
+class JoinAsGuest(Request, frozen=True):
+    """Pass on a signed join request (PROTOCOL 13.3). A guest repeats it until they are a member.
+
+    Without the guest invite in `invite`, the owner must approve. With `restore`, the guest asks for
+    the seat of the guest who has the same name.
+    """
+
+    envelope: bytes
+    invite: str = ""
+    restore: bool = False
+
+    async def handle(self, caller: Guest) -> tuple[OperationResult, ...]:
+        if problem := validate_join_nickname(self.envelope):
+            return (OperationResult(0, problem),)
+        runtime = (await caller.server.table()).runtime
+        newcomer = verify_join_request(self.envelope, runtime.table.chain_id, verify)
+        # A member who is not a guest could vote, so that request needs a personal invite.
+        if newcomer is None or not newcomer.guest or len(self.envelope) > JOIN_BYTES_MAX:
+            raise OperatorError(
+                "the body is not a valid guest join request for this table", ErrorCode.INVALID
+            )
+        height, refusal = await runtime.guest_admission.receive(
+            self.envelope,
+            address=caller.address,
+            is_invited=caller.server.is_invited(newcomer, self.invite, caller),
+            restores=self.restore,
+        )
+        return (OperationResult(height, refusal),)
+
+
+@ROUTES.add("POST /actions", callers=Callers.GUESTS, body="envelope")
+class ForwardAction(Request, frozen=True):
+    """Forward an action that a guest has signed (PROTOCOL 11.8), and wait until it is final.
+
+    The request is idempotent: a resent action executes once and gets the same reply.
+    """
+
+    envelope: bytes
+
+    async def handle(self, caller: Guest) -> tuple[OperationResult, ...]:
+        if (size := len(self.envelope)) > FORWARDED_BYTES_MAX:
+            raise OperatorError(
+                f"the action has {size} bytes, but the limit is {FORWARDED_BYTES_MAX}",
+                ErrorCode.INVALID,
+            )
+        table = await caller.node.at_table()
+        caller.charge(1)
+        height, receipts = await table.runtime.forward(self.envelope)
+        return _results(((height, receipt) for receipt in receipts), table.rules)
+
+
+@ROUTES.add("GET /failover-frame", callers=Callers.GUESTS, media_type="text/html")
+class GetFailoverFrame(Request, frozen=True):
+    """Get an empty document whose policy allows requests to all of the table's guest servers."""
+
+    async def handle(self, caller: Guest) -> Response:
+        sources = " ".join(
+            map(_csp_source, caller.server.note_addresses(await caller.node.at_table()))
+        )
+        policy = f"default-src 'none'; connect-src {sources}; frame-ancestors 'self'"
+        return Response(200, headers=(("Content-Security-Policy", policy),))
+
+
+def _csp_source(address: str) -> str:
+    """Return a CSP source that matches `address`. For IPv6, CSP can only restrict the port."""
+    return f"http://*:{address.rpartition(':')[2]}" if "[" in address else f"http://{address}"

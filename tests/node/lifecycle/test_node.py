@@ -1,0 +1,202 @@
+"""The life cycle of a node: going Home, failures, the move to the next table, and warnings."""
+
+import socket
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import TypeVar
+
+import pytest
+import trio
+
+from node.control.control import Control, NodeAccess
+from node.control.control_socket import open_control
+from node.control.requests import GetWarnings, NextGame
+from node.errors import NodeEndedError, NoTableError, OperatorError
+from node.game.params import GameParams, encode_params
+from node.lifecycle.node import (
+    AtHome,
+    AtTable,
+    Hosting,
+    Joining,
+    Node,
+    NodeOptions,
+    Stage,
+    Starting,
+    Stopped,
+)
+from node.lifecycle.seating import NewTable
+from node.lifecycle.stored_tables import store_new_table
+from node.network.invite import Invite, parse_invite
+from node.replica.membership import EndGame, SetLocked
+from node.runtime.events import BlockFinalized, StageChanged
+from node.storage.config import Config, DataDir
+from node.storage.table_file import Table
+from tests.node.lifecycle.test_rejoining import GROUP, KEYS, earlier_results, group_table, identity
+from tests.node.nodes import solo_node
+from tests.node.tables import HOST, LOOPBACK_CONFIG, free_ports
+from transport.base import Address
+
+PARAMS = encode_params(GameParams())
+S = TypeVar("S", bound=Stage)
+
+
+@asynccontextmanager
+async def node_at_home(root: Path, name: str, *, has_home: bool = True) -> AsyncIterator[Node]:
+    node = Node(DataDir(root / name), NodeOptions(has_home=has_home), KEYS[name])
+    with trio.fail_after(30):
+        async with node.running():
+            yield node
+
+
+def config_of(name: str) -> Config:
+    return Config(nickname=name, listen=Address(HOST, 0))
+
+
+def store_table(node: Node, name: str, port: int = 0) -> Table:
+    table = group_table({name: port or free_ports(1)[0]})
+    store_new_table(node.data_dir, table)
+    return table
+
+
+async def reach(node: Node, kind: type[S]) -> S:
+    stage = await node.stage.wait_for(lambda stage: isinstance(stage, kind))
+    assert isinstance(stage, kind)
+    return stage
+
+
+async def open_lobby(node: Node, name: str, plan: NewTable) -> Invite:
+    node.host(config_of(name), plan)
+    return parse_invite((await reach(node, Hosting)).lobby.invite)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stage", [AtHome, Joining, Hosting, Starting, AtTable])
+async def test_node_goes_home_from_each_stage_and_can_then_play_again(
+    tmp_path: Path, stage: type[Stage]
+) -> None:
+    lobby = NewTable(name="friday", params=PARAMS)
+    async with node_at_home(tmp_path, "Anna") as anna, node_at_home(tmp_path, "Ben") as ben:
+        table = store_table(anna, "Anna")
+        if stage is Joining:
+            anna.join(config_of("Anna"), await open_lobby(ben, "Ben", lobby))
+            await anna.stage.wait_for(lambda now: isinstance(now, Joining) and now.lobby)
+        elif stage is Hosting:
+            anna.host(config_of("Anna"), lobby)
+        elif stage is not AtHome:
+            anna.resume(LOOPBACK_CONFIG, table)
+        await reach(anna, stage)
+        if stage is not AtHome:
+            with pytest.raises(OperatorError, match="go to Home first"):
+                anna.resume(LOOPBACK_CONFIG, table)
+        anna.go_home()
+        assert await reach(anna, AtHome) == AtHome()
+        with pytest.raises(NoTableError, match="not at a table"):
+            await Control(anna).view()
+        anna.resume(LOOPBACK_CONFIG, table)
+        (result,) = await Control(anna).submit([SetLocked(1)])
+        assert result.height > 0
+
+
+async def test_node_without_home_stops_instead(tmp_path: Path) -> None:
+    async with solo_node(DataDir(tmp_path)) as node:
+        node.go_home()
+        with pytest.raises(NoTableError):
+            await Control(node).submit([SetLocked(1)])
+        await reach(node, Stopped)
+        node.go_home()
+        with pytest.raises(NodeEndedError):
+            await Control(node).view()
+
+
+async def test_failed_activity_leads_home_with_its_error_and_can_be_repeated(
+    tmp_path: Path,
+) -> None:
+    (port,) = free_ports(1)
+    async with node_at_home(tmp_path, "Anna") as node:
+        table = store_table(node, "Anna", port)
+        with socket.create_server((HOST, port)):
+            node.resume(LOOPBACK_CONFIG, table)
+            with pytest.raises(NoTableError, match="not at a table"):
+                await Control(node).view()
+        error = (await reach(node, AtHome)).error
+        assert isinstance(error, OperatorError)
+        assert str(port) in str(error)
+        node.resume(LOOPBACK_CONFIG, table)
+        assert (await Control(node).view()).me == 0
+
+
+async def test_failed_activity_of_a_node_without_home_is_raised(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    failure = pytest.RaisesExc(OperatorError, match=str(port))
+    with socket.create_server((HOST, port)), pytest.RaisesGroup(failure, flatten_subgroups=True):
+        async with node_at_home(tmp_path, "Anna", has_home=False) as node:
+            node.resume(LOOPBACK_CONFIG, store_table(node, "Anna", port))
+            await trio.sleep_forever()
+
+
+async def end_and_continue(client: NodeAccess) -> str:
+    """End the game and consent to the next one. Return the id of the old table."""
+    await client.submit([EndGame()])
+    old = await client.wait_for_view(lambda view: view.ended)
+    await client.call(NextGame())
+    return old.chain
+
+
+@pytest.mark.slow
+async def test_request_during_a_move_waits_and_is_answered_by_the_next_table(
+    tmp_path: Path,
+) -> None:
+    async with solo_node(DataDir(tmp_path)) as node:
+        old, client = await node.at_table(), Control(node)
+        chain = await end_and_continue(client)
+        await old.runtime.ended.wait()
+        assert node.table is None
+        (result,) = await client.submit([SetLocked(1)])
+        assert (result.height > 0, result.receipt.code) == (True, 0)
+        assert (await client.view()).chain != chain
+        assert (await node.at_table()).runtime.replica.final.membership.is_locked
+
+
+@pytest.mark.slow
+async def test_control_connection_and_subscription_survive_a_move(tmp_path: Path) -> None:
+    async with solo_node(DataDir(tmp_path)), await open_control(tmp_path) as client:
+        connection = client._connection
+        async with client.watch(StageChanged, BlockFinalized) as events:
+            chain = await end_and_continue(client)
+            # A subscription that had to connect again would report `EventsDropped`.
+            while (event := await events.receive()) != StageChanged():
+                assert isinstance(event, BlockFinalized)
+            assert await events.receive() == StageChanged()
+            (result,) = await client.submit([SetLocked(1)])
+            event = await events.receive()
+            assert isinstance(event, BlockFinalized)
+            assert event.height == 1 <= result.height
+        assert (await client.view()).chain != chain
+        assert client._connection is connection
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("host", "stack", "warning"),
+    [
+        ("Anna", 8_400, ""),
+        ("Anna", 5_000, "the stacks should be Carla 8,400."),
+        ("Stranger", 8_400, "no game of that group with this host"),
+    ],
+)
+async def test_wrong_opening_stack_or_unknown_host_stays_a_warning_until_the_player_goes_home(
+    tmp_path: Path, host: str, stack: int, warning: str
+) -> None:
+    stacks = {identity("Anna"): 8_400, identity("Carla"): stack}
+    plan = NewTable(name="friday", params=PARAMS, seats=2, group=GROUP, stacks=stacks)
+    async with node_at_home(tmp_path, host) as other, node_at_home(tmp_path, "Carla") as carla:
+        earlier_results(carla.data_dir.results, "Carla")
+        carla.join(config_of("Carla"), await open_lobby(other, host, plan))
+        await reach(carla, AtTable)
+        warnings = carla.notices.warnings
+        assert [warning in text for text in warnings] == ([True] if warning else [])
+        assert await Control(carla).call(GetWarnings()) == warnings
+        carla.go_home()
+        await reach(carla, AtHome)
+        assert carla.notices.warnings == ()

@@ -1,0 +1,66 @@
+"""Real nodes in the test's own process, each with a data directory and a control socket."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import trio
+
+from node.app.servers import Servers
+from node.control.control_socket import ControlClient, open_control
+from node.game.params import GameParams, encode_params
+from node.lifecycle.node import Node, NodeOptions
+from node.lifecycle.stored_tables import store_new_table
+from node.storage.config import Config, DataDir
+from node.storage.keystore import Keys
+from node.storage.table_file import Table
+from tests.node.tables import HOST, LOOPBACK_CONFIG, make_table
+
+
+@asynccontextmanager
+async def running_node(
+    data_dir: DataDir,
+    table: Table,
+    keys: Keys,
+    config: Config = LOOPBACK_CONFIG,
+    options: NodeOptions | None = None,
+) -> AsyncIterator[Node]:
+    """Yield a node that plays at a table, which is first stored in `data_dir` if it is new."""
+    if not data_dir.table_dir(table.chain_id).table.exists():
+        data_dir.root.mkdir(exist_ok=True)
+        store_new_table(data_dir, table)
+    node = Node(data_dir, options or NodeOptions(), keys)
+    async with node.running() as nursery:
+        node.resume(config, table)
+        await Servers(node, nursery).open_socket()
+        await node.at_table()
+        yield node
+
+
+async def run_node(
+    data_dir: DataDir,
+    table: Table,
+    keys: Keys,
+    config: Config = LOOPBACK_CONFIG,
+    task_status: "trio.TaskStatus[Node]" = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """`running_node` for `Nursery.start`. Return when the node has stopped."""
+    async with running_node(data_dir, table, keys, config) as node:
+        task_status.started(node)
+        await node.wait_stopped()
+
+
+@asynccontextmanager
+async def solo_node(data_dir: DataDir) -> AsyncIterator[Node]:
+    """Yield the node of a one-member table, which is the same each time. Fail after 30 seconds."""
+    table, keys, _ = make_table(1, ports=[0], params=encode_params(GameParams(betting_min_ms=0)))
+    table = Table(table.descriptor, table.accepts, ((f"{HOST}:0",),))
+    with trio.fail_after(30):
+        async with running_node(data_dir, table, keys[0]) as node:
+            yield node
+
+
+@asynccontextmanager
+async def solo_client(data_dir: DataDir) -> AsyncIterator[ControlClient]:
+    """Yield a client of the control socket of a `solo_node`."""
+    async with solo_node(data_dir), await open_control(data_dir.root) as client:
+        yield client
