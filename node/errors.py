@@ -33,7 +33,7 @@ class OperatorError(Exception):
         self.code = code
 
 
-class LeftTableError(OperatorError):
+class RemovedError(OperatorError):
     """Raised when a node exits normally because the validators have removed its member."""
 
     def __init__(self, table: str) -> None:

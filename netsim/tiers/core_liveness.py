@@ -107,7 +107,9 @@ class LivenessMonitor:
     def check_stall_is_reported(self) -> None:
         """Check that every honest member's node offers Continue, once the quorum is lost."""
         for host, replica in self._running_replicas().items():
-            is_member = replica.player is not None and not replica.final.membership.has_left(host)
+            is_member = replica.player is not None and not replica.final.membership.is_discharged(
+                host
+            )
             if is_member and host not in self._faulty:
                 check_stall_is_reported(host, replica.status(partial(_is_linked, replica)))
 

@@ -33,7 +33,7 @@ def next_moves(
             rolls, whatever the result, so a rejected bet is not retried in a loop.
         wait_for_ready: If true, a shooter waits for the other players; if false, it tries to roll.
     """
-    if view.me < 0 or view.own.left or view.ended:
+    if view.me < 0 or view.own.removed or view.ended:
         return ()
     if view.session < 0 or not view.own.seated:
         return ("sit",)

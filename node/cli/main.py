@@ -18,7 +18,7 @@ import click
 
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.exit_codes import EXIT_INTERRUPTED, EXIT_USAGE
-from node.errors import LeftTableError, OperatorError, printable_line
+from node.errors import OperatorError, RemovedError, printable_line
 
 _CHECKING_COMMANDS = frozenset({"log", "prove", "verify"})
 """Commands whose exit code 2 means "inconclusive", so that usage errors need another code."""
@@ -142,7 +142,7 @@ def run_command(arguments: Sequence[str]) -> int:
         return EXIT_USAGE if _CHECKING_COMMANDS.intersection(command) else error.exit_code
     except OperatorError as error:
         click.echo(f"bitcraps: {printable_line(str(error))}", err=True)
-        return 0 if isinstance(error, LeftTableError) else 1
+        return 0 if isinstance(error, RemovedError) else 1
     except OSError as error:
         if error.filename is None:
             raise

@@ -147,7 +147,7 @@ def _member_text(member: Mapping[str, object]) -> str:
     notes = []
     if member["cheated"]:
         notes.append(f"caught cheating: {member['offence']}")
-    if member["left"]:
+    if member["removed"]:
         notes.append("removed")
     elif member["guest"]:
         notes.append("browser guest")
@@ -169,7 +169,7 @@ async def query_node(data_dir: DataDir, request: GetStatus | GetDiagnosis) -> di
 def _status_text(status: dict[str, Any], table: Table) -> str:
     members = status["members"]
 
-    active = [member for member in members if not member["left"]]
+    active = [member for member in members if not member["removed"]]
     validators = sum(member["votes"] for member in members)
     tolerance = fault_tolerance_text(len(active), faults_tolerated(validators), validators)
     chips = ", ".join(f"{name} {total:,}" for name, total in status["chips"].items())

@@ -12,7 +12,7 @@ from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError
 from consensus.protocol.effects import Now
 from node.clock import monotonic_ms, wall_clock_ms
-from node.errors import LeftTableError, NoTableError, OperatorError
+from node.errors import NoTableError, OperatorError, RemovedError
 from node.game.operations import Sit
 from node.group.game_report import GameReport, build_game_report
 from node.group.report import StandingsReport, build_report
@@ -231,7 +231,7 @@ async def open_table(
 
     Raises:
         OperatorError: A file is invalid, or listening or a disk write failed.
-        LeftTableError: The other players have removed this one.
+        RemovedError: The other players have removed this one.
     """
     data_dir, keys, config = player.data_dir, player.keys, player.config
     identity, table_dir = keys.identity.public_key, data_dir.table_dir(table.chain_id)
@@ -373,9 +373,7 @@ async def _recording_shutdown(
         cause: BaseException = error
         while isinstance(cause, BaseExceptionGroup):
             cause = cause.exceptions[0]
-        failure = (
-            "" if isinstance(cause, trio.Cancelled | LeftTableError) else describe_error(cause)
-        )
+        failure = "" if isinstance(cause, trio.Cancelled | RemovedError) else describe_error(cause)
         raise
     finally:
         if not failure:

@@ -104,14 +104,14 @@ class BrokerLinks:
     async def keep_linked(self, peer: PeerState) -> None:
         """Dial a peer, with exponential backoff, whenever it has no link."""
         pauses = backoff.BROKERED.pauses()
-        while not peer.is_removed:
+        while not peer.is_forgotten:
             if peer.channel is not None:
                 await peer.wait_unlinked()
                 pauses = backoff.BROKERED.pauses()
             await trio.sleep(max(self._head_start(peer), peer.banned_until - trio.current_time()))
             if await self._group_links.wait_closed(peer.identity) or peer.channel is not None:
                 continue
-            if peer.left:
+            if peer.discharged:
                 return
             lifetime = await self._dial(peer)
             is_offline = not any(broker.is_connected for broker in self.rendezvous.status)

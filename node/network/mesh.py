@@ -81,14 +81,14 @@ FrameHandler: TypeAlias = Callable[[PeerState, Link, bytes], bool]
 class Contact:
     """The member in one slot of the table.
 
-    A member that has `left` is not dialed, and its links are closed after a short time. A `guest`
+    A `discharged` member is not dialed, and its links are closed after a short time. A `guest`
     has no node, so its key cannot open a link of any kind and its announcements are ignored.
     """
 
     slot: int
     identity: bytes
     name: str
-    left: bool = False
+    discharged: bool = False
     guest: bool = False
     is_follower: bool = False
 
@@ -242,17 +242,19 @@ class Mesh:
         current = {(contact.slot, contact.identity, contact.guest) for contact in contacts}
         for slot, peer in list(self._peers.items()):
             if (slot, peer.identity, peer.guest) not in current:
-                self._remove_peer(self._peers.pop(slot))  # The hint for this slot was wrong.
+                self._forget_peer(self._peers.pop(slot))  # The hint for this slot was wrong.
         for contact in contacts:
             existing = self._peers.get(contact.slot)
             if existing is not None:
-                if contact.left and not existing.left and existing.channel is not None:
+                if contact.discharged and not existing.discharged and existing.channel is not None:
                     existing.channel.scope.deadline = trio.current_time() + DEPARTED_LINK_SECONDS
-                existing.name, existing.left = contact.name, contact.left
+                existing.name, existing.discharged = contact.name, contact.discharged
                 existing.is_follower = contact.is_follower
                 continue
             index = PeerId(contact.slot)
-            peer = PeerState(index, contact.identity, contact.name, contact.left, contact.guest)
+            peer = PeerState(
+                index, contact.identity, contact.name, contact.discharged, contact.guest
+            )
             peer.is_follower = contact.is_follower
             self._peers[contact.slot] = peer
             if contact.identity == self._credentials.identity:
@@ -267,8 +269,8 @@ class Mesh:
                 if self.broker_links is not None:
                     self.spawn(partial(self.broker_links.keep_linked, peer))
 
-    def _remove_peer(self, peer: PeerState) -> None:
-        peer.is_removed = True
+    def _forget_peer(self, peer: PeerState) -> None:
+        peer.is_forgotten = True
         peer.should_dial.set()
         peer.linked_indirectly.set()
         if peer in self.other_peers:
@@ -417,9 +419,9 @@ class Mesh:
                 channel.close("the local address changed")
 
     def versions(self) -> dict[str, tuple[int, ...]]:
-        """Return the known software versions by name, of this node and all that have not left."""
+        """Return the known software versions by name, of this node and all undischarged peers."""
         peers = self._peers.values()
-        return {peer.name: peer.version for peer in peers if peer.version and not peer.left}
+        return {peer.name: peer.version for peer in peers if peer.version and not peer.discharged}
 
     def is_up(self, slot: int) -> bool:
         """Return True if the member in `slot` has a link or is this node itself."""
@@ -444,7 +446,7 @@ class Mesh:
             loss_percent=round(path.loss * 100),
             datagram_limit=path.datagram_limit,
             keeps_stalling=peer.keeps_stalling,
-            version=() if peer.left else peer.version,
+            version=() if peer.discharged else peer.version,
             queued_bytes=0 if channel is None else channel.queued_bytes,
             counters=peer.counters,
         )
@@ -476,13 +478,13 @@ class Mesh:
         """
         head_start = backoff.DIRECT.head_start(self._credentials.identity, peer.identity)
         pauses, links_at_last_dial = backoff.DIRECT.pauses(), None
-        while not peer.is_removed:
+        while not peer.is_forgotten:
             await peer.wait_unlinked(direct=True)
             with trio.move_on_after(backoff.DIRECT_RETRY_SECONDS):
                 await peer.wait_unlinked()
             if peer.is_direct:
                 continue
-            if peer.left or not self._book.addresses_of(peer.identity):
+            if peer.discharged or not self._book.addresses_of(peer.identity):
                 peer.unreachable_since = -math.inf
                 peer.should_dial = trio.Event()
                 await peer.should_dial.wait()
@@ -527,7 +529,7 @@ class Mesh:
             are_announced=are_announced,
         )
         addresses = dialable([verified, *others] if verified else others)
-        if peer.is_removed or not addresses:
+        if peer.is_forgotten or not addresses:
             return 0.0
 
         async def dial_one(text: str) -> Link:
@@ -551,7 +553,9 @@ class Mesh:
     def path_ranks(self) -> dict[bytes, PathRank]:
         """Return each peer's link quality by identity key, except banned and departed peers."""
         now = trio.current_time()
-        eligible = (peer for peer in self.other_peers if not peer.left and peer.banned_until <= now)
+        eligible = (
+            peer for peer in self.other_peers if not peer.discharged and peer.banned_until <= now
+        )
         return {peer.identity: peer.rank for peer in eligible}
 
     async def dial_group_member(self, identity: bytes, address: Address) -> None:
@@ -640,7 +644,7 @@ class Mesh:
         if old is not None:
             # If the same side dialed both links, the newer one wins.
             old.close("replaced by a newer link")
-        if peer.is_removed or peer.left:
+        if peer.is_forgotten or peer.discharged:
             return
         peer.channel, peer.version = channel, link.peer_version
         peer.dial_schedule.reset()

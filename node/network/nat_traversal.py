@@ -132,7 +132,7 @@ class NatTraversal:
         between rounds.
         """
         own, pauses = self._credentials.identity, backoff.FORWARDED.pauses()
-        while not peer.is_removed:
+        while not peer.is_forgotten:
             if peer.channel is not None:
                 await peer.wait_unlinked()
                 pauses = backoff.FORWARDED.pauses()
@@ -157,7 +157,7 @@ class NatTraversal:
         """
         has_linked = False
         for via in sorted(self._mesh.other_peers, key=lambda candidate: -candidate.rank):
-            if via.channel and peer.rank <= PathRank.BROKERED < via.rank and not peer.left:
+            if via.channel and peer.rank <= PathRank.BROKERED < via.rank and not peer.discharged:
                 carrier = self.forwarding.open(via.channel.link, via.name, peer.identity)
                 lifetime = await self._link_via(peer, carrier, initiator=True)
                 has_linked |= lifetime > backoff.FORWARDED.stable
@@ -226,7 +226,7 @@ class NatTraversal:
     async def keep_punching(self, peer: PeerState) -> None:
         """Attempt NAT hole punching, with exponential backoff, while a peer's link is indirect."""
         policy, pauses = backoff.PUNCHED, backoff.PUNCHED.pauses()
-        while not peer.is_removed:
+        while not peer.is_forgotten:
             if peer.rank not in {PathRank.FORWARDED, PathRank.BROKERED}:
                 peer.linked_indirectly = trio.Event()
                 await peer.linked_indirectly.wait()

@@ -47,7 +47,7 @@ class PeerStatus:
     keeps_stalling: bool
     """True if links to the peer open, but then stop delivering data."""
     version: tuple[int, ...]
-    """The peer's software version on its latest link, or () if it has had none or has left."""
+    """The peer's software version on its latest link, or () if it had none or is discharged."""
     queued_bytes: int
     counters: PeerCounters
 
@@ -66,10 +66,10 @@ class PeerState:
     index: PeerId
     identity: bytes
     name: str
-    left: bool
+    discharged: bool
     guest: bool
     is_follower: bool = False
-    is_removed: bool = False
+    is_forgotten: bool = False
     channel: Channel | None = None
     inbox: deque[bytes] = field(default_factory=deque)
     inbox_bytes: int = 0

@@ -180,7 +180,7 @@ class Epoch:
         if len(membership.members) > self._member_count:
             self._index_members(membership)
             self.engine.add_followers(len(self._peers))
-        self.has_left = self.slot is not None and membership.has_left(self.slot)
+        self.is_discharged = self.slot is not None and membership.is_discharged(self.slot)
         """True if this node's member has been removed and is no longer a validator."""
         for slot in self._membership.validator_slots:
             if membership.members[slot].offence:

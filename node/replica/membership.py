@@ -428,7 +428,7 @@ class Membership:
         """Return True if the validators have removed the member in `slot`."""
         return bool(self.members[slot].removed)
 
-    def has_left(self, slot: int) -> bool:
+    def is_discharged(self, slot: int) -> bool:
         """Return True if the member is removed, and the table no longer needs its votes."""
         return self.is_removed(slot) and (self.has_ended or slot not in self.validator_slots)
 
@@ -930,7 +930,7 @@ def member_to_dict(membership: Membership, slot: int) -> dict[str, object]:
         "inactive": membership.is_inactive(slot),
         "cheated": bool(member.offence),
         "offence": offence_text(member),
-        "left": bool(member.removed),
+        "removed": bool(member.removed),
     }
 
 

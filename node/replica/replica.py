@@ -375,7 +375,7 @@ class Replica:
         Until then the node must keep running, because it may hold the only copy of the finalization
         that ended the previous epoch.
         """
-        return self._epoch.has_left and self.engine.has_quorum_in_epoch
+        return self._epoch.is_discharged and self.engine.has_quorum_in_epoch
 
     @property
     def peers_in_epoch(self) -> tuple[int, ...]:

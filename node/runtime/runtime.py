@@ -32,7 +32,7 @@ from node.admission.desk import AdmissionServer
 from node.admission.guest_admission import GuestAdmission
 from node.admission.readmission import Readmission, returning_stack
 from node.clock import monotonic_ms, wall_clock_ms
-from node.errors import ErrorCode, LeftTableError, OperatorError, TableClosedError
+from node.errors import ErrorCode, OperatorError, RemovedError, TableClosedError
 from node.game.receipts import Receipt, ReceiptCode, RollResult
 from node.group.result_store import ResultStore
 from node.network.address_book import AddressBook, genesis_entries
@@ -90,7 +90,7 @@ ENTROPY_BYTES_MAX = 1024
 ROLLS_KEPT = 256
 """Number of recent rolls kept for table views, across all games; enough for a hundred games."""
 SHUTDOWN_LINGER_SECONDS = 1
-"""Delay before closing the links after the local member has left, so that replies can be sent."""
+"""Delay before a discharged member closes its links, so that replies can be sent."""
 CHECKPOINT_WAITS_SECONDS = (0.1, 0.1, 0.3, 0.5)
 """Successive waits before the journal is checkpointed.
 
@@ -245,7 +245,7 @@ class ProtocolRuntime:
 
         Raises:
             OperatorError: Listening or a disk write failed. It is wrapped in an exception group.
-            LeftTableError: The local member was removed, and the table no longer needs this node.
+            RemovedError: The local member was removed, and the table no longer needs this node.
         """
         try:
             with self._scope:
@@ -260,7 +260,7 @@ class ProtocolRuntime:
                     self._journal.checkpoint()
                     nursery.cancel_scope.cancel()  # A halted node closes all of its links.
                 if self.halted is None:
-                    raise LeftTableError(self.table.descriptor.name)
+                    raise RemovedError(self.table.descriptor.name)
                 await trio.sleep_forever()
         finally:
             self.submissions.close(TableClosedError)
@@ -354,7 +354,7 @@ class ProtocolRuntime:
                 slot,
                 member.identity,
                 member.nickname,
-                left=membership.has_left(slot),
+                discharged=membership.is_discharged(slot),
                 guest=bool(member.guest),
                 is_follower=slot not in membership.validator_slots,
             )
@@ -382,7 +382,7 @@ class ProtocolRuntime:
         return Now(monotonic_ms(), self._wall_ms())
 
     async def _event_loop(self) -> None:
-        """Drive the replica until it halts or its member has left. Any exception stops the node."""
+        """Drive the replica until it halts or its member is discharged. An exception stops it."""
         try:
             now = self.now()
             self.counters.started_ms = now.mono_ms

@@ -134,7 +134,7 @@ def complete_line(typed: str, view: TableView, rules: GameRules) -> list[str]:
         "admit": [request.name for request in view.join_requests if not request.replaces],
         "restore": [request.name for request in view.join_requests if request.replaces],
         "remove": [
-            player.name for player in view.players if not player.left and player != view.own
+            player.name for player in view.players if not player.removed and player != view.own
         ],
     }
     for word in ("default", *(form.split()[0] for form in forms if "BET" in form)):
@@ -326,7 +326,7 @@ def parse_admit(name: str, view: TableView) -> Play | Message:
 def parse_remove(name: str, view: TableView) -> Play | Message:
     """Return the command that approves the removal of player `name`, or an error message."""
     for slot, player in enumerate(view.players):
-        if not player.left and name_key(player.name) == name_key(normalize_name(name)):
+        if not player.removed and name_key(player.name) == name_key(normalize_name(name)):
             if slot == view.me:
                 return Message("you can't remove yourself: type `quit` to leave")
             return Play((Remove(slot),))

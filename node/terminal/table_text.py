@@ -70,7 +70,7 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
     `pending` lists the player's commands that are not finalized yet; everything else shown is
     final.
     """
-    members = sum(not player.left for player in view.players)
+    members = sum(not player.removed for player in view.players)
     tolerance = fault_tolerance_text(members, view.tolerated, len(view.voters))
     parts = [
         *_header(view, width),
@@ -99,13 +99,13 @@ def member_notices(view: TableView) -> list[str]:
     texts += filter(None, (view.offer_text, view.welcome_text))
     if view.ended:
         return texts
-    active = [player for player in view.players if not player.left]
+    active = [player for player in view.players if not player.removed]
     for names, predicates in (
         ([p.name for p in active if not p.votes and not p.wants_vote and not p.cheated],
          ("is playing without voting", "are playing without voting")),
         ([p.name for p in active if p.wants_vote and not p.votes],
          ("is waiting to vote", "are waiting to vote")),
-        ([p.name for p in view.players if p.left], ("was removed", "were removed")),
+        ([p.name for p in view.players if p.removed], ("was removed", "were removed")),
     ):  # fmt: skip
         if names:
             texts.append(f"{join_names(names)} {predicates[len(names) > 1]}.")
@@ -153,7 +153,7 @@ def turn_text(view: TableView) -> str:
     """Return the prompt that tells the local player whose turn it is and what to do next."""
     if view.me < 0:
         return "You're not at the table yet: your node is catching up."
-    if view.own.left:
+    if view.own.removed:
         return "The other players have removed you from the table."
     if view.ended:
         return GAME_OVER
@@ -249,7 +249,7 @@ def _players(view: TableView, columns: int) -> list[str]:
     for index, player in enumerate(view.players):
         dice = "*" if index == view.shooter and not view.shooter_tentative else " "
         you = ">" if index == view.me else " "
-        state = "" if player.seated else "removed" if player.left else "watching"
+        state = "" if player.seated else "removed" if player.removed else "watching"
         state = "sits out" if player.sits_out else "ready" if player.ready else state
         label = f" {dice}{you} {player.name:<{width}}  {chips[index]}  {state:<8}  "
         lines += _wrap_labeled(label, _bets_text(player.bets), columns)
@@ -323,7 +323,7 @@ def describe_changes(
             actions.append(("sit", "out"))
         if index == after.me:
             lines += [f"  you {verb} {target}" for verb, target in actions]
-            if old.seated and not (new.seated or new.left or is_quitting):
+            if old.seated and not (new.seated or new.removed or is_quitting):
                 lines.append("  type `sit` to rejoin; idle players lose their seat")
             if old.seated and not new.seated and new.bets:
                 lines.append(f"  {_riding_text(new.bets)}")
@@ -366,7 +366,7 @@ def _membership_changes(before: TableView, after: TableView) -> list[str]:
     for old, new in zip(before.players, after.players, strict=False):
         if new.cheated and not old.cheated:
             texts.append(f"{conviction_text(new.name, new.offence, votes=True)}.")
-        if new.left and not old.left:
+        if new.removed and not old.removed:
             texts.append(f"{new.name} was removed from the table.")
     if after.epoch != before.epoch and not after.ended:
         vote = "votes" if len(after.voters) == 1 else "vote"

@@ -34,7 +34,7 @@ class ReplicatedPlayer:
     key: str
     votes: bool
     cheated: bool
-    left: bool
+    removed: bool
     balance: int
     open_bets: int
     at_stake: int
@@ -84,7 +84,7 @@ def replicated_player(state: GameState, membership: Membership, slot: int) -> Re
         key=member.identity.hex()[:KEY_CHARS],
         votes=slot in membership.validator_slots,
         cheated=bool(member.offence),
-        left=bool(member.removed),
+        removed=bool(member.removed),
         balance=account.chips,
         open_bets=account.open_bets,
         at_stake=state.chips_at_stake(slot),

@@ -49,7 +49,7 @@ class PlayerView:
         sits_out: This player is passed over as shooter (PROTOCOL 12.4).
         inactive: A quorum reports the player's node as absent, or it lost its vote for that.
         offence: A description of the proven offence, if `cheated` is set.
-        left: The validators have removed the player, or restored the seat on another device.
+        removed: The validators have removed the player, or restored the seat on another device.
         replaces: The index of the guest whose seat this player has taken over, if any.
         seq: The sequence number of the player's last signed action (PROTOCOL 11.8).
         guest: The player uses a browser and has no node.
@@ -70,7 +70,7 @@ class PlayerView:
     inactive: bool = False
     cheated: bool = False
     offence: str = ""
-    left: bool = False
+    removed: bool = False
     replaces: tuple[int, ...] = ()
     seq: int = 0
     guest: bool = False
@@ -533,7 +533,7 @@ def _with_vote(player: PlayerView, slot: int, membership: Membership) -> PlayerV
         inactive=membership.is_inactive(slot),
         cheated=bool(member.offence),
         offence=offence_text(member),
-        left=bool(member.removed),
+        removed=bool(member.removed),
         replaces=member.replaces,
         guest=bool(member.guest),
     )

@@ -290,7 +290,7 @@ class TableFeed:
     def _state_of(self, table: OpenTable, view: TableView, member: bytes) -> PageState:
         runtime, proofs = table.runtime, self.proofs(table)
         descriptor, own_slot = runtime.table.descriptor, runtime.replica.player
-        guests = sum(player.guest and not player.left for player in view.players)
+        guests = sum(player.guest and not player.removed for player in view.players)
         state = replace(
             game_page_state(table.rules, view),
             host=""

@@ -305,7 +305,7 @@ async def test_only_people_approve_a_restore_and_it_needs_no_free_seat(tmp_path:
             assert isinstance(command, Play)
             await member.runtime.submit(command.operations)
         players = table_view(ben.runtime).players
-        assert [(p.name, p.left) for p in players if p.guest] == [("Bob", True), ("Bob", False)]
+        assert [(p.name, p.removed) for p in players if p.guest] == [("Bob", True), ("Bob", False)]
 
 
 async def test_removed_guest_frees_a_seat_and_the_number_of_seats_is_checked(

@@ -346,7 +346,7 @@ async def test_newer_link_replaces_older_one_from_the_same_dialer() -> None:
 async def test_links_beyond_the_burst_are_refused_until_a_second_has_passed(
     mock_clock: trio.testing.MockClock,
 ) -> None:
-    peer = PeerState(PeerId(1), bytes(32), "ben", left=False, guest=False)
+    peer = PeerState(PeerId(1), bytes(32), "ben", discharged=False, guest=False)
     assert [peer.refuse_new_link() for _ in range(NEW_LINKS_BURST)] == [""] * NEW_LINKS_BURST
     assert peer.refuse_new_link() == "too many new links"
     mock_clock.jump(1)
@@ -662,7 +662,7 @@ async def test_departed_member_is_disconnected_after_a_delay_and_gets_no_new_lin
         remaining, departed = peers
         await remaining.until_up(departed.index)
         contacts = contacts_of(remaining.table)
-        contacts[departed.index] = replace(contacts[departed.index], left=True)
+        contacts[departed.index] = replace(contacts[departed.index], discharged=True)
         remaining.mesh.update(contacts)
         await remaining.until(lambda: not remaining.is_up(departed.index))
         links = remaining.mesh.statistics()[departed.index].counters.links

@@ -669,9 +669,9 @@ def test_key_proof_is_valid_only_for_its_key_member_and_table() -> None:
         )
 
 
-def test_removed_member_is_no_candidate_and_has_left_once_its_vote_is_not_needed() -> None:
+def test_removed_member_is_no_candidate_and_is_discharged_once_its_vote_is_not_needed() -> None:
     membership = make_membership(4, followers=2)
     for slot in (3, 4):
         membership._replace(slot, replace(membership.members[slot], removed=1, wants_vote=1))
-    assert [membership.has_left(slot) for slot in (3, 4, 5)] == [False, True, False]
+    assert [membership.is_discharged(slot) for slot in (3, 4, 5)] == [False, True, False]
     assert not membership._is_candidate(4)

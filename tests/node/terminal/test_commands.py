@@ -407,7 +407,7 @@ def test_completion_offers_commands_bets_and_names(typed: str, lines: list[str])
     view = replace(
         TABLE,
         me=1,
-        players=(ANNA, BEN, replace(ANNA, name="Gone", left=True)),
+        players=(ANNA, BEN, replace(ANNA, name="Gone", removed=True)),
         join_requests=(request, replace(request, name="Finn", replaces=(3,))),
     )
     assert complete_line(typed, view, RULES) == lines

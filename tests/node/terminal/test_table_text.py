@@ -557,13 +557,13 @@ def test_player_who_moves_to_the_next_game_first_is_not_reported_as_offline() ->
 
 
 def test_removed_player_is_not_shown_as_watching() -> None:
-    removed = replace(DMITRI, seated=False, ready=False, bets=(), left=True)
+    removed = replace(DMITRI, seated=False, ready=False, bets=(), removed=True)
     view = replace(TABLE, players=(ANNA, BEN, CARLA, removed))
     assert re.search(rf"{DMITRI.name} +[\d,]+ +0  removed", render_table(view, ()))
 
 
 def test_removed_player_is_neither_counted_nor_told_to_sit() -> None:
-    removed = replace(ANNA, seated=False, ready=False, bets=(), left=True, votes=False)
+    removed = replace(ANNA, seated=False, ready=False, bets=(), removed=True, votes=False)
     view = replace(TABLE, players=(removed, BEN, CARLA, DMITRI), me=0)
     assert "`sit`" not in "".join(describe_changes(replace(TABLE, me=0), view))
     assert "With 3 players, the game pauses" in render_table(replace(view, tolerated=0), ())

@@ -29,7 +29,7 @@ def shows(page: Page, selector: str, text: str) -> None:
 
 def guest_stacks(guest_url: str) -> list[int]:
     players = fetch(f"{guest_url}api/v1/table")[1]["view"]["players"]
-    return [player["stack"] for player in players if player["guest"] and not player["left"]]
+    return [player["stack"] for player in players if player["guest"] and not player["removed"]]
 
 
 def test_guest_follows_the_host_and_is_asked_only_about_new_rules(

@@ -84,7 +84,7 @@ function updateFallbacks({ view, guest_address: guestAddress }) {
 /** Return [name, identity key] of the members who run a node, except the host; online ones first. */
 const otherNodes = ({ players, member_keys: keys, offline }) =>
   players
-    .flatMap(({ name, guest, left }, index) => (guest || left ? [] : [[name, keys[index]]]))
+    .flatMap(({ name, guest, removed }, index) => (guest || removed ? [] : [[name, keys[index]]]))
     .filter(([, key]) => key !== linkedTable.node)
     .sort(([a], [b]) => offline.includes(a) - offline.includes(b));
 

@@ -17,7 +17,7 @@ export const hasLeft = () => sessionStorage.getItem("left") === game.chain;
 /** Return true if the viewer has a vote on admissions, removals, pauses and the end. */
 export function mayModerate() {
   const me = game.view.players[game.view.me];
-  return isOwner && Boolean(me?.votes) && !me.left && !me.cheated && !game.hasEnded;
+  return isOwner && Boolean(me?.votes) && !me.removed && !me.cheated && !game.hasEnded;
 }
 
 /** POST to the owner's API. Resolves to the reply, or shows the error and resolves to null. */

@@ -112,7 +112,7 @@ function tableControls() {
 }
 
 function playersSheet() {
-  const rows = game.view.players.map((player, index) => !player.left && playerRow(player, index));
+  const rows = game.view.players.map((player, index) => !player.removed && playerRow(player, index));
   const mayRebuy = game.rebuy > 0 && !game.isRemoved && isLive();
   return [
     WORDS.title,

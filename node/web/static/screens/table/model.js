@@ -55,9 +55,9 @@ export function buildGame({
       isReady: player.ready || !player.seated,
       sitsOut: player.sits_out,
       betCount: player.bets.length,
-      left: player.left,
+      removed: player.removed,
     }))
-    .filter((player) => !player.left && (player.seated || player.me));
+    .filter((player) => !player.removed && (player.seated || player.me));
   const lastRoll = view.recent_rolls.at(-1);
   const hasPuck = game === "craps";
   const pointNumbers = areas
@@ -102,7 +102,7 @@ export function buildGame({
     isLocked: view.locked,
     returningName: view.returning_name,
     cashedOut: view.next_game.cashed_out,
-    isRemoved: Boolean(me?.left),
+    isRemoved: Boolean(me?.removed),
     isReplaced: view.players.some((player) => player.replaces.includes(view.me)),
     view,
     rolling: view.session >= 0 && !view.betting && !view.ended,
@@ -134,7 +134,7 @@ export function buildGame({
     validatorSlots: view.validator_slots,
     offline: view.offline,
     names: view.players.map((player) => player.name),
-    members: view.players.filter((player) => !player.left),
+    members: view.players.filter((player) => !player.removed),
     joinRequests:
       view.me < 0 ? view.join_requests : view.join_requests.filter((request) => !request.approved),
     resolvedBets: lastResolvedBets(view, bets),
