@@ -20,7 +20,7 @@ DELIVERY_MS_MAX = 60_000
 """A message that has not arrived after this long is lost; a link times out much earlier."""
 LAST_MESSAGES_MS = 1_000
 """A message that was sent this close to the end of its receiver's recording is not called lost."""
-_OMITTED_KINDS = frozenset({"submit", "relay", "entropy", "deadline", "receipt", "gap"})
+_OMITTED_KINDS = frozenset({"submit", "forward", "entropy", "deadline", "receipt", "gap"})
 """Routine inputs, which `log show` lists, and gaps, which the summary describes."""
 _REPORT_KINDS = {"start": "boot", "end": "stop", "fault": "peer-fault"}
 

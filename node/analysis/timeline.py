@@ -71,7 +71,7 @@ CHUNK_EVENTS = 1_000
 """Events per compressed chunk: few enough that looking up one block or view is fast."""
 EVENT_KINDS = (
     *(number.name.lower() for number in FrameType if number is not FrameType.DRAFT),
-    "malformed", "start", "link", "submit", "relay", "entropy", "deadline", "end", "error",
+    "malformed", "start", "link", "submit", "forward", "entropy", "deadline", "end", "error",
     "final", "roll", "receipt", "fault", "halt", "state-sync", "gap", "divergence", "slow-sync",
     "view-change", "evidence", "conviction",
 )  # fmt: skip

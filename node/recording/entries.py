@@ -64,7 +64,7 @@ class InputKind(enum.IntEnum):
     PEER_UP = 1
     RECEIVE = 2
     SUBMIT = 3
-    RELAY = 4
+    FORWARD = 4
     ENTROPY = 5
     DEADLINE = 6
     PEER_DOWN = 7

@@ -145,8 +145,8 @@ class Playback:
                 return replica.receive([(PeerId(peer), data) for peer, data in arguments], now)
             case InputKind.SUBMIT:
                 return replica.submit([submission_of(*pair) for pair in arguments], now)
-            case InputKind.RELAY:
-                return replica.relay([envelope for _, envelope in arguments], now)
+            case InputKind.FORWARD:
+                return replica.forward([envelope for _, envelope in arguments], now)
             case InputKind.ENTROPY:
                 return replica.entropy(arguments[0][1], now)
             case InputKind.DEADLINE:

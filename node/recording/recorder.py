@@ -37,7 +37,7 @@ log = logging.getLogger(__name__)
 BITCRAPS_VERSION = version("bitcraps")
 SLOW_SYNC_MS = 50
 """Faster writes are not recorded. A healthy disk takes up to about 30 ms to write and sync."""
-_START, _PEER_UP, _RECEIVE, _SUBMIT, _RELAY, _ENTROPY, _DEADLINE = map(int, tuple(InputKind)[:7])
+_START, _PEER_UP, _RECEIVE, _SUBMIT, _FORWARD, _ENTROPY, _DEADLINE = map(int, tuple(InputKind)[:7])
 _PEER_DOWN = int(InputKind.PEER_DOWN)
 EntryValues: TypeAlias = Sequence[Value]
 """An entry as a list of encodable values: its type tag, followed by its fields."""
@@ -226,10 +226,10 @@ class RecordedReplica(Replica):
         with self.tape.begin_input(_SUBMIT, now, arguments):
             return super().submit(batch, now)
 
-    def relay(self, envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:
+    def forward(self, envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:
         """Record and handle actions that members signed elsewhere."""
-        with self.tape.begin_input(_RELAY, now, [(0, envelope) for envelope in envelopes]):
-            return super().relay(envelopes, now)
+        with self.tape.begin_input(_FORWARD, now, [(0, envelope) for envelope in envelopes]):
+            return super().forward(envelopes, now)
 
     def entropy(self, data: bytes, now: Now) -> list[ReplicaEffect]:
         """Handle the response to `RequestEntropy`, recording only the derived public keys."""

@@ -284,7 +284,7 @@ class Replica:
         self._effects += self._outbox.submit(batch, self.player, self._tip, time_ms)
         return self._step(now)
 
-    def relay(self, envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:
+    def forward(self, envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:
         """Verify actions that were signed elsewhere, such as by guests, and broadcast them."""
         for envelope in envelopes:
             if isinstance(self._mempool.verify_and_add(envelope, self.final.membership), Action):

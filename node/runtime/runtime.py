@@ -442,7 +442,7 @@ class ProtocolRuntime:
         if self.submissions.queued:
             effects += self._submit(self.submissions.take(), now)
         if self._guest_actions.queued:
-            effects += replica.relay(self._guest_actions.take(), now)
+            effects += replica.forward(self._guest_actions.take(), now)
         deadline_ms = replica.deadline_ms
         if deadline_ms is not None and deadline_ms <= now.mono_ms:
             effects += replica.handle_deadline(now)

@@ -55,7 +55,7 @@ async def test_guest_key_is_refused_in_the_handshake_even_while_an_invite_is_ope
         assert GUEST_KEY not in host.runtime.mesh.path_ranks(), "Bluetooth would dial the guest"
 
 
-async def test_member_cannot_relay_a_link_or_forward_an_announcement_for_a_guest(
+async def test_member_cannot_forward_a_link_or_an_announcement_for_a_guest(
     tmp_path: Path,
 ) -> None:
     async with running_members(tmp_path, 1) as ((host,), _):
