@@ -297,9 +297,9 @@ def compare(players: Sequence[BettingStyle], rolls: int, seed: int) -> dict[str,
 def measure_blocks(operations: int) -> dict[str, object]:
     """Time the execution of one block, including the state fork and the state roots.
 
-    The block holds `operations` operations from 64 players in 16 games.
+    The block holds `operations` operations from 64 players in 16 sessions.
     """
-    state = seated_state(games=16, seats=4)
+    state = seated_state(sessions=16, seats=4)
     block: list[tuple[int, Operation]] = []
     for number in range(operations // 2):
         player, slot = number % 64, number % 64 % 16
@@ -318,8 +318,8 @@ def measure_blocks(operations: int) -> dict[str, object]:
 
 
 def measure_root(players: int, runs: int = 200) -> dict[str, object]:
-    """Time one bet and the update of both state roots, with four players per game."""
-    state = seated_state(games=players // 4, seats=4)
+    """Time one bet and the update of both state roots, with four players per session."""
+    state = seated_state(sessions=players // 4, seats=4)
     apply_us, root_us = [], []
     for number in range(runs):
         player = number * 7 % players
@@ -338,53 +338,53 @@ def measure_root(players: int, runs: int = 200) -> dict[str, object]:
     return {"bet_us": statistics.median(apply_us), "root_us": statistics.median(root_us)}
 
 
-def seated_state(games: int, seats: int) -> GameState:
-    """Return a state with `games` full games. Player p is seated in game p mod `games`."""
-    players = games * seats
+def seated_state(sessions: int, seats: int) -> GameState:
+    """Return a state of full sessions. Player p is seated in session p mod `sessions`."""
+    players = sessions * seats
     params = msgspec.structs.replace(PARAMS, buy_in=10_000)
     state = GameState.genesis(params, players)
     state.begin_block(1, BLOCK_MS, can_close=True)
     index = 0
-    for _ in range(games):
+    for _ in range(sessions):
         state.apply(0, CreateSession(CRAPS), index)
         index += 1
     for player in range(players):
-        assert state.apply(player, Sit(player % games), index).code == 0
+        assert state.apply(player, Sit(player % sessions), index).code == 0
         index += 1
     state.end_block()
     state.accounts_root(), state.sessions_root()
     return state
 
 
-def measure_games(games: int, rounds: int, seed: int) -> dict[str, object]:
-    """Measure memory per game and latency per operation with `games` concurrent games.
+def measure_sessions(sessions: int, rounds: int, seed: int) -> dict[str, object]:
+    """Measure memory per session and latency per operation with `sessions` concurrent sessions.
 
-    Each game has up to four players, within a total of 1,000. Each round is one block, in which
+    Each session has up to four players, within a total of 1,000. Each round is one block, in which
     every game settles its last roll, takes bets and starts the next roll.
     """
     gc.collect()
     tracemalloc.start()
     before = tracemalloc.get_traced_memory()[0]
-    state = seated_state(games, min(4, 1_000 // games) or 1)
+    state = seated_state(sessions, min(4, 1_000 // sessions) or 1)
     allocated_bytes = tracemalloc.get_traced_memory()[0] - before
     tracemalloc.stop()
     rng = random.Random(seed)
     latencies: list[float] = []
     players = len(state.accounts)
-    seats = players // games
+    seats = players // sessions
     for _ in range(rounds):
         state = state.fork()
         state.begin_block(state.height + 1, state.time_ms + BLOCK_MS, can_close=True)
         for slot in _closed_sessions(state):
             state.settle(slot, digest("bench", state.height.to_bytes(8, "big")))
         index = 0
-        for slot in rng.sample(range(games), games):
+        for slot in rng.sample(range(sessions), sessions):
             session = state.sessions[slot]
             assert session is not None
             point = session.board[POINT]
             line: list[Operation] = [] if point else [PlaceBet(slot, CrapsBet.PASS, 0, 10)]
             for seat in range(seats):
-                player = slot + seat * games
+                player = slot + seat * sessions
                 moves = [*line, PlaceBet(slot, CrapsBet.FIELD, 0, 5), Ready(slot)]
                 for operation in moves:
                     index = (index + 1) % 65_536
@@ -399,7 +399,7 @@ def measure_games(games: int, rounds: int, seed: int) -> dict[str, object]:
     latencies.sort()
     return {
         "players": len(state.accounts),
-        "kib_per_game": allocated_bytes / games / 1_024,
+        "kib_per_session": allocated_bytes / sessions / 1_024,
         "action_p50_us": quantile(latencies, 500) * 1e6,
         "action_p99_us": quantile(latencies, 990) * 1e6,
     }
@@ -439,8 +439,8 @@ def run(runs: int, rolls: int) -> dict[str, object]:
         "one_player": lambda seed: compare(ONE_PLAYER, rolls * 4, seed),
         "block_of_1000": lambda _seed: measure_blocks(1_000),
         "thousand_players": lambda _seed: measure_root(1_000),
-        "games_100": lambda seed: measure_games(100, 20, seed),
-        "games_1000": lambda seed: measure_games(1_000, 5, seed),
+        "sessions_100": lambda seed: measure_sessions(100, 20, seed),
+        "sessions_1000": lambda seed: measure_sessions(1_000, 5, seed),
         "new_table": lambda _seed: measure_new_tables(),
     }
     results: dict[str, object] = {"python": platform.python_version(), "runs": runs, "rolls": rolls}

@@ -193,7 +193,7 @@ class WorkloadSection(_Section, frozen=True):
         players: For `play`: the behaviors of the players at nodes 0, 1, 2 and so on. A list that is
             shorter than the table is repeated.
         think: The mean time between two decisions of a player.
-        sessions: For `play`: the number of craps games that run side by side at each table.
+        sessions: For `play`: the number of craps sessions that run side by side at each table.
         bets_per_s: For `bets-only`: how many bets are placed or taken down per table and second.
         leave_per_min: How often per minute each player leaves a seat. The player soon sits again.
         pause_per_min: How often per minute each player tries to pause the table. The players soon
@@ -706,7 +706,7 @@ class ScriptedOperation(_Section, frozen=True):
     Attributes:
         at: When the operation is submitted.
         node: The node whose player submits it.
-        command: The operation. `open` starts a craps game; the others apply to the first game.
+        command: The operation. `open` starts a craps session; the others apply to the first one.
         kind: For `bet`, `reduce` and `take-down`: the kind of bet, such as 1 for the pass line.
         number: The number that the bet is on, such as 6 for place 6; otherwise 0.
         chips: For `bet` and `reduce`: the amount.

@@ -22,7 +22,7 @@ from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import RollResult, describe
 from node.game.registry import valid_rules
 from node.game.rules import BetKey, GameRules
-from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
+from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
 from node.proofs.receipt import operation_text
 from node.recording.entries import InputKind
 from node.recording.playback import submission_of
@@ -95,7 +95,7 @@ class _BetTimeline:
         self._block: Committed | None = None
         self._tracker: BetTracker | None = None
         self._slot = 0
-        self._previous_game: ProvedGame | None = None  # The session after the previous block.
+        self._previous_session: ProvedSession | None = None  # The session after the previous block.
         # Numbers of the pending beacon rolls for the bet's session.
         self._pending_rolls: dict[int, None] = {}
         # Lines about the pending roll. They are discarded if it does not affect the bet.
@@ -221,13 +221,13 @@ class _BetTimeline:
         placed: PlaceBet = bets[self._bet_id.part or 0]
         self._slot = placed.session
         self._tracker = BetTracker(player, placed, self._bet_id)
-        self._previous_game = self._game(replica)
+        self._previous_session = self._proved_session(replica)
 
     # Following the bet to its end.
 
-    def _game(self, replica: Replica) -> ProvedGame:
+    def _proved_session(self, replica: Replica) -> ProvedSession:
         state = replica.final
-        return ProvedGame(
+        return ProvedSession(
             height=state.height, slot=self._slot, session=state.game.sessions[self._slot]
         )
 
@@ -235,7 +235,7 @@ class _BetTimeline:
         self, executed: BlockExecuted, replica: Replica, tracker: BetTracker
     ) -> None:
         """Describe the effect of the next executed block on the bet."""
-        result, before = executed.result, self._previous_game
+        result, before = executed.result, self._previous_session
         assert before is not None, "the session was recorded when the bet was placed"
         for roll in result.rolls:
             if roll.session == self._slot:
@@ -250,7 +250,9 @@ class _BetTimeline:
                 else:
                     self.lines += self._pending_lines
                     self._pending_lines.clear()
-                    tracker.apply_roll(ProvedRoll(height=executed.height, result=roll, game=before))
+                    tracker.apply_roll(
+                        ProvedRoll(height=executed.height, result=roll, proved=before)
+                    )
                     self._describe_payout(tracker, roll, replica)
         if self._slot in result.closed:
             self.delays.on_betting_closed()
@@ -262,8 +264,8 @@ class _BetTimeline:
             self._pending_lines.append(
                 self._format_line(f"betting closed in block {executed.height}")
             )
-        self._previous_game = self._game(replica)
-        if not self.is_complete and tracker.find(self._previous_game) is None:
+        self._previous_session = self._proved_session(replica)
+        if not self.is_complete and tracker.find(self._previous_session) is None:
             self._add_line(
                 f"the bet was taken down in block {executed.height}, before a roll decided it"
             )
@@ -293,11 +295,11 @@ class _BetTimeline:
             )
 
 
-def _board_change_text(roll: RollResult, game: ProvedGame) -> str:
+def _board_change_text(roll: RollResult, proved: ProvedSession) -> str:
     """Return the board's new label in parentheses if the roll changed it, such as the point."""
-    assert game.session is not None, "a roll belongs to a session"
+    assert proved.session is not None, "a roll belongs to a session"
     old_label, new_label = (
-        game.session.rules.board_labels(board)[:1] for board in (roll.board_before, roll.board)
+        proved.session.rules.board_labels(board)[:1] for board in (roll.board_before, roll.board)
     )
     return f" ({new_label[0]})" if new_label and new_label != old_label else ""
 

@@ -27,10 +27,10 @@ log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1
 """Delay before a bot retries without a new event, because a rejection may be temporary."""
-OPEN_GAME_DELAY_SECONDS = 0.3
-"""Delay per player index before a bot opens a game, so that only one bot opens it.
+OPEN_SESSION_DELAY_SECONDS = 0.3
+"""Delay per player index before a bot opens a session, so that only one bot opens it.
 
-The bot's pace is added, so that a human player at the table opens the game and shoots first.
+The bot's pace is added, so that a human player at the table opens the session and shoots first.
 """
 
 
@@ -138,7 +138,9 @@ class Bot:
             view = await self._node.view()
             while True:
                 if view.session < 0 <= view.me:
-                    with trio.move_on_after(OPEN_GAME_DELAY_SECONDS * view.me + self._pace_seconds):
+                    with trio.move_on_after(
+                        OPEN_SESSION_DELAY_SECONDS * view.me + self._pace_seconds
+                    ):
                         await self._node.wait_for_view(lambda view: view.session >= 0)
                     view = await self._node.view()
                 moves: tuple[Move, ...] = ()

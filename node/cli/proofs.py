@@ -292,7 +292,7 @@ def _proof_to_dict(proof: VerifiedBundle) -> dict[str, object]:
         ],
     }
     if proof.rolls:
-        result["game"] = proof.rolls[-1].result.serial
+        result["session"] = proof.rolls[-1].result.serial
     if proof.bet is not None:
         result["bet"] = _bet_to_dict(proof, proof.bet)
     if proof.operation is not None:
@@ -345,7 +345,7 @@ def _result_text(result: dict[str, Any]) -> str:
                 ),
             ]
         case {"rolls": list(rolls)}:
-            lines += [f"roll    {_roll_text(roll, result['game'])}" for roll in rolls]
+            lines += [f"roll    {_roll_text(roll, result['session'])}" for roll in rolls]
         case _:
             pass
     match result:
@@ -360,9 +360,12 @@ def _result_text(result: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def _roll_text(roll: dict[str, Any], game: object) -> str:
+def _roll_text(roll: dict[str, Any], session: object) -> str:
     """Describe a proved roll: its dice, or that it was voided by an error in the game."""
-    name, when = f"{roll['number']} of game {game}", when_text(roll["height"], roll["time_ms"])
+    name, when = (
+        f"{roll['number']} of session {session}",
+        when_text(roll["height"], roll["time_ms"]),
+    )
     if roll["failure"]:
         return f"{name} was voided {when}: the game hit an error, and all bets were returned"
     dice, payouts = " ".join(map(str, roll["dice"])), roll["payouts"]

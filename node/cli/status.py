@@ -106,7 +106,7 @@ def roll_to_dict(roll: SettledRoll) -> dict[str, object]:
 def _roll_text(roll: SettledRoll) -> str:
     dice = " ".join(map(str, roll.dice))
     return (
-        f"roll {roll.number} of the game with serial {roll.session}, "
+        f"roll {roll.number} of the session with serial {roll.session}, "
         f"settled in block {roll.height}: {dice}\n"
         f"proof {roll.proof.hex()}\n"
         f"{verification_command(roll)}"

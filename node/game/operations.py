@@ -113,7 +113,7 @@ class Rebuy(Record, frozen=True, tag=16):
 
 
 class SetPaused(Record, frozen=True, tag=26):
-    """Pause (1) or resume (0) all games at the table. Only a validator may (PROTOCOL 12.4)."""
+    """Pause (1) or resume (0) all sessions at the table. Only a validator may (PROTOCOL 12.4)."""
 
     paused: Annotated[int, msgspec.Meta(ge=0, le=1)]
 

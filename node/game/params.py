@@ -70,7 +70,9 @@ class GameParams(Record, frozen=True):
     max_sessions: Annotated[
         int,
         msgspec.Meta(ge=1, le=SESSIONS_MAX),
-        RuleHelp("Open games", "games", "Maximum number of games open at the same time."),
+        RuleHelp(
+            "Sets of dice", "sets", "Maximum number of sets of dice in play at the same time."
+        ),
     ] = 100
     sessions_per_player: Annotated[int, msgspec.Meta(ge=1, le=SESSIONS_MAX)] = 32
     """The most open sessions that one player may have created."""

@@ -205,12 +205,12 @@ _MESSAGES: Mapping[int, str] = {
     ),
     ReceiptCode.NO_GAME: "this table has no game type {}: choose one that it offers",
     ReceiptCode.TOO_MANY_SESSIONS: (
-        "the table is at its limit of {} open games: join one, or wait for one to end"
+        "the table is at its limit of {} open sessions: join one, or wait for one to end"
     ),
-    ReceiptCode.TOO_MANY_OWN_SESSIONS: "you are at your limit of {} open games: finish one first",
-    ReceiptCode.NO_SESSION: "game {} has ended or was never opened: sit down to join or open one",
-    ReceiptCode.ALREADY_SEATED: "you already have a seat in this game: place a bet, or leave first",
-    ReceiptCode.NOT_SEATED: "you have no seat in this game: sit down first",
+    ReceiptCode.TOO_MANY_OWN_SESSIONS: "you are at the limit of {} open sessions: finish one first",
+    ReceiptCode.NO_SESSION: "session {} has ended or was never opened: sit to join or open one",
+    ReceiptCode.ALREADY_SEATED: "you already have a seat: place a bet, or leave first",
+    ReceiptCode.NOT_SEATED: "you have no seat: sit down first",
     ReceiptCode.NO_MORE_BETS: "no more bets: the dice are out, so wait for the roll",
     ReceiptCode.INVALID_AMOUNT: "{} is not a valid amount: bet 1 to {} chips",
     ReceiptCode.NOT_ENOUGH_CHIPS: "you need {} chips but have only {}: bet less",
@@ -237,21 +237,21 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.OWN_ROLL: (
         "you have called the roll, so you can't change your bets: wait for the dice"
     ),
-    ReceiptCode.CANNOT_PASS_DICE: "you can't pass the dice now: roll, or leave the game",
+    ReceiptCode.CANNOT_PASS_DICE: "you can't pass the dice now: roll, or leave your seat",
     ReceiptCode.NO_OTHER_SHOOTER: (
         "no other player can take the dice: roll, or wait for someone to join"
     ),
-    ReceiptCode.NOT_DUE: "no timer has expired in this game: the next one expires in {} ms",
-    ReceiptCode.NO_TIMER: "no timer is running in this game: timers run only while there are bets",
+    ReceiptCode.NOT_DUE: "no timer has expired in this session: the next one expires in {} ms",
+    ReceiptCode.NO_TIMER: "no timer is running: timers run only while there are bets",
     ReceiptCode.PAUSED: "the table is paused: wait until a voting player resumes it",
     ReceiptCode.NOT_PAUSED: "the table is not paused: keep playing",
     ReceiptCode.PAUSE_USED: (
         "you have already paused before this roll: wait for the roll, or ask another voting player"
     ),
     ReceiptCode.PAUSE_NEEDS_VOTE: "only voting players can pause or resume: ask one of them",
-    ReceiptCode.NOT_EMPTY: "the game is not empty: it has {} occupied seats and {} chips in bets",
+    ReceiptCode.NOT_EMPTY: "the session is in use: it has {} occupied seats and {} chips in bets",
     ReceiptCode.NOT_IDLE: (
-        "only the player who opened this game can end it now; anyone can in {} ms"
+        "only the player who opened this session can end it now; anyone can in {} ms"
     ),
     ReceiptCode.NO_REBUYS_LEFT: (
         "you have no rebuys left, as this table allows {}: start a new game for more chips"
@@ -287,7 +287,7 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.JOIN_INVALID: "the join request is not valid for this table: ask for a new invite",
     ReceiptCode.REMOVED: "the other players have removed this seat: play at another table",
     ReceiptCode.GUEST: (
-        "guests can't vote or open additional games: join with your own node to do that"
+        "guests can't vote or open additional sessions: join with your own node to do that"
     ),
     ReceiptCode.VOTE_REQUESTED_TOO_OFTEN: (
         "voting has been switched on too often at this table: keep playing, and ask again in {} "

@@ -1,4 +1,4 @@
-"""One running game at a table: its seats, bets, shooter and timers (PROTOCOL 12).
+"""One session at a table: its seats, bets, shooter and timers (PROTOCOL 12).
 
 The transition table `TRANSITIONS` defines a session's life cycle. A session does not hold stacks.
 It reports chip movements to `GameState`, which records them in the ledger.
@@ -251,7 +251,7 @@ _ROOT_HEAD = b"\x58\x20"  # CBOR header of a 32-byte string
 
 
 class GameSession(msgspec.Struct, gc=False):
-    """The state of one running game: its phase, board, seats and timers.
+    """The state of one session: its phase, board, seats and timers.
 
     Seats are copy-on-write: copies of a session share them until `writable_seat` is called.
     `touched` lists the seats that this copy has created or copied since the last call to `leaf`.
@@ -432,7 +432,7 @@ class GameSession(msgspec.Struct, gc=False):
         return index
 
     def vacate(self, index: int, time_ms: int) -> list[Bet]:
-        """Remove a seat's player from the game and return the bets to refund (R30).
+        """Remove a seat's player from the session and return the bets to refund (R30).
 
         Contract bets stay up. If the seat has the dice, they go to the next seat (R5).
         """
@@ -461,7 +461,7 @@ class GameSession(msgspec.Struct, gc=False):
         return seat.player
 
     def is_seated(self, index: int) -> bool:
-        """Return True if the seat has a player who has not left the game."""
+        """Return True if the seat has a player who has not left the session."""
         seat = self.seats[index]
         return seat is not None and not seat.riding
 
@@ -782,6 +782,8 @@ def parse_session(
     }
     for bets in ({}, *(seat.bets for seat in session.seats if seat is not None)):
         if not session.rules.is_valid(session.board, bets):
-            raise DecodeError(f"the rules cannot produce the board or bets of game {fields.serial}")
+            raise DecodeError(
+                f"the rules cannot produce the board or bets of session {fields.serial}"
+            )
     session.recompute_totals()
     return session

@@ -357,7 +357,7 @@ class SharedState:
             state._put_session(slot, session)
             if session is not None:
                 if max(session.seat_of, default=0) >= len(state.accounts):
-                    raise DecodeError(f"a player in game {session.serial} has no account")
+                    raise DecodeError(f"a player in session {session.serial} has no account")
                 treasury.layout += session.layout
                 treasury.prizes += session.prizes
         stacks = sum(account.chips for account in state.accounts)

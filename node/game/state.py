@@ -200,7 +200,7 @@ class GameState(SharedState):
     def _sit(self, player: int, operation: op.Sit, index: int) -> Receipt:
         slot = operation.session
         if slot == 0 and not any(self.sessions):
-            # Open session 0 here, so that players who sit down at the same time share one game.
+            # Open session 0 here, so that players who sit down at the same time share it.
             (game,) = self._games
             self._create_session(player, op.CreateSession(game), index)
         session = self._session(slot)
@@ -717,7 +717,7 @@ class GameState(SharedState):
             self._refund(player, bet.stake + bet.vig, 1)
             returned.append(ReturnedBet(slot, player, *key, bet.stake + bet.vig))
         self._force(slot, SessionEvent.EMPTIED)
-        self.failures.append(f"{session.rules.name} game={slot} roll={session.rolls}: {error!r}")
+        self.failures.append(f"{session.rules.name} session={slot} roll={session.rolls}: {error!r}")
         return RollResult(
             session=slot,
             serial=session.serial,

@@ -150,7 +150,7 @@ class OpenTable:
 
     def view_as(self, view: TableView, member: bytes) -> TableView | None:
         """Return a member's view as a cheap copy of the owner's, or None if it differs too much."""
-        if member.hex() not in view.member_keys or len(view.games) > 1:
+        if member.hex() not in view.member_keys or len(view.sessions) > 1:
             return None
         slot = view.member_keys.index(member.hex())
         return replace(

@@ -184,7 +184,7 @@ def verification_command(roll: SettledRoll) -> str:
 
 
 def find_roll(table_dir: TableDir, number: int, session: int | None) -> SettledRoll:
-    """Return a settled roll by its number. `session` defaults to the game that rolled last.
+    """Return a settled roll by its number. `session` defaults to the session that rolled last.
 
     Raises:
         OperatorError: There is no such roll. The message names the latest roll.
@@ -196,8 +196,8 @@ def find_roll(table_dir: TableDir, number: int, session: int | None) -> SettledR
         record = store.roll(latest.session if session is None else session, number)
     if record is None:
         raise OperatorError(
-            f"this game has no settled roll {number}; the latest is roll {latest.number} of "
-            f"game {latest.session}",
+            f"this session has no settled roll {number}; the latest is roll {latest.number} of "
+            f"session {latest.session}",
             ErrorCode.NOT_FOUND,
         )
     return _settled_roll(record, rules_of(load_table(table_dir.table)))

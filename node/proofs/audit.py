@@ -284,7 +284,7 @@ class _Audit:
         for (session, number), stored_roll in stored.items():
             if self._rolls.get((session, number)) != stored_roll:
                 raise RefutedError(
-                    f"block {stored_roll[0]}: the stored proof of roll {number} of game "
+                    f"block {stored_roll[0]}: the stored proof of roll {number} of session "
                     f"{session} does not match the chain"
                 )
         if len(stored) < len(self._rolls):

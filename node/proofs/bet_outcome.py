@@ -36,7 +36,7 @@ class BetId:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ProvedGame:
+class ProvedSession:
     """Verified state of a session slot after a block; `session` is None for an empty slot."""
 
     height: int
@@ -50,7 +50,7 @@ class ProvedRoll:
 
     height: int
     result: RollResult
-    game: ProvedGame
+    proved: ProvedSession
 
 
 class BetTracker:
@@ -74,19 +74,19 @@ class BetTracker:
         """True if a roll decided the bet. Chips that stay up afterward count as a new bet."""
         return bool(self.rows) and is_decided(self.rows[-1])
 
-    def find(self, game: ProvedGame) -> Bet | None:
+    def find(self, proved: ProvedSession) -> Bet | None:
         """Return the bet from a session's layout, or None if it is not there.
 
         Also returns None if a roll that this tracker has not seen affected the bet.
         """
-        if game.slot != self._slot or game.session is None:
+        if proved.slot != self._slot or proved.session is None:
             return None
-        index = game.session.seat_of.get(self._player)
-        seat = None if index is None else game.session.seats[index]
+        index = proved.session.seat_of.get(self._player)
+        seat = None if index is None else proved.session.seats[index]
         bet = None if seat is None else seat.bets.get(self._key)
         return (
             bet
-            if bet is not None and bet.id <= self._unchanged_since < ordinal(game.height + 1)
+            if bet is not None and bet.id <= self._unchanged_since < ordinal(proved.height + 1)
             else None
         )
 
@@ -104,7 +104,7 @@ class BetTracker:
             raise RefutedError(f"the bet was decided before roll {roll.result.number}")
         if self._last_roll_had_no_effect:
             raise RefutedError(f"the roll before roll {roll.result.number} did not affect the bet")
-        self._require_on_layout(roll.game)
+        self._require_on_layout(roll.proved)
         row = self.row_of(roll.result)
         self._last_roll_had_no_effect = row is None
         if row is not None:
@@ -119,7 +119,7 @@ class BetTracker:
             (row for row in result.bets if (row.player, row.kind, row.number) == row_key), None
         )
 
-    def check_end(self, down: Sequence[ProvedGame]) -> None:
+    def check_end(self, down: Sequence[ProvedSession]) -> None:
         """Check that a roll decided the bet, or that `down` shows that it was taken down.
 
         Args:
@@ -137,11 +137,11 @@ class BetTracker:
         if not down:
             raise RefutedError("the proof does not show how the bet ended")
         *before, after = down
-        for game in before:
-            self._require_on_layout(game)
-            if game.session is not None and game.session.phase == Phase.CLOSED:
+        for proved in before:
+            self._require_on_layout(proved)
+            if proved.session is not None and proved.session.phase == Phase.CLOSED:
                 raise RefutedError("betting had closed, but the proof omits the pending roll")
-            self.height = game.height + 1
+            self.height = proved.height + 1
         if (after.height, after.slot) != (self.height, self._slot):
             raise RefutedError(
                 f"the layout of block {after.height} cannot show that the bet was taken down"
@@ -149,10 +149,10 @@ class BetTracker:
         if self.find(after) is not None:
             raise RefutedError(f"the bet is still on the layout after block {after.height}")
 
-    def _require_on_layout(self, game: ProvedGame) -> None:
-        bet = self.find(game)
+    def _require_on_layout(self, proved: ProvedSession) -> None:
+        bet = self.find(proved)
         if bet is None:
-            raise RefutedError(f"the bet is not on the layout of block {game.height}")
+            raise RefutedError(f"the bet is not on the layout of block {proved.height}")
         self.stake = bet.stake
 
 

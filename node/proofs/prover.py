@@ -15,10 +15,10 @@ from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import Receipt, RollResult
 from node.game.rules import BetKey
-from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
+from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
 from node.proofs.receipt import OperationPart, named_slots
 from node.proofs.replay import MissingError, ReplayedBlock, StoredChain, finality_of, replay
-from node.proofs.verifier import BUNDLE_BYTES_MAX, MAGIC, Bundle, GamePart, RollPart
+from node.proofs.verifier import BUNDLE_BYTES_MAX, MAGIC, Bundle, RollPart, SessionPart
 from node.replica.epoch_change import EpochChange, build_epoch_change, leaf_of, member_leaves
 from node.replica.execution import item_kind
 from node.replica.membership import genesis_members
@@ -67,7 +67,7 @@ class _BetProofBuilder:
     ) -> None:
         self.part = part
         self.rolls: list[RollPart] = []
-        self.down: tuple[GamePart, ...] = ()
+        self.down: tuple[SessionPart, ...] = ()
         self._prover, self._slot = prover, placed.session
         self._tracker = BetTracker(part.player, placed, bet_id)
         self._previous_block: ReplayedBlock | None = None
@@ -76,11 +76,11 @@ class _BetProofBuilder:
         """Add the block's roll to the proof if it affected the bet or was the bet's last roll."""
         for result in block.state.result.rolls:
             if result.session == self._slot and (
-                self._tracker.row_of(result) or not self._tracker.find(self._game(block))
+                self._tracker.row_of(result) or not self._tracker.find(self._proved_session(block))
             ):
-                game = self._game(self._prover.closing_block(block, self._slot))
+                proved = self._proved_session(self._prover.closing_block(block, self._slot))
                 self._tracker.apply_roll(
-                    ProvedRoll(height=block.header.height, result=result, game=game)
+                    ProvedRoll(height=block.header.height, result=result, proved=proved)
                 )
                 self.rolls.append(self._prover.roll_part(block, result))
                 self._previous_block = None
@@ -90,15 +90,17 @@ class _BetProofBuilder:
 
         In the second case, this also collects the layouts that prove the takedown.
         """
-        if not self._tracker.is_decided and not self._tracker.find(self._game(block)):
+        if not self._tracker.is_decided and not self._tracker.find(self._proved_session(block)):
             blocks = (block,) if self._previous_block is None else (self._previous_block, block)
-            self.down = tuple(self._prover.game_part(replayed, self._slot) for replayed in blocks)
+            self.down = tuple(
+                self._prover.session_part(replayed, self._slot) for replayed in blocks
+            )
         self._previous_block = block
         return self._tracker.is_decided or bool(self.down)
 
-    def _game(self, block: ReplayedBlock) -> ProvedGame:
+    def _proved_session(self, block: ReplayedBlock) -> ProvedSession:
         session = block.state.game.sessions[self._slot]
-        return ProvedGame(height=block.header.height, slot=self._slot, session=session)
+        return ProvedSession(height=block.header.height, slot=self._slot, session=session)
 
 
 def prove_roll(
@@ -240,7 +242,7 @@ class _Prover:
         epochs: int,
         bet: tuple[OperationPart, int] | None,
         rolls: Sequence[RollPart],
-        down: tuple[GamePart, ...],
+        down: tuple[SessionPart, ...],
     ) -> bytes:
         table = self._table
         bundle = Bundle(
@@ -323,7 +325,7 @@ class _Prover:
         ]
         leaves, beacon_leaves = receipt_leaves(block.state.result), state.beacon.leaves()
         return RollPart(
-            closed=self.game_part(closed, result.session),
+            closed=self.session_part(closed, result.session),
             chain=chain_leaf(state.position, state.closed, state.game),
             dealings=leaf_of(beacon_leaves, len(beacon_leaves) - 1),
             settle=self._finality_proof(block.header.height),
@@ -342,17 +344,17 @@ class _Prover:
             )
         ]
 
-    def game_part(self, block: ReplayedBlock, slot: int) -> GamePart:
+    def session_part(self, block: ReplayedBlock, slot: int) -> SessionPart:
         """Return the proof of the state of session `slot` after this block."""
         state = block.state
-        games = state.game.leaves().sessions
-        return GamePart(
+        sessions = state.game.leaves().sessions
+        return SessionPart(
             block=self._finality_proof(block.header.height),
             roots=state_roots(
                 state.position, state.closed, state.game, state.membership, state.beacon
             ),
-            session=leaf_of([leaf for leaf, _ in games], slot),
-            seats=games[slot][1],
+            session=leaf_of([leaf for leaf, _ in sessions], slot),
+            seats=sessions[slot][1],
         )
 
     def _finality_proof(self, height: int) -> FinalHeader:
@@ -364,4 +366,4 @@ class _Prover:
 
 def _beacon_roll_of(block: ReplayedBlock, slot: int) -> int:
     """Return the beacon's number for the roll that `block` settled in session `slot`."""
-    return next(roll for roll, games in block.before.closed.items() if slot in games)
+    return next(roll for roll, sessions in block.before.closed.items() if slot in sessions)

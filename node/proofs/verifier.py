@@ -31,7 +31,7 @@ from node.game.registry import load_games
 from node.game.rules import BetKey, GameRules, derive_roll
 from node.game.session import GameSession, parse_session, seats_root_of
 from node.game.treasury import bet_result
-from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
+from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
 from node.proofs.receipt import OperationPart, ProvedReceipt, named_slots, names_in, read_receipt
 from node.proofs.replay import MissingError, RefutedError
 from node.replica.epoch_change import EpochChange, Leaf, verify_epoch_change
@@ -48,7 +48,7 @@ ROLLS_MAX = 64
 """Limit on the rolls in one bundle. Most bets need one roll, and a come bet needs two."""
 
 
-class GamePart(Record, frozen=True):
+class SessionPart(Record, frozen=True):
     """Proof of one session's state after a block: the session leaf and all its seats.
 
     The leaf is empty if the session had ended.
@@ -72,7 +72,7 @@ class RollPart(Record, frozen=True):
         result: The roll result, a leaf under that block's receipts root.
     """
 
-    closed: GamePart
+    closed: SessionPart
     chain: bytes
     dealings: Leaf
     settle: FinalHeader
@@ -103,7 +103,7 @@ class Bundle(Record, frozen=True):
     bet: Annotated[tuple[OperationPart, ...], msgspec.Meta(max_length=1)]
     part: Uint
     rolls: Annotated[tuple[RollPart, ...], msgspec.Meta(max_length=ROLLS_MAX)]
-    down: Annotated[tuple[GamePart, ...], msgspec.Meta(max_length=2)]
+    down: Annotated[tuple[SessionPart, ...], msgspec.Meta(max_length=2)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -268,29 +268,31 @@ class _BundleVerifier:
         self._times_ms[header.height] = header.time_ms
         return self._epochs[epoch], header
 
-    # Games and rolls.
+    # Sessions and rolls.
 
-    def _check_game(self, part: GamePart) -> tuple[TrustedEpoch, ProvedGame]:
+    def _check_session(self, part: SessionPart) -> tuple[TrustedEpoch, ProvedSession]:
         """Verify a session's state after a block, and return it with the block's epoch."""
         trusted, header = self._check_final(part.block)
         block_label, leaf = f"block {header.height}", part.session.content
         if part.roots.root() != header.state_root:
             raise RefutedError(f"the subtree roots do not match the state root of {block_label}")
         if not part.session.is_in_tree(part.roots.sessions):
-            raise RefutedError(f"the game is not under the state root of {block_label}")
+            raise RefutedError(f"the session is not under the state root of {block_label}")
         session = None
         if leaf:
             if merkle_root(part.seats) != seats_root_of(leaf):
-                raise RefutedError(f"the seats do not belong to the game in {block_label}")
+                raise RefutedError(f"the seats do not belong to the session in {block_label}")
             session = parse_session(self._rules, leaf, part.seats)
-        return trusted, ProvedGame(height=header.height, slot=part.session.index, session=session)
+        return trusted, ProvedSession(
+            height=header.height, slot=part.session.index, session=session
+        )
 
     def _check_roll(self, part: RollPart) -> ProvedRoll:
-        trusted, game = self._check_game(part.closed)
+        trusted, proved = self._check_session(part.closed)
         epoch, settle = self._check_final(part.settle)
-        if epoch is not trusted or settle.height <= game.height:
+        if epoch is not trusted or settle.height <= proved.height:
             raise RefutedError(
-                f"block {settle.height} cannot settle the roll that block {game.height} closed"
+                f"block {settle.height} cannot settle the roll that block {proved.height} closed"
             )
         seed = self._check_seed(part, trusted, settle)
         if not part.result.is_in_tree(settle.receipts_root):
@@ -298,10 +300,12 @@ class _BundleVerifier:
                 f"the result is not under the receipts root of block {settle.height}"
             )
         result = decode_as(part.result.content, RollResult)
-        if game.session is None:
-            raise RefutedError(f"the game had ended in block {game.height}, which closed its roll")
-        self._check_result(game.slot, game.session, seed, result)
-        return ProvedRoll(height=settle.height, result=result, game=game)
+        if proved.session is None:
+            raise RefutedError(
+                f"the session had ended in block {proved.height}, which closed its roll"
+            )
+        self._check_result(proved.slot, proved.session, seed, result)
+        return ProvedRoll(height=settle.height, result=result, proved=proved)
 
     def _check_seed(self, part: RollPart, trusted: TrustedEpoch, settle: Header) -> bytes:
         """Verify the secrets opened in the block `settle`, and return the seed of the roll."""
@@ -317,10 +321,10 @@ class _BundleVerifier:
         settled = rolls.open_newest(context, block_hash(close), opened)
         if isinstance(settled, str):
             raise RefutedError(f"the dice: {settled}")
-        games = dict(closed).get(settled.roll, ())
-        if part.closed.session.index not in games:
+        sessions = dict(closed).get(settled.roll, ())
+        if part.closed.session.index not in sessions:
             raise RefutedError(
-                "betting in this game did not close for the roll whose secrets were opened"
+                "betting in this session did not close for the roll whose secrets were opened"
             )
         return settled.seed
 
@@ -367,7 +371,7 @@ class _BundleVerifier:
         tracker = BetTracker(proved.player, placed, bet_id)
         for roll in rolls:
             tracker.apply_roll(roll)
-        tracker.check_end([self._check_game(game)[1] for game in self._bundle.down])
+        tracker.check_end([self._check_session(proved)[1] for proved in self._bundle.down])
         return ProvedBet(
             id=bet_id,
             player=operation.names[proved.player],

@@ -59,9 +59,9 @@ class DiceRevealed(msgspec.Struct, frozen=True, gc=False):
 
     Attributes:
         height: The height of the final block that closed betting.
-        session: The game's slot.
-        serial: The game's serial number.
-        number: The number of the roll in its game, from 1.
+        session: The session's slot.
+        serial: The session's serial number.
+        number: The number of the roll in its session, from 1.
         dice: The faces, or () if the game's rules failed to produce any.
     """
 

@@ -191,7 +191,7 @@ def decode_snapshot(data: bytes, context: ChainContext, *, is_trusted: bool = Fa
     if [*closed] != [roll.roll for roll in beacon.pending] or waiting != sorted(
         slot for slots in closed.values() for slot in slots
     ):
-        raise DecodeError("the pending rolls do not match the games in which betting is closed")
+        raise DecodeError("the pending rolls do not match the sessions in which betting is closed")
     return _state_without_result(record.position, closed, game, membership, beacon)
 
 

@@ -16,7 +16,7 @@ from node.runtime.statistics import RuntimeStatistics
 from node.views.diagnosis import Diagnosis, explain
 from node.views.fairness import fairness_to_dict
 from node.views.players import PlayerLink, PlayerSession, replicated_player
-from node.views.table import RollView, TableView, build_view, games_of
+from node.views.table import RollView, TableView, build_view, sessions_of
 from node.views.versions import versions_text
 
 _CONNECTIONS = {
@@ -38,8 +38,8 @@ def table_view(
 
     Args:
         runtime: The running node.
-        session: The game to show, if it is open.
-        since: Also include that game's rolls after this roll number.
+        session: The session to show, if it is open.
+        since: Also include that session's rolls after this roll number.
         member: The identity key of a different viewer, who need not be admitted yet. Such a viewer
             sees only their own join request.
     """
@@ -142,7 +142,7 @@ def node_status(runtime: ProtocolRuntime) -> dict[str, object]:
     status["state_root"] = runtime.replica.final.root.hex()
     status["view"] = runtime.replica.engine.view
     status["quorum_shortfall"], status["offline"] = absent_validators(runtime)
-    status["games"] = [asdict(game) for game in games_of(runtime.replica.final.game)]
+    status["sessions"] = [asdict(each) for each in sessions_of(runtime.replica.final.game)]
     status["players"] = [asdict(player) for player in _player_sessions(runtime)]
     pause, members = runtime.replica.final.game.pause, runtime.replica.final.membership.members
     status["paused"] = pause.is_paused
@@ -183,7 +183,7 @@ def collect_statistics(runtime: ProtocolRuntime) -> RuntimeStatistics:
         runtime.counters.counts,
         runtime.counters.baseline,
     )
-    counters.scan_games(final.game.sessions, final.time_ms)
+    counters.scan_sessions(final.game.sessions, final.time_ms)
     peers = [peer.counters for peer in runtime.mesh.statistics()]
     uptime_ms = max(1, runtime.now().mono_ms - counters.started_ms)
 

@@ -88,7 +88,7 @@ STEPS_WITHOUT_YIELD_MAX = 4
 """While input keeps arriving, the event loop yields to other tasks after this many steps."""
 ENTROPY_BYTES_MAX = 1024
 ROLLS_KEPT = 256
-"""Number of recent rolls kept for table views, across all games; enough for a hundred games."""
+"""Number of recent rolls kept for table views, across sessions; enough for a hundred."""
 SHUTDOWN_LINGER_SECONDS = 1
 """Delay before a discharged member closes its links, so that replies can be sent."""
 CHECKPOINT_WAITS_SECONDS = (0.1, 0.1, 0.3, 0.5)
@@ -574,7 +574,7 @@ class ProtocolRuntime:
             log.error(
                 "game failed and its bets were refunded height=%d %s", executed.height, failure
             )
-        self.counters.scan_games(self.replica.final.game.sessions, executed.result.time_ms)
+        self.counters.scan_sessions(self.replica.final.game.sessions, executed.result.time_ms)
         self.rolls.extend(executed.result.rolls)
         final = self.replica.final
         game = final.game if final.height == executed.height else None

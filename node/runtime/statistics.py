@@ -22,8 +22,8 @@ _BUCKETS = 64 << _SUB_BUCKET_BITS
 FAULT_NAMES_MAX = 64
 """Maximum number of distinct peer faults counted separately. The rest count as `other`."""
 FORMAT_VERSION = 1
-GAME_SCAN_INTERVAL_MS = 1_000
-"""Interval in table time between scans of the open games, of which there may be a thousand."""
+SESSION_SCAN_INTERVAL_MS = 1_000
+"""Interval in table time between scans of the open sessions, of which there may be a thousand."""
 
 
 class LatencyHistogram:
@@ -69,10 +69,9 @@ class LatencyHistogram:
 class RuntimeStatistics:
     """Snapshot of a node's statistics. Amounts are in chips.
 
-    Counts of games, operations, latencies and peer faults cover all runs in this data directory.
-    Rates, steps, commits and link traffic cover only the current run. A game is one session from
-    its opening to its end. Latency is the time from submitting an operation until its block is
-    finalized.
+    Counts of sessions, operations, latencies and peer faults cover all runs in this data directory.
+    Rates, steps, commits and link traffic cover only the current run. The `game` fields describe
+    sessions. Latency is the time from submitting an operation until its block is finalized.
 
     Attributes:
         uptime_ms: The duration of the current run.
@@ -148,7 +147,7 @@ class LifetimeCounts(msgspec.Struct, kw_only=True):
     outcomes: dict[int, int] = {}
     faults: dict[str, int] = {}
     games: dict[int, int] = {}
-    """The table time at which each open game was first seen, by the game's serial number."""
+    """The table time at which each open session was first seen, by the session's serial number."""
 
 
 @dataclass(slots=True)
@@ -167,7 +166,7 @@ class RuntimeCounters:
     steps: int = 0
     commits: int = 0
     records: int = 0
-    _scanned_ms: int = -GAME_SCAN_INTERVAL_MS
+    _scanned_ms: int = -SESSION_SCAN_INTERVAL_MS
 
     def count_block(self, block: Committed) -> None:
         """Count a finalized block and its actions."""
@@ -193,21 +192,21 @@ class RuntimeCounters:
                 elif posting.debit == BANK:
                     counts.house_profit -= posting.amount
 
-    def scan_games(self, sessions: Sequence[GameSession | None], time_ms: int) -> None:
-        """Count games that have opened or ended since the last scan, at most once per second."""
-        if time_ms - self._scanned_ms < GAME_SCAN_INTERVAL_MS:
+    def scan_sessions(self, sessions: Sequence[GameSession | None], time_ms: int) -> None:
+        """Count sessions that have opened or ended since the last scan, at most once per second."""
+        if time_ms - self._scanned_ms < SESSION_SCAN_INTERVAL_MS:
             return
         self._scanned_ms = time_ms
-        counts, games = self.counts, self.counts.games
+        counts, opened = self.counts, self.counts.games
         serials = {session.serial for session in sessions if session is not None}
-        if serials == games.keys():
+        if serials == opened.keys():
             return
-        for serial in serials - games.keys():
-            games[serial] = time_ms
+        for serial in serials - opened.keys():
+            opened[serial] = time_ms
             counts.games_total += 1
-        for serial in games.keys() - serials:
+        for serial in opened.keys() - serials:
             counts.games_ended += 1
-            counts.games_ended_ms += time_ms - games.pop(serial)
+            counts.games_ended_ms += time_ms - opened.pop(serial)
 
     def count_fault(self, fault: str) -> None:
         """Count a peer's fault by its description, or as `other` if there are too many kinds."""
@@ -227,5 +226,5 @@ class SavedStatistics(msgspec.Struct, kw_only=True):
     latencies: dict[int, int]
     fairness: MeterState | None
     rolls: list[RollResult]
-    """The most recent settled rolls of all games, oldest first."""
+    """The most recent settled rolls of all sessions, oldest first."""
     history: GameHistory = msgspec.field(default_factory=GameHistory)

@@ -32,7 +32,7 @@ from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
-from node.terminal.status_text import games_text
+from node.terminal.status_text import sessions_text
 from node.terminal.table_text import COMMAND_HELP, DETAILED_HELP, join_request_text
 from node.views.table import JoinRequestView, PayoutView, TableView
 from node.views.wording import join_names
@@ -59,7 +59,7 @@ class Play:
 
     Attributes:
         operations: The operations to submit.
-        shows: The game to display once they have succeeded, if any.
+        shows: The session to display once they have succeeded, if any.
         note: Explains any part of the input that was skipped.
     """
 
@@ -81,8 +81,8 @@ class Redraw:
 
 
 @dataclass(frozen=True, slots=True)
-class WatchGame:
-    """Command that switches the display to another game at the table."""
+class WatchSession:
+    """Command that switches the display to another session at the table."""
 
     session: int
 
@@ -110,7 +110,7 @@ class Help:
 
 
 Command: TypeAlias = (
-    Play | NextGame | SetGuestSeats | Message | Redraw | WatchGame | ListPlayers | ShowStandings
+    Play | NextGame | SetGuestSeats | Message | Redraw | WatchSession | ListPlayers | ShowStandings
     | CreateInvite | Help | Quit
 )  # fmt: skip
 
@@ -162,7 +162,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
         case ["help" | "?", *topic]:
             return Help(" ".join(topic))
         case ["games"]:
-            return Message(games_text(view))
+            return Message(sessions_text(view))
         case ["players"]:
             return ListPlayers()
         case ["standings"]:
@@ -172,7 +172,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
         case ["open"]:
             return Play((CreateSession(NUMBERS[rules.name]),))
         case ["sit" | "game" | "finish" as word, number]:
-            return _parse_game_command(word, number, view)
+            return _parse_session_command(word, number, view)
         case ["admit", *name]:
             return parse_admit(" ".join(name), view)
         case ["remove", *name]:
@@ -411,19 +411,21 @@ def _sit(view: TableView) -> Command:
     return Play((Sit(max(0, view.session)),))
 
 
-def _parse_game_command(word: str, number: str, view: TableView) -> Command:
-    """Parse `sit N`, `game N` or `finish N`, where N must be the number of an open game."""
-    games = {str(game.session): game for game in view.games}
-    game = games.get(number)
-    if game is None:
-        return Message(f"there is no game {number!r}; open games: {', '.join(games) or 'none'}")
+def _parse_session_command(word: str, number: str, view: TableView) -> Command:
+    """Parse `sit N`, `game N` or `finish N`, where N must be the number of an open session."""
+    sessions = {str(session.session): session for session in view.sessions}
+    session = sessions.get(number)
+    if session is None:
+        return Message(
+            f"there is no session {number!r}; open sessions: {', '.join(sessions) or 'none'}"
+        )
     if word == "game":
-        return WatchGame(game.session)
+        return WatchSession(session.session)
     if word == "finish":
-        return Play((Finish(game.session),))
-    if view.me in game.seated:
-        return WatchGame(game.session)
-    return Play((Sit(game.session),), shows=game.session)
+        return Play((Finish(session.session),))
+    if view.me in session.seated:
+        return WatchSession(session.session)
+    return Play((Sit(session.session),), shows=session.session)
 
 
 def _match_bets(name: Sequence[str], view: TableView, rules: GameRules) -> Sequence[BetKey]:

@@ -33,7 +33,7 @@ from node.terminal.commands import (
     Quit,
     Redraw,
     ShowStandings,
-    WatchGame,
+    WatchSession,
     complete_line,
     parse_line,
 )
@@ -59,7 +59,7 @@ WAIT_NOTICE_SECONDS = 2
 A node that has just started has no links yet, and most commands finish sooner than this.
 """
 _RemoteCommand: TypeAlias = (
-    Play | WatchGame | ListPlayers | ShowStandings | NextGame | SetGuestSeats | CreateInvite
+    Play | WatchSession | ListPlayers | ShowStandings | NextGame | SetGuestSeats | CreateInvite
 )
 """A command that waits for a reply from the node."""
 
@@ -171,15 +171,15 @@ class Terminal:
                 )
             case Message(text):
                 self._show(f"  {text}\n")
-            case Play() | WatchGame() | ListPlayers() | ShowStandings() if (
+            case Play() | WatchSession() | ListPlayers() | ShowStandings() if (
                 command in self._pending or line.lower() in self._view.pending
             ):
                 self._show(f"  {line}: already pending, so it was not sent again\n")
-            case Play() | WatchGame() | ListPlayers() | ShowStandings() if (
+            case Play() | WatchSession() | ListPlayers() | ShowStandings() if (
                 len(self._pending) >= PENDING_MAX
             ):
                 self._show(f"  {PENDING_MAX} commands are already pending; this one was not sent\n")
-            case Play() | WatchGame() | ListPlayers() | ShowStandings():
+            case Play() | WatchSession() | ListPlayers() | ShowStandings():
                 self._pending[command] = line
                 nursery.start_soon(self._execute, line, command)
                 nursery.start_soon(self._report_delay, line, command)
@@ -215,8 +215,8 @@ class Terminal:
                     self._show(
                         "  Send this invite to one person, who runs `bitcraps join` with it.\n"
                     )
-                case WatchGame(session):
-                    await self._show_game(session)
+                case WatchSession(session):
+                    await self._show_session(session)
                 case ShowStandings():
                     self._show(standings_text(await self._node.call(GetStandings())))
                 case ListPlayers():
@@ -249,7 +249,7 @@ class Terminal:
         for message in refusals:
             self._show(f"  {line}: {message}\n")
         if play.shows is not None and not refusals:
-            await self._show_game(play.shows)
+            await self._show_session(play.shows)
         else:
             await self._catch_up(max(answer.height for answer in answers))
 
@@ -286,8 +286,8 @@ class Terminal:
             await wait_for_change(events, self._view)
             await self._refresh()
 
-    async def _show_game(self, session: int) -> None:
-        """Switch the display to another game and redraw the table."""
+    async def _show_session(self, session: int) -> None:
+        """Switch the display to another session and redraw the table."""
         self._shown_session = session
         self._view = await self._node.view(session)
         self._draw()

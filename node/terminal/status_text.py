@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from node.control.requests import GuestSeatsReply, LeaveReply
-from node.views.table import GameView, MotionView, TableView
+from node.views.table import MotionView, SessionView, TableView
 from node.views.wording import join_names, plural
 
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
@@ -138,33 +138,33 @@ def waiting_changes(before: TableView, after: TableView) -> list[str]:
     return messages
 
 
-def games_text(view: TableView) -> str:
-    """Return one line per open game, with a `*` next to the game that is displayed."""
-    lines = [_game_text(game, view) for game in view.games]
-    return "\n  ".join(lines) or "no game is open: `sit` opens one"
+def sessions_text(view: TableView) -> str:
+    """Return one line per open session, with a `*` next to the session that is displayed."""
+    lines = [_session_text(session, view) for session in view.sessions]
+    return "\n  ".join(lines) or "nobody is playing: type `sit`"
 
 
-def game_changes(before: TableView, after: TableView) -> list[str]:
-    """Return a message for each game that was opened or ended between two views.
+def session_changes(before: TableView, after: TableView) -> list[str]:
+    """Return a message for each session that was opened or ended between two views.
 
-    A table's only game is not announced, because the terminal already displays it.
+    A table's only session is not announced, because the terminal already displays it.
     """
-    old = {game.session: game for game in before.games}
-    new = {game.session: game for game in after.games}
+    old = {session.session: session for session in before.sessions}
+    new = {session.session: session for session in after.sessions}
     opened = [
-        f"{after.players[new[session].opener].name} opened game {session}: `sit "
+        f"{after.players[new[session].opener].name} opened session {session}: `sit "
         f"{session}` to play, `game {session}` to watch."
         for session in new
         if session not in old and len(new) > 1
     ]
-    return opened + [f"Game {session} has ended." for session in old if session not in new]
+    return opened + [f"Session {session} has ended." for session in old if session not in new]
 
 
-def _game_text(game: GameView, view: TableView) -> str:
-    players = join_names([view.players[player].name for player in game.seated]) or "nobody"
-    marker = "*" if game.session == view.session else " "
-    state = f"{game.layout:,} chips on the layout" if game.betting else "the dice are out"
-    return f"{marker} game {game.session}: {players}; roll {game.rolls}, {state}"
+def _session_text(session: SessionView, view: TableView) -> str:
+    players = join_names([view.players[player].name for player in session.seated]) or "nobody"
+    marker = "*" if session.session == view.session else " "
+    state = f"{session.layout:,} chips on the layout" if session.betting else "the dice are out"
+    return f"{marker} session {session.session}: {players}; roll {session.rolls}, {state}"
 
 
 def as_sentence(clause: str) -> str:

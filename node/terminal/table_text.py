@@ -14,7 +14,7 @@ from node.terminal.status_text import (
     GAME_OVER,
     QUIT_DETACHES,
     as_sentence,
-    game_changes,
+    session_changes,
     table_notices,
     waiting_changes,
     waiting_text,
@@ -43,10 +43,10 @@ COMMAND_HELP = (
     ("decline", "pass the dice to the next player, when allowed"),
     ("pause, resume", "stop or restart the dice for everyone"),
     ("sit, leave", "take a seat, or give it up"),
-    ("games, players", "list the open games, or the players"),
+    ("games, players", "list the open sessions, or the players"),
     ("standings", "show who is winning, in this game and in all games"),
-    ("open, finish N", "open another game, or end an empty one"),
-    ("sit N, game N", "take a seat in game N, or just watch it"),
+    ("open, finish N", "open another session, or end an empty one"),
+    ("sit N, game N", "take a seat in session N, or just watch it"),
     ("invite, admit NAME", "print an invite, or let in a player who asked to join"),
     ("remove NAME", "vote to remove a player permanently"),
     ("guests N", "let up to N guests play"),
@@ -145,7 +145,7 @@ def _no_seat_text(view: TableView) -> str:
     if view.next_game.is_seating:
         return "Taking your seat..."
     if view.session < 0:
-        return "No game is open yet: type `sit` to open one."
+        return "Nobody is playing yet: type `sit` to begin."
     return "You're watching: type `sit` to take a seat."
 
 
@@ -308,15 +308,15 @@ def describe_changes(
     A player who `is_quitting` gets no advice on what to type next.
     """
     names = [player.name for player in after.players]
-    same_game = before.session in {-1, after.session}
-    rolled = [roll for roll in after.recent_rolls if same_game and roll.number > before.rolls]
+    same_session = before.session in {-1, after.session}
+    rolled = [roll for roll in after.recent_rolls if same_session and roll.number > before.rolls]
     lines = [line for roll in rolled for line in render_roll(roll, names, width)]
     if after.board_texts[:1] != before.board_texts[:1]:
         lines += [f"  {text}" for text in after.board_texts[:1]]
     for index, (old, new) in enumerate(zip(before.players, after.players, strict=False)):
         actions = [] if rolled else _bet_changes(old, new)
         if new.seated != old.seated:
-            actions.insert(0, ("take", "a seat") if new.seated else ("leave", "the game"))
+            actions.insert(0, ("take", "a seat") if new.seated else ("leave", "a seat"))
         if new.bought_in > old.bought_in:
             actions.insert(0, ("rebuy", f"for {new.bought_in - old.bought_in:,}"))
         if new.sits_out and not old.sits_out and index != after.me:
@@ -330,7 +330,7 @@ def describe_changes(
         else:
             lines += [f"  {new.name} {verb}s {target}" for verb, target in actions]
     lines += [f"  {text}" for text in _membership_changes(before, after)]
-    lines += [f"  {text}" for text in game_changes(before, after)]
+    lines += [f"  {text}" for text in session_changes(before, after)]
     lines += [f"  {text}" for text in waiting_changes(before, after)]
     if before.paused and not after.paused:
         lines.append("  Play resumes.")

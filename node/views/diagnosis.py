@@ -534,7 +534,7 @@ def _idle_text(status: ReplicaStatus) -> str:
 
 
 def _turn(game: GameState, names: Sequence[str]) -> tuple[int | None, str]:
-    """Return the shooter of the first open game, if any, and a clause on what happens next."""
+    """Return the shooter of the first open session, if any, and a clause on what happens next."""
     for slot, session in enumerate(game.sessions):
         if session is None:
             continue
@@ -542,7 +542,7 @@ def _turn(game: GameState, names: Sequence[str]) -> tuple[int | None, str]:
         if session.phase == Phase.OPEN or shooter is None:
             return shooter, "betting is open, and the dice cannot roll until someone bets"
         return shooter, f"it is {names[shooter]}'s turn to roll"
-    return None, "no game is open, and anyone can start one"
+    return None, "nobody is playing, and anyone can sit down"
 
 
 def _names(status: ReplicaStatus, slots: Sequence[int]) -> str:

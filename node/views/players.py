@@ -21,8 +21,8 @@ class ReplicatedPlayer:
     """A player's data in the finalized state, identical on every node. Amounts are in chips.
 
     Attributes:
-        games: The sessions in which the player has a seat.
-        at_stake: The total of the player's bets in all games.
+        sessions: The sessions in which the player has a seat.
+        at_stake: The total of the player's bets in all sessions.
         rolls: The number of settled rolls that decided one of the player's bets.
         bought_in: The opening stack plus all rebuys.
         net: The player's chips minus `bought_in`. Open bets count at face value.
@@ -38,7 +38,7 @@ class ReplicatedPlayer:
     balance: int
     open_bets: int
     at_stake: int
-    games: tuple[int, ...]
+    sessions: tuple[int, ...]
     rolls: int
     won: int
     lost: int
@@ -71,7 +71,7 @@ class PlayerSession:
 def replicated_player(state: GameState, membership: Membership, slot: int) -> ReplicatedPlayer:
     """Return the replicated data of the member in `slot`, from a finalized state."""
     member, account = membership.members[slot], state.accounts[slot]
-    games = [
+    sessions = [
         number
         for number, session in enumerate(state.sessions)
         if session is not None
@@ -88,7 +88,7 @@ def replicated_player(state: GameState, membership: Membership, slot: int) -> Re
         balance=account.chips,
         open_bets=account.open_bets,
         at_stake=state.chips_at_stake(slot),
-        games=tuple(games),
+        sessions=tuple(sessions),
         rolls=account.rolls,
         won=account.won,
         lost=account.lost,

@@ -42,7 +42,7 @@ class BetView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlayerView:
-    """One player's chips, seat in the displayed game, and voting status.
+    """One player's chips, seat in the displayed session, and voting status.
 
     Attributes:
         stack: The player's chips, not counting bets.
@@ -136,7 +136,7 @@ class PayoutView:
 class RollView:
     """A roll and the result of every bet that it decided.
 
-    `serial` identifies the game session. If the game's rules raised an exception while settling,
+    `serial` identifies the session. If the game's rules raised an exception while settling,
     `failure` is "rules" and all bets were returned.
     """
 
@@ -148,8 +148,8 @@ class RollView:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GameView:
-    """Summary of one open game at the table.
+class SessionView:
+    """Summary of one open session at the table.
 
     `seated` lists player indexes, and `layout` is the total of their bets. `betting` is false while
     the dice are being rolled.
@@ -165,7 +165,7 @@ class GameView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TableView:
-    """One game at a table after the finalized block `height`, as seen by the player `me`.
+    """One session at a table after the finalized block `height`, as seen by the player `me`.
 
     Times are in milliseconds on the table's agreed clock. The two deadlines are 0 while no
     betting window is open, and `due_ms` also during a pause.
@@ -174,17 +174,17 @@ class TableView:
         chain: The table's id in hexadecimal. It changes when the node moves to the next game.
         me: The local player's index, or -1 until the table has admitted this player.
         tolerated: The number of validators that can be offline without pausing the table.
-        layout: The total of all bets in all games.
+        layout: The total of all bets in all sessions.
         bank_spare: The bank can cover at least this many more chips of winnings (R29).
         bank_share: The most by which one player's top prizes may exceed their stakes (R29).
         bets_per_seat: The most bets that one seat may have.
         buy_in: The opening stack of a new player.
         seq: The sequence number of the local player's last signed action (PROTOCOL 11.8).
-        session: The slot of the displayed game, or -1 if no game is open.
+        session: The slot of the displayed session, or -1 if no session is open.
         betting: Whether bets are accepted now (R7).
         board_texts: Labels that describe `board` to a player, most important first.
         shooter_requirement: A description of the bet that the shooter must have.
-        rolls: The number of settled rolls in the displayed game.
+        rolls: The number of settled rolls in the displayed session.
         early_roll: The next roll without its payouts, from the moment that this node has
             reconstructed the dice until the roll is settled (PROTOCOL 11.6).
         shooter: The shooter's index, or -1 if nobody can roll.
@@ -194,7 +194,7 @@ class TableView:
         ended: The game is over, and the table will never change again.
         locked: The table admits no new players.
         motions: The open motions to remove a player or to end the game.
-        games: All open games at the table.
+        sessions: All open sessions at the table.
         quorum_shortfall: How many more validators must connect before a block can be finalized.
         offline: The names of the validators to which this node has no link.
         connections: How this node is connected to each of `players`: `direct`, `bluetooth`,
@@ -253,7 +253,7 @@ class TableView:
     ended: bool = False
     locked: bool = False
     motions: tuple[MotionView, ...] = ()
-    games: tuple[GameView, ...] = ()
+    sessions: tuple[SessionView, ...] = ()
     quorum_shortfall: int = 0
     offline: tuple[str, ...] = ()
     connections: tuple[str, ...] = ()
@@ -370,9 +370,9 @@ def build_view(
 ) -> TableView:
     """Build the view of player `me` from a finalized game state.
 
-    The displayed game is `shown` if it is open, else the first in which `me` has a seat, else the
-    first open one. `rolls` holds the recent settled rolls of all games, oldest first. The view
-    includes the displayed game's last six, or all after roll `since` up to a limit of 64. Without
+    The displayed session is `shown` if it is open, else the first where `me` has a seat, else the
+    first open one. `rolls` holds the recent settled rolls of all sessions, oldest first. The view
+    includes the displayed session's last six, or all after roll `since` up to 64. Without
     `membership`, every player counts as a validator. Pass the same `player_views` for all views of
     a table to speed them up.
     """
@@ -399,7 +399,7 @@ def build_view(
         ended=membership is not None and membership.has_ended,
         locked=membership is not None and membership.is_locked,
         motions=() if membership is None else _motions(membership, max(clock_ms, state.time_ms)),
-        games=tuple(games_of(state)),
+        sessions=tuple(sessions_of(state)),
         pending=tuple(_bet_texts(pending, state)),
         paused=state.pause.is_paused,
         paused_by="" if state.pause.paused_by is None else names[state.pause.paused_by],
@@ -408,7 +408,7 @@ def build_view(
     if session is None or rules is None:
         return base
     last = tuple(_roll(roll, rules) for roll in _recent_rolls(rolls, session, since))
-    view = _with_game(replace(base, session=slot, recent_rolls=last), state, session)
+    view = _with_session(replace(base, session=slot, recent_rolls=last), state, session)
     return replace(view, betting=False, roll_allowed_ms=0, due_ms=0) if view.ended else view
 
 
@@ -423,8 +423,8 @@ def _motions(membership: Membership, time_ms: int) -> tuple[MotionView, ...]:
     )
 
 
-def _with_game(view: TableView, state: GameState, session: GameSession) -> TableView:
-    """Return `view` with the limits, board, shooter and timers of the displayed game filled in."""
+def _with_session(view: TableView, state: GameState, session: GameSession) -> TableView:
+    """Return `view` with the limits, board, shooter and timers of `session` filled in."""
     rules, shooter = session.rules, state.shooter(view.session)
     window_end_ms = session.window_over_ms(state.params)
     return replace(
@@ -473,12 +473,12 @@ def _bet_texts(operations: Sequence[AnyOperation], state: GameState) -> Iterator
             yield f"{rules.bet_name(BetKey(bet.kind, bet.number))} {bet.amount}"
 
 
-def games_of(state: GameState) -> Iterator[GameView]:
-    """Yield a summary of each open game at the table, lowest slot first."""
+def sessions_of(state: GameState) -> Iterator[SessionView]:
+    """Yield a summary of each open session at the table, lowest slot first."""
     for slot, session in enumerate(state.sessions):
         if session is not None:
             seats = (seat for seat in session.seats if seat is not None and not seat.riding)
-            yield GameView(
+            yield SessionView(
                 session=slot,
                 opener=session.creator,
                 seated=tuple(seat.player for seat in seats),
@@ -489,7 +489,7 @@ def games_of(state: GameState) -> Iterator[GameView]:
 
 
 def _session_of(state: GameState, player: int) -> int:
-    """Return the slot of the player's first game, else of the first open game, else -1."""
+    """Return the slot of the player's first session, else of the first open session, else -1."""
     open_slots = [slot for slot, session in enumerate(state.sessions) if session is not None]
     for slot in open_slots:
         if _seat_of(state.sessions[slot], player) is not None:

@@ -41,7 +41,7 @@ Counters of `RuntimeStatistics` accumulate across restarts; link counters cover 
 GAUGES = {
     "height": "Height of the last finalized block",
     "view": "Current consensus view",
-    "games_active": "Open games",
+    "games_active": "Open sessions",
     "operations_pending": "Submitted operations that have no result yet",
     "quorum_shortfall": "Additional validators that must connect to form a quorum",
 }

@@ -39,24 +39,24 @@ class _Named(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", forbid_u
     """Base class of the named operations."""
 
 
-class _InGame(_Named, frozen=True, kw_only=True):
-    """Base class of the operations that apply to one of the table's open games."""
+class _InSession(_Named, frozen=True, kw_only=True):
+    """Base class of the operations that apply to one of the table's open sessions."""
 
     session: Annotated[
         game.Session | None,
-        Meta(description="The game, if several are open. The default is the view's `session`."),
+        Meta(description="The session, if several are open. The default is the view's `session`."),
     ] = None
 
 
-class SitOperation(_InGame, frozen=True, tag="sit"):
-    """Take a seat. If no game is open, this opens one."""
+class SitOperation(_InSession, frozen=True, tag="sit"):
+    """Take a seat. If no session is open, this opens one."""
 
 
-class LeaveOperation(_InGame, frozen=True, tag="leave"):
+class LeaveOperation(_InSession, frozen=True, tag="leave"):
     """Give up the seat. Contract bets stay up, and all other bets return to the stack."""
 
 
-class BetOperation(_InGame, frozen=True, tag="bet"):
+class BetOperation(_InSession, frozen=True, tag="bet"):
     """Make a bet, or add chips to a bet that is already up."""
 
     bet: BetName
@@ -70,44 +70,44 @@ class BetPart(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     amount: Chips
 
 
-class BetsOperation(_InGame, frozen=True, tag="bets"):
+class BetsOperation(_InSession, frozen=True, tag="bets"):
     """Make several bets, such as the parts of a combination. Either all are accepted or none."""
 
     bets: Annotated[tuple[BetPart, ...], Meta(min_length=1, max_length=game.PARTS_MAX)]
 
 
-class TakeDownOperation(_InGame, frozen=True, tag="take_down"):
+class TakeDownOperation(_InSession, frozen=True, tag="take_down"):
     """Take `amount` chips off a bet. Without `amount`, take down the whole bet."""
 
     bet: BetName
     amount: Chips | None = None
 
 
-class CallOperation(_InGame, frozen=True, tag="call"):
+class CallOperation(_InSession, frozen=True, tag="call"):
     """Call a bet on or off for the coming rolls, or restore the game's default."""
 
     bet: BetName
     working: Literal["on", "off", "default"]
 
 
-class ReadyOperation(_InGame, frozen=True, tag="ready"):
+class ReadyOperation(_InSession, frozen=True, tag="ready"):
     """Declare that the player has finished betting for the next roll."""
 
 
-class RollOperation(_InGame, frozen=True, tag="roll"):
+class RollOperation(_InSession, frozen=True, tag="roll"):
     """Roll the dice, which closes the betting. Only the shooter may do this."""
 
 
-class PassDiceOperation(_InGame, frozen=True, tag="pass_dice"):
+class PassDiceOperation(_InSession, frozen=True, tag="pass_dice"):
     """Pass the dice to the next player."""
 
 
-class FinishGameOperation(_InGame, frozen=True, tag="finish_game"):
-    """Close a game that has no seated players and no bets. The table stays open."""
+class FinishSessionOperation(_InSession, frozen=True, tag="finish_session"):
+    """Close a session that has no seated players and no bets. The table stays open."""
 
 
-class OpenGameOperation(_Named, frozen=True, tag="open_game"):
-    """Open another game at the table. It appears in the view's `games`."""
+class OpenSessionOperation(_Named, frozen=True, tag="open_session"):
+    """Open another session at the table. It appears in the view's `sessions`."""
 
 
 class RebuyOperation(_Named, frozen=True, tag="rebuy"):
@@ -141,23 +141,23 @@ class UnlockOperation(_Named, frozen=True, tag="unlock"):
 
 
 class PauseOperation(_Named, frozen=True, tag="pause"):
-    """Pause all games at the table."""
+    """Pause all sessions at the table."""
 
 
 class ResumeOperation(_Named, frozen=True, tag="resume"):
     """Resume play after a pause."""
 
 
-_GameOperation: TypeAlias = (
+_SessionOperation: TypeAlias = (
     SitOperation | LeaveOperation | BetOperation | BetsOperation | TakeDownOperation
-    | CallOperation | ReadyOperation | RollOperation | PassDiceOperation | FinishGameOperation
+    | CallOperation | ReadyOperation | RollOperation | PassDiceOperation | FinishSessionOperation
 )  # fmt: skip
 _TableOperation: TypeAlias = (
-    OpenGameOperation | RebuyOperation | AdmitOperation
+    OpenSessionOperation | RebuyOperation | AdmitOperation
     | RemoveOperation | EndGameOperation | LockOperation | UnlockOperation | PauseOperation
     | ResumeOperation
 )  # fmt: skip
-NamedOperation: TypeAlias = _GameOperation | _TableOperation
+NamedOperation: TypeAlias = _SessionOperation | _TableOperation
 OperationsRequest: TypeAlias = (
     NamedOperation
     | Annotated[tuple[NamedOperation, ...], Meta(min_length=1, max_length=OPERATIONS_MAX)]
@@ -166,8 +166,8 @@ OperationsRequest: TypeAlias = (
 
 
 def needs_default_session(operation: NamedOperation) -> bool:
-    """Return True if the operation applies to a game and does not say to which."""
-    return isinstance(operation, _InGame) and operation.session is None
+    """Return True if the operation applies to a session and does not say to which."""
+    return isinstance(operation, _InSession) and operation.session is None
 
 
 def to_protocol(operation: NamedOperation, rules: GameRules, default_session: int) -> AnyOperation:
@@ -176,13 +176,15 @@ def to_protocol(operation: NamedOperation, rules: GameRules, default_session: in
     Raises:
         OperatorError: The operation names a bet that the game does not have.
     """
-    if isinstance(operation, _InGame):
+    if isinstance(operation, _InSession):
         session = default_session if operation.session is None else operation.session
-        return _game_operation(operation, rules, session)
+        return _session_operation(operation, rules, session)
     return _table_operation(operation, rules)
 
 
-def _game_operation(operation: _GameOperation, rules: GameRules, session: int) -> AnyOperation:
+def _session_operation(
+    operation: _SessionOperation, rules: GameRules, session: int
+) -> AnyOperation:
     match operation:
         case SitOperation():
             return game.Sit(session)
@@ -205,13 +207,13 @@ def _game_operation(operation: _GameOperation, rules: GameRules, session: int) -
             return game.Roll(session)
         case PassDiceOperation():
             return game.PassDice(session)
-        case FinishGameOperation():
+        case FinishSessionOperation():
             return game.Finish(session)
 
 
 def _table_operation(operation: _TableOperation, rules: GameRules) -> AnyOperation:
     match operation:
-        case OpenGameOperation():
+        case OpenSessionOperation():
             return game.CreateSession(NUMBERS[rules.name])
         case RebuyOperation():
             return game.Rebuy()

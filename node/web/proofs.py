@@ -49,7 +49,7 @@ class BlockReply:
 
 @dataclass(frozen=True, slots=True)
 class RollReply:
-    """A settled roll with its proof in hexadecimal. `session` is the game's serial number."""
+    """A settled roll with its proof in hexadecimal. `session` is a serial number."""
 
     session: int
     number: int
@@ -143,7 +143,7 @@ class TableProofs:
                 self.latest = await self.block(newest.height)
 
     async def roll(self, number: int, serial: int | None) -> RollReply:
-        """Return a settled roll of the game with this serial number, or of the latest game.
+        """Return a settled roll of the session with this serial number, or of the latest session.
 
         Raises:
             OperatorError: The store has no such roll.

@@ -102,15 +102,16 @@ def _percent(fraction: Fraction) -> str:
 
 @ROUTES.add("GET /rolls/{number}", callers=Callers.EVERYONE)
 class GetRoll(Request, frozen=True):
-    """Get a settled roll with its proof. `game` is a serial number; the default is the latest."""
+    """Get a settled roll with its proof. `session` is a serial number, by default the latest."""
 
     number: Number
-    game: Number | msgspec.UnsetType = msgspec.UNSET
+    session: Number | msgspec.UnsetType = msgspec.UNSET
 
     async def handle(self, caller: Visitor) -> RollReply:
         proofs = caller.feed.proofs(await caller.node.at_table())
         async with caller.slow_request_turn():
-            return await proofs.roll(self.number, None if self.game is msgspec.UNSET else self.game)
+            serial = None if self.session is msgspec.UNSET else self.session
+            return await proofs.roll(self.number, serial)
 
 
 @ROUTES.add("GET /blocks/{height}", callers=Callers.EVERYONE)
@@ -194,7 +195,7 @@ class SubmitOperations(Request, frozen=True):
         named = self.operations if isinstance(self.operations, tuple) else (self.operations,)
         table, session = await caller.node.at_table(), 0
         if any(map(needs_default_session, named)):
-            session = max(0, table.view().session)  # Sitting at 0 opens the first game.
+            session = max(0, table.view().session)  # Sitting at 0 opens a session.
         operations = tuple(to_protocol(operation, table.rules, session) for operation in named)
         return _results(await Submit(operations).handle(caller), table.rules)
 

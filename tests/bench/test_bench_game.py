@@ -42,7 +42,7 @@ def test_game_benchmark_prints_json_results_for_all_workloads() -> None:
     ):
         assert results[name]["rolls_per_s"] > 0
         assert results[name]["balance_difference"] == 0
-    assert results["games_1000"]["action_p99_us"] > 0
+    assert results["sessions_1000"]["action_p99_us"] > 0
     assert results["block_of_1000"]["apply_block_ms"] > 0
     assert results["thousand_players"]["root_us"] > 0
     assert "casino_host_ms" in results["new_table"]

@@ -34,7 +34,7 @@ from node.network.address_book import AddressBook, genesis_entries
 from node.offline.seat_export import export_seat
 from node.proofs.prover import prove_operation
 from node.proofs.receipt import OperationPart
-from node.proofs.verifier import MAGIC, Bundle, GamePart, RollPart
+from node.proofs.verifier import MAGIC, Bundle, RollPart, SessionPart
 from node.recording.entries import RUN_REPORT
 from node.recording.ring_buffer import RING_DIR, SEGMENT_ENTRIES_MAX, build_ring_files
 from node.replica.epoch_change import Leaf
@@ -99,7 +99,7 @@ def _certified(block: FinalHeader, **roots: bytes) -> FinalHeader:
     return replace(block, header=encode(header), path=(), certificate=encode(certificate))
 
 
-def _forged_game(part: GamePart, **roots: bytes) -> GamePart:
+def _forged_game(part: SessionPart, **roots: bytes) -> SessionPart:
     leaf = part.session
     if leaf.content:
         content = leaf.content.replace(seats_root_of(leaf.content), merkle_root(part.seats))

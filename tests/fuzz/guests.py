@@ -82,7 +82,7 @@ def _requests() -> Iterator[list[GuestRequest]]:
     targets = ("app", f"table?{viewer}", "odds?bet=field", "report", "standings.csv")
     yield [
         request(FrameKind.POST, "lobby", b'{"ticket": "0123456789abcdef", "name": "S\\u00e4m"}'),
-        *(request(FrameKind.GET, target) for target in (*targets, "rolls/1?game=0", "blocks/1")),
+        *(request(FrameKind.GET, target) for target in (*targets, "rolls/1?session=0", "blocks/1")),
         request(FrameKind.GET, "failover-frame"),
     ]
 

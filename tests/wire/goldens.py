@@ -86,7 +86,7 @@ from node.lifecycle.table_offer import TableOffer
 from node.network.address_book import AddressEntry, PeerAddrs
 from node.network.invite import Invite
 from node.proofs.receipt import OperationPart
-from node.proofs.verifier import Bundle, GamePart, RollPart
+from node.proofs.verifier import Bundle, RollPart, SessionPart
 from node.replica.epoch_change import EpochChange, Leaf, MemberLeaves, Tail
 from node.replica.genesis import Descriptor, Join, lobby_id_of
 from node.replica.membership import (
@@ -238,7 +238,7 @@ class ExampleTable:
         path = tuple(digest("golden", bytes((40 + i,))) for i in range(5))
         leaf, final = Leaf(3, 1, b"leaf", path[:2]), self.final()
         members = MemberLeaves(path[0], (path[1], path[2], path[3], path[4]), (leaf,))
-        game = GamePart(final, StateRoots(*path), leaf, (b"seat", b""))
+        game = SessionPart(final, StateRoots(*path), leaf, (b"seat", b""))
         roll = RollPart(game, b"chain", leaf, final, leaf, leaf)
         bet = OperationPart(final, 4, 2, leaf, leaf, (members,))
         change = self.epoch_change()

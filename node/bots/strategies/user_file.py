@@ -43,7 +43,7 @@ class StrategyInput:
         point: The point, or 0 if there is none.
         stack: The player's chips, not counting bets.
         bets: The chips on each of the player's bets, by the bet's name.
-        rolls: The number of settled rolls in this game.
+        rolls: The number of settled rolls in this session.
         dice: The dice of the last roll. Empty before the first roll.
         results: The chips that the last roll won (positive) or lost (negative), by the bet's name.
             A bet that was returned has 0.

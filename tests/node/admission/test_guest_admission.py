@@ -265,7 +265,9 @@ async def test_node_that_may_not_approve_refuses_guests(
         assert refusal == describe(Receipt(ReceiptCode.NOT_A_VALIDATOR))
 
 
-async def test_guest_can_open_the_first_game_by_sitting_down_but_no_other(tmp_path: Path) -> None:
+async def test_guest_can_open_the_first_session_by_sitting_down_but_no_other(
+    tmp_path: Path,
+) -> None:
     members = (anna,) = make_members(tmp_path, 1)
     async with running(members):
         assert await ask(anna, 0) == ""
@@ -273,7 +275,7 @@ async def test_guest_can_open_the_first_game_by_sitting_down_but_no_other(tmp_pa
         action = sign_action(key, anna.table.chain_id, 1, 1, [Sit(0), CreateSession(1)])
         _, receipts = await anna.runtime.forward(action.envelope)
         assert [receipt.code for receipt in receipts] == [ReceiptCode.DONE, ReceiptCode.GUEST]
-        assert len(table_view(anna.runtime).games) == 1
+        assert len(table_view(anna.runtime).sessions) == 1
 
 
 def typed(member: FullMember, line: str) -> object:

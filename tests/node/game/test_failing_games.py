@@ -84,7 +84,7 @@ def test_failure_in_the_rules_refunds_the_sessions_bets_and_spares_other_session
     assert game.results[1].failure == ""
     assert game.bets(2, slot=1) == {(RIDE, 0): 7}
     (failure,) = game.state.failures
-    assert failure.startswith(f"tiny game=0 roll=1: {exception_name}(")
+    assert failure.startswith(f"tiny session=0 roll=1: {exception_name}(")
     # The session restarts from its opening board.
     game.bet(0, RIDE, 4)
     assert game.roll(0).failure == ""

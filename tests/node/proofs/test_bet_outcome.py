@@ -22,7 +22,7 @@ from node.game.operations import PlaceBet, PlaceBets, Reduce, TakeDown, bets_of
 from node.game.receipts import RollResult
 from node.game.rules import BetKey
 from node.game.session import Phase
-from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll, is_decided
+from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession, is_decided
 from node.proofs.replay import RefutedError, ReplayedBlock
 from node.proofs.verifier import check_bundle
 from node.replica.mempool import ActionBody, AnyOperation
@@ -67,7 +67,7 @@ class BetHistory:
         self.compute_expected_ends()
         self.games = [self.game(block) for block in self.blocks if block.state.game.sessions]
         self.rolls = [
-            ProvedRoll(height=block.header.height, result=result, game=self.closing_game(index))
+            ProvedRoll(height=block.header.height, result=result, proved=self.closing_game(index))
             for index, block in enumerate(self.blocks)
             for result in block.state.result.rolls
         ]
@@ -89,10 +89,12 @@ class BetHistory:
         return [operation for operation in candidates if rng.random() < 0.6]
 
     @staticmethod
-    def game(block: ReplayedBlock) -> ProvedGame:
-        return ProvedGame(height=block.header.height, slot=0, session=block.state.game.sessions[0])
+    def game(block: ReplayedBlock) -> ProvedSession:
+        return ProvedSession(
+            height=block.header.height, slot=0, session=block.state.game.sessions[0]
+        )
 
-    def closing_game(self, index: int) -> ProvedGame:
+    def closing_game(self, index: int) -> ProvedSession:
         """Return the session after the closing block of the roll settled in `blocks[index]`."""
         return self.game(
             next(block for block in self.blocks[index - 1 :: -1] if block.state.result.closed)
@@ -194,7 +196,7 @@ def test_bet_proof_cannot_continue_past_a_roll_that_did_not_affect_the_bet(
     for bet_id, (player, placed) in history.placed.items():
         tracker = BetTracker(player, placed, bet_id)
         for roll in history.rolls:
-            if roll.game.height >= bet_id.height and tracker.row_of(roll.result) is None:
+            if roll.proved.height >= bet_id.height and tracker.row_of(roll.result) is None:
                 with suppress(RefutedError):
                     tracker.apply_roll(roll)
                     unaffected_rolls += 1

@@ -107,7 +107,7 @@ def bet_placed_after_roll_in_same_block(example: ProofSamples) -> Bundle:
     return with_fields(example.bundle, bet=(bet,), rolls=rolls)  # type: ignore[no-any-return]
 
 
-def bets_in_two_games(example: ProofSamples) -> list[PlacedBet]:
+def bets_in_two_sessions(example: ProofSamples) -> list[PlacedBet]:
     """Return one player's field bets in two sessions; the second session rolls first."""
     other_roll_height = next(
         item.height for item in example.cluster.results if item.rolls and item.rolls[0].session
@@ -122,7 +122,7 @@ def bet_with_roll_of_other_session(example: ProofSamples) -> Bundle:
     """Pair a bet with a roll of another session, in which the player had the same kind of bet."""
     first, second = (
         decode_as(example.prove(placed)[len(MAGIC) :], Bundle)
-        for placed in bets_in_two_games(example)
+        for placed in bets_in_two_sessions(example)
     )
     return with_fields(second, rolls=first.rolls)  # type: ignore[no-any-return]
 
@@ -198,7 +198,7 @@ UNSIGNED_FORGERIES: dict[str, tuple[BundleForge, str]] = {
     ),
     "session leaf with wrong tree size": (
         lambda s: with_game(s, session=with_fields(s.roll.closed.session, count=2)),
-        "the game is not under the state root",
+        "the session is not under the state root",
     ),
     "dealings of another roll": (
         lambda s: with_roll(s, dealings=s.roll_part(s.number + 1).dealings),
@@ -210,7 +210,7 @@ UNSIGNED_FORGERIES: dict[str, tuple[BundleForge, str]] = {
     ),
     "seats of another roll": (
         lambda s: with_game(s, seats=s.roll_part(s.number + 1).closed.seats),
-        "the seats do not belong to the game",
+        "the seats do not belong to the session",
     ),
     "changed dice with original receipts root": (
         lambda s: result_with(dice=(6, 6))(s)[0],
@@ -325,7 +325,7 @@ def other_secrets(example: ProofSamples) -> tuple[Bundle, bytes]:
     return with_roll(example, item=item), item.content
 
 
-def game_that_did_not_close(example: ProofSamples) -> tuple[Bundle, bytes]:
+def session_that_did_not_close(example: ProofSamples) -> tuple[Bundle, bytes]:
     session = with_fields(example.roll.closed.session, index=1)
     return with_game(example, session=session), session.content
 
@@ -393,8 +393,8 @@ SIGNED_FORGERIES: dict[str, tuple[Callable[[ProofSamples], tuple[Bundle, bytes]]
     "wrong board after the roll": (result_with(board=(77,)), "the payouts of roll"),
     "secrets of another roll": (other_secrets, "^the dice: "),
     "session whose betting had not closed": (
-        game_that_did_not_close,
-        "betting in this game did not close",
+        session_that_did_not_close,
+        "betting in this session did not close",
     ),
     "nickname with a newline": (nickname_with_newline, "^the player: nickname"),
     "invalid action signature": (invalid_signature, "the action was not signed by"),
@@ -472,7 +472,7 @@ def test_bet_proof_uses_only_later_rolls_of_the_same_session(example: ProofSampl
     """One bet is placed in a block that settles a roll; one is open while another game rolls."""
     fields = [bet for bet in example.placed if bet.key == FIELD]
     [late] = [bet for bet in fields if bet.id.height == example.late_height]
-    open_bet, _ = bets_in_two_games(example)
+    open_bet, _ = bets_in_two_sessions(example)
     for placed in (late, open_bet):
         proved = check_bundle(example.prove(placed), verify)
         assert proved.bet is not None

@@ -89,7 +89,7 @@ def test_refused_bet_is_proved_with_the_reason(
     proof.write_bytes(run(capsysbinary, root, "prove", "--operation", f"{height}.0"))
     output = run(capsysbinary, tmp_path, "verify", str(proof)).decode()
     assert f"player 0 asked to bet field 5 in block {height} " in output
-    assert "game 0 has ended or was never opened" in output
+    assert "session 0 has ended or was never opened" in output
 
 
 def test_ended_table_is_verified(

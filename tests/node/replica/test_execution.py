@@ -440,7 +440,7 @@ def test_restored_seat_waits_for_a_closed_roll_and_keeps_the_number_of_rebuys() 
     assert validator.apply(2, Rebuy(), new_key) == ReceiptCode.NO_REBUYS_LEFT
 
 
-def test_guest_cannot_create_a_game_or_be_restored_at_a_full_table(
+def test_guest_cannot_create_a_session_or_be_restored_at_a_full_table(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     validator = ExecutionHarness(1)

@@ -81,7 +81,7 @@ async def test_quit_warns_before_it_stalls_the_table_and_leaves_when_repeated(
         nursery.start_soon(driver.run)
         for line in ("quit", "games", "quit"):
             driver.type(line)
-            await driver.expect("would stop without you" if line == "quit" else "no game is open")
+            await driver.expect("would stop without you" if line == "quit" else "nobody is playing")
         assert table_view(members[0].runtime).own.wants_vote
         driver.type("quit")
         await driver.expect("Your node is stopping")

@@ -60,11 +60,11 @@ def sessions(*serials: int | None) -> list[Any]:
     return [None if serial is None else SimpleNamespace(serial=serial) for serial in serials]
 
 
-def test_games_are_identified_by_serial_number_when_session_slots_are_reused() -> None:
+def test_sessions_are_identified_by_serial_number_when_session_slots_are_reused() -> None:
     counters = RuntimeCounters()
-    counters.scan_games(sessions(1, 2), 1_000)
-    counters.scan_games(sessions(3, 2), 5_000)
-    counters.scan_games(sessions(None, 2), 9_000)
+    counters.scan_sessions(sessions(1, 2), 1_000)
+    counters.scan_sessions(sessions(3, 2), 5_000)
+    counters.scan_sessions(sessions(None, 2), 9_000)
     assert (
         counters.counts.games_total,
         counters.counts.games_ended,
@@ -76,12 +76,12 @@ def test_games_are_identified_by_serial_number_when_session_slots_are_reused() -
     )
 
 
-def test_games_are_scanned_at_most_once_per_second_of_block_time() -> None:
+def test_sessions_are_scanned_at_most_once_per_second_of_block_time() -> None:
     counters = RuntimeCounters()
-    counters.scan_games(sessions(), 0)
-    counters.scan_games(sessions(1), 999)
+    counters.scan_sessions(sessions(), 0)
+    counters.scan_sessions(sessions(1), 999)
     assert counters.counts.games_total == 0
-    counters.scan_games(sessions(1), 1_000)
+    counters.scan_sessions(sessions(1), 1_000)
     assert counters.counts.games_total == 1
 
 

@@ -16,20 +16,22 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Finish, PlaceBet, Roll, Sit
 from node.network.invite import parse_invite
 from node.storage.config import DataDir
-from node.terminal.commands import Command, ListPlayers, Message, Play, WatchGame, parse_line
+from node.terminal.commands import Command, ListPlayers, Message, Play, WatchSession, parse_line
 from node.terminal.play import Terminal
-from node.terminal.status_text import QUIT_DETACHES, QuitTexts, games_text
+from node.terminal.status_text import QUIT_DETACHES, QuitTexts, sessions_text
 from node.terminal.table_text import WIDTH, describe_changes, turn_text
 from node.views.players import PlayerSession, players_text
-from node.views.table import GameView
+from node.views.table import SessionView
 from node.views.wording import join_names
 from tests.node.nodes import solo_client
 from tests.node.runtime.test_saved_statistics import data_dir, play  # noqa: F401  (a fixture)
 from tests.node.view_fixtures import RULES, TABLE
 
-FIRST_GAME = GameView(session=0, opener=0, seated=(0, 1, 2), betting=True, rolls=17, layout=92)
-SECOND_GAME = GameView(session=4, opener=2, seated=(), betting=False, rolls=2, layout=1_500)
-TWO_GAMES = replace(TABLE, games=(FIRST_GAME, SECOND_GAME))
+FIRST_SESSION = SessionView(
+    session=0, opener=0, seated=(0, 1, 2), betting=True, rolls=17, layout=92
+)
+SECOND_SESSION = SessionView(session=4, opener=2, seated=(), betting=False, rolls=2, layout=1_500)
+TWO_SESSIONS = replace(TABLE, sessions=(FIRST_SESSION, SECOND_SESSION))
 PASS = PlaceBet(0, CrapsBet.PASS, 0, 10)
 
 
@@ -66,19 +68,19 @@ def test_offline_player_is_not_announced_while_there_is_a_quorum() -> None:
     assert describe_changes(TABLE, replace(TABLE, offline=("ben",))) == []
 
 
-def test_game_list_marks_the_displayed_game() -> None:
-    assert games_text(TABLE) == "no game is open: `sit` opens one"
-    assert games_text(TWO_GAMES).splitlines() == [
-        "* game 0: anna, ben and carla; roll 17, 92 chips on the layout",
-        "    game 4: nobody; roll 2, the dice are out",
+def test_session_list_marks_the_displayed_session() -> None:
+    assert sessions_text(TABLE) == "nobody is playing: type `sit`"
+    assert sessions_text(TWO_SESSIONS).splitlines() == [
+        "* session 0: anna, ben and carla; roll 17, 92 chips on the layout",
+        "    session 4: nobody; roll 2, the dice are out",
     ]
 
 
-def test_opened_and_ended_games_are_announced() -> None:
-    (line,) = describe_changes(replace(TABLE, games=(FIRST_GAME,)), TWO_GAMES)
-    assert line == "  carla opened game 4: `sit 4` to play, `game 4` to watch."
-    assert describe_changes(TWO_GAMES, replace(TABLE, games=(FIRST_GAME,))) == [
-        "  Game 4 has ended."
+def test_opened_and_ended_sessions_are_announced() -> None:
+    (line,) = describe_changes(replace(TABLE, sessions=(FIRST_SESSION,)), TWO_SESSIONS)
+    assert line == "  carla opened session 4: `sit 4` to play, `game 4` to watch."
+    assert describe_changes(TWO_SESSIONS, replace(TABLE, sessions=(FIRST_SESSION,))) == [
+        "  Session 4 has ended."
     ]
 
 
@@ -87,18 +89,18 @@ def test_opened_and_ended_games_are_announced() -> None:
     [
         ("open", Play((CreateSession(1),))),
         ("sit 4", Play((Sit(4),), shows=4)),
-        ("sit 0", WatchGame(0)),  # ben already has a seat in game 0
-        ("game 4", WatchGame(4)),
+        ("sit 0", WatchSession(0)),  # ben already has a seat in session 0
+        ("game 4", WatchSession(4)),
         ("finish 4", Play((Finish(4),))),
-        ("game 3", Message("there is no game '3'; open games: 0, 4")),
-        ("sit x", Message("there is no game 'x'; open games: 0, 4")),
+        ("game 3", Message("there is no session '3'; open sessions: 0, 4")),
+        ("sit x", Message("there is no session 'x'; open sessions: 0, 4")),
         ("players", ListPlayers()),
     ],
 )
-def test_commands_that_open_join_watch_and_finish_games_are_parsed(
+def test_commands_that_open_join_watch_and_finish_sessions_are_parsed(
     line: str, command: Command
 ) -> None:
-    assert parse_line(line, TWO_GAMES, RULES) == command
+    assert parse_line(line, TWO_SESSIONS, RULES) == command
 
 
 class TerminalDriver:
@@ -161,35 +163,35 @@ async def test_terminal_prints_standings_on_request_and_when_the_game_ends(
         await driver.expect("The bank")
 
 
-async def test_player_opens_joins_and_finishes_a_second_game_in_the_terminal(
+async def test_player_opens_joins_and_finishes_a_second_session_in_the_terminal(
     data_dir: DataDir,  # noqa: F811
 ) -> None:
     async with solo_client(data_dir) as client, open_terminal(client) as driver:
-        await driver.expect("No game is open yet")
+        await driver.expect("Nobody is playing yet")
         driver.type("sit")
         await driver.expect("you take a seat")
         driver.type("pass 10")
         await driver.expect("you bet pass 10")
         driver.type("open")
-        await driver.expect("player 0 opened game 1")
+        await driver.expect("player 0 opened session 1")
         driver.type("sit 1")
         await driver.expect("roll 0")
         driver.type("pass 25")
         await driver.expect("you bet pass 25")
         driver.type("games")
-        await driver.expect("game 0: player 0; roll 0, 10 chips on the layout")
-        await driver.expect("* game 1: player 0; roll 0, 25 chips on the layout")
+        await driver.expect("session 0: player 0; roll 0, 10 chips on the layout")
+        await driver.expect("* session 1: player 0; roll 0, 25 chips on the layout")
         driver.type("finish 1")
         await driver.expect("finish 1:")
         driver.type("down pass")
         await driver.expect("you take pass down")
         driver.type("leave")
-        await driver.expect("you leave the game")
+        await driver.expect("you leave a seat")
         driver.type("finish 1")
-        await driver.expect("Game 1 has ended.")
+        await driver.expect("Session 1 has ended.")
         driver.type("players")
         await driver.expect("player 0")
-        assert [game.session for game in (await client.view()).games] == [0]
+        assert [each.session for each in (await client.view()).sessions] == [0]
 
 
 async def test_player_status_separates_replicated_fields_from_local_ones(
@@ -199,7 +201,7 @@ async def test_player_status_separates_replicated_fields_from_local_ones(
         view = await play(client, 3)
         (player,) = (await client.call(GetStatus()))["players"]
         agreed, local = player["agreed"], player["local"]
-        assert (agreed["name"], agreed["games"], agreed["votes"]) == ("player 0", [0], True)
+        assert (agreed["name"], agreed["sessions"], agreed["votes"]) == ("player 0", [0], True)
         assert agreed["balance"] + agreed["at_stake"] == view.own.stack + view.layout
         assert agreed["open_bets"] == len(view.own.bets)
         assert agreed["won"] - agreed["lost"] == sum(
@@ -239,8 +241,8 @@ async def test_table_of_processes_pauses_without_a_quorum_and_resumes_automatica
             driver = await stack.enter_async_context(open_terminal(first))
             spectator = await stack.enter_async_context(open_terminal(last))
             # A terminal announces only changes after its first view, so wait for that view.
-            await driver.expect("No game is open yet")
-            await spectator.expect("No game is open yet")
+            await driver.expect("Nobody is playing yet")
+            await spectator.expect("Nobody is playing yet")
             await first.submit([CreateSession(1), Sit(0), PASS])
             await driver.expect("you bet pass 10")
             assert (await first.view()).quorum_shortfall == 0

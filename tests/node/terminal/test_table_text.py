@@ -122,7 +122,7 @@ def test_fault_tolerance_text_states_how_many_players_can_go_offline(
 @pytest.mark.parametrize(
     ("view", "expected"),
     [
-        (replace(TABLE, session=-1), "type `sit` to open one"),
+        (replace(TABLE, session=-1), "type `sit` to begin"),
         (replace(TABLE, me=3), "You're watching"),
         (replace(TABLE, betting=False), "the dice are out"),
         (replace(TABLE, shooter=-1), "No shooter yet"),
@@ -271,7 +271,7 @@ def test_player_who_sits_out_is_shown_as_such_and_is_not_waited_for() -> None:
     assert describe_changes(before, replace(sitting_out, me=0))[0] == "  ben sits out"
 
 
-def test_sit_command_opens_a_game_or_takes_a_seat_in_one() -> None:
+def test_sit_command_opens_a_session_or_takes_a_seat_in_one() -> None:
     assert parse("sit", replace(TABLE, session=-1, me=3)) == Play((Sit(0),))
     assert parse("sit", replace(TABLE, me=3)) == Play((Sit(0),))
     assert parse("sit") == Message("you already have a seat")
@@ -395,7 +395,7 @@ def test_leaving_player_sees_which_bets_stay_up(
 ) -> None:
     left = replace(TABLE, players=(ANNA, replace(BEN, seated=False, bets=bets), CARLA, DMITRI))
     changes = describe_changes(TABLE, left)
-    assert changes[0] == "  you leave the game"
+    assert changes[0] == "  you leave a seat"
     assert [line for line in changes if " up until " in line] == ([expected] if expected else [])
 
 
@@ -456,7 +456,7 @@ def test_leaving_player_sees_which_bets_stay_up(
         ),
         (
             replace(TABLE, players=(ANNA, BEN, replace(CARLA, seated=False), DMITRI)),
-            ["  carla leaves the game"],
+            ["  carla leaves a seat"],
         ),
     ],
 )
@@ -475,7 +475,7 @@ def test_changes_between_two_views_are_described_line_by_line(
             replace(TABLE, players=(ANNA, replace(BEN, seated=False, bets=()), CARLA, DMITRI)),
             "  You're watching: type `sit` to take a seat.",
         ),
-        (replace(TABLE, session=-1, shooter=-1), "  No game is open yet: type `sit` to open one."),
+        (replace(TABLE, session=-1, shooter=-1), "  Nobody is playing yet: type `sit` to begin."),
     ],
 )
 def test_former_shooter_gets_a_new_prompt_on_losing_the_dice(

@@ -20,7 +20,7 @@ def test_status_why_command_explains_the_wait_for_running_and_stopped_nodes(
         argv = ["status", "--data", str(data_dir), "--why"]
         assert run_command(argv) == 0
         player_line, developer_line = capsys.readouterr().out.splitlines()
-        assert player_line == ("waiting for a player: no game is open, and anyone can start one")
+        assert player_line == ("waiting for a player: nobody is playing, and anyone can sit down")
         assert developer_line.startswith("idle in view 1 at height 0, nothing pending")
         assert run_command([*argv, "--json"]) == 0
         assert json.loads(capsys.readouterr().out)["cause"] == "players"

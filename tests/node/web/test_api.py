@@ -47,9 +47,9 @@ def test_example_bot_in_api_docs_plays_a_game(address: str) -> None:
     assert match is not None
     # The bot names no session, so its operations must go to the game in which it has a seat.
     base, _, secret = address.partition("#")
-    second_game = [{"op": "open_game"}, {"op": "open_game"}, {"op": "sit", "session": 1}]
+    second_session = [{"op": "open_session"}, {"op": "open_session"}, {"op": "sit", "session": 1}]
     headers = {"Authorization": f"Bearer {secret}"}
-    request = Request(f"{base}api/v1/operations", json.dumps(second_game).encode(), headers)
+    request = Request(f"{base}api/v1/operations", json.dumps(second_session).encode(), headers)
     with urlopen(request) as response:
         assert [result["refused"] for result in json.load(response)] == [""] * 3
     bot_run = subprocess.run(

@@ -169,7 +169,7 @@ let pushedReplies = {}; // Proofs of the latest roll and its block from the even
 function storePushedProof(proof) {
   pushedReplies = { [`blocks/${proof.height}`]: proof };
   for (const roll of proof.rolls ?? [])
-    pushedReplies[`rolls/${roll.number}?game=${roll.session}`] = roll;
+    pushedReplies[`rolls/${roll.number}?session=${roll.session}`] = roll;
 }
 
 /** Send an API request. Resolves to the JSON reply or to {error}; a network error gives "". */

@@ -45,7 +45,7 @@ export async function verifyAccepted(chain, height, player, count) {
  */
 export async function verifyRoll(chain, roll, oldestProvable) {
   const { serial, number } = roll;
-  const { error, proof, height } = await request("GET", `rolls/${number}?game=${serial}`);
+  const { error, proof, height } = await request("GET", `rolls/${number}?session=${serial}`);
   if (error !== undefined) return { error, isValid: null };
   const bytes = fromHex(proof);
   const block = height >= oldestProvable ? await verifyBlock(chain, height) : { error: "" };

@@ -112,7 +112,9 @@ function tableControls() {
 }
 
 function playersSheet() {
-  const rows = game.view.players.map((player, index) => !player.removed && playerRow(player, index));
+  const rows = game.view.players.map(
+    (player, index) => !player.removed && playerRow(player, index),
+  );
   const mayRebuy = game.rebuy > 0 && !game.isRemoved && isLive();
   return [
     WORDS.title,

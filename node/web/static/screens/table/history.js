@@ -60,7 +60,7 @@ const proofCache = new Map(); // Keyed by table id and request path.
 
 /** Return the cache entry for a roll's proof. `refresh` is called once a new entry has loaded. */
 function loadProof(chain, serial, number, refresh) {
-  const path = `rolls/${number}?game=${serial}`;
+  const path = `rolls/${number}?session=${serial}`;
   const key = `${chain} ${path}`;
   if (!proofCache.has(key)) {
     const entry = { dice: null, secrets: [], message: "" };
