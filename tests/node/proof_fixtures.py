@@ -81,7 +81,7 @@ class ProofSamples:
         self.late_player, self.late_height = self.bet_in_settling_block()
         while len(self.cluster.rolls) < 10 or not self.has_decided_come():
             self.cluster.submit_and_wait(1, PlaceBet(0, CrapsBet.COME, 0, 10))
-            self.cluster.play(len(self.cluster.rolls) + 1, limit_ms=300_000)
+            self.play_roll()
         self.numbers = range(5, len(self.cluster.rolls) - 1)
         self.play_second_session()
         self.cluster.settle()
@@ -105,6 +105,16 @@ class ProofSamples:
         self.proofs = (self.data, self.prove_decided_bet(self.number + 1, FIELD))
         self.bets = self.bets_in_proved_blocks()
 
+    def play_roll(self) -> None:
+        """Play until the next roll of the first session is settled.
+
+        A scripted shooter who has any bet only asks to roll, which needs a line bet. Without one,
+        the others would fill hundreds of blocks with bets until the betting timer ends.
+        """
+        for player in range(4):
+            self.cluster.submit(player, PlaceBet(0, CrapsBet.PASS, 0, 10))
+        self.cluster.play(len(self.cluster.rolls) + 1, self.cluster.params.betting_max_ms // 2)
+
     def bet_in_settling_block(self) -> tuple[int, int]:
         """Produce a block that settles a roll and then adds chips to a field bet.
 
@@ -122,8 +132,7 @@ class ProofSamples:
             cluster.network.run(cluster.network.now_ms + 100)
         reveals = hold_reveals(cluster)
         with pytest.raises(InvariantViolationError):
-            # A shooter who has only the field bet may not roll, so the roll can be automatic.
-            cluster.play(len(cluster.rolls) + 1, limit_ms=cluster.params.betting_max_ms + 10_000)
+            self.play_roll()
         leader = leader_of(cluster)
         player = next(i for i in range(4) if i != leader and self.has_field_bet(i))
         action = sign_action(
@@ -164,7 +173,7 @@ class ProofSamples:
             assert receipt.code == ReceiptCode.DONE, (operation, receipt)
         self.cluster.settle()
         assert self.cluster.rolls[-1].session == 1
-        self.cluster.play(len(self.cluster.rolls) + 1, limit_ms=300_000)
+        self.play_roll()
 
     def bets_in_proved_blocks(self) -> list[ProvedBet | None]:
         """Return the verified bets of both proofs and the player's other bets in those blocks."""
@@ -204,15 +213,21 @@ class ProofSamples:
     def result(self, number: int) -> RollResult:
         return self.cluster.rolls[number - 1]
 
+    def height_of(self, number: int) -> int:
+        """Return the height of the block that settled roll `number`."""
+        return next(r.height for r in self.cluster.results if self.result(number) in r.rolls)
+
     def roll_part(self, number: int) -> RollPart:
         data = self.cluster.prove_roll(number)
         return decode_as(data[len(MAGIC) :], Bundle).rolls[0]
 
     def prove_decided_bet(self, number: int, key: BetKey) -> bytes:
         """Return the proof of the selected player's bet `key` that roll `number` decided."""
+        # Each proof replays the chain, so skip the bets that were placed before the previous roll.
+        since = self.height_of(number - 1)
         name = self.name_of(self.player)
         for placed in self.placed:
-            if (placed.player, placed.key) != (name, key):
+            if (placed.player, placed.key) != (name, key) or placed.id.height < since:
                 continue
             data = self.prove(placed)
             proved = check_bundle(data, verify)
@@ -231,11 +246,7 @@ class ProofSamples:
 
     @property
     def settle_height(self) -> int:
-        return next(
-            s.header.height
-            for s in self.replayed_blocks
-            if self.result(self.number) in s.state.result.rolls
-        )
+        return self.height_of(self.number)
 
     @property
     def bet_block(self) -> ReplayedBlock:
