@@ -2,16 +2,18 @@
 
 A node records its own slow writes. The delay of a link is the time from the signing of a vote in
 one recording to its arrival in another, minus the time that either node waited for its disk. A
-slow link therefore needs the recordings of both ends.
+slow link therefore needs the recordings of both ends. One recording gives only a hint: the others
+keep skipping the blocks that the node proposes.
 """
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import permutations
+from itertools import groupby, permutations
 from statistics import median_low
 from typing import NamedTuple, TypeVar
 
+from consensus.protocol.messages import VoteKind
 from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.periods import group_overlapping
 from node.analysis.time_format import format_duration
@@ -43,6 +45,8 @@ RECOVERY_MS = 2_000
 
 A slow link keeps delivering late frames for longer.
 """
+SKIPPED_PROPOSALS_MIN = 5
+"""Fewer skipped proposals in a row are not reported. A short outage can cause them."""
 
 _Item = TypeVar("_Item")
 _Route = tuple[int, int]
@@ -79,6 +83,22 @@ def find_slow_disks(table: Table) -> Iterator[Incident]:
                     f"for {_typical(durations)}"
                 )
                 yield Incident(Kind.SLOW_DISK, (slot,), syncs[0][0], syncs[-1][1], text)
+
+
+def skipped_proposals(table: Table, slot: int) -> int:
+    """Return the most proposals in a row that a recorded node made and its peers skipped.
+
+    A view counts only if the node heard enough peers for a quorum in it, so its downlink worked.
+    """
+    leaders = table.recorded[slot].leaders
+    skipped = [
+        VoteKind.FINALIZE not in log.own_votes and len(log.votes) + 1 >= table.quorum
+        for (epoch, view), log in sorted(table.traffic[slot].views.items())
+        if (order := leaders.get(epoch))
+        and order[view % len(order)] == slot
+        and VoteKind.NOTARIZE in log.own_votes
+    ]
+    return max((sum(run) for _, run in groupby(skipped)), default=0)
 
 
 def _typical(durations_ms: Sequence[int]) -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from node.analysis.causes import find_incidents
 from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.run_summaries import node_reports, slow_validators
+from node.analysis.slow_nodes import SKIPPED_PROPOSALS_MIN, skipped_proposals
 from node.analysis.sources import Recording
 from node.analysis.stalls import SharedStall, find_stalls, is_explained
 from node.analysis.time_format import format_duration, format_time, local_time
@@ -197,6 +198,14 @@ def _slow_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
     """
     has_cause = any(incident.kind is not Kind.CLOCK_SKEW for incident in incidents)
     suspects = set() if has_cause else set(range(len(table.names))) - table.recorded.keys()
+    for slot in table.recorded:
+        skipped = skipped_proposals(table, slot) if suspects and slot in table.traffic else 0
+        if skipped >= SKIPPED_PROPOSALS_MIN:
+            suspects = set()  # The node's own delay makes its peers seem slow.
+            yield (
+                f"slow      the table skipped {skipped:,} blocks in a row that "
+                f"{table.name(slot)}'s node proposed, so its own link may be slow"
+            )
     slowest = max(table.reports, key=lambda report: report.slow_rounds)
     if slowest.slow_rounds:
         waits = [

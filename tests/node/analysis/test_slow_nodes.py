@@ -135,6 +135,9 @@ def test_summary_names_an_uplink_of_32_kbit_per_second_and_none_of_the_other_nod
     own_view = log(tmp_path / "0-0")[1]
     assert "so its own link may be slow" in own_view
     assert "waiting for player" not in own_view
+    peer_view = log(tmp_path / "0-1")[1]
+    assert "recorded by the node of player 1" in peer_view
+    assert "its own link" not in peer_view
 
 
 @pytest.mark.slow
