@@ -12,9 +12,9 @@ The life cycle has these stages:
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from typing import TypeAlias
 
 import trio
@@ -44,6 +44,7 @@ from node.lifecycle.stored_tables import recover_results
 from node.lifecycle.succession import Handover
 from node.network.adapter import open_bluetooth
 from node.network.invite import Invite
+from node.offline.inspection import read_lowest_net
 from node.offline.stored_games import StoredGame, list_games
 from node.offline.stored_reports import StoredReports
 from node.runtime.events import EventDispatcher, StageChanged
@@ -160,7 +161,6 @@ class Node:
         self.lobby_guests: tuple[str, ...] = ()
         self._keys = keys
         self._results: ResultStore | None = None
-        self._limits: PersonalLimits | None = None
         self._activity = Watched[_Activity | None](None)
 
     @asynccontextmanager
@@ -309,9 +309,9 @@ class Node:
     ) -> tuple[Table | None, Handover | None]:
         """Run one table until it closes. Return its successor, if the node moves to one."""
         self._enter(Starting())
-        self._limits = self._limits or PersonalLimits(self.data_dir.root, self._closing_net)
+        limits = PersonalLimits(self.data_dir.root, cache(self._closing_net))
         async with open_table(
-            player, table, self.results, self.events, limits=self._limits, handover=handover
+            player, table, self.results, self.events, limits=limits, handover=handover
         ) as opened:
             if (internet := opened.runtime.mesh.internet) is not None:
                 self.notices.tell_once(internet.notice)
@@ -355,7 +355,16 @@ class Node:
         return self.table or StoredReports(self.data_dir)
 
     def _closing_net(self, chain_id: bytes) -> int | None:
+        """Return the player's net result at another table, or None if it is not known.
+
+        A result values open bets as if they were cashed out. They can still lose if the game can be
+        resumed, so there they count as lost.
+        """
         held, identity = self.results.best(chain_id), self.keys.identity.public_key
+        with suppress(OperatorError):
+            games = list_games(self.data_dir, self.results)
+            if any(game.chain_id == chain_id and game.unfinished_table for game in games):
+                return read_lowest_net(self.data_dir.table_dir(chain_id), identity)
         players = () if held is None else held.summary.players
         return next((player.net for player in players if player.identity == identity), None)
 

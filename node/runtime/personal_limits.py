@@ -108,8 +108,8 @@ class PersonalLimits:
     def __init__(self, data_dir: Path, closing_net: Callable[[bytes], int | None]) -> None:
         """Load the limits and the current day of play. Raises `OperatorError` on a bad file.
 
-        `closing_net` returns the player's net result at the earlier table with a chain id, or None
-        if that is not known.
+        `closing_net` returns the player's net result at the earlier table with a chain id, less
+        the chips still at stake there, or None if that is not known.
         """
         self._closing_net = closing_net
         self._data_dir = data_dir

@@ -8,6 +8,7 @@ import pytest
 import trio
 from click.testing import CliRunner, Result
 
+from netsim.cluster.genesis import build_signed_table
 from node.cli.main import commands
 from node.control.control import Control, NodeAccess
 from node.control.requests import GetStatus
@@ -28,9 +29,10 @@ from node.runtime.personal_limits import (
 )
 from node.storage.config import DataDir, write_config
 from tests.node.lifecycle.test_node import end_and_continue
+from tests.node.lifecycle.test_rejoining import KEYS, group_table
 from tests.node.nodes import running_node, solo_client
 from tests.node.runtime.test_saved_statistics import data_dir  # noqa: F401  (a fixture)
-from tests.node.tables import make_table
+from tests.node.tables import HOST, free_ports, make_table
 
 NOW = 1_700_000_000_000
 MINUTE = 60_000
@@ -183,6 +185,22 @@ async def test_loss_limit_holds_over_continued_games_and_a_restart(tmp_path: Pat
             assert await bet_on_seven(client, 41) == ReceiptCode.LOSS_LIMIT
             await lose_until(client, params.buy_in - 200)
             assert await bet_on_seven(client, 1) == ReceiptCode.LOSS_LIMIT
+
+
+@pytest.mark.slow
+async def test_bets_left_up_at_an_unfinished_table_count_at_the_next(tmp_path: Path) -> None:
+    write_limits(tmp_path, LimitSettings(loss=Limit(150)))
+    keys, (port,) = KEYS["Anna"], free_ports(1)
+    first = build_signed_table([keys], encode_params(GameParams()), addresses=[(f"{HOST}:{port}",)])
+    second = group_table({"Anna": port})
+    assert first.descriptor.group != second.descriptor.group
+    with trio.fail_after(60):
+        async with running_node(DataDir(tmp_path), first, keys) as node:
+            results = await Control(node).submit([Sit(0), BET])
+            assert [result.receipt.code for result in results] == [0, 0]
+        async with running_node(DataDir(tmp_path), second, keys) as node:
+            results = await Control(node).submit([Sit(0), BET, PlaceBet(0, CrapsBet.PASS, 0, 40)])
+            assert [result.receipt.code for result in results] == [0, ReceiptCode.LOSS_LIMIT, 0]
 
 
 def test_limits_command_shows_sets_and_validates_limits(tmp_path: Path) -> None:
