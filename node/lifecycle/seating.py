@@ -124,8 +124,14 @@ def invited_table(games: Sequence[StoredGame], invite: Invite) -> Table | None:
 
 
 def make_current(player: LocalPlayer, table: Table, invite: Invite | None) -> None:
-    """Make a stored table current, and use the addresses and relays of another member's invite."""
+    """Make a stored table current, and use the addresses and relays of another member's invite.
+
+    Raises:
+        OperatorError: The table has been deleted since it was loaded, or a file cannot be used.
+    """
     data_dir = player.data_dir
+    if not data_dir.table_dir(table.chain_id).table.exists():
+        raise OperatorError(f"{table.descriptor.name!r} was deleted: open a new table instead")
     if invite is not None and invite.host != player.keys.identity.public_key:
         book = load_address_book(data_dir.table_dir(table.chain_id).address_book, table)
         book.prefer_addresses(invite.host, invite.addresses)

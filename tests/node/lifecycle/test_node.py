@@ -34,7 +34,7 @@ from node.storage.config import Config, DataDir
 from node.storage.table_file import Table
 from tests.node.lifecycle.test_rejoining import GROUP, KEYS, earlier_results, group_table, identity
 from tests.node.nodes import solo_node
-from tests.node.tables import HOST, LOOPBACK_CONFIG, free_ports
+from tests.node.tables import HOST, LOOPBACK_CONFIG, free_ports, make_table
 from transport.base import Address
 
 PARAMS = encode_params(GameParams())
@@ -124,6 +124,18 @@ async def test_failed_activity_leads_home_with_its_error_and_can_be_repeated(
         assert str(port) in str(error)
         node.resume(LOOPBACK_CONFIG, table)
         assert (await Control(node).view()).me == 0
+
+
+async def test_table_that_was_deleted_since_it_was_listed_is_not_resumed(tmp_path: Path) -> None:
+    async with node_at_home(tmp_path, "Anna") as node:
+        deleted, current = store_table(node, "Anna"), make_table(1)[0]
+        store_new_table(node.data_dir, current)
+        node.data_dir.table_dir(deleted.chain_id).table.unlink()
+        node.resume(LOOPBACK_CONFIG, deleted)
+        with pytest.raises(NoTableError):
+            await node.at_table()
+        assert "was deleted" in str((await reach(node, AtHome)).error)
+        assert node.data_dir.current() == node.data_dir.table_dir(current.chain_id)
 
 
 async def test_failed_activity_of_a_node_without_home_is_raised(tmp_path: Path) -> None:
