@@ -135,6 +135,7 @@ class _Activity:
     find_table: Callable[[LocalPlayer], Awaitable[Table]]
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     ended: trio.Event = field(default_factory=trio.Event)
+    failures: list[Exception] = field(default_factory=list)  # Those of its services.
 
 
 class Node:
@@ -268,10 +269,8 @@ class Node:
             while True:
                 activity = await self._activity.wait_for(bool)
                 assert activity is not None, "it was awaited"
-                home = AtHome()
                 try:
-                    with activity.scope:
-                        home = AtHome(left=await self._play(activity))
+                    home = AtHome(left=await self._carry_out(activity))
                 except Exception as error:
                     if not self.options.has_home:
                         raise
@@ -287,6 +286,14 @@ class Node:
         finally:
             self._enter(Stopped())
             self.events.close()
+
+    async def _carry_out(self, activity: _Activity) -> str:
+        """Return what `_play` does, or "" after `go_home`. Raise the error of a failed service."""
+        with activity.scope:
+            return await self._play(activity)
+        if activity.failures:
+            raise activity.failures[0]
+        return ""
 
     async def _play(self, activity: _Activity) -> str:
         """Find a table, and play there and at its successors. Return the last one's name."""
@@ -406,14 +413,27 @@ class Node:
         """Run `serve` during each activity and cancel it at the end, until cancelled."""
         while True:
             if (activity := await self._activity.wait_for(bool)) is not None:
-                await _run_until(activity.ended, serve)
+                await self._serve_until(activity.ended, serve)
 
     async def for_each_table(self, serve: Callable[[OpenTable], Awaitable[None]]) -> None:
         """Run `serve` at each table and cancel it when the table closes, until cancelled."""
         while True:
             await self.stage.wait_for(lambda _: self.table)
             if (table := self.table) is not None:
-                await _run_until(table.runtime.ended, partial(serve, table))
+                await self._serve_until(table.runtime.ended, partial(serve, table))
+
+    async def _serve_until(self, ended: trio.Event, serve: Callable[[], Awaitable[None]]) -> None:
+        """Like `_run_until`, but an error makes the current activity fail instead of the caller."""
+        activity = self._activity.value
+        assert activity is not None, "a service starts during an activity"
+        try:
+            await _run_until(ended, serve)
+        except Exception as error:
+            if activity.ended.is_set():
+                raise
+            activity.failures.append(error)
+            activity.scope.cancel()
+            await activity.ended.wait()
 
 
 async def _run_until(ended: trio.Event, serve: Callable[[], Awaitable[None]]) -> None:

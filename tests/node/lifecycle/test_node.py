@@ -138,6 +138,26 @@ async def test_table_that_was_deleted_since_it_was_listed_is_not_resumed(tmp_pat
         assert node.data_dir.current() == node.data_dir.table_dir(current.chain_id)
 
 
+@pytest.mark.parametrize("lasts_for", ["activity", "table"])
+async def test_failed_service_ends_its_activity_but_not_the_node(
+    tmp_path: Path, lasts_for: str
+) -> None:
+    failure = OperatorError("the file is damaged")
+
+    async def fail(*_table: object) -> None:
+        raise failure
+
+    async with node_at_home(tmp_path, "Anna") as node, trio.open_nursery() as nursery:
+        table = store_table(node, "Anna")
+        nursery.start_soon(
+            node.for_each_table if lasts_for == "table" else node.for_each_activity, fail
+        )
+        for _ in range(2):
+            node.resume(LOOPBACK_CONFIG, table)
+            assert (await reach(node, AtHome)).error is failure
+        nursery.cancel_scope.cancel()
+
+
 async def test_failed_activity_of_a_node_without_home_is_raised(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     failure = pytest.RaisesExc(OperatorError, match=str(port))
