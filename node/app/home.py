@@ -105,8 +105,10 @@ class Home(OwnerPage):
         """Let phones in if the activity calls for it, and store what a restart has to repeat."""
         guests = await self._own_pages.wait_for_guests()
         if self._opens_guests:
-            with suppress(OperatorError):  # Without a network, the game goes on without phones.
+            try:
                 await guests.open()
+            except OperatorError as error:
+                self._node.notices.warn(as_sentence(f"the game goes on without phones: {error}"))
             self._opens_guests = False
             self._show_stage()
         while not isinstance(stage := self._node.stage.value, AtTable):

@@ -36,7 +36,7 @@ REFRESH_SECONDS = 0.25
 updates that a flood of requests can cause.
 """
 NO_PHONES = "Phones cannot join, because this table allows no late arrivals."
-NO_NETWORK = "This computer is not on a network, so phones cannot join."
+NO_GUEST_SERVER = "Phones cannot join, because this computer could not open their page."
 
 
 class HostedLobby:
@@ -86,7 +86,7 @@ class HostedLobby:
                 *(SeatRequest(guest.id, guest.name, "phone") for guest in phones),
             ),
             notice=(warning and as_sentence(warning))
-            or ("" if phone_link else NO_PHONES if self._is_closed else NO_NETWORK),
+            or ("" if phone_link else NO_PHONES if self._is_closed else NO_GUEST_SERVER),
             internet_notice=internet_notice(view.internet, is_host=not self._is_closed),
         )
 

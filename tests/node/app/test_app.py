@@ -187,6 +187,15 @@ def test_killed_app_returns_to_its_game_under_the_same_link(start_app: StartApp)
     assert app.wait_for_stage("table")["error"] == ""
 
 
+@pytest.mark.process
+def test_page_says_why_phones_cannot_join(start_app: StartApp) -> None:
+    app = start_app("Anna")
+    DataDir(app.data_dir).guest_invite.write_text("damaged")
+    state = app.open_lobby()
+    assert ["guests.invite" in warning for warning in state["warnings"]] == [True]
+    assert "network" not in state["lobby"]["notice"]
+
+
 def test_stranger_in_a_lobby_gets_neither_the_previous_game_nor_the_hosts_routes(
     visit: Visit, start_app: StartApp
 ) -> None:
