@@ -394,7 +394,9 @@ class Node:
         while (table := self.table) is None:
             match self.stage.value:
                 case AtHome():
-                    raise NoTableError("you are not at a table: open or join one first")
+                    raise NoTableError(
+                        "you are not at a table: open, join or resume one in the app"
+                    )
                 case Joining(None):
                     raise NoTableError("the table has not started", ErrorCode.UNAVAILABLE)
                 case Joining(LobbyView() as lobby) | Hosting(lobby):

@@ -181,7 +181,8 @@ def lock_data_dir(data_dir: Path) -> IO[bytes]:
         if not is_acquired:
             process = _read_locked(lock).strip() or "unknown"
             raise DirectoryInUseError(
-                f"another node is already running in {data_dir} (process {process})"
+                f"another node is already running in {data_dir} (process {process}): use it or "
+                "stop it; the app is a node even while it shows Home"
             )
         if os.fstat(lock.fileno()).st_nlink:
             _write_locked(lock, f"{os.getpid()}\n")

@@ -196,6 +196,24 @@ def test_page_says_why_phones_cannot_join(start_app: StartApp) -> None:
     assert "network" not in state["lobby"]["notice"]
 
 
+@pytest.mark.process
+def test_commands_beside_an_app_on_home_mention_the_app(start_app: StartApp) -> None:
+    app = start_app("Anna")
+    start_alone(app)
+    app.call("app/home", {})
+    for command in ("play", "host"):
+        arguments = [sys.executable, "-m", "node", command, "--data", str(app.data_dir)]
+        result = subprocess.run(
+            arguments,
+            input="",
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT_SECONDS,
+            check=False,
+        )
+        assert (result.returncode, "the app" in result.stderr) == (1, True), result.stderr
+
+
 def test_stranger_in_a_lobby_gets_neither_the_previous_game_nor_the_hosts_routes(
     visit: Visit, start_app: StartApp
 ) -> None:
