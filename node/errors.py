@@ -52,11 +52,14 @@ class NoTableError(OperatorError):
 
 
 class TableClosedError(NoTableError):
-    """Raised in a client whose node has closed the table, to stop or to move to the next one."""
+    """Raised in a client whose node has closed the table: to stop, to move on, or by failing."""
 
     def __init__(self) -> None:
         """Use a fixed message, which guests can see too."""
-        super().__init__("this game has closed on this computer, so the request was not confirmed")
+        super().__init__(
+            "this game has closed on this computer, so the request was not confirmed; if that is "
+            "unexpected, see `node.log` for the reason"
+        )
 
 
 class NodeEndedError(NoTableError):

@@ -414,6 +414,7 @@ async def test_exception_in_the_event_loop_stops_the_node_and_fails_pending_subm
             await nursery.start(run)
             nursery.start_soon(submit_and_record_error)
     assert errors == [str(TableClosedError())]
+    assert "`node.log`" in errors[0]
 
 
 # Events
