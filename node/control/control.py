@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from node.control.api import Caller, Handled, decoding
-from node.control.requests import GetRules, GetView, Submit
+from node.control.requests import GetEncodedRules, GetView, Submit
 from node.game.registry import valid_rules
 from node.game.rules import GameRules
 from node.lifecycle.node import Node
@@ -49,7 +49,7 @@ class NodeAccess(ABC):
 
     async def rules(self) -> GameRules:
         """Return the rules of the table's game."""
-        return valid_rules(await self.call(GetRules()))
+        return valid_rules(await self.call(GetEncodedRules()))
 
     async def submit(self, operations: Sequence[AnyOperation]) -> list[SubmissionResult]:
         """Submit a batch of operations and return their results in order, with tickets from 0."""

@@ -52,7 +52,7 @@ class GetView(Request, frozen=True):
 
 
 @ROUTES.add()
-class GetRules(Request, frozen=True):
+class GetEncodedRules(Request, frozen=True):
     """Get the encoded rules of the table's game, as in `GameParams.rules`."""
 
     async def handle(self, caller: Caller) -> bytes:

@@ -6,6 +6,7 @@ It has everything that a UI or a strategy needs; no client reads the replicated 
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from itertools import compress, count
 from operator import is_not
 
@@ -539,6 +540,7 @@ def _with_vote(player: PlayerView, slot: int, membership: Membership) -> PlayerV
     )
 
 
+@lru_cache(maxsize=2 * ROLLS_MISSED_MAX)  # Successive views show the same rolls.
 def _roll(roll: RollResult, rules: GameRules) -> RollView:
     paid = tuple(_bet_results(roll, rules))
     return RollView(

@@ -103,7 +103,7 @@ class PageState:
     oldest_provable: int = 0
 
 
-@lru_cache(maxsize=64)
+@lru_cache(maxsize=256)
 def _seat_layout(
     rules: GameRules, board: Board, own_bets: tuple[tuple[BetKey, Bet], ...]
 ) -> tuple[tuple[BettingArea, ...], tuple[Combination, ...], tuple[BetControl, ...]]:

@@ -226,7 +226,7 @@ class GuestServer(BaseServer):
             with suppress(OperatorError):  # The network is down.
                 if (address := f"{_lan_host()}:{self._port}") != self.address.value:
                     if not self._feed.site_link:
-                        self._node.notices.tell(
+                        self._node.notices.warn(
                             "This computer's address has changed, so guests need the new QR code."
                         )
                     self._announce(address, self._feed.guest_invite)
