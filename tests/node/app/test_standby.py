@@ -76,7 +76,8 @@ def test_slow_startup_is_not_mistaken_for_a_hang(tmp_path: Path) -> None:
         blocker.execute("BEGIN IMMEDIATE")  # blocks the node's startup
         wait_until(lambda: lock_holder(anna) == node.pid)
         time.sleep(MISSED_HEARTBEATS_MAX * HEARTBEAT_SECONDS + 0.5)
-        assert not is_node_running(anna)
+        # A request would wait for the startup, so the log shows that only the host has started.
+        assert (anna / "node.log").read_text(encoding="utf-8").count("start version=") == 1
         blocker.execute("ROLLBACK")
         wait_until(lambda: is_node_running(anna))
         assert lock_holder(anna) == node.pid

@@ -70,7 +70,8 @@ class Screen:
                     self.output += os.read(self.fd, 65536)
 
     def is_raw(self) -> bool:
-        assert sys.platform != "win32"
+        if sys.platform == "win32":
+            raise NotImplementedError("Windows has no pseudo-terminals")
         import termios
 
         return not termios.tcgetattr(self.fd)[3] & (termios.ECHO | termios.ICANON | termios.ISIG)
