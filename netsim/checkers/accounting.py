@@ -19,6 +19,7 @@ from netsim.checkers.lifecycle import ADMIT, SET_LOCKED, LifecycleChecker
 from netsim.checkers.pauses import PauseChecker
 from node.game.params import GameParams, JoinRule
 from node.game.receipts import BlockResult, ReturnedBet, RollResult
+from node.replica.names import name_key
 
 CREATE, SIT, LEAVE, PLACE_BET, REDUCE, TAKE_DOWN, WORKING, READY, ROLL, PASS_DICE, TICK = range(
     1, 12
@@ -103,14 +104,16 @@ class AccountingChecker:
         chain_id: bytes,
         params: GameParams,
         identities: Sequence[PublicKey],
+        nicknames: Sequence[str],
         verify: Verify,
     ) -> None:
-        """Create the genesis ledger. `identities` are the players' public keys, in slot order."""
+        """Create the genesis ledger of the players with these keys and names, in slot order."""
         self.chain_id, self._params, self._verify = chain_id, params, verify
         self.identities = list(identities)
         self.chips = [params.buy_in] * len(identities)
         self.bought_in = list(self.chips)
-        self._rebuys: dict[int, int] = {}
+        self._rebuys = [self._earlier_rebuys(nickname) for nickname in nicknames]
+        self._applicants: dict[bytes, str] = {}  # identity -> nickname
         self.seqs = [0] * len(identities)
         self._rate_clocks_ms: dict[int, int] = {}
         self.bank = params.bank
@@ -579,9 +582,14 @@ class AccountingChecker:
             for bet in session.seats.get(player, {}).values()
         )
 
+    def _earlier_rebuys(self, nickname: str) -> int:
+        """Return the rebuys that an account with this nickname starts with (PROTOCOL 12.8)."""
+        name_id = _hash(b"name", name_key(nickname).encode())[:8]
+        return dict(self._params.rebuys_used).get(name_id, 0)
+
     def _rebuy(self, player: int) -> None:
         chips = self._params.buy_in - self.chips_of(player)
-        count = self._rebuys[player] = self._rebuys.get(player, 0) + 1
+        count = self._rebuys[player] = self._rebuys[player] + 1
         if chips <= 0 or count > self._params.rebuys_max:
             raise InvariantViolationError(
                 f"validity: player {player} made rebuy {count}, of {chips} chips"
@@ -592,7 +600,10 @@ class AccountingChecker:
 
     def _approve(self, player: int, join: bytes, stack: int) -> None:
         """Count an approval, and open the applicant's account once there are enough approvals."""
-        identity = join if len(join) == 32 else _decode(parse_envelope(join).payload)[1][0]
+        identity = join
+        if len(join) != 32:
+            identity, _, _, nickname = _decode(parse_envelope(join).payload)[1]
+            self._applicants[identity] = nickname
         approvers = self._approvals.setdefault((identity, stack), {})
         approvers[player] = None
         is_routine = (self._params.join_rule, stack) == (JoinRule.ANY_VOTER, self._params.buy_in)
@@ -603,6 +614,7 @@ class AccountingChecker:
         self.identities.append(PublicKey(identity))
         self.chips.append(stack)
         self.bought_in.append(stack)
+        self._rebuys.append(self._earlier_rebuys(self._applicants[identity]))
         self.seqs.append(0)
 
     # Dice.

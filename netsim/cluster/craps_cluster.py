@@ -223,6 +223,10 @@ class CrapsCluster:
         """Return the identity key of a genesis member or newcomer."""
         return (*self._members, *self.newcomers)[index].identity
 
+    def nickname_of(self, index: int) -> str:
+        """Return the nickname of a host's player."""
+        return (*self._members, *self.newcomers)[index].nickname
+
     def admission_of(self, index: int) -> Admit:
         """Return the operation that proposes a newcomer's signed join request for admission."""
         member = self.newcomers[index - len(self._members)]

@@ -218,7 +218,9 @@ class StoppingRun:
             held = HeldResult(summary_id(result.summary), result, Source.OWN, Decision.NONE, b"")
             chain_id = result.summary.chain_id
             tables[chain_id] = merge([*tables.get(chain_id, ()), held])
-        return [held.summary for held in counted(h for kept in tables.values() for h in kept)]
+        return [
+            held.summary for held in counted([h for kept in tables.values() for h in kept], b"")
+        ]
 
     def _best_net(self, honest: Sequence[Result], own: Result) -> int:
         """Return the attacker's net, if it passes its result on only when that is better for it."""
@@ -230,7 +232,7 @@ class StoppingRun:
         totals = standings(summaries)
         if sum(player.net for player in totals.players) + totals.bank + totals.on_hold:
             raise InvariantViolationError(f"standings: {totals} do not add up to zero")
-        return next(row.net for row in totals.players if row.identity == self._identity.hex())
+        return next(row.net for row in totals.players if self._identity.hex() in row.devices)
 
     # The next game.
 

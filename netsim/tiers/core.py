@@ -120,7 +120,8 @@ class CoreTierRun:
         self.cluster = cluster = self._build_cluster(chain_id, params)
         self.network = cluster.network
         identities = [PublicKey(cluster.identity_of(slot)) for slot in range(scenario.table_size)]
-        self._ledger = AccountingChecker(chain_id, params, identities, cluster.verify)
+        nicknames = [cluster.nickname_of(slot) for slot in range(scenario.table_size)]
+        self._ledger = AccountingChecker(chain_id, params, identities, nicknames, cluster.verify)
         self._observer = EffectObserver(
             cluster,
             self._ledger,

@@ -463,6 +463,8 @@ def _check_descriptor(descriptor: Descriptor, request: Join, invite: Invite) -> 
         raise OperatorError(f"the host sent invalid table parameters: {problem}")
     if lobby_id_of(invite.host, descriptor) != invite.lobby_id:
         raise OperatorError("the host sent table parameters that do not match the invite")
+    if descriptor.continues:
+        raise OperatorError("the host sent table parameters that continue an earlier game")
     if not (descriptor.keeps_stacks or has_fresh_stacks(descriptor)):
         raise OperatorError("the host sent table parameters with stacks other than the buy-in")
     if request.member not in descriptor.members:

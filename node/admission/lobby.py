@@ -231,6 +231,7 @@ class OpenLobby:
         return build_descriptor(
             self.name, self.nonce, members, self.params, validator_count,
             group=self.group, stacks=self.stacks, keeps_stacks=self.stacks is not None,
+            people=(*(joiner.member.nickname for joiner in self.joiners.values()), *self.guests),
         )  # fmt: skip
 
     async def accept_brokered(self, internet: InternetSettings, listener: LinkListener) -> None:

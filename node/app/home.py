@@ -27,11 +27,13 @@ from node.errors import (
     printable_line,
     unwrap_operator_error,
 )
+from node.group.result_store import ResultStore
+from node.group.standings import standings
 from node.lifecycle.node import AtHome, AtTable, Node
-from node.lifecycle.seating import NewTable, invited_table
+from node.lifecycle.seating import NewTable, invited_table, last_entries
 from node.network.invite import Invite, OtherRulesError, parse_invite
 from node.network.site_link import internet_notice
-from node.offline.stored_games import StoredGame, latest_game
+from node.offline.stored_games import StoredGame, find_group
 from node.settings.new_table import TableForm, TableRequest, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
@@ -40,7 +42,7 @@ from node.storage.player import parse_nickname, player_config
 from node.storage.table_file import Table
 from node.terminal.console import tell
 from node.terminal.status_text import as_sentence
-from node.web.app_state import EarlierGame
+from node.web.app_state import EarlierGame, HomeGroup
 
 Excursion: TypeAlias = Callable[[], Awaitable[str]]
 """Runs while the page is away from Home, and returns a sentence for Home, or ""."""
@@ -78,6 +80,7 @@ class Home(OwnerPage):
         while True:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._nearby.run)
+                nursery.start_soon(self._follow_decisions)
                 excursion = await self._excursions.receive()
                 nursery.cancel_scope.cancel()
             message = ""
@@ -92,6 +95,14 @@ class Home(OwnerPage):
             with suppress(OperatorError):
                 update_app_settings(self._data_dir, is_playing=False)
             await self._show_home(message)
+
+    async def _follow_decisions(self) -> None:
+        """Update the standings on Home whenever the player changes what counts, and for whom."""
+        while True:
+            await self._node.decisions.changed.wait()
+            with suppress(OperatorError):
+                self._require_home()
+                self._update(groups=self._load_groups())
 
     async def _follow_node(self) -> str:
         """Wait until the node is at Home again, and say why it is."""
@@ -124,19 +135,24 @@ class Home(OwnerPage):
         return not self._opens_guests
 
     async def _show_home(self, message: str) -> None:
-        games: tuple[EarlierGame, ...] = ()
+        groups: tuple[HomeGroup, ...] = ()
         try:
-            games = await trio.to_thread.run_sync(self._load_games)
+            groups = await trio.to_thread.run_sync(self._load_groups)
         except OperatorError as error:
             message = message or _report(error)
         self._update(
-            stage="home", error=message, progress="", practice=False, lobby=None, games=games
+            stage="home", error=message, progress="", practice=False, lobby=None, groups=groups
         )
 
-    def _load_games(self) -> tuple[EarlierGame, ...]:
+    def _load_groups(self) -> tuple[HomeGroup, ...]:
         self._games = self._node.games()
-        newest = [game for game in reversed(self._games) if game.group][:GAMES_LISTED]
-        return tuple(_describe_game(game, self._node.keys.identity.public_key) for game in newest)
+        tables: dict[bytes, list[StoredGame]] = {}
+        for table in [table for table in reversed(self._games) if table.group][:GAMES_LISTED]:
+            tables.setdefault(table.group, []).append(table)
+        return tuple(
+            _describe_group(own, self._node.results, self._node.keys.identity.public_key)
+            for own in tables.values()
+        )
 
     def _config(self, nickname: str | None = None) -> Config:
         if nickname is not None:
@@ -158,7 +174,7 @@ class Home(OwnerPage):
         self._excursion_scope, self._opens_guests = trio.CancelScope(), opens_guests
         self._send_excursion.send_nowait(excursion)
         self._update(
-            stage="joining", progress=progress, error="", games=(), nearby=(), internet_notice=""
+            stage="joining", progress=progress, error="", groups=(), nearby=(), internet_notice=""
         )
 
     def table_form(self) -> TableForm:
@@ -175,7 +191,7 @@ class Home(OwnerPage):
         return replace(form, defaults=defaults, internet_notice=notice)
 
     async def create_table(self, request: TableRequest) -> None:
-        """Begin to open a lobby. A table with an earlier game's name belongs to the same group."""
+        """Begin to open a lobby. Its name is only a label, and never selects a group."""
 
         def show_progress(text: str) -> None:
             if self.state.value.stage == "home":  # Another tab may have left Home.
@@ -187,11 +203,17 @@ class Home(OwnerPage):
                 table_settings, request, lambda text: trio.from_thread.run_sync(show_progress, text)
             )
         self._require_home()
-        last, config = latest_game(self._games, name), self._config(request.nickname)
+        config = self._config(request.nickname)
+        last = find_group(self._games, request.group) if request.group else None
+        stacks = None
+        if last is not None and request.keep_stacks:
+            entries = last_entries(self._node.results, last.group)
+            stacks = {identity: entry.stack for identity, entry in entries.items()}
         plan = NewTable(
             name=name, params=params, advertises=True,
             internet=InternetOptions(enabled=request.internet),
             group=last.group if last else None, previous=last.chain_id if last else b"",
+            stacks=stacks,
         )  # fmt: skip
         self._node.host(config, plan)
         self._leave_home(self._follow_node, "Opening the table…", opens_guests=True)
@@ -231,6 +253,24 @@ class Home(OwnerPage):
         self._node.resume(config, table, invite)
         had_guests = load_app_settings(self._data_dir).guest_group == table.descriptor.group
         self._leave_home(self._follow_node, "Returning to the table…", opens_guests=had_guests)
+
+    def delete_game(self, game_id: str, *, force: bool) -> None:
+        """Delete all tables of the game that has a table with this id. Its result stays."""
+        self._require_home()
+        games = {table.game for table in self._games if table.chain_id.hex() == game_id}
+        if not games:
+            raise OperatorError("that game is not on this computer", ErrorCode.NOT_FOUND)
+        self._node.delete([table for table in self._games if table.game in games], force=force)
+        self._update(groups=self._load_groups())
+
+    def delete_group(self, group_id: str, *, force: bool) -> None:
+        """Delete the tables, results and labels of a group."""
+        self._require_home()
+        tables = [table for table in self._games if table.group and table.group.hex() == group_id]
+        if not tables:
+            raise OperatorError("that group is not on this computer", ErrorCode.NOT_FOUND)
+        self._node.delete_group(tables, force=force)
+        self._update(groups=self._load_groups())
 
     def practice(self, nickname: str) -> None:
         """Begin to open a practice table. It has its own keys, and leaves no result."""
@@ -311,16 +351,35 @@ def _report(error: BaseException) -> str:
     return sentence
 
 
-def _describe_game(game: StoredGame, identity: bytes) -> EarlierGame:
-    players = game.summary.players if game.summary else ()
-    founders = len(game.table.descriptor.members) if game.table else 0
-    return EarlierGame(
-        id=game.chain_id.hex(),
-        group=game.group.hex(),
-        name=game.name,
-        date_ms=game.time_ms,
-        players=len(players) or founders,
-        net=sum(player.net for player in players if player.identity == identity),
-        can_resume=game.unfinished_table is not None,
-        has_result=game.summary is not None,
+def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: bytes) -> HomeGroup:
+    """Describe the group of the tables that this player has attended, which come newest first."""
+    group, aliases = tables[0].group, dict(results.labels.aliases)
+    summaries = {
+        game[0].summary.game: [held.summary for held in game] for game in results.games(group)
+    }
+    people = standings(
+        [summary for game in summaries.values() for summary in game], aliases
+    ).players
+    games: dict[bytes, EarlierGame] = {}
+    for table in sorted(tables, key=lambda table: table.unfinished_table is None):
+        stored = [other for other in tables if other.game == table.game and other.has_files]
+        if not stored:
+            continue
+        rows = standings(summaries.get(table.game, ()), aliases).players
+        games.setdefault(
+            table.game,
+            EarlierGame(
+                id=table.chain_id.hex(),
+                name=table.name,
+                date_ms=table.time_ms,
+                players=len(rows) or (len(table.table.descriptor.members) if table.table else 0),
+                net=sum(row.net for row in rows if me.hex() in row.devices),
+                can_resume=table.unfinished_table is not None,
+                has_result=table.summary is not None,
+                has_unsettled_roll=any(other.has_unsettled_roll for other in stored),
+            ),
+        )
+    own_row = next((index for index, row in enumerate(people) if me.hex() in row.devices), -1)
+    return HomeGroup(
+        id=group.hex(), name=tables[0].name, people=people, me=own_row, games=tuple(games.values())
     )

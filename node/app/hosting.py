@@ -1,13 +1,42 @@
 """Decides what `bitcraps host` opens: an unfinished game, a group's next game, or a new group."""
 
+from collections.abc import Sequence
+
 from node.errors import OperatorError
+from node.group.report import ID_CHARS
 from node.group.result_store import ResultStore
 from node.lifecycle.seating import NewTable, last_entries
-from node.offline.stored_games import StoredGame, previous_params
+from node.offline.stored_games import StoredGame, find_group, latest_game, previous_params
+from node.replica.names import name_key
 from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import describe_params
 from node.storage.table_file import Table, params_of
 from node.terminal.console import tell
+
+
+def game_to_follow(
+    games: Sequence[StoredGame], results: ResultStore, name: str | None, group: str | None
+) -> StoredGame | None:
+    """Return the last game of the group that `host` goes on with, or None to start a new group.
+
+    A name is only a label, which a stranger's group may share. It therefore selects only among the
+    groups that this player has hosted. Without `name` and `group`, any group will do.
+
+    Raises:
+        OperatorError: `group` is not the start of exactly one group's id.
+    """
+    if group is not None:
+        return find_group(games, group)
+    named = [game for game in games if name is None or name_key(game.name) == name_key(name)]
+    last = latest_game(
+        game for game in named if name is None or game.group in results.labels.hosted
+    )
+    if last is None and (visited := latest_game(named)) is not None:
+        tell(
+            f"This starts a new group. To go on with the group {visited.name!r} that you have "
+            f"visited, add --group {visited.group.hex()[:ID_CHARS]}."
+        )
+    return last
 
 
 def plan_table(
@@ -26,7 +55,7 @@ def plan_table(
         name: The table's name, if it is the first of a new group.
         arguments: The settings that the host has chosen.
         seats: The number of computers with which the game starts by itself.
-        last: The last game with this name, if any.
+        last: The last game of the group, if there is one.
         results: The host's results.
         is_new: Open the group's next game even if `last` is unfinished.
         keeps_stacks: In a group's next game, players keep their last stacks.

@@ -78,6 +78,30 @@ class ResumeGame(Request, frozen=True):
         return caller.app.value
 
 
+@ROUTES.add("POST /app/games/{id}/delete")
+class DeleteGame(Request, frozen=True):
+    """Delete a game's files and keep its result. With an unsettled roll, this needs `force`."""
+
+    id: str
+    force: bool = False
+
+    async def handle(self, caller: Owner) -> AppState:
+        _home(caller).delete_game(self.id, force=self.force)
+        return caller.app.value
+
+
+@ROUTES.add("POST /app/groups/{id}/delete")
+class DeleteGroup(Request, frozen=True):
+    """Delete a group's games, results and labels. With an unsettled roll, this needs `force`."""
+
+    id: str
+    force: bool = False
+
+    async def handle(self, caller: Owner) -> AppState:
+        _home(caller).delete_group(self.id, force=self.force)
+        return caller.app.value
+
+
 @ROUTES.add("POST /app/home")
 class GoHome(Request, frozen=True):
     """Close the lobby or the table, keep the seat, and wait until the page shows Home."""

@@ -12,7 +12,7 @@ import click
 import trio
 
 from node.admission.join import report_version
-from node.app.hosting import plan_table
+from node.app.hosting import game_to_follow, plan_table
 from node.app.run import RunOptions, run_node
 from node.app.signals import run_until_ended
 from node.bots.strategies import check_strategy
@@ -39,7 +39,7 @@ from node.lifecycle.node import Node, NodeOptions
 from node.lifecycle.seating import NewTable, invited_table
 from node.lifecycle.stored_tables import read_games
 from node.network.invite import Invite, OtherRulesError
-from node.offline.stored_games import StoredGame, latest_game
+from node.offline.stored_games import StoredGame
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name
 from node.settings.new_table import default_table_name
@@ -77,6 +77,7 @@ def player_options(command: Callable[..., object]) -> Callable[..., object]:
 @click.command(cls=NodeCommand)
 @data_option
 @click.option("--name", help="Name of the table, 1 to 24 characters. Default: NICKNAME's table.")
+@click.option("--group", metavar="ID", help="Host for this group, from `standings --groups`.")
 @click.option(
     "--seats", type=click.IntRange(1, MEMBERS_MAX), default=MEMBERS_MAX, metavar="N",
     help="Start as soon as N computers, including yours, are in the lobby.",
@@ -96,6 +97,7 @@ def host(
     data_dir: DataDir,
     *,
     name: str | None,
+    group: str | None,
     seats: int,
     new_game: bool,
     keep_stacks: bool,
@@ -111,8 +113,9 @@ def host(
     Type `start` to begin with whoever has joined. From then on, the host has no special role. The
     invite is printed on a line of its own on standard output.
 
-    If you have an unfinished game with this name, the command rejoins it. If that game has ended,
-    or with --new-game, it opens the next game of the same group, by default with the same rules.
+    If you have hosted a group with this name, or give --group, the command rejoins that group's
+    unfinished game. If that game has ended, or with --new-game, it opens the group's next game, by
+    default with the same rules.
 
     Run `bitcraps rules` for the limits, timers and house rules that --rule can change.
     """
@@ -123,7 +126,7 @@ def host(
     results, games = _read_games(data_dir, keys)
     with input_validation():
         title = normalize_name(name or default_table_name(config.nickname))
-        last = latest_game(games, None if new_game and name is None else title)
+        last = game_to_follow(games, results, None if new_game and name is None else title, group)
         plan = plan_table(
             title, table_args, seats, last, results, is_new=new_game, keeps_stacks=keep_stacks
         )

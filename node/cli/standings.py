@@ -8,12 +8,18 @@ import trio
 
 from node.cli.options import data_option, input_validation
 from node.control.control_socket import open_control
-from node.control.requests import DecideResult, GetStandings
+from node.control.requests import DecideResult, GetStandings, SetAlias
 from node.errors import OperatorError, printable_line
 from node.group.report import StandingsReport
 from node.offline.stored_reports import StoredReports
 from node.storage.config import DataDir
-from node.terminal.standings_text import groups_text, results_text, standings_csv, standings_text
+from node.terminal.standings_text import (
+    devices_text,
+    groups_text,
+    results_text,
+    standings_csv,
+    standings_text,
+)
 
 
 @click.command()
@@ -21,6 +27,11 @@ from node.terminal.standings_text import groups_text, results_text, standings_cs
 @click.option("--group", default="", metavar="NAME", help="Name or id of another group to show.")
 @click.option("--groups", "lists_groups", is_flag=True, help="List your groups.")
 @click.option("--results", "lists_results", is_flag=True, help="List the group's results.")
+@click.option("--devices", "lists_devices", is_flag=True, help="List each person's devices.")
+@click.option(
+    "--count-as", "alias", type=(str, str), metavar="DEVICE NAME",
+    help='Count a device under another name, on this computer only. "" undoes it.',
+)  # fmt: skip
 @click.option("--show", metavar="ID", help="Show this result instead of the latest game.")
 @click.option("--confirm", metavar="ID", help="Add this result to your standings.")
 @click.option("--reject", metavar="ID", help="Keep this result out of your standings.")
@@ -32,6 +43,8 @@ def standings(
     group: str,
     lists_groups: bool,
     lists_results: bool,
+    lists_devices: bool,
+    alias: tuple[str, str] | None,
     show: str | None,
     confirm: str | None,
     reject: str | None,
@@ -39,6 +52,8 @@ def standings(
     as_csv: bool,
 ) -> None:
     """Show who is winning, in this game and in all games.
+
+    People are counted by name, whichever devices they use, and a continued game is one game.
 
     A player's net is their stack minus their buy-ins. Bets that are up count at their cash-out
     value. The nets, the bank's result and any chips on hold add up to zero. Your node does not need
@@ -50,11 +65,11 @@ def standings(
     ids = [result for result in (show, confirm, reject) if result is not None]
     if len(ids) + bool(group) > 1:
         raise click.UsageError("use only one of --group, --show, --confirm and --reject")
-    if lists_groups + lists_results + as_json + as_csv > 1:
-        raise click.UsageError("use only one of --groups, --results, --json and --csv")
+    if lists_groups + lists_results + lists_devices + as_json + as_csv > 1:
+        raise click.UsageError("use only one of --groups, --results, --devices, --json and --csv")
     counts = None if confirm is None and reject is None else confirm is not None
     with input_validation():
-        report = trio.run(_fetch_report, data_dir, group, "".join(ids), counts)
+        report = trio.run(_fetch_report, data_dir, group, "".join(ids), counts, alias)
     for message in report.damaged:
         click.echo(f"bitcraps: skipped: {printable_line(message)}", err=True)
     if as_json:
@@ -62,6 +77,8 @@ def standings(
         click.echo(json.dumps(msgspec.to_builtins(report)))
     elif as_csv:
         click.echo(standings_csv(report), nl=False)
+    elif lists_devices:
+        click.echo(devices_text(report), nl=False)
     elif lists_groups:
         click.echo(groups_text(report), nl=False)
     else:
@@ -69,20 +86,24 @@ def standings(
 
 
 async def _fetch_report(
-    data_dir: DataDir, group: str, result: str, counts: bool | None
+    data_dir: DataDir, group: str, result: str, counts: bool | None, alias: tuple[str, str] | None
 ) -> StandingsReport:
-    """Confirm or reject `result` unless `counts` is None, and return the report.
+    """Set `alias` and decide on `result`, unless they or `counts` are None. Return the report.
 
-    A running node does both. Otherwise they are done in the data directory.
+    A running node does all of it. Otherwise it is done in the data directory.
     """
     try:
         client = await open_control(data_dir.root)
     except OperatorError:
         stored = StoredReports(data_dir)
+        if alias is not None:
+            stored.set_alias(*alias)
         if counts is None:
             return await stored.standings(group, result)
         return await stored.decide_result(result, counts=counts)
     async with client:
+        if alias is not None:
+            await client.call(SetAlias(*alias))
         if counts is None:
             return await client.call(GetStandings(group, result))
         return await client.call(DecideResult(result, "confirm" if counts else "reject"))

@@ -60,7 +60,7 @@ def _game_to_dict(game: StoredGame) -> dict[str, object]:
 
 
 def _status_text(game: StoredGame) -> str:
-    if game.was_continued and (game.summary is None or game.summary.status == Status.OPEN):
+    if game.is_superseded and (game.summary is None or game.summary.status == Status.OPEN):
         return "continued"
     return "no result yet" if game.summary is None else _STATUS_TEXTS[game.summary.status]
 

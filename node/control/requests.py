@@ -101,7 +101,7 @@ class GetStandings(Request, frozen=True):
 
 @ROUTES.add("POST /results/{result}/{decision}")
 class DecideResult(Request, frozen=True):
-    """Confirm or reject the result of a game that this node did not attend (PROTOCOL 16.3).
+    """Confirm or reject a result that a peer has sent (PROTOCOL 16.3).
 
     The reply is the standings that show the result.
     """
@@ -111,7 +111,25 @@ class DecideResult(Request, frozen=True):
 
     async def handle(self, caller: Caller) -> StandingsReport:
         shown = caller.node.results.decide(self.result, counts=self.decision == "confirm")
+        caller.node.decisions.set(caller.node.decisions.value + 1)
         return await caller.node.reports.standings(result=shown)
+
+
+@ROUTES.add("POST /aliases", body=ALL_FIELDS)
+class SetAlias(Request, frozen=True):
+    """Count a device under another name in this node's standings.
+
+    Attributes:
+        device: The start of the device's identity key, in hexadecimal.
+        name: The name, or "" for the one that the device has played under.
+    """
+
+    device: str
+    name: str
+
+    async def handle(self, caller: Caller) -> None:
+        caller.node.results.set_alias(self.device, self.name)
+        caller.node.decisions.set(caller.node.decisions.value + 1)
 
 
 @ROUTES.add()

@@ -5,16 +5,16 @@ block execution applies.
 """
 
 from collections.abc import Container, Iterable, Iterator
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import NamedTuple
+
+import msgspec
 
 from node.game.params import CHIPS_MAX
 from node.game.rules import BetKey, Bets, Board, GameRules, Refusal
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BettingArea:
+class BettingArea(msgspec.Struct, frozen=True, kw_only=True):
     """One betting area of the layout, as it applies to one seat right now.
 
     `name` is the command that makes the bet, without the amount. Related bets share a `group`.
@@ -41,8 +41,7 @@ class BettingArea:
     flat: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CombinationPart:
+class CombinationPart(msgspec.Struct, frozen=True, kw_only=True):
     """One bet of a `Combination`, with its `chips` for each unit."""
 
     name: str
@@ -51,8 +50,7 @@ class CombinationPart:
     chips: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Combination:
+class Combination(msgspec.Struct, frozen=True, kw_only=True):
     """Several bets that a player makes together, such as the horn, for one seat right now.
 
     `name` is the command, and `title` is what a dealer calls it. The player may add `min_units` to
@@ -68,8 +66,7 @@ class Combination:
     parts: tuple[CombinationPart, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BetControl:
+class BetControl(msgspec.Struct, frozen=True, kw_only=True):
     """The actions that a player can take on one of their bets.
 
     `can_call` is true if the bet can be called on or off. `is_working` is false if it is off for

@@ -35,6 +35,11 @@ TIMER_MS_MAX = 24 * 60 * 60 * 1_000
 Chips = Annotated[int, msgspec.Meta(ge=0, le=CHIPS_MAX)]
 Timer = Annotated[int, msgspec.Meta(ge=0, le=TIMER_MS_MAX)]
 
+PEOPLE_MAX = 64
+"""The number of people whose colors and rebuys a table passes on to the next one."""
+NAME_ID_BYTES = 8
+_NameId = Annotated[bytes, msgspec.Meta(min_length=NAME_ID_BYTES, max_length=NAME_ID_BYTES)]
+
 
 class JoinRule(enum.IntEnum):
     """The approval that a new player needs to join a running table."""
@@ -121,6 +126,11 @@ class GameParams(Record, frozen=True):
         msgspec.Meta(ge=0, le=REBUYS_MAX),
         RuleHelp("Rebuys", "rebuys", "How often each player may top up to the buy-in in one game."),
     ] = 3
+    rebuys_used: Annotated[
+        tuple[tuple[_NameId, Annotated[int, msgspec.Meta(ge=1, le=REBUYS_MAX)]], ...],
+        msgspec.Meta(max_length=PEOPLE_MAX),
+    ] = ()
+    """At a table that continues a game: each `name_id` with its rebuys at the earlier tables."""
 
 
 def encode_params(params: GameParams) -> bytes:

@@ -231,18 +231,25 @@ def merge_result(
     if stored is not None and stored.evidence:
         verify = proved.state.beacon.context.verify
         known = read_evidence(stored.evidence, verify, is_trusted=True)
-        is_higher = proved.state.height > known.state.height
-        lower, higher = (known, proved) if is_higher else (proved, known)
-        if higher.seals[: len(lower.seals)] != lower.seals or (
-            lower.state.height == higher.state.height and lower.state.root != higher.state.root
-        ):
-            return f"block {proved.state.height} conflicts with block {known.state.height}"
+        if conflict := find_conflict(proved, known):
+            return conflict
+        higher = proved if proved.state.height > known.state.height else known
         proved = higher.with_shares((*known.evidence.shares, *proved.evidence.shares))
     try:
         return result_of(proved, _own_shares(proved, identity, load_own_shares))
     except Exception:  # As in `verify_result`. Some states are reached only with more shares.
         log.exception("merging a result failed")
         return _BUG
+
+
+def find_conflict(proved: ProvedState, known: ProvedState) -> str:
+    """Return a message if two states of one table are on different branches, otherwise ""."""
+    lower, higher = sorted((proved, known), key=lambda entry: entry.state.height)
+    if higher.seals[: len(lower.seals)] != lower.seals or (
+        lower.state.height == higher.state.height and lower.state.root != higher.state.root
+    ):
+        return f"block {proved.state.height} conflicts with block {known.state.height}"
+    return ""
 
 
 def _own_shares(

@@ -1,12 +1,15 @@
-"""The report that ends a game: its standings, and the charts from this node's history of it."""
+"""The report that ends a game: its standings, and charts from the histories of its tables."""
 
 from collections import Counter
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import product
 
+from msgspec.structs import replace
+
 from node.game.dice import SIDES
-from node.group.report import StandingsReport
-from node.views.history import CHARTED_PLAYERS_MAX, GameHistory, Hand
+from node.group.report import GameTable, StandingsReport
+from node.views.history import CHARTED_PLAYERS_MAX, SAMPLES_MAX, GameHistory, Hand
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,12 +29,13 @@ class GameCharts:
         rolls: The number of rolls.
         duration_ms: The time from the first roll to the block of the result.
         positions: The position of each bankroll sample, from 0 to `rolls`. There are at most 257.
-        bankrolls: For each of the first 64 slots, the net result in chips at each position. The
-            last value is the net result of the standings.
-        rebuys: The slot and position of rebuys.
-        gaps: The positions at which this node missed blocks. Rolls may be missing there.
+        bankrolls: For each of the first 64 rows of the game's standings, the net result in chips
+            at each position. The last value is the net result of the standings.
+        rebuys: The row and position of rebuys.
+        gaps: The positions at which this node missed blocks or a table. Rolls may be missing there.
         dice: Each possible total, in ascending order. It is empty if there was no roll.
-        longest_hand: The hand with the most rolls, or None if the game has no hands.
+        longest_hand: The hand with the most rolls, or None if the game has no hands. Its `shooter`
+            is a row.
     """
 
     rolls: int
@@ -51,7 +55,7 @@ class GameReport:
     Attributes:
         standings: The standings of the game and of its group.
         owner: The identity key of the node's player in hexadecimal, or "" if it is not known.
-        charts: None if this node did not attend the game, or has deleted its table.
+        charts: None if this node did not attend the game, or has deleted its tables.
     """
 
     standings: StandingsReport
@@ -59,41 +63,85 @@ class GameReport:
     charts: GameCharts | None
 
 
-def build_game_report(standings: StandingsReport, history: GameHistory | None) -> GameReport:
-    """Combine the standings with the history of the game that they show. It changes `history`."""
-    if history is None:
+def build_game_report(
+    standings: StandingsReport, read_history: Callable[[bytes], GameHistory | None]
+) -> GameReport:
+    """Combine the standings of a game with the histories of its tables.
+
+    `read_history` returns the history of the table with a chain id, which is then changed, or None.
+    """
+    histories = [read_history(bytes.fromhex(table.result.chain)) for table in standings.tables]
+    seen = [history for history in histories if history is not None]
+    if not seen:
         return GameReport(standings=standings, owner="", charts=None)
-    history.skip_to(standings.result.height)
-    positions = (*range(0, history.rolls, history.stride), history.rolls)
-    samples = [(), *history.samples][: len(positions) - 1]
-    nets = {player.identity: player.net for player in standings.game.players}
-    # A player's line is at 0 until they come. After a gap, the value at position 0 is unknown.
-    if history.gaps[:1] == [0] and history.samples:
-        samples[0] = history.samples[0]
-    bankrolls = tuple(
-        (*(sample[slot] if slot < len(sample) else 0 for sample in samples), nets[identity])
-        for slot, identity in enumerate(standings.slots[:CHARTED_PLAYERS_MAX])
-    )
+    course = _Course(len(standings.game.players))
+    for table, history in zip(standings.tables, histories, strict=True):
+        course.add(table, history or GameHistory())
+    positions = list(course.nets)
+    positions = [
+        *positions[: -1 : -(-len(positions) // (SAMPLES_MAX + 1))][:SAMPLES_MAX],
+        course.rolls,
+    ]
+    started_ms = min((history.started_ms for history in seen if history.rolls), default=0)
+    ended_ms = max(table.result.time_ms for table in standings.tables)
     charts = GameCharts(
-        rolls=history.rolls,
-        duration_ms=max(standings.result.time_ms - history.started_ms, 0) if history.rolls else 0,
-        positions=positions,
-        bankrolls=bankrolls,
-        rebuys=tuple(history.rebuys),
-        gaps=tuple(history.gaps),
-        dice=_dice_totals(history) if history.rolls else (),
-        longest_hand=history.longest,
+        rolls=course.rolls,
+        duration_ms=max(ended_ms - started_ms, 0) if course.rolls else 0,
+        positions=tuple(positions),
+        bankrolls=tuple(zip(*(course.nets[position] for position in positions), strict=True))[
+            :CHARTED_PLAYERS_MAX
+        ],
+        rebuys=tuple(course.rebuys),
+        gaps=tuple(dict.fromkeys(course.gaps)),
+        dice=_dice_totals(seen) if course.rolls else (),
+        longest_hand=max(course.hands, key=lambda hand: hand.rolls, default=None),
     )
-    return GameReport(standings=standings, owner=history.owner, charts=charts)
+    return GameReport(standings=standings, owner=seen[-1].owner, charts=charts)
 
 
-def _dice_totals(history: GameHistory) -> tuple[DiceTotal, ...]:
-    ways = Counter(map(sum, product(range(1, SIDES + 1), repeat=history.dice)))
+class _Course:
+    """Joins the histories of a game's tables, and turns their slots into rows of the standings."""
+
+    def __init__(self, rows: int) -> None:
+        self.rolls = 0
+        self.nets = {0: (0,) * rows}  # By position, in ascending order.
+        self.rebuys: list[tuple[int, int]] = []
+        self.gaps: list[int] = []
+        self.hands: list[Hand] = []
+
+    def add(self, table: GameTable, history: GameHistory) -> None:
+        history.skip_to(table.result.height)
+        start, opening = self.rolls, self.nets[self.rolls]
+        samples = dict(
+            zip(range(history.stride, history.rolls, history.stride), history.samples, strict=False)
+        )
+        if not start and history.gaps[:1] == [0] and history.samples:
+            samples[0] = history.samples[0]  # After a gap, the values at position 0 are unknown.
+        samples[history.rolls] = table.nets
+        for position, sample in samples.items():
+            nets = list(opening)  # A player's line stays level until they come.
+            for row, net in zip(table.rows, sample, strict=False):
+                nets[row] += net
+            self.nets[start + position] = tuple(nets)
+        self.rolls += history.rolls
+        rows = dict(enumerate(table.rows))  # A live history can be ahead of the result.
+        self.rebuys += [(rows[slot], start + at) for slot, at in history.rebuys if slot in rows]
+        self.gaps += [start + position for position in history.gaps]
+        if (hand := history.longest) is not None and hand.shooter in rows:
+            self.hands.append(
+                replace(
+                    hand, shooter=rows[hand.shooter], start=start + hand.start, end=start + hand.end
+                )
+            )
+
+
+def _dice_totals(histories: Sequence[GameHistory]) -> tuple[DiceTotal, ...]:
+    dice = max(history.dice for history in histories)
+    ways = Counter(map(sum, product(range(1, SIDES + 1), repeat=dice)))
+    counts = sum((Counter(history.totals) for history in histories), Counter[int]())
     return tuple(
         DiceTotal(
-            total=total,
-            count=history.totals.get(total, 0),
-            expected=history.rolls * ways[total] / ways.total(),
+            total=total, count=counts[total], expected=counts.total() * ways[total] / ways.total()
         )
         for total in sorted(ways)
     )

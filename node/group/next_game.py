@@ -13,7 +13,7 @@ This module does no I/O and reads no clock. `node/lifecycle/next_game.py` drives
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Annotated
@@ -25,12 +25,15 @@ from consensus.crypto.signing import key_id
 from consensus.encoding import Bytes32, DecodeError, Record, decode_as, digest, encode
 from node.game.params import (
     CHIPS_MAX,
+    PEOPLE_MAX,
     PLAYERS_MAX,
+    GameParams,
     decode_params,
     encode_params,
     validate_params,
 )
 from node.game.registry import rules_of_table
+from node.group.summary import PlayerResult
 from node.replica.genesis import (
     ACCEPT_BYTES_MAX,
     MEMBERS_MAX,
@@ -40,6 +43,8 @@ from node.replica.genesis import (
     MemberKeys,
     ParamsBytes,
     build_descriptor,
+    color_order,
+    name_id,
     validate_members,
 )
 from node.storage.keystore import Keys
@@ -77,10 +82,11 @@ _PER_FOUNDER = msgspec.Meta(max_length=MEMBERS_MAX)
 
 
 class Terms(Record, frozen=True):
-    """What the players agree to."""
+    """What the players agree to. `continues` is 1 if the next table goes on with the same game."""
 
     keeps_stacks: _Flag
     params: ParamsBytes
+    continues: _Flag = 0
 
     @property
     def id(self) -> str:
@@ -132,7 +138,7 @@ class Situation:
         is_stopped: The table has ended or cannot make progress.
         computers: The nickname of each member that has a node and was not removed.
         linked: The other computers to which this node has a link.
-        stacks: The closing stack of each member, from this node's newest result. It may be empty
+        players: Each member's entry in this node's newest result, in slot order. It may be empty
             unless the table is stopped and `NextGameAgreement.needs_stacks` is true.
         may_found: False while this node must not sign, because it is joining a newer table.
     """
@@ -140,7 +146,7 @@ class Situation:
     is_stopped: bool = False
     computers: Mapping[bytes, str] = field(default_factory=dict)
     linked: frozenset[bytes] = frozenset()
-    stacks: Mapping[bytes, int] = field(default_factory=dict)
+    players: Sequence[PlayerResult] = ()
     may_found: bool = True
 
 
@@ -153,18 +159,19 @@ class Offer:
 
 
 def same_terms(table: Table) -> Terms:
-    """Return the terms of `continue`: the same rules, and everyone keeps their stack."""
-    return Terms(1, table.descriptor.params)
+    """Return the terms of `continue`: the same game, with its rules and stacks."""
+    return Terms(1, table.descriptor.params, 1)
 
 
 def next_nonce(
-    chain_id: bytes, founders: Iterable[MemberKeys], stacks: Mapping[bytes, int]
+    chain_id: bytes, founders: Iterable[MemberKeys], players: Sequence[PlayerResult]
 ) -> bytes:
     """Return the nonce of a table that follows the table `chain_id`.
 
     It covers the founders' closing stacks even if they are not kept. An acceptance therefore
     expires when the old game resumes.
     """
+    stacks = {player.identity: player.stack for player in players}
     closing = tuple(stacks.get(founder.identity, 0) for founder in founders)
     return digest("next-game", encode((chain_id, closing)))[:NONCE_BYTES]
 
@@ -176,6 +183,8 @@ def founded_frame(table: Table) -> bytes:
 
 def validate_terms(table: Table, terms: Terms) -> str | None:
     """Return why a game on `terms` cannot follow `table`, or None. House edges are not checked."""
+    if terms.continues and terms != same_terms(table):
+        return "a game continues only with its own rules and stacks"
     if terms.params == table.descriptor.params:
         return None
     try:
@@ -189,27 +198,40 @@ def validate_terms(table: Table, terms: Terms) -> str | None:
 
 
 def next_descriptor(
-    table: Table, terms: Terms, founders: Mapping[bytes, Founder], stacks: Mapping[bytes, int]
+    table: Table, terms: Terms, founders: Mapping[bytes, Founder], players: Sequence[PlayerResult]
 ) -> Descriptor | None:
     """Return the descriptor that follows `table`, or None if the chips do not fit its limits.
 
     The founders who want a vote are the validators, or all of them if none does.
     """
     params = decode_params(terms.params)
-    opening = stacks if terms.keeps_stacks else {}
+    opening = {player.identity: player.stack for player in players if terms.keeps_stacks}
     members = sorted((entry.member for entry in founders.values()), key=lambda m: m.consensus_key)
     identities = [member.identity for member in members]
     room = CHIPS_MAX - sum(opening.get(identity, params.buy_in) for identity in identities)
-    params = replace(params, bank=min(params.bank, room))
+    rebuys = _rebuys_so_far(params, players) if terms.continues else ()
+    params = replace(params, bank=min(params.bank, room), rebuys_used=rebuys)
     if room < 0 or validate_params(params, len(members)):
         return None
-    nonce = next_nonce(table.chain_id, members, stacks)
+    nonce = next_nonce(table.chain_id, members, players)
     members.sort(key=lambda member: not founders[member.identity].votes)
     return build_descriptor(
         table.descriptor.name, nonce, members, encode_params(params),
         sum(entry.votes for entry in founders.values()) or None,
         group=table.descriptor.group, stacks=opening, keeps_stacks=bool(terms.keeps_stacks),
+        continues=(table.descriptor.continues or table.chain_id) if terms.continues else b"",
+        people=list(color_order(table.descriptor, (player.name for player in players)).values()),
     )  # fmt: skip
+
+
+def _rebuys_so_far(
+    params: GameParams, players: Sequence[PlayerResult]
+) -> tuple[tuple[bytes, int], ...]:
+    """Return `rebuys_used` for the table that continues the one with `params` and `players`."""
+    counts = dict(params.rebuys_used)
+    for player in players:
+        counts[name_id(player.name)] = max(player.rebuys, counts.get(name_id(player.name), 0))
+    return tuple((key, count) for key, count in counts.items() if count)[:PEOPLE_MAX]
 
 
 class NextGameAgreement:
@@ -363,7 +385,7 @@ class NextGameAgreement:
         descriptor = None
         may_found = self._situation.may_found and self._identity in founders
         if may_found and not (self.waiting_for or self.is_left_alone or is_too_early):
-            descriptor = next_descriptor(self._table, terms, founders, self._situation.stacks)
+            descriptor = next_descriptor(self._table, terms, founders, self._situation.players)
         if descriptor is None:
             self._signing_since_ms = now_ms
         else:
@@ -426,7 +448,7 @@ class NextGameAgreement:
         """
         descriptor, situation = message.descriptor, self._situation
         table = Table(descriptor, message.accepts, message.addresses)
-        nonce = next_nonce(self._table.chain_id, descriptor.members, situation.stacks)
+        nonce = next_nonce(self._table.chain_id, descriptor.members, situation.players)
         if not (descriptor in self._signed or (situation.is_stopped and descriptor.nonce == nonce)):
             return None
         if any(member.identity not in situation.computers for member in descriptor.members):

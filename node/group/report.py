@@ -1,12 +1,25 @@
 """The standings as the control API, the HTTP API and `bitcraps standings` report them."""
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
 from node.errors import ErrorCode, OperatorError
-from node.group.standings import Decision, HeldResult, Source, Standings, counted, merge, standings
+from node.group.standings import (
+    Decision,
+    HeldResult,
+    Source,
+    Standings,
+    charges_player,
+    counted,
+    games_of,
+    merge,
+    own_identity,
+    own_names,
+    standings,
+)
 from node.group.summary import Result, Status, Summary, summary_id
+from node.replica.names import name_key
 
 ID_CHARS = 16
 """The hexadecimal digits that name a result. With fewer, a forger could find a second result with
@@ -14,11 +27,18 @@ the same digits, and have it confirmed in place of the one that the player saw.
 """
 
 ResultState: TypeAlias = Literal["played", "verified", "confirmed", "waiting", "rejected"]
+_VERDICTS = {
+    "played": "You played in this game.",
+    "verified": "It counts.",
+    "confirmed": "You confirmed it, so it counts.",
+    "waiting": "It counts only if you confirm it.",
+    "rejected": "You rejected it.",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ResultView:
-    """One game's result, without its players.
+    """One table's result, without its players.
 
     Attributes:
         id: The id by which the result is shown, confirmed or rejected.
@@ -26,12 +46,10 @@ class ResultView:
         name: The table's name.
         height: The height of the block that the result describes.
         time_ms: The time of that block, in milliseconds since the Unix epoch, or 0.
-        status: "open", "roll_pending" or "ended". It is "continued" instead of "open" if the group
-            has gone on to a later game.
+        status: "open", "roll_pending" or "ended". It is "superseded" instead of "open" if the group
+            has gone on to a later table.
         state: The result counts if this is "played", "verified" or "confirmed".
-        verified: False if this node has only another node's word for the result.
-        founders: The number of computers that made the dice when the game began.
-        sender: The name of the player whose node sent the result, or "".
+        trust: Sentences on where the result comes from, and on whether it counts.
     """
 
     id: str
@@ -41,9 +59,16 @@ class ResultView:
     time_ms: int
     status: str
     state: ResultState
-    verified: bool
-    founders: int
-    sender: str
+    trust: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GameTable:
+    """One table of a game. For each slot, it has the member's row in the game and their net."""
+
+    result: ResultView
+    rows: tuple[int, ...]
+    nets: tuple[int, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,15 +82,16 @@ class GroupView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StandingsReport:
-    """The standings of one game and of its group.
+    """The standings of one game and of its group. Tables that Continue has joined are one game.
 
     Attributes:
         group: The group.
-        result: The game that `game` describes.
-        game: The standings of that game.
-        slots: The identity keys of that game's players in hexadecimal, in the order of their slots.
+        result: The result of the game's last table.
+        game: The standings of the game.
+        tables: The game's tables, in the order of play.
         history: The sum of all games of the group that count, including the current one.
-        results: The results of the group, whether or not they count, oldest first.
+        results: For each game of the group that counts, the result of its last table, and all
+            results that do not count; oldest first.
         groups: All groups of this player.
         damaged: A message for each file that was skipped.
     """
@@ -73,7 +99,7 @@ class StandingsReport:
     group: GroupView
     result: ResultView
     game: Standings
-    slots: tuple[str, ...]
+    tables: tuple[GameTable, ...]
     history: Standings
     results: tuple[ResultView, ...]
     groups: tuple[GroupView, ...]
@@ -86,6 +112,7 @@ def build_report(
     *,
     group: str = "",
     result: str = "",
+    aliases: Mapping[bytes, str] | None = None,
     damaged: Sequence[str] = (),
 ) -> StandingsReport:
     """Return the standings of one game and of its group.
@@ -94,8 +121,9 @@ def build_report(
         stored: The stored results of all groups.
         current: The latest state of the player's current table, if there is one.
         group: The name of a group, or the start of its id. By default, the current or latest one.
-        result: The id of the result to show, or the whole id of a table whose result counts. By
-            default, the group's current or latest game.
+        result: The id of a result of the game to show, or the whole id of a table whose result
+            counts. By default, the group's current or latest game.
+        aliases: See `standings`.
         damaged: Messages about files that were skipped.
 
     Raises:
@@ -105,43 +133,64 @@ def build_report(
     by_group: dict[bytes, list[HeldResult]] = {}
     for entry in held:
         by_group.setdefault(entry.summary.group, []).append(entry)
-    counts = {group_id: counted(entries) for group_id, entries in by_group.items()}
-    # The current game ranks as the latest one, even if another table has a later block.
-    games = sorted(
+    counts = {key: counted(entries, own_identity(held)) for key, entries in by_group.items()}
+    # The current table ranks as the latest one, even if another has a later block.
+    tables = sorted(
         (entry for entries in counts.values() for entry in entries),
         key=lambda entry: (
             current is not None and entry.summary.chain_id == current.chain_id,
             entry.summary.time_ms,
         ),
     )
-    latest = {entry.summary.group: entry for entry in games}
-    shown = next((entry for entry in games if entry.summary.chain_id.hex() == result), None) or (
-        find_result(held, result) if result else _latest_game(games, latest, group)
+    latest = {entry.summary.group: entry for entry in tables}
+    shown = next((entry for entry in tables if entry.summary.chain_id.hex() == result), None) or (
+        find_result(held, result) if result else _latest_table(tables, latest, group)
     )
     group_id = shown.summary.group
 
     def group_view(summary: Summary) -> GroupView:
         name = latest[summary.group].summary.name if summary.group in latest else summary.name
-        return GroupView(id=summary.group.hex(), name=name, games=len(counts[summary.group]))
+        return GroupView(
+            id=summary.group.hex(), name=name, games=len(games_of(counts[summary.group]))
+        )
 
-    names = {player.identity: player.name for entry in games for player in entry.summary.players}
-    counting = {entry.id for entry in counts[group_id]}
-    views = {
-        entry.id: _result_view(entry, names.get(entry.sender, ""), counts=entry.id in counting)
-        for entry in sorted(by_group[group_id], key=lambda entry: entry.summary.time_ms)
-    }
-    for entry in counts[group_id]:
-        if entry.summary.status == Status.OPEN and entry is not latest[group_id]:
-            views[entry.id] = replace(views[entry.id], status="continued")
+    views = _result_views(
+        by_group[group_id], counts[group_id], latest.get(group_id), own_identity(held)
+    )
+    games = games_of(counts[group_id])
+    others = (
+        entry for entry in counts[group_id] if entry.summary.chain_id != shown.summary.chain_id
+    )
+    game = games_of([*others, shown])[-1]
+    totals = standings([entry.summary for entry in game], aliases)
+    listed = {tables[-1].id for tables in games}
     return StandingsReport(
         group=group_view(shown.summary),
-        result=views[shown.id],
-        game=standings([shown.summary]),
-        slots=tuple(player.identity.hex() for player in shown.summary.players),
-        history=standings([entry.summary for entry in counts[group_id]]),
-        results=tuple(views.values()),
+        result=views[game[-1].id],
+        game=totals,
+        tables=tuple(
+            _game_table(entry.summary, views[entry.id], totals, aliases or {}) for entry in game
+        ),
+        history=standings([entry.summary for tables in games for entry in tables], aliases),
+        results=tuple(
+            view
+            for key, view in views.items()
+            if key in listed or view.state in {"waiting", "rejected"}
+        ),
         groups=tuple(group_view(entry.summary) for entry in latest.values()),
         damaged=tuple(damaged),
+    )
+
+
+def _game_table(
+    summary: Summary, result: ResultView, totals: Standings, aliases: Mapping[bytes, str]
+) -> GameTable:
+    rows = {name_key(row.name): index for index, row in enumerate(totals.players)}
+    names = (aliases.get(player.identity, player.name) for player in summary.players)
+    return GameTable(
+        result=result,
+        rows=tuple(rows[name_key(name)] for name in names),
+        nets=tuple(player.net for player in summary.players),
     )
 
 
@@ -159,13 +208,21 @@ def find_result(held: Iterable[HeldResult], result: str) -> HeldResult:
 
 def _with_current(stored: Sequence[HeldResult], current: Summary) -> list[HeldResult]:
     """Merge the current table's state into the results. A stored one can be ahead of it."""
-    live = HeldResult(summary_id(current), Result(current, b""), Source.OWN, Decision.NONE, b"")
     same_table = [entry for entry in stored if entry.summary.chain_id == current.chain_id]
     others = [entry for entry in stored if entry.summary.chain_id != current.chain_id]
+    floor = next((entry.floor for entry in same_table if entry.source == Source.OWN), 0)
+    live = HeldResult(
+        summary_id(current),
+        Result(current, b""),
+        Source.OWN,
+        Decision.NONE,
+        own_identity(stored),
+        floor,
+    )
     return [*others, *merge([*same_table, live])]
 
 
-def _latest_game(
+def _latest_table(
     games: Sequence[HeldResult], latest: dict[bytes, HeldResult], group: str
 ) -> HeldResult:
     if not games:
@@ -186,22 +243,52 @@ def _latest_game(
     return matches[0]
 
 
-def _result_view(held: HeldResult, sender: str, *, counts: bool) -> ResultView:
-    summary = held.summary
-    state: ResultState = "verified" if counts else "waiting"
-    if held.source == Source.OWN:
-        state = "played"
-    elif held.decision:
-        state = "confirmed" if held.decision == Decision.CONFIRMED else "rejected"
-    return ResultView(
-        id=held.id.hex()[:ID_CHARS],
-        chain=summary.chain_id.hex(),
-        name=summary.name,
-        height=summary.height,
-        time_ms=summary.time_ms,
-        status=summary.status.name.lower(),
-        state=state,
-        verified=held.is_verified,
-        founders=len(summary.founders),
-        sender=sender,
-    )
+def _result_views(
+    results: Sequence[HeldResult],
+    counts: Sequence[HeldResult],
+    latest: HeldResult | None,
+    me: bytes,
+) -> dict[bytes, ResultView]:
+    """Return the view of each result of one group by its id, oldest first."""
+    names = {player.identity: player.name for held in counts for player in held.summary.players}
+    attended = {held.summary.chain_id for held in results if held.source == Source.OWN}
+    counting, my_names = {held.id for held in counts}, own_names(results, me)
+    views = {}
+    for held in sorted(results, key=lambda held: held.summary.time_ms):
+        summary = held.summary
+        state: ResultState = "verified" if held.id in counting else "waiting"
+        if held.source == Source.OWN:
+            state = "played"
+        elif held.decision:
+            state = "confirmed" if held.decision == Decision.CONFIRMED else "rejected"
+        if summary.chain_id in attended:
+            doubt = "it goes beyond the last block that your computer saw"
+        elif charges_player(summary, me, my_names):
+            doubt = "it says that you played, but your computer was not at that table"
+        else:
+            doubt = _dice_doubt(held, state)
+        sender = names.get(held.sender) or "another player"
+        is_superseded = summary.status == Status.OPEN and held.id in counting and held is not latest
+        views[held.id] = ResultView(
+            id=held.id.hex()[:ID_CHARS],
+            chain=summary.chain_id.hex(),
+            name=summary.name,
+            height=summary.height,
+            time_ms=summary.time_ms,
+            status="superseded" if is_superseded else summary.status.name.lower(),
+            state=state,
+            trust=_VERDICTS[state]
+            if state == "played"
+            else f"From {sender}; {doubt}. {_VERDICTS[state]}",
+        )
+    return views
+
+
+def _dice_doubt(held: HeldResult, state: ResultState) -> str:
+    """Return a clause on how far the result of a table that this node missed can be trusted."""
+    if not held.is_verified:
+        return "your computer cannot verify it"
+    if (founders := len(held.summary.founders)) == 1:
+        return "one computer made the dice, so its owner could fix them"
+    known = "" if state == "verified" else ", but fewer than two are known to you"
+    return f"{founders} computers made the dice{known}"

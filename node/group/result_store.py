@@ -4,7 +4,8 @@ A better result is written before the ones that it replaces are deleted. Loading
 again, so an interruption between the two steps loses nothing.
 
 Results from peers are charged to their sender. At a limit, a new result is refused, and no stored
-result is ever deleted to make room. Results of this node's own tables are not limited.
+result is ever deleted to make room. Each of this node's own tables has room for its
+own result and a later one.
 """
 
 from collections.abc import Sequence
@@ -13,13 +14,26 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from consensus.encoding import DecodeError, decode_as, encode
+from consensus.encoding import INT_MAX, DecodeError, Record, decode_as, encode
 from node import system
 from node.errors import ErrorCode, OperatorError
 from node.group.report import ID_CHARS, find_result
-from node.group.standings import Decision, HeldResult, Source, counted, merge
+from node.group.standings import (
+    Decision,
+    HeldResult,
+    Source,
+    counted,
+    games_of,
+    merge,
+    own_identity,
+    standings,
+    table_order,
+)
 from node.group.summary import EVIDENCE_BYTES_MAX, PlayerResult, Result, summary_id
+from node.replica.genesis import Descriptor
+from node.replica.names import name_key, normalize_name, validate_name
 from node.storage.files import read_checksummed, write_atomic
+from node.views.table import Carried
 
 __all__ = ["ResultStore", "Source"]
 
@@ -34,18 +48,36 @@ PLAYER_BYTES = 512
 FILE_BYTES_MAX = EVIDENCE_BYTES_MAX + (1 << 20)
 SUFFIX = ".result"
 _TAG = "result-file"
+LABELS_FILE = "labels.bin"
+_LABELS_TAG = "labels-file"
+
+
+class Labels(Record, frozen=True):
+    """What a player has said about devices and groups. No other node sees it.
+
+    Attributes:
+        aliases: Identity keys, each with the name under which that device counts in the standings.
+        hosted: The ids of the groups for which the player has hosted a lobby.
+        empty: The chain ids of the tables of games that ended without a roll. Their results are
+            not kept, and are refused if a peer sends them.
+    """
+
+    aliases: tuple[tuple[bytes, str], ...] = ()
+    hosted: tuple[bytes, ...] = ()
+    empty: tuple[bytes, ...] = ()
 
 
 class ResultStore:
     """The results of all groups of one player. Only one process at a time may change them.
 
     Attributes:
+        labels: What the player has said about devices and groups.
         damaged: One message for each file that could not be read and was skipped.
     """
 
-    def __init__(self, directory: Path, own_identity: bytes) -> None:
+    def __init__(self, directory: Path, identity: bytes) -> None:
         """Load the results in `directory`, which is created by the first write."""
-        self._directory, self._own_identity = directory, own_identity
+        self._directory, self._own_identity = directory, identity
         self._tables: dict[bytes, list[HeldResult]] = {}
         self._counted: dict[bytes, list[HeldResult]] = {}
         self.damaged: list[str] = []
@@ -55,10 +87,17 @@ class ResultStore:
             except OperatorError as error:
                 self.damaged.append(str(error))
             except DecodeError:
-                self.damaged.append(f"{path} is damaged: it does not contain a result")
+                self.damaged.append(f"{path} has the format of another version of BitCraps")
             else:
                 self._tables.setdefault(held.summary.chain_id, []).append(held)
         self._tables = {chain_id: merge(held) for chain_id, held in self._tables.items()}
+        self._carried: dict[bytes, Carried] = {}
+        self.labels = Labels()
+        if (path := directory / LABELS_FILE).exists():
+            try:
+                self.labels = decode_as(read_checksummed(path, _LABELS_TAG, FILE_BYTES_MAX), Labels)
+            except (OperatorError, DecodeError):
+                self.damaged.append(f"{path} is damaged")
 
     def groups(self) -> list[bytes]:
         """Return the ids of the groups with a result that counts, the last one played first."""
@@ -72,6 +111,10 @@ class ResultStore:
         """Return the results of a group that count, one per table, oldest first."""
         return [held.result for held in self._counts(group)]
 
+    def games(self, group: bytes) -> list[list[HeldResult]]:
+        """Return the results of a group that count, as `games_of` arranges them."""
+        return games_of(self._counts(group))
+
     def all(self) -> list[HeldResult]:
         """Return the results of all groups, including those that wait or were rejected."""
         return [held for table in self._tables.values() for held in table]
@@ -84,15 +127,43 @@ class ResultStore:
         """Return the best result of a table with its source, whether or not it counts, or None."""
         return next(iter(self._tables.get(chain_id, ())), None)
 
+    def own(self, chain_id: bytes) -> HeldResult | None:
+        """Return the result that this node computed from its own chain of a table, or None."""
+        return next(
+            (held for held in self._tables.get(chain_id, ()) if held.source == Source.OWN), None
+        )
+
+    def counting(self, chain_id: bytes) -> HeldResult | None:
+        """Return the result of a table that counts, or None."""
+        best = self.best(chain_id)
+        counts = () if best is None else self._counts(best.summary.group)
+        return next((held for held in counts if held.summary.chain_id == chain_id), None)
+
+    def carried(self, descriptor: Descriptor, chain_id: bytes) -> Carried:
+        """Return the totals at the other tables of the game that a table continues."""
+        if chain_id not in self._carried:
+            summaries = (held.summary for held in self._counts(descriptor.group))
+            earlier = (
+                s for s in summaries if s.game == descriptor.continues and s.chain_id != chain_id
+            )
+            rows = standings(sorted(earlier, key=table_order)).players
+            self._carried[chain_id] = {name_key(row.name): (row.bought_in, row.net) for row in rows}
+        return self._carried[chain_id]
+
     def get(self, chain_id: bytes) -> Result | None:
         """Return the best result of a table, whether or not it counts, or None."""
         held = self.best(chain_id)
         return None if held is None else held.result
 
-    def verified(self, chain_id: bytes) -> Result | None:
-        """Return the best result of a table if this node computed its summary, otherwise None."""
-        held = self.best(chain_id)
-        return held.result if held is not None and held.is_verified else None
+    def verified(self, chain_id: bytes, height_max: int = INT_MAX) -> Result | None:
+        """Return the best result of a table whose summary this node computed, or None.
+
+        Results of blocks above `height_max` are ignored.
+        """
+        for held in self._tables.get(chain_id, ()):
+            if held.is_verified and held.summary.height <= height_max:
+                return held.result
+        return None
 
     def last_entry(
         self, group: bytes, identity: bytes, *, before: bytes | None = None
@@ -106,21 +177,21 @@ class ResultStore:
         for held in reversed(self._counts(group)):
             if held.summary.chain_id != before and (entry := held.summary.player(identity)):
                 latest = latest or entry
-                if held.source == Source.OWN:
+                if self.own(held.summary.chain_id):
                     return entry if entry.removed else latest
         return latest
 
-    def add(self, result: Result, source: Source, sender: bytes = b"") -> bool:
+    def add(self, result: Result, source: Source, sender: bytes = b"", *, floor: int = 0) -> bool:
         """Merge a result into the store, and return True if that changed anything.
 
-        A result from a peer is refused if its chips do not add up, if it exceeds a limit, or if it
-        names this player at a table of which the store has no `Source.OWN` result. Verified
-        evidence replaces the stored evidence of the same summary, so merge reveals first.
+        A result from a peer is refused if its chips do not add up, or if it exceeds a limit.
+        Verified evidence replaces the stored evidence of the same summary, so merge reveals first.
 
         Args:
             result: The result. Unless it is unverified, the caller has computed its summary.
             source: The reason to trust it.
             sender: The identity of the peer that sent it.
+            floor: See `HeldResult`.
 
         Raises:
             OperatorError: The file cannot be written. The store is unchanged.
@@ -128,21 +199,28 @@ class ResultStore:
         summary = result.summary
         if not summary.is_consistent() or len(result.evidence) > EVIDENCE_BYTES_MAX:
             return False
+        if summary.chain_id in self.labels.empty:
+            if source != Source.OWN:
+                return False
+            # The player is at that table again, so it must not be deleted again unexamined.
+            empty = tuple(other for other in self.labels.empty if other != summary.chain_id)
+            self._set_labels(replace(self.labels, empty=empty))
         if source == Source.UNVERIFIED:
             result = replace(result, evidence=b"")
         old = self._tables.get(summary.chain_id, [])
-        new = merge([*old, HeldResult(summary_id(summary), result, source, Decision.NONE, sender)])
+        sender = self._own_identity if source == Source.OWN else sender
+        new = merge(
+            [*old, HeldResult(summary_id(summary), result, source, Decision.NONE, sender, floor)]
+        )
         if new == old:
             return False
-        if new[0].source != Source.OWN and (
-            summary.player(self._own_identity) or not self._has_room(old, new)
-        ):
+        if source != Source.OWN and not (self.own(summary.chain_id) or self._has_room(old, new)):
             return False
         self._replace(summary.chain_id, new)
         return True
 
     def discard(self, chain_id: bytes) -> None:
-        """Delete a table's results, because they are on a branch that this node's chain refutes."""
+        """Delete a table's results."""
         self._replace(chain_id, [])
 
     def confirm(self, chain_id: bytes, result_id: bytes | None = None) -> None:
@@ -153,7 +231,7 @@ class ResultStore:
             result_id: The `summary_id` that the player saw. By default, the table's best result.
 
         Raises:
-            OperatorError: There is no such result, this node attended the table, or writing fails.
+            OperatorError: There is no such result, it is this node's own, or writing fails.
         """
         self._decide(chain_id, result_id, Decision.CONFIRMED)
 
@@ -174,6 +252,60 @@ class ResultStore:
         kept = [entry.id for entry in self._tables[held.summary.chain_id]]
         return result if held.id in kept else kept[0].hex()[:ID_CHARS]
 
+    def set_alias(self, device: str, name: str) -> None:
+        """Count a device under `name` from now on, or under its own name again if that is "".
+
+        Args:
+            device: The start of the device's identity key, in hexadecimal.
+            name: A nickname.
+
+        Raises:
+            OperatorError: `device` names no key or several, `name` is invalid, or writing fails.
+        """
+        name = normalize_name(name)
+        if name and (problem := validate_name("name", name)):
+            raise OperatorError(problem, ErrorCode.INVALID)
+        keys = {player.identity for held in self.all() for player in held.summary.players}
+        matches = [key for key in keys if key.hex().startswith(device.lower())]
+        if len(matches) != 1:
+            raise OperatorError(
+                f"{device[:70]!r} names {len(matches)} devices: use an id that `bitcraps standings "
+                "--devices` lists",
+                ErrorCode.NOT_FOUND,
+            )
+        aliases = dict(self.labels.aliases) | {matches[0]: name}
+        self._set_labels(
+            replace(self.labels, aliases=tuple(pair for pair in aliases.items() if pair[1]))
+        )
+
+    def mark_hosted(self, group: bytes) -> None:
+        """Record that the player has hosted a lobby of a group. Raises `OperatorError`."""
+        if group not in self.labels.hosted:
+            self._set_labels(replace(self.labels, hosted=(*self.labels.hosted, group)))
+
+    def mark_empty(self, chain_ids: Sequence[bytes]) -> None:
+        """Add tables to `Labels.empty`. Raises `OperatorError`."""
+        self._set_labels(replace(self.labels, empty=(*self.labels.empty, *chain_ids)))
+
+    def delete_group(self, group: bytes) -> None:
+        """Delete a group's labels and results. Raises `OperatorError`.
+
+        The alias of a device that has also played in another group stays. This node's own results
+        go last, because they keep the group listed, so that an interrupted call can be repeated.
+        """
+        others = (held.summary for held in self.all() if held.summary.group != group)
+        devices = {player.identity for summary in others for player in summary.players}
+        aliases = tuple(pair for pair in self.labels.aliases if pair[0] in devices)
+        hosted = tuple(other for other in self.labels.hosted if other != group)
+        self._set_labels(replace(self.labels, aliases=aliases, hosted=hosted))
+        for held in sorted(self.held(group), key=lambda held: held.source):
+            table = self._tables[chain_id := held.summary.chain_id]
+            self._replace(chain_id, [other for other in table if other.summary.group != group])
+
+    def _set_labels(self, labels: Labels) -> None:
+        write_atomic(self._directory / LABELS_FILE, _LABELS_TAG, encode(labels), replace=True)
+        self.labels = labels
+
     def _decide(self, chain_id: bytes, result_id: bytes | None, decision: Decision) -> None:
         old = self._tables.get(chain_id, [])
         held = next((held for held in old if result_id in {None, held.id}), None)
@@ -187,7 +319,7 @@ class ResultStore:
 
     def _counts(self, group: bytes) -> list[HeldResult]:
         if group not in self._counted:
-            counts = counted(self.held(group))
+            counts = counted(self.held(group), own_identity(self.all()))
             if not counts:
                 return []  # Not cached, because a peer can name any number of groups.
             self._counted[group] = counts
@@ -213,6 +345,7 @@ class ResultStore:
                 write_atomic(self._path(held), _TAG, encode(held), replace=True)
         self._tables[chain_id] = new
         self._counted.clear()
+        self._carried.clear()
         kept = {held.id for held in new}
         for held in old:
             if held.id not in kept:

@@ -5,13 +5,14 @@ depends only on the set of results, not on the order in which they arrived.
 """
 
 import enum
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from consensus.encoding import Bytes32, Record
-from node.group.summary import Result, Status, Summary
+from consensus.encoding import Bytes32, Record, Uint
+from node.group.summary import PlayerResult, Result, Status, Summary
+from node.replica.names import name_key
 
 KNOWN_FOUNDERS_MIN = 2
 """A verified result of a table that this node did not attend counts without confirmation if this
@@ -27,11 +28,11 @@ class Source(enum.IntEnum):
     VERIFIED = 1
     """A peer sent it, and this node recomputed the summary from the evidence."""
     OWN = 2
-    """This node attended the table. A later verified result of that table keeps this source."""
+    """This node attended the table, and computed the summary from its own chain."""
 
 
 class Decision(enum.IntEnum):
-    """The player's decision about a result of a table that this node did not attend."""
+    """The player's decision about a result that a peer has sent."""
 
     NONE = 0
     CONFIRMED = 1
@@ -39,13 +40,20 @@ class Decision(enum.IntEnum):
 
 
 class HeldResult(Record, frozen=True):
-    """A result that a node holds, with its `summary_id` and the identity of its sender."""
+    """A result that a node holds.
+
+    Attributes:
+        id: The `summary_id`.
+        sender: The identity of the node that sent or computed it.
+        floor: In an own result: the player's chips that are neither bet nor submitted as a bet.
+    """
 
     id: Bytes32
     result: Result
     source: Source
     decision: Decision
     sender: bytes
+    floor: Uint = 0
 
     @property
     def summary(self) -> Summary:
@@ -71,10 +79,11 @@ def progress(summary: Summary) -> tuple[int, bool, int]:
 def merge(results: Iterable[HeldResult]) -> list[HeldResult]:
     """Return the results of one table that are worth keeping, the best one first.
 
-    The best verified result replaces all others, except the best confirmed one, which counts until
-    a better one does. Unverified summaries do not replace each other before one is confirmed,
-    because anyone can invent a higher block. Of two copies of one summary, the later one provides
-    the evidence and the sender if it is verified and its evidence differs.
+    The best verified result replaces all others, except this node's best own one and the best
+    confirmed one, which count until a better one does. Unverified summaries do not replace each
+    other before one is confirmed, because anyone can invent a higher block. Of two copies of one
+    summary, the later one provides the evidence and the sender if it is verified and its evidence
+    differs.
     """
     by_id: dict[bytes, HeldResult] = {}
     for held in results:
@@ -85,9 +94,15 @@ def merge(results: Iterable[HeldResult]) -> list[HeldResult]:
             source=max(old.source, held.source),
             decision=held.decision or old.decision,
         )
+        if Source.OWN in {old.source, held.source}:
+            own = held if held.source == Source.OWN else old
+            by_id[held.id] = replace(own, result=by_id[held.id].result)
     best, *others = sorted(by_id.values(), key=lambda held: held.rank, reverse=True)
-    if any(held.source == Source.OWN for held in (best, *others)):
-        return [replace(best, source=Source.OWN, decision=Decision.NONE, sender=b"")]
+    own_results = [held for held in (best, *others) if held.source == Source.OWN][:1]
+    if own_results and progress(best.summary) <= progress(own_results[0].summary):
+        return own_results
+    if own_results:
+        others = others[: others.index(own_results[0])]
     is_rejected = any(held.is_verified and held.decision == Decision.REJECTED for held in others)
     if is_rejected and not best.decision:
         best = replace(best, decision=Decision.REJECTED)
@@ -97,22 +112,58 @@ def merge(results: Iterable[HeldResult]) -> list[HeldResult]:
             break
         if held.decision == Decision.CONFIRMED or not best.is_verified:
             kept.append(held)
-    return kept
+    return kept + own_results
 
 
-def counted(results: Iterable[HeldResult]) -> list[HeldResult]:
-    """Return the results of one group that count, one per table, oldest first.
+def own_identity(results: Iterable[HeldResult]) -> bytes:
+    """Return the identity of the player who holds these results, or b"" if none is their own."""
+    return next((held.sender for held in results if held.source == Source.OWN), b"")
 
-    A result counts if this node attended the table or the player confirmed it. A verified result
-    also counts if `KNOWN_FOUNDERS_MIN` of its founding validators are computers in results that
-    count, which is applied until nothing changes.
+
+def charges_player(summary: Summary, me: bytes, names: Collection[str]) -> bool:
+    """Return True if a summary gives a net to the key `me`, or to one of these `name_key`s."""
+    return any(
+        player.net and (player.identity == me or name_key(player.name) in names)
+        for player in summary.players
+    )
+
+
+def own_names(results: Iterable[HeldResult], me: bytes) -> set[str]:
+    """Return the `name_key`s under which the player `me` has attended these tables."""
+    entries = (held.summary.player(me) for held in results if held.source == Source.OWN)
+    return {name_key(entry.name) for entry in entries if entry is not None}
+
+
+def _could_follow(later: Summary, own: HeldResult) -> bool:
+    """Return True if the player's chips could have reached `later` without their taking part."""
+    before, after = own.summary.player(own.sender), later.player(own.sender)
+    if before is None or after is None:
+        return before is None and (after is None or not after.net)
+    return after.bought_in == before.bought_in and after.stack >= own.floor
+
+
+def counted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
+    """Return the results of one group that count for the player `me`, one per table, oldest first.
+
+    A result counts if this node computed it from its own chain, or the player confirmed it. Another
+    verified result counts if it takes nothing from the player that they have not bet, and either
+    this node attended its table, or `KNOWN_FOUNDERS_MIN` of its founding validators are computers
+    in results that count, which is applied until nothing changes.
     """
+    own = {held.summary.chain_id: held for held in results if held.source == Source.OWN}
+    names = own_names(results, me)
     counts: list[HeldResult] = []
+    later: list[HeldResult] = []  # They make nobody known, because one founder can invent them.
     undecided: list[HeldResult] = []
     for held in results:
         if held.source == Source.OWN or held.decision == Decision.CONFIRMED:
             counts.append(held)
-        elif held.is_verified and not held.decision:
+        elif held.decision or not held.is_verified:
+            continue
+        elif (attended := own.get(held.summary.chain_id)) is not None:
+            if _could_follow(held.summary, attended):
+                later.append(held)
+        elif not charges_player(held.summary, me, names):
             undecided.append(held)
     founded_by: dict[bytes, list[HeldResult]] = {}
     for held in undecided:
@@ -127,29 +178,53 @@ def counted(results: Iterable[HeldResult]) -> list[HeldResult]:
                 known_founders[founded.id] = known_founders.get(founded.id, 0) + 1
                 if known_founders[founded.id] == KNOWN_FOUNDERS_MIN:
                     counts.append(founded)
-    best = {held.summary.chain_id: held for held in sorted(counts, key=lambda held: held.rank)}
+    best = {
+        held.summary.chain_id: held
+        for held in sorted([*counts, *later], key=lambda held: held.rank)
+    }
     return sorted(best.values(), key=lambda held: (held.summary.time_ms, held.id))
+
+
+def games_of(results: Iterable[HeldResult]) -> list[list[HeldResult]]:
+    """Group results of different tables into games, each with its tables in the order of play.
+
+    The games are ordered by their last results in `results`.
+    """
+    games: dict[bytes, list[HeldResult]] = {}
+    for held in results:
+        games[held.summary.game] = [*games.pop(held.summary.game, ()), held]
+    return [sorted(tables, key=lambda held: table_order(held.summary)) for tables in games.values()]
+
+
+def table_order(summary: Summary) -> tuple[bool, bool, int]:
+    """Return a key that orders the tables of one game. One without a block has no time yet."""
+    return bool(summary.continues), not summary.time_ms, summary.time_ms
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlayerStanding:
-    """One player's totals over one or more games, in chips.
+    """One person's totals over one or more games, in chips.
 
     Attributes:
-        identity: The player's identity key, in hexadecimal.
-        name: The player's name in the latest of these games.
-        games: The number of games in which the player was a member.
-        bought_in: The sum of opening stacks and rebuys.
-        stack: The sum of closing stacks.
-        net: `stack` minus `bought_in`.
+        name: The person's name in the latest of these games.
+        devices: The identity keys that have played under this name, in hexadecimal, oldest first.
+        color: The number of the person's color in the latest of these games.
+        games: The number of games that the person took part in.
+        rebuys: The number of rebuys.
+        bought_in: The chips that the person was given. A stack that went on to the next table or
+            device of the same game counts once.
+        stack: `bought_in` plus `net`. In one game, that is the closing stack.
+        net: The chips that the person has won, or lost if negative.
     """
 
-    identity: str
     name: str
-    games: int
-    bought_in: int
-    stack: int
-    net: int
+    devices: tuple[str, ...] = ()
+    color: int = 0
+    games: int = 0
+    rebuys: int = 0
+    bought_in: int = 0
+    stack: int = 0
+    net: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -161,27 +236,36 @@ class Standings:
     on_hold: int
 
 
-def standings(summaries: Sequence[Summary]) -> Standings:
-    """Add up the summaries of different tables, which must be ordered from oldest to newest."""
-    totals: dict[bytes, tuple[str, int, int, int]] = {}
+def standings(
+    summaries: Sequence[Summary], aliases: Mapping[bytes, str] | None = None
+) -> Standings:
+    """Add up the summaries of different tables by name, compared as nicknames are.
+
+    Args:
+        summaries: The summaries, in the order of play.
+        aliases: The name under which a device counts instead of its own, by identity key.
+    """
+    rows: dict[str, PlayerStanding] = {}
+    previous: dict[tuple[bytes, str], PlayerResult] = {}  # A person's last entry in each game.
     for summary in summaries:
         for player in summary.players:
-            _, games, bought_in, stack = totals.get(player.identity, ("", 0, 0, 0))
-            bought_in, stack = bought_in + player.bought_in, stack + player.stack
-            totals[player.identity] = player.name, games + 1, bought_in, stack
-    players = (
-        PlayerStanding(
-            identity=identity.hex(),
-            name=name,
-            games=games,
-            bought_in=bought_in,
-            stack=stack,
-            net=stack - bought_in,
-        )
-        for identity, (name, games, bought_in, stack) in totals.items()
-    )
+            name = (aliases or {}).get(player.identity, player.name)
+            key = name_key(name)
+            row = rows.get(key, PlayerStanding(name=name))
+            before, previous[summary.game, key] = previous.get((summary.game, key)), player
+            bought_in = row.bought_in + max(0, player.bought_in - (before.stack if before else 0))
+            rows[key] = PlayerStanding(
+                name=name,
+                devices=tuple(dict.fromkeys((*row.devices, player.identity.hex()))),
+                color=player.color,
+                games=row.games + (before is None),
+                rebuys=row.rebuys + max(0, player.rebuys - (before.rebuys if before else 0)),
+                bought_in=bought_in,
+                stack=bought_in + row.net + player.net,
+                net=row.net + player.net,
+            )
     return Standings(
-        players=tuple(sorted(players, key=lambda row: (-row.net, row.name, row.identity))),
+        players=tuple(sorted(rows.values(), key=lambda row: (-row.net, row.name))),
         bank=sum(summary.bank_result for summary in summaries),
         on_hold=sum(summary.on_hold for summary in summaries),
     )

@@ -1,4 +1,4 @@
-"""The result of one game: each player's buy-ins and closing stack at one block (PROTOCOL 16.2).
+"""The result of one table: each player's buy-ins and closing stack at one block (PROTOCOL 16.2).
 
 The format of `Summary` never changes, so that every version can read the results of every other.
 For that reason its limits are its own, and do not follow those of the current rules.
@@ -12,7 +12,7 @@ import msgspec
 from consensus.encoding import Bytes32, Digest, Record, Uint, digest, encode
 from node.game.cash_out import cash_out
 from node.game.session import Phase
-from node.replica.genesis import Descriptor, chain_id_of
+from node.replica.genesis import Descriptor, chain_id_of, colors_of
 from node.replica.state import ChainState
 
 ENTRIES_MAX = 1_024
@@ -36,7 +36,14 @@ class Status(enum.IntEnum):
 
 
 class PlayerResult(Record, frozen=True):
-    """One member's result. `bought_in` is the opening stack plus all rebuys, in chips."""
+    """One member's result at one table.
+
+    Attributes:
+        bought_in: The opening stack plus the rebuys at this table, in chips.
+        stack: The closing stack.
+        rebuys: The number of rebuys in the whole game so far.
+        color: The number of the member's color.
+    """
 
     identity: Bytes32
     name: _Name
@@ -44,6 +51,8 @@ class PlayerResult(Record, frozen=True):
     removed: _Flag
     bought_in: _Chips
     stack: _Chips
+    rebuys: Uint = 0
+    color: Annotated[int, msgspec.Meta(ge=0, lt=2 * ENTRIES_MAX)] = 0
 
     @property
     def net(self) -> int:
@@ -52,11 +61,11 @@ class PlayerResult(Record, frozen=True):
 
 
 class Summary(Record, frozen=True):
-    """The result of a game at one final block.
+    """The result of a table at one final block.
 
     Attributes:
         group: The id that all games of the group share.
-        chain_id: The id of this game's table.
+        chain_id: The table's id.
         name: The table's name.
         rules_version: The version of the rules under which the game was played.
         height: The height of the block.
@@ -68,6 +77,7 @@ class Summary(Record, frozen=True):
         bank_closing: The chips of the bank that belong to no player, after the cash-out.
         on_hold: The chips whose owner depends on a pending roll.
         players: The result of each member, in slot order.
+        continues: The chain id of the first table of the game, if this is a later one, or b"".
     """
 
     group: Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
@@ -83,6 +93,12 @@ class Summary(Record, frozen=True):
     bank_closing: _Chips
     on_hold: _Chips
     players: Annotated[tuple[PlayerResult, ...], msgspec.Meta(max_length=ENTRIES_MAX)]
+    continues: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
+
+    @property
+    def game(self) -> bytes:
+        """The id of the game, which is the chain id of its first table."""
+        return self.continues or self.chain_id
 
     @property
     def bank_result(self) -> int:
@@ -116,6 +132,7 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
     """Return the result of the table that `descriptor` created, at the final block of `state`."""
     game, membership = state.game, state.membership
     members, closing = membership.members, cash_out(game)
+    colors = colors_of(descriptor, [member.nickname for member in members])
     status = Status.ENDED if membership.has_ended else Status.OPEN
     if any(session is not None and session.phase == Phase.CLOSED for session in game.sessions):
         status = Status.ROLL_PENDING
@@ -140,7 +157,12 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
                 member.removed,
                 account.bought_in,
                 stack,
+                account.rebuys,
+                color,
             )
-            for member, account, stack in zip(members, game.accounts, closing.stacks, strict=True)
+            for member, account, stack, color in zip(
+                members, game.accounts, closing.stacks, colors, strict=True
+            )
         ),
+        continues=descriptor.continues,
     )

@@ -6,7 +6,7 @@ sends its frames over the mesh, stores the new table, and tells the player what 
 
 import logging
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import trio
@@ -25,7 +25,7 @@ from node.group.next_game import (
     validate_terms,
 )
 from node.group.standings import progress
-from node.group.summary import Summary, summarize
+from node.group.summary import PlayerResult, Summary, summarize
 from node.lifecycle.rejoining import Rejoining
 from node.lifecycle.succession import Succession
 from node.network.frames import ServiceFrame
@@ -243,7 +243,7 @@ class NextGameService:
             is_stopped=is_stopped,
             computers={m.identity: m.nickname for m in members if not (m.guest or m.removed)},
             linked=frozenset(self._linked()),
-            stacks=self._stacks() if is_stopped and agreement.needs_stacks else {},
+            players=self._players() if is_stopped and agreement.needs_stacks else (),
             may_found=not (self._is_joining or members[slot].removed),
         )
         own = Founder(
@@ -272,16 +272,16 @@ class NextGameService:
         for identity in self._linked():
             self._runtime.mesh.send_now(identity, frame)
 
-    def _stacks(self) -> Mapping[bytes, int]:
-        """Return the closing stacks of the newest result that this node has made or verified."""
+    def _players(self) -> tuple[PlayerResult, ...]:
+        """Return the entries of the table's newest result that counts for this node."""
         runtime = self._runtime
         if self._summary is None or self._summary.height != runtime.replica.final.height:
             self._summary = summarize(runtime.table.descriptor, runtime.replica.final)
         summary = self._summary
-        held = None if runtime.results is None else runtime.results.best(runtime.table.chain_id)
+        held = None if runtime.results is None else runtime.results.counting(runtime.table.chain_id)
         if held is not None and held.is_verified:
             summary = max(held.summary, summary, key=progress)
-        return {player.identity: player.stack for player in summary.players}
+        return summary.players
 
     def _describe(self, situation: Situation) -> NextGameView:
         runtime, agreement, names = self._runtime, self._agreement, situation.computers

@@ -11,7 +11,8 @@ The life cycle has these stages:
 `Stopped` instead. The time from leaving `AtHome` until the return is called an activity.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
@@ -22,6 +23,7 @@ import trio
 from node import system
 from node.admission.lobby import OpenLobby
 from node.admission.lobby_messages import LobbyView
+from node.clock import wall_clock_ms
 from node.errors import (
     ErrorCode,
     NodeEndedError,
@@ -45,7 +47,7 @@ from node.lifecycle.succession import Handover
 from node.network.adapter import open_bluetooth
 from node.network.invite import Invite
 from node.offline.inspection import read_lowest_net
-from node.offline.stored_games import StoredGame, list_games
+from node.offline.stored_games import StoredGame, delete_empty_games, delete_files, list_games
 from node.offline.stored_reports import StoredReports
 from node.runtime.events import EventDispatcher, StageChanged
 from node.runtime.personal_limits import PersonalLimits
@@ -56,6 +58,8 @@ from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
 from node.storage.player import create_player, created_text, is_new_player, unlock_keys
 from node.storage.table_file import Table
+
+log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +154,7 @@ class Node:
         events: The events of the node and of all of its tables.
         notices: What the node has to tell its player.
         lobby_guests: The guests whom the player saw in another host's lobby for this table.
+        decisions: How often the player has confirmed or rejected a result, or renamed a device.
     """
 
     def __init__(self, data_dir: DataDir, options: NodeOptions, keys: Keys | None = None) -> None:
@@ -160,6 +165,7 @@ class Node:
         self.events = EventDispatcher()
         self.notices = Notices(self.events)
         self.lobby_guests: tuple[str, ...] = ()
+        self.decisions = Watched(0)
         self._keys = keys
         self._results: ResultStore | None = None
         self._activity = Watched[_Activity | None](None)
@@ -190,12 +196,14 @@ class Node:
         """Open a lobby, and play at its table."""
 
         async def find_table(player: LocalPlayer) -> Table:
-            return await host_table(
+            table = await host_table(
                 player,
                 plan,
                 self.notices,
                 lambda controls, view: self._enter(Hosting(view, controls)),
             )
+            self.results.mark_hosted(table.descriptor.group)
+            return table
 
         self._begin(config, find_table, Joining())
 
@@ -278,9 +286,10 @@ class Node:
                 finally:
                     self._activity.set(None)
                     activity.ended.set()
-                if not self.options.has_home:
-                    return
                 await trio.lowlevel.checkpoint_if_cancelled()  # A stopping node is not at Home.
+                if not self.options.has_home:
+                    self._delete_empty_games()  # With Home, `games` does this.
+                    return
                 self.notices.clear()
                 self._enter(home)
         finally:
@@ -349,12 +358,50 @@ class Node:
     def games(self) -> list[StoredGame]:
         """Return the player's games, oldest first. Call it at Home; a thread may be used.
 
+        It first stores the results that a crash has left in a table, and deletes the games that
+        have ended without a roll.
+
         Raises:
             OperatorError: The keys or the data directory cannot be read.
         """
         if self.data_dir.table_ids():
             recover_results(self.results, self.data_dir, self.keys)
+            self._delete_empty_games()
         return list_games(self.data_dir, self.results)
+
+    def _delete_empty_games(self) -> None:
+        try:
+            delete_empty_games(self.data_dir, self.results)
+        except OperatorError as error:
+            log.warning("game without a roll not deleted reason=%s", error)
+
+    def delete(self, tables: Sequence[StoredGame], *, force: bool) -> None:
+        """Delete the files of tables, except their signing watermarks. Their results stay.
+
+        Raises:
+            OperatorError: The node is not at Home, a roll is unsettled and `force` is not set, or
+                a file cannot be deleted. In the last case, the call can be repeated.
+        """
+        self.require_home()
+        if not force and any(table.has_unsettled_roll for table in tables):
+            raise OperatorError(
+                "a roll is not settled yet and may need this computer's shares: if you delete "
+                "them, its chips may stay on hold forever"
+            )
+        for table in tables:
+            delete_files(self.data_dir, table.chain_id)
+
+    def delete_group(self, tables: Sequence[StoredGame], *, force: bool) -> None:
+        """Delete all tables of one group as `delete` does, and then its results and labels.
+
+        Raises:
+            OperatorError: As for `delete`, or the player's loss limit still needs a result.
+        """
+        limits = PersonalLimits(self.data_dir.root, self._closing_net)
+        if any(limits.needs_result(table.chain_id, wall_clock_ms()) for table in tables):
+            raise OperatorError("this group counts toward today's loss limit: delete it tomorrow")
+        self.delete(tables, force=force)
+        self.results.delete_group(tables[0].group)
 
     @property
     def reports(self) -> OpenTable | StoredReports:
@@ -367,7 +414,7 @@ class Node:
         A result values open bets as if they were cashed out. They can still lose if the game can be
         resumed, so there they count as lost.
         """
-        held, identity = self.results.best(chain_id), self.keys.identity.public_key
+        held, identity = self.results.counting(chain_id), self.keys.identity.public_key
         with suppress(OperatorError):
             games = list_games(self.data_dir, self.results)
             if any(game.chain_id == chain_id and game.unfinished_table for game in games):

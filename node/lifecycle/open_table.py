@@ -69,7 +69,6 @@ from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, rules_of
 from node.storage.watermark import SigningWatermark
 from node.views.diagnosis import Diagnosis
-from node.views.history import GameHistory
 from node.views.next_game import NextGameView
 from node.views.table import TableView
 from transport.base import Address, parse_address
@@ -199,19 +198,24 @@ class OpenTable:
             self._results.damaged,
         )
 
+        aliases = dict(self._results.labels.aliases)
+
         def build() -> StandingsReport:
             current = summarize(self.runtime.table.descriptor, final)
-            return build_report(stored, current, group=group, result=result, damaged=damaged)
+            return build_report(
+                stored, current, group=group, result=result, aliases=aliases, damaged=damaged
+            )
 
         return await trio.to_thread.run_sync(build)
 
     async def game_report(self, result: str = "") -> GameReport:
         """Return the report of the game that `result` names, or of this table if it is ""."""
-        history: GameHistory | None = self.runtime.counters.history.copy()
+        live = {self.runtime.table.chain_id: self.runtime.counters.history.copy()}
         standings = await self.standings(result=result)
-        if (chain_id := bytes.fromhex(standings.result.chain)) != self.runtime.table.chain_id:
-            history = await trio.to_thread.run_sync(read_history, self.player.data_dir, chain_id)
-        return await trio.to_thread.run_sync(build_game_report, standings, history)
+        read = partial(read_history, self.player.data_dir)
+        return await trio.to_thread.run_sync(
+            build_game_report, standings, lambda chain_id: live.get(chain_id) or read(chain_id)
+        )
 
 
 @asynccontextmanager
@@ -240,9 +244,10 @@ async def open_table(
     listen = Address(config.listen.host, config.listen.port or port)
     restrict_directory(table_dir.root)
     watermark = SigningWatermark(table_dir.root, table.chain_id)
+    table_roots = [stored.root for stored in data_dir.tables()]
     with (
         closing(NodeJournal(table_dir.root, table.chain_id, key_id(identity), watermark)) as store,
-        closing(RecordingRing(table_dir.root)) as ring,
+        closing(RecordingRing(table_dir.root, others=table_roots)) as ring,
         logging_to(data_dir.root, as_json=player.json_log),
     ):
         journal, tape = EncryptedJournal(store, keys), RecordingTape(ring.append)

@@ -19,7 +19,6 @@ from node.admission.desk import admission_refusal
 from node.admission.join import Admitted, join_running_table
 from node.admission.readmission import known_entry, opening_stack
 from node.errors import OperatorError
-from node.group.standings import Source
 from node.lifecycle.succession import Succession
 from node.lifecycle.table_offer import TableOffer, offer_text
 from node.network import mdns
@@ -286,7 +285,6 @@ class Rejoining:
 
     def _has_attended(self, chain_id: bytes) -> bool:
         """Return True if this node has been at a table, and thus left it for a later one."""
-        held = None if self.runtime.results is None else self.runtime.results.best(chain_id)
-        if held is not None and held.source == Source.OWN:
+        if self.runtime.results is not None and self.runtime.results.own(chain_id):
             return True
         return self._data_dir.table_dir(chain_id).table.exists()

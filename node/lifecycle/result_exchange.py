@@ -180,7 +180,7 @@ class ResultExchange:
         """Return True if an offered result may add something to the stored one."""
         best = self._store.best(offer.chain_id)
         if best is None:
-            return True
+            return offer.chain_id not in self._store.labels.empty
         summary = best.summary
         if summary.rules_version != RULES_VERSION:
             return not best.is_verified and best.id != offer.id

@@ -10,12 +10,19 @@ from dataclasses import dataclass
 
 import trio
 
-from consensus.crypto.signing import verify
+from consensus.crypto.signing import key_id, verify
 from consensus.encoding import DecodeError, encode
 from consensus.light_client import FinalHeader
 from consensus.protocol.effects import Committed, Recovered, SealLogged
 from node.errors import OperatorError
-from node.group.evidence import build_evidence, merge_result, read_evidence, result_of
+from node.game.operations import bets_of
+from node.group.evidence import (
+    build_evidence,
+    find_conflict,
+    merge_result,
+    read_evidence,
+    result_of,
+)
 from node.group.result_store import ResultStore, Source
 from node.group.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summarize
 from node.lifecycle.result_exchange import ResultExchange
@@ -34,22 +41,26 @@ POLL_SECONDS = 1
 
 def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
     """Return True if the stored result is this node's at `height`, and has no pending roll."""
-    best = results.best(chain_id)
+    own = results.own(chain_id)
     return (
-        best is not None
-        and best.source == Source.OWN
-        and best.summary.height == height
-        and best.summary.status != Status.ROLL_PENDING
+        own is not None
+        and own.summary.height == height
+        and own.summary.status != Status.ROLL_PENDING
     )
 
 
 @dataclass(frozen=True, slots=True)
 class _Draft:
-    """A final state and its evidence, which is empty if the journal cannot prove the state yet."""
+    """A final state and its evidence, which is empty if the journal cannot prove the state yet.
+
+    `stored` is the result to merge with, and `best` the best verified one, which may be later.
+    """
 
     state: ChainState
     evidence: bytes
     stored: Result | None
+    best: Result | None
+    floor: int
 
 
 class ResultKeeper:
@@ -84,7 +95,7 @@ class ResultKeeper:
             self._written = self._version()
 
     def write_now(self) -> Summary:
-        """Store the result of the newest final block, and return the table's best summary.
+        """Store the result of the newest final block, and return the table's summary that counts.
 
         That can be better than this node's own, if a peer has sent a later block or more shares.
 
@@ -92,8 +103,9 @@ class ResultKeeper:
             OperatorError: The journal cannot be read, or the result cannot be written.
         """
         if (version := self._version()) != self._written:
-            self._save(*self._complete(self._draft()), version)
-        best = self._results.get(self._table.chain_id)
+            draft = self._draft()
+            self._save(*self._complete(draft), draft.floor, version)
+        best = self._results.counting(self._table.chain_id)
         assert best is not None, "the store accepts every result of this node's own tables"
         return best.summary
 
@@ -124,15 +136,15 @@ class ResultKeeper:
         try:
             draft = self._draft()
             outcome = await trio.to_thread.run_sync(self._complete, draft, abandon_on_cancel=True)
-            if self._results.verified(self._table.chain_id) == draft.stored:  # else merge again
-                self._save(*outcome, version)
+            if self._stored(draft.state) == draft.stored:  # Otherwise it is merged again later.
+                self._save(*outcome, draft.floor, version)
         except OperatorError as error:
             log.warning("result not written reason=%s", error)
 
     def _version(self) -> object:
         """Return a value that changes whenever this node's result does."""
         replica = self._replica()
-        return replica.final.height, replica.known_shares()
+        return replica.final.height, replica.known_shares(), replica.pending
 
     def _draft(self) -> _Draft:
         replica, store = self._replica(), self._store
@@ -149,7 +161,16 @@ class ResultKeeper:
         evidence = b""
         if block is not None or not state.height:
             evidence = build_evidence(self._table, state, block, seals, replica.known_shares())
-        return _Draft(state, evidence, self._results.verified(self._table.chain_id))
+        slot, floor = state.membership.slot_of(key_id(self._identity)), 0
+        if slot is not None:
+            bets = (bet for operation in replica.pending for bet in bets_of(operation))
+            floor = max(0, state.game.accounts[slot].chips - sum(bet.amount for bet in bets))
+        best = self._results.verified(self._table.chain_id)
+        return _Draft(state, evidence, self._stored(state), best, floor)
+
+    def _stored(self, state: ChainState) -> Result | None:
+        """Return the stored result to merge with. A later one must not become this node's own."""
+        return self._results.verified(self._table.chain_id, state.height)
 
     def _complete(self, draft: _Draft) -> tuple[Result, str]:
         """Merge a draft with the stored result. Without usable evidence, keep only the summary.
@@ -168,13 +189,16 @@ class ResultKeeper:
             stored = None  # It has nothing to add.
         merged = merge_result(proved, stored, self._identity, self._load_own_shares)
         result, conflict = (result_of(proved), merged) if isinstance(merged, str) else (merged, "")
+        if (best := draft.best) and best.evidence and best.summary.height > state.height:
+            later = read_evidence(best.evidence, verify, is_trusted=True)
+            conflict = conflict or find_conflict(proved, later)
         if len(result.evidence) > EVIDENCE_BYTES_MAX:
             result = Result(result.summary, b"")
         return result, conflict
 
-    def _save(self, result: Result, conflict: str, version: object) -> None:
+    def _save(self, result: Result, conflict: str, floor: int, version: object) -> None:
         if conflict:
             log.error("a peer's result is not on this node's chain reason=%s", conflict)
             self._results.discard(self._table.chain_id)
-        self._results.add(result, Source.OWN)
+        self._results.add(result, Source.OWN, floor=floor)
         self._written = version

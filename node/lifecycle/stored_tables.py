@@ -95,7 +95,7 @@ def recover_results(
             continue
         try:
             with closing(open_for_reading(table_dir.root)) as store:
-                height, stored = store.final_height(), results.verified(chain_id)
+                height, stored = store.final_height(), results.own(chain_id)
                 is_behind = stored is not None and stored.summary.height > height
                 if not (is_behind or is_stored(results, chain_id, height)):
                     _write_result(results, load_table(table_dir.table), store, data_dir, keys)
@@ -135,13 +135,13 @@ def store_admitted(
     table = admitted.table
     table_dir = data_dir.table_dir(table.chain_id)
     AddressBook(table.chain_id, admitted.entries, table_dir.address_book).save()
-    has_played = table.slot_of(identity) is not None or data_dir.current() is not None
+    has_played = table.slot_of(identity) is not None or data_dir.last_used() is not None
     store_new_table(data_dir, table, may_have_voted=has_played, internet=internet)
 
 
 def _is_original(data_dir: DataDir) -> bool:
-    """Return True if the current table's watermark shows that the directory is not a copy."""
-    current = data_dir.current()
+    """Return True if the last table's watermark shows that the directory is not a copy."""
+    current = data_dir.last_used()
     if current is None:
         return False
     return SigningWatermark(current.root, bytes.fromhex(current.root.name)).is_original

@@ -1,19 +1,26 @@
 """The games in a data directory, as known from its tables and its results."""
 
 import shutil
+from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 
 from consensus.encoding import DecodeError, decode_as
 from node import system
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.game.params import GameParams, decode_params
 from node.group.evidence import ResultEvidence
 from node.group.result_store import ResultStore, Source
+from node.group.standings import table_order
 from node.group.summary import Status, Summary
 from node.recording.ring_buffer import RING_DIR
-from node.replica.names import name_key
-from node.storage.config import LOCAL_TABLE_FILES, TABLE_FILES, DataDir, require_no_links
+from node.storage.config import (
+    LOCAL_TABLE_FILES,
+    TABLE_FILES,
+    DataDir,
+    require_no_links,
+    require_not_exported,
+)
 from node.storage.files import LOCK_FILE, lock_data_dir
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
@@ -32,7 +39,7 @@ class StoredGame:
         table: The table, or None if it was deleted or cannot be read.
         error: The reason why the table file cannot be read, or None.
         summary: The stored result, or None.
-        was_continued: The game has not ended, but its group has gone on to another table. Playing
+        is_superseded: The game has not ended, but its group has gone on to another table. Playing
             here again would use the same chips twice.
     """
 
@@ -45,7 +52,14 @@ class StoredGame:
     table: Table | None
     error: OperatorError | None
     summary: Summary | None
-    was_continued: bool = False
+    is_superseded: bool = False
+
+    @property
+    def game(self) -> bytes:
+        """The id of the game that the table belongs to."""
+        if self.table is not None:
+            return self.table.descriptor.continues or self.chain_id
+        return self.chain_id if self.summary is None else self.summary.game
 
     @property
     def has_ended(self) -> bool:
@@ -53,21 +67,24 @@ class StoredGame:
         return self.summary is not None and self.summary.status == Status.ENDED
 
     @property
+    def has_unsettled_roll(self) -> bool:
+        """True if the table's last roll is pending, and may need the shares in its files."""
+        # No node of this version can settle a roll of another.
+        is_usable = self.has_files and not isinstance(self.error, OtherVersionError)
+        return is_usable and self.summary is not None and self.summary.status == Status.ROLL_PENDING
+
+    @property
     def unfinished_table(self) -> Table | None:
         """The table if a node can still play at it, else None."""
-        return None if self.has_ended or self.was_continued else self.table
+        return None if self.has_ended or self.is_superseded else self.table
 
 
 def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
     """Return the games that this player attended, oldest first. Raises `OperatorError`."""
     games = []
     current = data_dir.current()
-    own = {
-        held.summary.chain_id: held.summary
-        for group in results.groups()
-        for held in results.held(group)
-        if held.source == Source.OWN
-    }
+    attended = {held.summary.chain_id for held in results.all() if held.source == Source.OWN}
+    own = {chain_id: held.summary for chain_id in attended if (held := results.counting(chain_id))}
     for chain_id in {*own, *data_dir.table_ids()}:
         table_dir, summary = data_dir.table_dir(chain_id), own.get(chain_id)
         group, name, time_ms = (
@@ -93,24 +110,31 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
     games.sort(key=lambda game: (game.time_ms, game.chain_id))
     latest = {game.group: game for game in sorted(games, key=lambda game: game.is_current)}
     return [
-        replace(game, was_continued=not game.has_ended)
+        replace(game, is_superseded=not game.has_ended)
         if game.group and game is not latest[game.group]
         else game
         for game in games
     ]
 
 
-def latest_game(games: list[StoredGame], name: str | None) -> StoredGame | None:
-    """Return the current game if it has this name, else the last one that has, else None.
+def latest_game(games: Iterable[StoredGame]) -> StoredGame | None:
+    """Return the current game if it is among these, else the last one of a known group, or None."""
+    known = (game for game in games if game.group)
+    return max(known, key=lambda game: (game.is_current, game.time_ms), default=None)
 
-    Without a name, every game of a known group matches.
-    """
-    matches = [
-        game
-        for game in games
-        if game.group and (name is None or name_key(game.name) == name_key(name))
-    ]
-    return max(matches, key=lambda game: (game.is_current, game.time_ms), default=None)
+
+def find_group(games: Sequence[StoredGame], group: str) -> StoredGame:
+    """Return the `latest_game` of the group with this start of an id. Raises `OperatorError`."""
+    matches = [game for game in games if game.group and game.group.hex().startswith(group.lower())]
+    if (count := len({game.group for game in matches})) != 1 or (
+        last := latest_game(matches)
+    ) is None:
+        raise OperatorError(
+            f"{group[:40]!r} names {count} of your groups: use an id that `bitcraps standings "
+            "--groups` lists",
+            ErrorCode.NOT_FOUND,
+        )
+    return last
 
 
 def previous_params(game: StoredGame, results: ResultStore) -> GameParams | None:
@@ -133,28 +157,76 @@ def delete_table(data_dir: DataDir, chain_id: bytes) -> None:
         OperatorError: A node is running at the table, it is the current table and unfinished, its
             result is not stored, or its last roll is pending. Nothing was deleted.
     """
-    table_dir = data_dir.table_dir(chain_id)
     require_no_links(data_dir)
     games = list_games(data_dir, ResultStore(data_dir.results, b""))
     game = next((game for game in games if game.chain_id == chain_id and game.has_files), None)
     if game is None:
         raise OperatorError(f"{data_dir.root} has no table {chain_id.hex()}")
     _check_deletable(data_dir, game)
-    with lock_data_dir(table_dir.root):
-        # Raising the watermark makes this state newer than every earlier export of the seat.
-        watermark = SigningWatermark(table_dir.root, chain_id)
-        was_original, (epoch, view) = watermark.is_original, watermark.position
-        watermark.raise_to(epoch, view + 1)
-        if not was_original:
-            watermark.mark_as_copy()
-        shutil.rmtree(table_dir.root / RING_DIR, ignore_errors=True)
-        # The table stays listed until its file is deleted, so that is done last.
-        last = table_dir.table.name
-        names = {*TABLE_FILES, *LOCAL_TABLE_FILES} - {WATERMARK_FILE, STORE_FILE, LOCK_FILE, last}
-        for name in (STORE_FILE, *sorted(names), last):
-            system.remove(table_dir.root / name)
-        system.sync_directory(table_dir.root)
-    system.remove(table_dir.root / LOCK_FILE)  # Windows cannot delete it while it is open.
+    delete_files(data_dir, chain_id)
+
+
+def delete_files(data_dir: DataDir, chain_id: bytes) -> None:
+    """Do the work of `delete_table`, whatever the state of the game. Raises `OperatorError`."""
+    table_dir = data_dir.table_dir(chain_id)
+    if not table_dir.table.exists():
+        return
+    require_no_links(data_dir)
+    require_not_exported(data_dir)  # A deletion would make this directory refuse the exported seat.
+    try:
+        with lock_data_dir(table_dir.root):
+            SigningWatermark(table_dir.root, chain_id).retire()
+            shutil.rmtree(table_dir.root / RING_DIR, ignore_errors=True)
+            # The table stays listed until its file is deleted, so that is done last.
+            last = table_dir.table.name
+            others = {WATERMARK_FILE, STORE_FILE, LOCK_FILE, last}
+            for name in (STORE_FILE, *sorted({*TABLE_FILES, *LOCAL_TABLE_FILES} - others), last):
+                system.remove(table_dir.root / name)
+            system.sync_directory(table_dir.root)
+        system.remove(table_dir.root / LOCK_FILE)  # Windows cannot delete it while it is open.
+    except OSError as error:
+        raise OperatorError(f"cannot delete {table_dir.root}: {error.strerror}") from None
+
+
+def delete_empty_games(data_dir: DataDir, results: ResultStore) -> None:
+    """Delete the tables and results of the games that have ended without a roll.
+
+    The caller holds the lock of the data directory, and runs no table. The tables are marked before
+    anything is deleted, so the next call completes an interrupted one. Raises `OperatorError`.
+    """
+    stored = [table for table in list_games(data_dir, results) if table.has_files]
+    for game in {table.game for table in stored if table.chain_id not in results.labels.empty}:
+        tables = [table for table in stored if table.game == game]
+        if _is_empty(data_dir, tables, results):
+            results.mark_empty([table.chain_id for table in tables])
+    for chain_id in results.labels.empty:
+        delete_files(data_dir, chain_id)
+        results.discard(chain_id)
+
+
+def _is_empty(data_dir: DataDir, tables: Sequence[StoredGame], results: ResultStore) -> bool:
+    """Return True if these tables are a whole game that has ended, and nothing came of it.
+
+    A node that has caught up by state sync lacks rolls, so the nets are checked too. A result that
+    records a removal is needed to keep that player out.
+    """
+    summaries = [held.summary for held in results.all() if held.summary.game == tables[0].game]
+    if (
+        {summary.chain_id for summary in summaries} != {table.chain_id for table in tables}
+        or not all(table.table and table.summary for table in tables)
+        or max(summaries, key=table_order).status != Status.ENDED
+        or any(table.has_unsettled_roll or table.unfinished_table for table in tables)
+        or any(player.net or player.removed for summary in summaries for player in summary.players)
+    ):
+        return False
+    try:
+        for table in tables:
+            with closing(open_for_reading(data_dir.table_dir(table.chain_id).root)) as store:
+                if store.newest_roll() is not None:
+                    return False
+    except OperatorError:
+        return False
+    return True
 
 
 def _check_deletable(data_dir: DataDir, game: StoredGame) -> None:
@@ -173,9 +245,7 @@ def _check_deletable(data_dir: DataDir, game: StoredGame) -> None:
         raise OperatorError(
             f"the result of this table is not stored yet: start {program} once, then try again"
         )
-    # No node of this version can settle a roll of another.
-    is_other_version = isinstance(game.error, OtherVersionError)
-    if game.summary.status == Status.ROLL_PENDING and not is_other_version:
+    if game.has_unsettled_roll:
         raise OperatorError(
             "the last roll of this table is pending, and may need this computer's shares: "
             "try again after you have played with its other players"

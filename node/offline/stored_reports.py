@@ -1,5 +1,8 @@
 """Standings and game reports from a data directory in which no table is running."""
 
+from contextlib import nullcontext
+from functools import partial
+
 import trio
 
 from node.errors import OperatorError
@@ -29,9 +32,8 @@ class StoredReports:
     async def game_report(self, result: str = "") -> GameReport:
         """Return the report of a game. See `GetReport`."""
         standings = await self.standings(result=result)
-        chain_id = bytes.fromhex(standings.result.chain)
-        history = await trio.to_thread.run_sync(read_history, self._data_dir, chain_id)
-        return build_game_report(standings, history)
+        read = partial(read_history, self._data_dir)
+        return await trio.to_thread.run_sync(build_game_report, standings, read)
 
     async def decide_result(self, result: str, *, counts: bool) -> StandingsReport:
         """Confirm or reject a result, in a directory without a node, and return its standings."""
@@ -43,6 +45,13 @@ class StoredReports:
         find_result(self._open_results().all(), result)
         with lock_data_dir(self._data_dir.root):
             return self._open_results().decide(result, counts=counts)
+
+    def set_alias(self, device: str, name: str) -> None:
+        """Call `ResultStore.set_alias` in a directory without a node."""
+        with (
+            lock_data_dir(self._data_dir.root) if self._data_dir.results.exists() else nullcontext()
+        ):
+            self._open_results().set_alias(device, name)
 
     def _open_results(self) -> ResultStore:
         # Only adding a result needs the player's identity.
@@ -58,4 +67,11 @@ class StoredReports:
             problems.append(f"the current table cannot be read: {error}")
         if problems and current is None and not store.groups():
             raise OperatorError(problems[0])
-        return build_report(store.all(), current, group=group, result=result, damaged=problems)
+        return build_report(
+            store.all(),
+            current,
+            group=group,
+            result=result,
+            aliases=dict(store.labels.aliases),
+            damaged=problems,
+        )

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
+from itertools import chain
 from pathlib import Path
 from struct import Struct
 from typing import Annotated, NamedTuple
@@ -29,8 +30,8 @@ log = logging.getLogger(__name__)
 
 RING_DIR = "recorder"
 RING_BYTES_MAX = 64 << 20
-"""Size limit of all files together. A roll with four players takes about 27 kB, so this holds more
-than one play session.
+"""Size limit of the files of all tables together. A roll with four players takes about 27 kB, so
+this holds more than one play session.
 """
 FILE_BYTES_MAX = 4 << 20
 READ_BYTES_MAX = 4 * FILE_BYTES_MAX
@@ -68,12 +69,16 @@ _ENTRIES = msgpack.Decoder(
 class RecordingRing:
     """Writes a running node's entries to the ring. Only one process may use the directory."""
 
-    def __init__(self, data_dir: Path, bytes_max: int = RING_BYTES_MAX) -> None:
+    def __init__(
+        self, data_dir: Path, bytes_max: int = RING_BYTES_MAX, others: Sequence[Path] = ()
+    ) -> None:
         """Prepare to append to the size-limited recording in `data_dir`.
 
-        No file is created before the first entry.
+        The recordings in the directories `others` count toward `bytes_max`, and their files are
+        deleted first, oldest first. No file is created or deleted before the first entry.
         """
         self._ring_dir = data_dir / RING_DIR
+        self._other_rings = [other / RING_DIR for other in others if other != data_dir]
         self._bytes_max = bytes_max
         self._buffer: list[EntryValues] = []
         self.get_report: Callable[[], bytes] = lambda: b""
@@ -170,6 +175,9 @@ class RecordingRing:
         if self._chain_hash is None:
             self._file_number = int(files[-1].stem) if files else 0
             self._chain_hash = _last_chain_hash(files[-1]) if files else bytes(CHAIN_HASH_BYTES)
+        # A link may lead to this ring, or to files that do not belong to the data directory.
+        rings = (ring_files(ring) for ring in self._other_rings if not system.is_link(ring))
+        files = sorted(chain(*rings), key=lambda file: file.stat().st_mtime_ns) + files
         total_bytes = sum(file.stat().st_size for file in files)
         for file in files:
             if total_bytes + FILE_BYTES_MAX <= self._bytes_max:

@@ -29,6 +29,7 @@ from node.game.operations import (
 from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
 from node.replica.batch_wait import BatchWait
+from node.replica.genesis import rebuys_used
 from node.replica.membership import (
     MEMBER_OPERATIONS,
     Admit,
@@ -526,6 +527,7 @@ class _Transition:
             return slot
         admitted = self.game.admit(stack)
         assert admitted == slot, f"account {admitted} was created for member {slot}"
+        self.game.accounts[slot].rebuys = rebuys_used(params, applicant.nickname)
         return DONE
 
     def _restore_seat(self, player: int, applicant: Member) -> Receipt:

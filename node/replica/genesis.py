@@ -5,18 +5,18 @@ every table parameter. This module only defines and validates the data. `node/ad
 exchanges it between players.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Annotated
 
 import msgspec
 
 from consensus.crypto.signing import is_acceptable_key, key_id
-from consensus.encoding import Bytes32, DecodeError, Digest, Record, digest, encode
+from consensus.encoding import DIGEST_BYTES, Bytes32, DecodeError, Digest, Record, digest, encode
 from node.game.options import Bit
-from node.game.params import CHIPS_MAX, Chips, GameParams, decode_params
+from node.game.params import CHIPS_MAX, NAME_ID_BYTES, PEOPLE_MAX, Chips, GameParams, decode_params
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
-RULES_VERSION = 6
+RULES_VERSION = 7
 """Version of all rules that determine a table's state. Descriptors and invites contain it, so nodes
 with different versions report the mismatch instead of diverging.
 """
@@ -62,6 +62,8 @@ class Descriptor(Record, frozen=True):
         stacks: Each member's opening stack, which counts as a buy-in.
         group: The id that all games of the same group of players share.
         keeps_stacks: 1 if a player who returns gets their last closing stack, 0 for the buy-in.
+        continues: The chain id of the first table of the game that this table continues, or b"".
+        people: Nicknames in the order of their colors. It may list guests and absent players.
     """
 
     version: Annotated[int, msgspec.Meta(ge=RULES_VERSION, le=RULES_VERSION)]
@@ -73,6 +75,8 @@ class Descriptor(Record, frozen=True):
     params: ParamsBytes
     group: Bytes16
     keeps_stacks: Bit
+    continues: Annotated[bytes, msgspec.Meta(max_length=DIGEST_BYTES)]
+    people: Annotated[tuple[Text, ...], msgspec.Meta(max_length=PEOPLE_MAX)]
 
 
 class Join(Record, frozen=True):
@@ -98,6 +102,8 @@ def build_descriptor(
     group: bytes | None = None,
     stacks: Mapping[bytes, int] | None = None,
     keeps_stacks: bool = False,
+    continues: bytes = b"",
+    people: Sequence[str] = (),
 ) -> Descriptor:
     """Return the descriptor for a new table at which all `members` play.
 
@@ -112,8 +118,32 @@ def build_descriptor(
     opening = tuple((stacks or {}).get(member.identity, buy_in) for member in ordered)
     return Descriptor(
         RULES_VERSION, name, nonce, ordered, validator_slots, opening, params, group or nonce,
-        int(keeps_stacks),
+        int(keeps_stacks), continues, tuple(people[:PEOPLE_MAX]),
     )  # fmt: skip
+
+
+def name_id(nickname: str) -> bytes:
+    """Return the short hash by which `GameParams.rebuys_used` knows a person."""
+    return digest("name", name_key(nickname).encode())[:NAME_ID_BYTES]
+
+
+def rebuys_used(params: GameParams, nickname: str) -> int:
+    """Return the rebuys that a person has made at the earlier tables of this game."""
+    return dict(params.rebuys_used).get(name_id(nickname), 0)
+
+
+def color_order(descriptor: Descriptor, nicknames: Iterable[str]) -> dict[str, str]:
+    """Return the nicknames by `name_key`, in the order of their colors (PROTOCOL 16.2).
+
+    `nicknames` are those of the table's members, in slot order.
+    """
+    return {name_key(name): name for name in (*descriptor.people, *nicknames)}
+
+
+def colors_of(descriptor: Descriptor, nicknames: Sequence[str]) -> list[int]:
+    """Return the number of each member's color, given their nicknames in slot order."""
+    numbers = {key: number for number, key in enumerate(color_order(descriptor, nicknames))}
+    return [numbers[name_key(name)] for name in nicknames]
 
 
 def has_fresh_stacks(descriptor: Descriptor) -> bool:
@@ -159,6 +189,14 @@ def validate_descriptor(descriptor: Descriptor) -> str | None:
         return error
     if error := validate_members(members):
         return error
+    if error := next(
+        filter(None, (validate_name("nickname", name) for name in descriptor.people)), None
+    ):
+        return error
+    if len(descriptor.continues) not in {0, DIGEST_BYTES}:
+        return f"the id of the continued game has {len(descriptor.continues)} bytes"
+    if _read_params(descriptor.params).rebuys_used and not descriptor.continues:
+        return "a new game cannot start with used rebuys"
     keys = [member.consensus_key for member in members]
     if keys != sorted(keys):
         return "the members are not sorted by consensus key"

@@ -34,6 +34,7 @@ from node.game.receipts import BlockResult, Receipt
 from node.game.session import Phase
 from node.game.snapshot import GameLeaves
 from node.game.state import GameState
+from node.replica.genesis import rebuys_used
 from node.replica.membership import EPOCH_MS_MIN, Membership
 
 NO_SESSION = -1
@@ -158,6 +159,8 @@ def genesis_state(context: ChainContext, membership: Membership) -> ChainState:
     position = BlockPosition(0, 0, 0, BlockFlag.PLAIN, context.chain_id)
     stacks = [member.opening_stack for member in membership.members]
     game = GameState.genesis(context.params, len(stacks), stacks=stacks)
+    for account, member in zip(game.accounts, membership.members, strict=True):
+        account.rebuys = rebuys_used(context.params, member.nickname)
     beacon = BeaconState.genesis(context.beacon_context(membership))
     return _state_without_result(position, {}, game, membership, beacon)
 

@@ -202,6 +202,12 @@ class PersonalLimits:
             self._day = day
         return None
 
+    def needs_result(self, chain_id: bytes, wall_ms: int) -> bool:
+        """Return True if the result of a table counts toward a loss limit at this time."""
+        is_today = self._day.began_ms <= wall_ms < self._day.began_ms + DAY_MS
+        has_limit = bool(self._limits.loss.at(wall_ms))
+        return is_today and has_limit and chain_id.hex() in self._day.opening_nets
+
     def _lost_in(self, day: Day, current: TableBalance) -> int:
         """Return the chips lost at all tables of a day; negative if the player is ahead."""
         lost = 0

@@ -230,7 +230,8 @@ class ProtocolRuntime:
         )
         self.departure = Departure(lambda: self.replica, self.mesh.is_up, self.submit)
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
-        self.player_views = PlayerViews()
+        carried = partial(results.carried, table.descriptor, table.chain_id) if results else dict
+        self.player_views = PlayerViews(table.descriptor, carried)
         self._scope = trio.CancelScope()
         self._last_membership: tuple[object, ...] = (None, None, None)
 

@@ -69,6 +69,8 @@ class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         pace: The id of a pace.
         rules: Values by rule name, as for `--rule`. They override the preset, limits and pace.
         internet: Whether players can join over the internet, through a relay.
+        group: The id of the group whose next game this is, or "" to start a new group.
+        keep_stacks: In a group's next game, players keep their last stacks.
     """
 
     nickname: str
@@ -80,6 +82,8 @@ class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     pace: str = "normal"
     rules: dict[str, str] = {}
     internet: bool = False
+    group: str = ""
+    keep_stacks: bool = False
 
 
 @dataclass(frozen=True, slots=True)

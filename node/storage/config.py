@@ -167,7 +167,12 @@ class DataDir:
         return [found for found in map(self.table_dir, self.table_ids()) if found.table.exists()]
 
     def current(self) -> TableDir | None:
-        """Return the current table's directory, or None if there is none or it was deleted.
+        """Return `last_used`, or None if that table was deleted. Raises `OperatorError`."""
+        table_dir = self.last_used()
+        return table_dir if table_dir is not None and table_dir.table.exists() else None
+
+    def last_used(self) -> TableDir | None:
+        """Return the directory of the table that was last made current, or None.
 
         Raises:
             OperatorError: The file that names the current table is unreadable or damaged.
@@ -178,8 +183,7 @@ class DataDir:
         name = data.decode(errors="replace").strip()
         if not CHAIN_ID_HEX.fullmatch(name):
             raise OperatorError(f"{path} is damaged: delete it, then `host` or `join` your table")
-        table_dir = self.table_dir(bytes.fromhex(name))
-        return table_dir if table_dir.table.exists() else None
+        return self.table_dir(bytes.fromhex(name))
 
     def require_current(self) -> TableDir:
         """Return the current table's directory.

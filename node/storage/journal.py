@@ -142,6 +142,8 @@ class NodeJournal(NodeStore):
         """Checkpoint and close the journal. If the checkpoint fails, the log keeps the records."""
         with suppress(OperatorError):
             self.checkpoint()
+        if not self._failure:
+            self._wal.shrink()
         self._wal.close()
         super().close()
 

@@ -37,13 +37,14 @@ class WriteAheadLog:
     """Appends entries to the write-ahead log of a data directory that this process has locked."""
 
     def __init__(self, data_dir: Path) -> None:
-        """Open the log, and initialize it if it is missing or invalid. Raises `OSError`."""
+        """Open the log, and initialize it if it is missing, invalid or short. Raises `OSError`."""
         self._fd = system.open_private(data_dir / WAL_FILE, os.O_RDWR | os.O_CREAT)
         secret = _parse_secret(os.read(self._fd, SECTOR_BYTES))
         if secret is None or os.fstat(self._fd).st_size < WAL_BYTES:
             secret = os.urandom(_CHECKSUM_BYTES)
             header = _FILE_HEADER.pack(_MAGIC, secret, _file_checksum(secret))
-            system.write_at(self._fd, bytes(WAL_BYTES), 0)
+            # An old header stays until the new one replaces it, or a crash would lose the log.
+            system.write_at(self._fd, bytes(WAL_BYTES - SECTOR_BYTES), SECTOR_BYTES)
             system.write_at(self._fd, header, 0)
             system.sync(self._fd)
             system.sync_directory(data_dir)
@@ -73,6 +74,15 @@ class WriteAheadLog:
         self._number += 1
         self._offset += size
         return True
+
+    def shrink(self) -> None:
+        """Free the space of the entries, which must all be in the store. Call `close` next.
+
+        The header stays, so that `has_wal` can tell this log from a lost one.
+        """
+        with suppress(OSError):
+            os.ftruncate(self._fd, SECTOR_BYTES)
+            system.sync(self._fd)
 
     def close(self) -> None:
         """Close the log file."""

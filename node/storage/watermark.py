@@ -88,6 +88,15 @@ class SigningWatermark:
         elif not self.is_original:
             self._write(*self.position)
 
+    def retire(self) -> None:
+        """Durably prepare for the deletion of the store, in one write.
+
+        The watermark rises, which makes this state newer than every earlier export of the seat. A
+        copy stays a copy, and a damaged file becomes one, because it may have held a higher view.
+        """
+        (epoch, view), is_original = self.position, self.is_original and self.is_intact
+        self._write(epoch, view + 1 + RESERVED_VIEWS, is_original=is_original)
+
     def mark_as_copy(self) -> None:
         """Durably mark the data directory as a copy until the next vote, after a file was lost."""
         self._write(*self.position, is_original=False)

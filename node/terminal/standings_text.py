@@ -2,21 +2,20 @@
 
 import csv
 import io
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 
 from node.errors import printable_line
-from node.group.report import ID_CHARS, ResultView, StandingsReport
+from node.group.report import ID_CHARS, StandingsReport
 from node.group.standings import Standings
 
 KEY_CHARS = 8
-"""The digits of the identity key that tell apart two players with the same name."""
+"""The digits of the identity key that name a device."""
 TIME_MS_MAX = 253_402_300_799_000
 """The end of the year 9999. Later times can only be forged, and cannot be formatted."""
 _STATUS_TEXTS = {
     "open": "not ended",
-    "continued": "continued at another table",
+    "superseded": "not ended; the group has moved on",
     "roll_pending": "a roll is pending",
     "ended": "ended",
 }
@@ -26,8 +25,10 @@ def standings_text(report: StandingsReport) -> str:
     """Return the standings of the game and, if other games count, of its group."""
     result = report.result
     lines = [f"{printable_line(result.name)} ({_STATUS_TEXTS[result.status]})"]
-    if result.state != "played":
-        lines.append(f"  {_trust_text(result)}")
+    for table in report.tables:
+        if table.result.state != "played":
+            prefix = f"Table result {table.result.id}: " if len(report.tables) > 1 else ""
+            lines.append(f"  {prefix}{printable_line(table.result.trust)}")
     lines += _standings_rows(report.game, has_games=False)
     if result.status != "ended":
         lines.append("  Stacks include the cash-out value of any bets that are up.")
@@ -46,7 +47,7 @@ def results_text(report: StandingsReport) -> str:
     """Return one line for each result of the group, and what to do with those that wait."""
     lines = [
         f"{result.id}  {_date(result.time_ms)}  {printable_line(result.name)}: "
-        f"{_trust_text(result)}"
+        f"{printable_line(result.trust)}"
         for result in report.results
     ]
     if any(result.state == "waiting" for result in report.results):
@@ -63,6 +64,14 @@ def groups_text(report: StandingsReport) -> str:
     )
 
 
+def devices_text(report: StandingsReport) -> str:
+    """Return one line for each person of the group, with the ids of their devices."""
+    return "".join(
+        f"{printable_line(row.name)}: {', '.join(device[:KEY_CHARS] for device in row.devices)}\n"
+        for row in report.history.players
+    )
+
+
 def standings_csv(report: StandingsReport) -> str:
     """Return the standings of the game and of the history as CSV. The nets of each add up to 0.
 
@@ -71,13 +80,15 @@ def standings_csv(report: StandingsReport) -> str:
     """
     output = io.StringIO()
     writer = csv.writer(output, lineterminator="\n")
-    writer.writerow(("scope", "kind", "name", "identity", "games", "bought_in", "stack", "net"))
+    writer.writerow(
+        ("scope", "kind", "name", "devices", "games", "rebuys", "bought_in", "stack", "net")
+    )
     for scope, totals in (("game", report.game), ("history", report.history)):
         for row in totals.players:
-            numbers = (row.games, row.bought_in, row.stack, row.net)
-            writer.writerow((scope, "player", _csv_name(row.name), row.identity, *numbers))
-        writer.writerow((scope, "bank", "", "", "", "", "", totals.bank))
-        writer.writerow((scope, "on_hold", "", "", "", "", "", totals.on_hold))
+            numbers = (row.games, row.rebuys, row.bought_in, row.stack, row.net)
+            writer.writerow((scope, "player", _csv_name(row.name), " ".join(row.devices), *numbers))
+        writer.writerow((scope, "bank", "", "", "", "", "", "", totals.bank))
+        writer.writerow((scope, "on_hold", "", "", "", "", "", "", totals.on_hold))
     return output.getvalue()
 
 
@@ -87,31 +98,11 @@ def _csv_name(name: str) -> str:
     return ";".join(cell if cell[:1].isalnum() else f"'{cell}" for cell in cells)
 
 
-def _trust_text(result: ResultView) -> str:
-    if result.state == "played":
-        return "You played in this game."
-    verdict = {
-        "verified": "It counts.",
-        "confirmed": "You confirmed it, so it counts.",
-        "waiting": "It counts only if you confirm it.",
-        "rejected": "You rejected it.",
-    }[result.state]
-    sender = f"From {printable_line(result.sender) or 'another player'}"
-    if not result.verified:
-        return f"{sender}; your node cannot verify it. {verdict}"
-    if result.founders == 1:
-        return f"{sender}; one computer made the dice, so its owner could fix them. {verdict}"
-    known = "" if result.state == "verified" else ", but fewer than two are known to you"
-    return f"{sender}; {result.founders} computers made the dice{known}. {verdict}"
-
-
 def _standings_rows(totals: Standings, *, has_games: bool) -> Iterator[str]:
-    names = Counter(row.name for row in totals.players)
     rows = [("Player", "Games", "Buy-ins", "Stack", "Net")]
     for row in totals.players:
-        key = f" ({row.identity[:KEY_CHARS]})" if names[row.name] > 1 else ""
         numbers = (f"{row.games:,}", f"{row.bought_in:,}", f"{row.stack:,}", _signed(row.net))
-        rows.append((printable_line(row.name) + key, *numbers))
+        rows.append((printable_line(row.name), *numbers))
     rows.append(("The bank", "", "", "", _signed(totals.bank)))
     if totals.on_hold:
         rows.append(("On hold", "", "", "", f"{totals.on_hold:,}"))

@@ -4,11 +4,12 @@ A `TableView` is sent as JSON over the control socket, so it contains only simpl
 It has everything that a UI or a strategy needs; no client reads the replicated state directly.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from itertools import compress, count
 from operator import is_not
+from typing import TypeAlias
 
 from consensus.encoding import Digest
 from consensus.protocol.validators import faults_tolerated
@@ -20,8 +21,10 @@ from node.game.rules import Bet, BetKey, GameRules
 from node.game.seat import Seat
 from node.game.session import NOBODY, GameSession, Phase
 from node.game.state import GameState
+from node.replica.genesis import Descriptor, colors_of
 from node.replica.membership import Membership, Remove, offence_text
 from node.replica.mempool import AnyOperation
+from node.replica.names import name_key
 from node.views.next_game import NextGameView, OfferView
 
 ROLLS_SHOWN = 6
@@ -54,8 +57,10 @@ class PlayerView:
         replaces: The index of the guest whose seat this player has taken over, if any.
         seq: The sequence number of the player's last signed action (PROTOCOL 11.8).
         guest: The player uses a browser and has no node.
-        bought_in: The player's opening stack plus all rebuys.
-        net: The player's chips minus `bought_in`. Open bets count at face value.
+        color: The number of the player's color, which is the same at all tables of a game.
+        bought_in: The player's first stack in this game, plus all rebuys.
+        net: The chips that the player has won in this game, also at its earlier tables. Open
+            bets count at face value.
         rebuy: The chips that a rebuy would add now, or 0 if the table would refuse it.
         reserved: How much of `TableView.bank_share` the player's bets use.
     """
@@ -75,6 +80,7 @@ class PlayerView:
     replaces: tuple[int, ...] = ()
     seq: int = 0
     guest: bool = False
+    color: int = 0
     bought_in: int = 0
     net: int = 0
     rebuy: int = 0
@@ -300,14 +306,28 @@ class TableView:
         return self.bank + self.layout + sum(player.stack for player in self.players)
 
 
+Carried: TypeAlias = Mapping[str, tuple[int, int]]
+"""Each person's buy-ins and net result at the earlier tables of a game, by `name_key`."""
+
+
 class PlayerViews:
     """Builds the players of successive views, and reuses those that have not changed.
 
     A view thus costs little more at a table with many former members (`bench.former_members`).
     """
 
-    def __init__(self) -> None:
-        """Start with nothing to reuse."""
+    def __init__(
+        self, descriptor: Descriptor | None = None, carried: Callable[[], Carried] = dict
+    ) -> None:
+        """Start with nothing to reuse.
+
+        Args:
+            descriptor: The table's descriptor, which orders the colors.
+            carried: Returns the totals at the game's earlier tables.
+        """
+        self._descriptor, self._get_carried = descriptor, carried
+        self._carried: Carried = {}
+        self._colors: Sequence[int] = ()
         self._members: object = None
         self._accounts: Sequence[Account] = ()
         self._unseated: list[PlayerView] = []
@@ -325,18 +345,28 @@ class PlayerViews:
 
         def unseated(slot: int) -> PlayerView:
             account, rebuy = state.accounts[slot], state.check_rebuy(slot)
+            bought_in, net = self._carried.get(name_key(names[slot]), (0, 0))
             player = PlayerView(
                 name=names[slot],
+                color=self._colors[slot],
                 stack=account.chips,
                 seq=account.seq,
-                bought_in=account.bought_in,
-                net=state.chips_of(slot) - account.bought_in,
+                bought_in=bought_in + max(0, account.bought_in - (bought_in + net)),
+                net=net + state.chips_of(slot) - account.bought_in,
                 rebuy=rebuy.values[0] if rebuy.code == ReceiptCode.DONE else 0,
             )
             return player if membership is None else _with_vote(player, slot, membership)
 
         # Finalized states share their unchanged records, and a new epoch replaces `members`.
-        if membership is None or membership.members is not self._members:
+        carried = self._get_carried()
+        if (
+            membership is None
+            or membership.members is not self._members
+            or carried != self._carried
+        ):
+            self._carried, self._colors = carried, range(len(names))
+            if self._descriptor is not None:
+                self._colors = colors_of(self._descriptor, names)
             self._members = membership and membership.members
             self._unseated = [*map(unseated, range(len(names)))]
             members = membership.members if membership else ()

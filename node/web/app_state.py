@@ -7,6 +7,7 @@ from typing import Literal
 import msgspec
 import trio
 
+from node.group.standings import PlayerStanding
 from node.runtime.watched import Watched
 from node.web.feed import HEARTBEAT_SECONDS
 from node.web.lobby import LobbyState, NearbyTable
@@ -14,26 +15,45 @@ from node.web.lobby import LobbyState, NearbyTable
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EarlierGame:
-    """A game that this player has attended.
+    """A game that this player has attended, at one table or at several that Continue has joined.
 
     Attributes:
-        id: The table id in hexadecimal, which also identifies the result.
-        group: The group id in hexadecimal.
+        id: The id of its last table in hexadecimal, which also identifies the result.
         date_ms: When the game was last played, in milliseconds since the Unix epoch.
         players: The number of players.
         net: The chips that this player has won, or lost if negative.
         can_resume: True if the game has not ended, and this computer still has its table.
         has_result: True if a result is stored.
+        has_unsettled_roll: True if a roll is pending. Deleting the game then needs `force`.
     """
 
     id: str
-    group: str
     name: str
     date_ms: int
     players: int
     net: int
     can_resume: bool
     has_result: bool
+    has_unsettled_roll: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HomeGroup:
+    """A group that this player has played with.
+
+    Attributes:
+        id: The group id in hexadecimal.
+        name: The name of its latest game.
+        people: The standings of all of its games that count, the biggest winner first.
+        me: The index of this player in `people`, or -1.
+        games: The games that this player has attended and not deleted, newest first.
+    """
+
+    id: str
+    name: str
+    people: tuple[PlayerStanding, ...]
+    me: int
+    games: tuple[EarlierGame, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,7 +72,7 @@ class AppState:
             the page shows those of the `PageState` instead.
         lobby: The lobby, in the stage `lobby`.
         nearby: The tables on the local network, in the stage `home`.
-        games: The earlier games, newest first, in the stage `home`.
+        groups: The player's groups, the last one played first, in the stage `home`.
     """
 
     stage: Literal["home", "joining", "lobby", "table"] = "table"
@@ -65,7 +85,7 @@ class AppState:
     warnings: tuple[str, ...] = ()
     lobby: LobbyState | None = None
     nearby: tuple[NearbyTable, ...] = ()
-    games: tuple[EarlierGame, ...] = ()
+    groups: tuple[HomeGroup, ...] = ()
 
 
 async def app_events(app: Watched[AppState]) -> AsyncGenerator[bytes, None]:

@@ -151,6 +151,11 @@ class FieldEncoder:
     def __init__(self) -> None:
         """Start without any values. The encoder keeps those that it has seen alive."""
         self._encoded: dict[int, tuple[object, msgspec.Raw]] = {}
+        self._earlier: dict[int, tuple[object, msgspec.Raw]] = {}
+
+    def forget_unused(self) -> None:
+        """Forget the values that no viewer has got since the previous call."""
+        self._earlier, self._encoded = self._encoded, {}
 
     def changes(
         self, source: PageState | TableView, sent: dict[str, msgspec.Raw]
@@ -166,7 +171,8 @@ class FieldEncoder:
 
     def _encode(self, value: object) -> msgspec.Raw:
         if id(value) not in self._encoded:
-            self._encoded[id(value)] = value, msgspec.Raw(msgspec.json.encode(value))
+            earlier = self._earlier.get(id(value))
+            self._encoded[id(value)] = earlier or (value, msgspec.Raw(msgspec.json.encode(value)))
         return self._encoded[id(value)][1]
 
 
@@ -267,7 +273,8 @@ class TableFeed:
                 await self.proofs(table).prove_latest_roll()
             # The subscribers' next view covers all earlier events.
             self._update_timer = trio.CancelScope(deadline=trio.current_time() + HEARTBEAT_SECONDS)
-            self._views, self._fields = {}, FieldEncoder()
+            self._views = {}
+            self._fields.forget_unused()
             updated, self._updated = self._updated, trio.Event()
             updated.set()
 

@@ -142,7 +142,7 @@ def join_and_start(reader: Reader, host: Terminal, *, is_new_player: bool) -> Te
         ben.read("Your name")
         ben.type("ben")
     ben.read("Invite")
-    ben.type(host.read(r"bitcraps6:\S+(?=\s)"))
+    ben.type(host.read(r"bitcraps7:\S+(?=\s)"))
     ben.read("In the lobby: anna, ben. The host will start when everyone is here.")
     host.read("In the lobby: anna, ben")
     host.type("start")

@@ -45,11 +45,12 @@ def test_killed_computer_rejoins_with_its_stack_votes_and_has_the_same_standings
     for name in NAMES:
         nodes.wait_for(name, lambda view: len(view.voters) == 3 and view.chain == new.chain)
     view = nodes.wait_for("carla", lambda view: view.own.votes)
-    assert f"{view.own.bought_in:,}" == stack != "1,000"
+    assert f"{view.own.stack:,}" == stack != "1,000"
+    assert (view.own.bought_in, view.own.net) == (1_000, view.own.stack - 1_000)
 
     anna, *others = (
         json.loads(nodes.cli(name, "standings", "--json"))["history"] for name in NAMES
     )
     assert others == [anna, anna]
     nets = {player["name"]: player["net"] for player in anna["players"]}
-    assert nets == {"anna": 0, "ben": 0, "carla": view.own.bought_in - 1_000}
+    assert nets == {"anna": 0, "ben": 0, "carla": view.own.net}

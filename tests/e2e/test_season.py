@@ -1,4 +1,4 @@
-"""A season of four games, played at four computers' terminals and on two guests' phones.
+"""A season of three games, played at four computers' terminals and on two guests' phones.
 
 The test types commands and taps the page. It reads the control sockets only to wait, and to learn
 who the shooter is. `Tally` computes the expected chips without any code from `node`.
@@ -57,6 +57,7 @@ class Tally:
         self.bets: dict[tuple[str, str], int] = {}
         self.point = 0
         self._games, self._bought_in, self._closed = Counter[str](), Counter[str](), Counter[str]()
+        self._rebuys = Counter[str]()
         self._bank = 0
 
     def buy_in(self, stacks: Mapping[str, int]) -> None:
@@ -64,12 +65,18 @@ class Tally:
         self._bought_in.update(stacks)
         self._games.update(stacks.keys())
 
+    def carry_on(self, stacks: Mapping[str, int]) -> None:
+        """Continue the closed game with these stacks, which are neither a game nor a buy-in."""
+        self.stacks.update(stacks)
+        self._closed.subtract(stacks)
+
     def rebuy(self, name: str) -> None:
         at_stake = sum(stake for (owner, _), stake in self.bets.items() if owner == name)
         chips = BUY_IN - self.stacks[name] - at_stake
         assert chips > 0
         self.stacks[name] += chips
         self._bought_in[name] += chips
+        self._rebuys[name] += 1
 
     def bet(self, name: str, bet: str, stake: int) -> None:
         self.stacks[name] -= stake
@@ -120,9 +127,10 @@ class Tally:
         return closing
 
     def standings(self) -> dict[str, object]:
-        """Return the sum of the closed games as `standings --json` does, without identities."""
+        """Return the sum of the closed games as `standings --json` does, without devices."""
         players = [
-            {"name": name, "games": games, "bought_in": self._bought_in[name],
+            {"name": name, "games": games, "rebuys": self._rebuys[name],
+             "bought_in": self._bought_in[name],
              "stack": self._closed[name], "net": self._closed[name] - self._bought_in[name]}
             for name, games in sorted(self._games.items())
         ]  # fmt: skip
@@ -211,12 +219,12 @@ class Computer:
             self.process = None
 
     def history(self) -> dict[str, object]:
-        """Return the group's standings, once the node counts all four games."""
+        """Return the group's standings, once the node counts all three games."""
 
         async def wait_for_results() -> None:
             with trio.move_on_after(WAIT_SECONDS):
                 async with await open_control(self.data) as node:
-                    while (await node.call(GetStandings())).group.games < 4:  # noqa: ASYNC110
+                    while (await node.call(GetStandings())).group.games < 3:  # noqa: ASYNC110
                         await trio.sleep(POLL_SECONDS)
 
         trio.run(wait_for_results)
@@ -224,7 +232,7 @@ class Computer:
         history = json.loads(output)["history"]
         history["players"].sort(key=lambda player: player["name"])
         for player in history["players"]:
-            del player["identity"]
+            del player["devices"], player["color"]
         return dict(history)
 
 
@@ -410,7 +418,7 @@ def remove_hugo_and_let_ben_quit(season: Season) -> None:
 
 
 def continue_after_kill(season: Season) -> dict[str, int]:
-    """Kill two computers while contract bets are up. Return the first game's closing stacks."""
+    """Kill two computers while contract bets are up. Return the first table's closing stacks."""
     anna, ben, carla, dave = season.computers
     season.bet_on_field()
     values = {c: season.tally.cash_out_value(c.name, "pass") for c in (anna, ben)}
@@ -428,7 +436,7 @@ def continue_after_kill(season: Season) -> dict[str, int]:
     expect(gina.locator("#hint")).to_contain_text("Your field bet of 5 was cashed out for 5.")
     season.seat_guest("Gina", gina)
     closing = season.tally.close_game()
-    season.tally.buy_in({name: closing[name] for name in ("Anna", "Ben", "Gina")})
+    season.tally.carry_on({name: closing[name] for name in ("Anna", "Ben", "Gina")})
     return closing
 
 
@@ -451,7 +459,7 @@ def test_every_node_ends_a_season_with_the_standings_of_an_independent_tally(
     stacks |= season.end_game()
     season.go_home()
 
-    # Next week, the two who were killed meet elsewhere. They know nothing of the second game.
+    # Next week, the two who were killed meet elsewhere. They know nothing of the second table.
     carla.launch("host", "--new-game", "--fresh-stacks", "--seats", 2, *new_address("127.0.0.2"))
     dave.launch("join", read_invite(carla), *new_address("127.0.0.3"))
     season.tally.buy_in({"Carla": BUY_IN, "Dave": BUY_IN})
@@ -460,7 +468,7 @@ def test_every_node_ends_a_season_with_the_standings_of_an_independent_tally(
     season.end_game()
     season.go_home()
 
-    # All meet again. The opening stacks are from the host's results, which lack the third game.
+    # All meet again. The opening stacks are from the host's results, which lack the second game.
     anna.launch("host", "--seats", 4, "--guests", 2, "--listen", "127.0.0.1:0")
     invite = read_invite(anna)
     for number, computer in enumerate((ben, carla, dave), 4):

@@ -557,6 +557,15 @@ class LaggingHost:
         """The number of state sync responses on the host's disk."""
         return sum(isinstance(record, FetchedLogged) for record in self.disk.records)
 
+    @property
+    def has_all_leaves(self) -> bool:
+        """True if the recorded effects go on from the leaves of a snapshot to its block."""
+        sent = [effect.frame for effect in self.effects if isinstance(effect, Send)]
+        kinds = {FrameType.GET_STATE, FrameType.GET_BLOCKS}
+        requests = [parse_frame(data)[1] for data in sent if data[0] in kinds]
+        targets = {request.hash for request in requests if isinstance(request, GetState)}
+        return any(isinstance(each, GetBlocks) and each.hash in targets for each in requests)
+
     def pop_requests(self) -> list[tuple[int, int]]:
         """Return (tree, first leaf) for each state request, and clear the recorded effects."""
         frames = [effect.frame for effect in self.effects if isinstance(effect, Send)]
@@ -586,12 +595,14 @@ def test_state_sync_resumes_after_each_crash_without_requesting_stored_leaves(
         stored_count = lagging.stored_responses
         lagging.advance_time(1)
         if lagging.stored_responses > stored_count and not table.state_synced:
-            requests = lagging.pop_requests()
+            is_complete, requests = lagging.has_all_leaves, lagging.pop_requests()
             assert not {*fetched[:-1]} & {*requests}, "only the request in flight may be repeated"
             fetched += requests
-            crashes += 1
-            network.crash(3)
-            network.boot(3)
+            # With only the block left, a restarted node asks for an anchor, and takes a newer one.
+            if not is_complete:
+                crashes += 1
+                network.crash(3)
+                network.boot(3)
     assert crashes > 12
     assert lagging.stored_responses == 0, "stored responses should be erased after the sync"
     table.play(len(table.rolls) + 2, limit_ms=900_000)

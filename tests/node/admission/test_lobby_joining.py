@@ -23,6 +23,7 @@ from node.admission.lobby_messages import (
     TableMessage,
 )
 from node.errors import OperatorError
+from node.game.params import GameParams, encode_params
 from node.network.invite import Invite, format_invite, parse_invite
 from node.replica.genesis import (
     Descriptor,
@@ -31,6 +32,7 @@ from node.replica.genesis import (
     build_descriptor,
     chain_id_of,
     lobby_id_of,
+    name_id,
 )
 from node.storage.table_file import Table, member_of, sign_accept
 from tests.node.admission.lobbies import (
@@ -59,9 +61,9 @@ pytestmark = pytest.mark.trio(
 class ScriptedHost:
     """A lobby host with valid keys whose messages are determined by a test script."""
 
-    def __init__(self, script: "Script") -> None:
+    def __init__(self, script: "Script", params: bytes = PARAMS) -> None:
         """Create a host that runs `script` for each joiner after receiving its join request."""
-        self.script = script
+        self.script, self.params = script, params
         self.member = member_of(KEYS[0], "host")
         self.nonce = bytes(16)
         self.lobby_id = lobby_id_of(self.member.identity, self.make_descriptor(self.member))
@@ -89,7 +91,7 @@ class ScriptedHost:
 
     def make_descriptor(self, *members: MemberKeys, **changes: object) -> Descriptor:
         """Return a descriptor with these members, with the fields in `changes` replaced."""
-        valid = build_descriptor("friday", self.nonce, members, PARAMS)
+        valid = build_descriptor("friday", self.nonce, members, self.params)
         return msgspec.structs.replace(valid, **changes)
 
     async def join(self) -> Table:
@@ -103,9 +105,11 @@ class ScriptedHost:
 Script: TypeAlias = Callable[[ScriptedHost, Link, Join], Awaitable[None]]
 
 
-async def join_scripted_host(script: Script) -> tuple[Table | OperatorError, float, ScriptedHost]:
+async def join_scripted_host(
+    script: Script, params: bytes = PARAMS
+) -> tuple[Table | OperatorError, float, ScriptedHost]:
     """Join a lobby run by `script`. Return the table or error, the seconds taken and the host."""
-    host = ScriptedHost(script)
+    host = ScriptedHost(script, params)
     async with listening(
         KEYS[0], host.lobby_id, host.serve, listener_scope=host.listener_scope
     ) as host.address:
@@ -162,6 +166,31 @@ async def test_joiner_does_not_sign_a_table_descriptor_that_does_not_match_the_i
     outcome, _, host = await join_scripted_host(script)
     assert isinstance(outcome, OperatorError)
     assert "table parameters" in str(outcome)
+    assert host.saved == []
+
+
+@pytest.mark.parametrize(
+    ("continues", "rebuys", "reason"),
+    [
+        (bytes(32), 0, "continue an earlier game"),
+        (bytes(32), 3, "continue an earlier game"),
+        (b"", 3, "a new game cannot start with used rebuys"),
+        (b"x", 0, "the id of the continued game has 1 bytes"),
+    ],
+    ids=["continued game", "continued game with rebuys", "rebuys", "short id"],
+)
+async def test_joiner_does_not_sign_a_lobby_that_claims_an_earlier_game(
+    continues: bytes, rebuys: int, reason: str
+) -> None:
+    async def script(host: ScriptedHost, link: Link, request: Join) -> None:
+        descriptor = host.make_descriptor(host.member, request.member, continues=continues)
+        await offer_descriptor(link, descriptor)
+        raise AssertionError("the joiner signed an invalid descriptor")
+
+    params = GameParams(rebuys_used=((name_id("guest"), rebuys),) if rebuys else ())
+    outcome, _, host = await join_scripted_host(script, encode_params(params))
+    assert isinstance(outcome, OperatorError)
+    assert reason in str(outcome)
     assert host.saved == []
 
 

@@ -24,7 +24,7 @@ from node.storage.keystore import Keys, create_keys
 from node.storage.table_file import member_of, sign_join
 from node.web.server import TOKEN_IDLE_MS_MAX
 from tests.node.processes import is_node_running, wait_until
-from tests.node.web.apps import TIMEOUT_SECONDS, App, running_app
+from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once, running_app
 from tests.node.web.conftest import Visit, play_one_roll, read_page_url, start_node, store_table
 from tests.node.web.test_table import sit
 
@@ -36,7 +36,7 @@ StartApp = Callable[[str], App]
 @pytest.mark.process
 def test_two_apps_meet_in_a_lobby_and_one_leaves_the_game(start_app: StartApp) -> None:
     anna, ben = start_app("Anna"), start_app("Ben")
-    link = anna.open_lobby()["lobby"]["link"]
+    link = anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"]
     assert "go to Home first" in anna.call("app/practice", {})["error"]
     ben.call("app/join", {"nickname": "Benny", "link": link})
     ben.wait_for_stage("lobby")
@@ -46,12 +46,15 @@ def test_two_apps_meet_in_a_lobby_and_one_leaves_the_game(start_app: StartApp) -
         app.wait_for_stage("table")
         players = app.call("table")["view"]["players"]
         assert {player["name"] for player in players} == {"Anna", "Benny"}
+    roll_once({anna: {}, ben: {}})  # A game that ends without a roll leaves no result.
 
     assert "error" not in ben.call("leave", {})
     home = ben.wait_for_stage("home")
     assert (home["error"], home["nickname"]) == ("You have left Friday.", "Benny")
-    assert [(game["name"], game["players"]) for game in home["games"]] == [("Friday", 2)]
-    report = ben.call(f"report?result={home['games'][0]['id']}")
+    (group,) = home["groups"]
+    assert [(game["name"], game["players"]) for game in group["games"]] == [("Friday", 2)]
+    assert group["people"][group["me"]]["name"] == "Benny"
+    report = ben.call(f"report?result={group['games'][0]['id']}")
     assert "Benny" in report["csv"]
 
 
@@ -132,6 +135,9 @@ def test_app_routes_need_the_token_a_local_host_and_the_same_origin(
         ("join", {"nickname": "Ida", "nearby": "00"}, "no longer nearby"),
         ("practice", {"nickname": "a\x07"}, "unprintable"),
         ("resume", {"id": "00"}, "has ended or was deleted"),
+        ("tables", {"nickname": "Ida", "name": "Friday", "group": "00"}, "names 0 of your groups"),
+        ("games/00/delete", {}, "not on this computer"),
+        ("groups/00/delete", {}, "not on this computer"),
         ("requests/00/approve", {}, "not at a table"),
         ("unknown", {}, "no such route"),
     ],
@@ -174,7 +180,8 @@ def test_killed_app_returns_to_its_game_under_the_same_link(start_app: StartApp)
     table = app.call("table")
     assert (table["chain"], table["guest_address"]) == (chain, guest_address)
 
-    (game,) = app.call("app/home", {})["games"]
+    (group,) = app.call("app/home", {})["groups"]
+    (game,) = group["games"]
     assert (game["id"], game["can_resume"]) == (chain, True)
     app.stop()
     app.start()
@@ -223,13 +230,14 @@ def test_stranger_in_a_lobby_gets_neither_the_previous_game_nor_the_hosts_routes
     sit(page)
     play_one_roll(app.link, page)
     page.close()
-    app.call("app/home", {})
+    (group,) = app.call("app/home", {})["groups"]
     port = app.open_lobby(name="Office")["lobby"]["address"].rpartition(":")[2]
     api = f"http://127.0.0.1:{port}/api/v1/"
     with urlopen(f"{api}app") as response:
         state = json.load(response)
-    assert (state["lobby"], state["games"], state["has_home"]) == (None, [], False)
-    for path, body in (("rolls/1", None), ("odds?bet=pass", None), ("app/start", b"{}")):
+    assert (state["lobby"], state["groups"], state["has_home"]) == (None, [], False)
+    owners = ("app/start", "aliases", f"app/groups/{group['id']}/delete")
+    for path, body in (("rolls/1", None), ("odds?bet=pass", None), *((p, b"{}") for p in owners)):
         with pytest.raises(HTTPError) as refusal, urlopen(api + path, body) as response:
             pytest.fail(f"{path}: {response.read()!r}")
         with refusal.value:
@@ -282,7 +290,7 @@ def test_encrypted_key_without_a_terminal_still_allows_practice(start_app: Start
     names = {player["name"] for player in app.call("table")["view"]["players"]}
     assert names == {"Anna", "ben", "carla", "dmitri"}
     home = app.call("app/home", {})
-    assert (home["stage"], home["practice"], home["games"]) == ("home", False, [])
+    assert (home["stage"], home["practice"], home["groups"]) == ("home", False, [])
     assert not psutil.Process(app.process.pid).children()
 
 

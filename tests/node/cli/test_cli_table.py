@@ -253,7 +253,7 @@ def test_lobby_invite_is_refused_after_the_table_has_started(
     data_dirs: list[Path], tmp_path: Path
 ) -> None:
     host = PseudoTerminal("host", "--data", data_dirs[0], "--name", "two")
-    output = host.read_until(r"bitcraps6:\S+\n")
+    output = host.read_until(r"bitcraps7:\S+\n")
     joiner = PseudoTerminal("join", "--data", data_dirs[1], output.split()[-1])
     host.read_until("In the lobby: anna, ben. Type `start`")
     host.type("start")
@@ -323,16 +323,16 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         ([*HOST_ALONE, "--rule", "bar=2", "--rule", "bar=12"], "rule bar is given twice"),
         ([*HOST_ALONE, "--rule", "line=5-"], "'5-' is not MIN-MAX"),
         (["join", "hello"], "'hello' is not an invite: paste the host's whole link"),
-        (["join", "bitcraps6:hellohello"], "'bitcraps6:hellohello' is not an invite"),
+        (["join", "bitcraps7:hellohello"], "'bitcraps7:hellohello' is not an invite"),
         (
             ["join", "bitcraps1:hellohello"],
-            "rules version 1, but this BitCraps uses version 6: ask the host",
+            "rules version 1, but this BitCraps uses version 7: ask the host",
         ),
         (
-            ["join", "bitcraps7:hellohello"],
-            "rules version 7, but this BitCraps uses version 6: you need to update",
+            ["join", "bitcraps8:hellohello"],
+            "rules version 8, but this BitCraps uses version 7: you need to update",
         ),
-        (["join", "bitcraps6:!"], "has an invalid character"),
+        (["join", "bitcraps7:!"], "has an invalid character"),
         (["join"], "no invite: pass it as an argument, or pass `-`"),
         (["run"], "has no table yet: open one with `host`, or use an invite with `join`"),
         (["play"], "has no table yet"),
@@ -510,7 +510,7 @@ def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
 @pytest.mark.process
 def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) -> None:
     terminal = PseudoTerminal("host", "--data", data_dirs[0], "--name", "solo", "--seats", 1)
-    assert "bitcraps6:" not in terminal.read_until(r"You are alone at this table")
+    assert "bitcraps7:" not in terminal.read_until(r"You are alone at this table")
     terminal.type("sit")
     terminal.read_until(r"you take a seat")
     terminal.type("pass 10")

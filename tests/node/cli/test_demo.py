@@ -176,7 +176,7 @@ def test_no_node_outlives_the_demo_when_it_is_killed_by_a_signal(
     wait_until(lambda: all(map(is_node_running, data_dirs)))
     # any local user can read a process's argv, so it must not contain the invite
     for data_dir in data_dirs:
-        assert not any("bitcraps6:" in argument for argument in require_node_process(data_dir)[1])
+        assert not any("bitcraps7:" in argument for argument in require_node_process(data_dir)[1])
     demo.send_signal(signal_number)
     code, _, _ = finish(demo)
     assert code == exit_code

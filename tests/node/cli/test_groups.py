@@ -25,7 +25,7 @@ from node.lifecycle.seating import check_stacks
 from node.lifecycle.stored_tables import store_admitted, store_new_table
 from node.network.address_book import genesis_entries
 from node.offline.seat_export import export_seat, import_seat
-from node.offline.stored_games import delete_table, latest_game, list_games
+from node.offline.stored_games import delete_table, find_group, list_games
 from node.replica.genesis import Descriptor, build_descriptor
 from node.runtime.events import EventDispatcher, Notice
 from node.settings.new_table import TableRequest, table_settings
@@ -176,8 +176,7 @@ def test_deleted_table_keeps_its_result_and_its_watermark(anna: DataDir) -> None
         run_command(["tables", "--data", str(anna.root), "--delete", old.chain_id.hex()[:8]]) == 0
     )
     assert [path.name for path in table_dir.root.iterdir()] == ["sign.mark"]
-    game = latest_game(list_games(anna, ResultStore(anna.results, b"")), "FRIDAY")
-    assert game is not None
+    game = find_group(list_games(anna, ResultStore(anna.results, b"")), old.descriptor.group.hex())
     assert (game.group, game.unfinished_table) == (old.descriptor.group, None)
     store_new_table(anna, old)
     floor = watermark_of(anna, old).signing_floor((0, 0))
@@ -315,11 +314,36 @@ def test_game_after_an_upgrade_opens_with_the_stack_in_the_result(
 ) -> None:
     old = add_table(anna, "friday", Status.OPEN, stack=8_400)
     write_atomic(anna.table_dir(old.chain_id).table, TABLE_TAG, encode([1, [2]]), replace=True)
+    ResultStore(anna.results, b"").mark_hosted(old.descriptor.group)
     processes.append(host := start("host", "--data", anna.root, "--name", "friday", "--seats", 1))
     wait_until(lambda: host.poll() is not None or is_node_running(anna.root))
     assert "rules of the last game cannot be read" in stop(host)
     descriptor = current_table(anna).descriptor
     assert (descriptor.group, descriptor.stacks) == (old.descriptor.group, (8_400,))
+
+
+@pytest.mark.process
+def test_name_selects_only_a_hosted_group_and_an_id_selects_any(
+    anna: DataDir, processes: list[Process]
+) -> None:
+    visited = add_table(anna, "friday", Status.ENDED, stack=8_400).descriptor.group
+
+    def host(*options: object) -> tuple[Descriptor, str]:
+        processes.append(process := start("host", "--data", anna.root, "--seats", 1, *options))
+        wait_until(lambda: process.poll() is not None or is_node_running(anna.root))
+        errors = stop(process)
+        return current_table(anna).descriptor, errors
+
+    own, errors = host("--name", "Friday")
+    assert (own.name, own.keeps_stacks) == ("Friday", 0)
+    assert own.group != visited
+    assert f"add --group {visited.hex()[:16]}." in errors
+    second, _ = host("--name", "FRIDAY", "--new-game")
+    assert second.group == own.group
+    assert second.nonce != own.nonce
+    old, _ = host("--group", visited.hex()[:16])
+    assert (old.name, old.group, old.stacks) == ("friday", visited, (8_400,))
+    assert "'xyz' names 0 of your groups" in host("--group", "xyz")[1]
 
 
 @pytest.mark.long

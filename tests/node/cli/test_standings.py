@@ -4,18 +4,20 @@ import csv
 import json
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 import pytest
 import trio
 
+from consensus.encoding import decode, encode
 from node.cli.main import run_command
 from node.control.control import Control
 from node.game.operations import PlaceBet, Sit
 from node.game.params import GameParams, encode_params
-from node.group.result_store import ResultStore, Source
+from node.group.result_store import FILE_BYTES_MAX, ResultStore, Source
 from node.lifecycle.stored_tables import store_new_table
 from node.storage.config import DataDir
+from node.storage.files import read_checksummed, write_atomic
 from tests.node.group.summaries import key_of, result_of
 from tests.node.nodes import running_node
 from tests.node.signed_table import SignedTable
@@ -106,9 +108,59 @@ def test_damaged_result_is_reported_and_the_others_are_shown(tmp_path: Path, run
     assert "+1,400" in run()
 
 
+def test_result_of_the_previous_format_is_skipped_and_kept(
+    tmp_path: Path, store: ResultStore, run: Run
+) -> None:
+    (held,) = (held for held in store.all() if held.summary.name == "monday")
+    path = DataDir(tmp_path).results / f"{held.id.hex()}.result"
+    fields: Any = decode(read_checksummed(path, "result-file", FILE_BYTES_MAX))
+    key, ((*summary, players, _continues), evidence), *others, _floor = fields
+    old = (key, ((*summary, [player[:6] for player in players]), evidence), *others)
+    write_atomic(path, "result-file", encode(old), replace=True)
+    content = path.read_bytes()
+    lines = run().splitlines()
+    assert lines[0] == f"bitcraps: skipped: {path} has the format of another version of BitCraps"
+    assert lines[1] == "friday (a roll is pending)"
+    assert "All games" not in run()
+    later = result_of("monday", {"me": 1}, height=9)
+    assert ResultStore(path.parent, key_of("me")).add(later, Source.OWN)
+    assert path.read_bytes() == content
+
+
+def check_aliases(run: Run) -> None:
+    """Count the device of "bobby" as bob's, and undo that."""
+    bob, bobby = (key_of(name).hex()[:8] for name in ("bob", "bobby"))
+    apart = run("--devices")
+    assert {f"bob: {bob}", f"bobby: {bobby}"} <= set(apart.splitlines())
+    assert "+1,407" in run("--count-as", bobby, "bob")
+    assert f"bob: {bob}, {bobby}" in run("--devices").splitlines()
+    assert "bobby" not in run() + run("--csv")
+    assert "'xyz' names 0 devices" in run("--count-as", "xyz", "bob", code=2)
+    assert "24" in run("--count-as", bobby, "b" * 25, code=2)
+    assert run("--count-as", bobby, "", "--devices") == apart
+
+
+def test_device_is_counted_under_another_name(store: ResultStore, run: Run) -> None:
+    store.add(result_of("sunday", {"me": 0, "bobby": 7}, height=3), Source.OWN)
+    check_aliases(run)
+
+
+async def test_running_node_counts_a_device_under_another_name(tmp_path: Path, run: Run) -> None:
+    table, (keys,), _ = make_table(1, params=encode_params(GameParams()))
+    store_new_table(DataDir(tmp_path), table)
+    async with running_node(DataDir(tmp_path), table, keys) as node:
+        for height, nets in enumerate(({"bob": 1_400}, {"bobby": 7}), 1):
+            result = result_of(f"week {height}", nets, height=height, group=table.descriptor.group)
+            node.results.add(result, Source.OWN)
+        await trio.to_thread.run_sync(check_aliases, run)
+        await trio.to_thread.run_sync(run, "--count-as", key_of("bobby").hex(), "bob")
+    assert "+1,407" in await trio.to_thread.run_sync(run)
+
+
 def test_empty_data_directory_is_reported_and_left_empty(tmp_path: Path, run: Run) -> None:
     assert "there are no results yet" in run(code=2)
     assert "there is no result" in run("--confirm", "0" * 16, code=2)
+    assert "names 0 devices" in run("--count-as", "00", "bob", code=2)
     assert not list(tmp_path.iterdir())
 
 

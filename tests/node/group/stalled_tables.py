@@ -1,11 +1,11 @@
 """Simulated tables that stall during a roll, and the results of their nodes."""
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from consensus.crypto.signing import Domain, parse_envelope, sign_envelope, verify
+from consensus.crypto.signing import Domain, Signer, parse_envelope, sign_envelope, verify
 from consensus.encoding import encode
 from consensus.light_client import FinalHeader
 from consensus.protocol.messages import Certificate, FrameType, Header, VoteKind, block_hash
@@ -22,10 +22,41 @@ from node.group.evidence import (
 from node.group.summary import Result, Summary, summarize
 from node.proofs.replay import chain_of_records, finality_of
 from node.replica.state import ChainState, state_roots
+from node.storage.table_file import Table
 from tests.node.signed_table import SignedTable
 
 PARAMS = GameParams(betting_min_ms=200)
 REVEALS = frozenset({FrameType.REVEAL, FrameType.REVEAL_PATHS})
+
+
+def forge_result(
+    table: Table,
+    signers: Sequence[Signer],
+    state: ChainState,
+    height: int,
+    *,
+    claimed: int = 0,
+    summary: Summary | None = None,
+) -> Result:
+    """Return a result for `state` at `height`, signed by `signers` as a block of epoch 0.
+
+    The block's header has the height `claimed`, if that is given. By default, the summary is
+    the state's own.
+    """
+    state = replace(state, position=replace(state.position, height=height))
+    roots = state_roots(state.position, state.closed, state.game, state.membership, state.beacon)
+    root, zero, n = roots.root(), bytes(32), len(signers)
+    header = Header(1, table.chain_id, 0, 9, claimed or height, 1, 8, zero, 0, 0, zero, root, zero)
+    hashed = block_hash(encode(header))
+    payload = encode((VoteKind.FINALIZE, 0, 9, hashed))
+    signatures = tuple(
+        parse_envelope(sign_envelope(key, Domain.VOTE, table.chain_id, payload)).signature
+        for key in signers
+    )
+    certificate = Certificate(VoteKind.FINALIZE, 0, 9, hashed, bitmap(range(n), n), signatures)
+    block = FinalHeader(encode(header), (), encode(certificate))
+    summary = summary or summarize(table.descriptor, state)
+    return Result(summary, build_evidence(table, state, block, ()))
 
 
 class ResultTable(SignedTable):
@@ -72,29 +103,11 @@ class ResultTable(SignedTable):
     def forge(
         self, state: ChainState, height: int, claimed: int = 0, summary: Summary | None = None
     ) -> Result:
-        """Return a result for `state` at `height`, signed by the founders as a block of epoch 0.
-
-        The block's header has the height `claimed`, if that is given. By default, the summary is
-        the state's own.
-        """
-        state = replace(state, position=replace(state.position, height=height))
-        roots = state_roots(
-            state.position, state.closed, state.game, state.membership, state.beacon
+        """Call `forge_result` with the keys of all founders."""
+        signers = [key for key, _ in self._keys]
+        return forge_result(
+            self.signed_table, signers, state, height, claimed=claimed, summary=summary
         )
-        root, zero, table, n = roots.root(), bytes(32), self.signed_table, len(self._keys)
-        header = Header(
-            1, self.chain_id, 0, 9, claimed or height, 1, 8, zero, 0, 0, zero, root, zero
-        )
-        hashed = block_hash(encode(header))
-        payload = encode((VoteKind.FINALIZE, 0, 9, hashed))
-        signatures = tuple(
-            parse_envelope(sign_envelope(key, Domain.VOTE, self.chain_id, payload)).signature
-            for key, _ in self._keys
-        )
-        certificate = Certificate(VoteKind.FINALIZE, 0, 9, hashed, bitmap(range(n), n), signatures)
-        block = FinalHeader(encode(header), (), encode(certificate))
-        summary = summary or summarize(table.descriptor, state)
-        return Result(summary, build_evidence(table, state, block, ()))
 
     def _merge(self, host: int, proved: ProvedState, stored: Result | None) -> Result:
         load = self.network.hosts[host].disk.load

@@ -23,12 +23,21 @@ def result_of(
     guests: tuple[str, ...] = (),
     group: bytes = GROUP,
     evidence: bytes = b"",
+    continues: str = "",
+    buy_ins: Mapping[str, int] | None = None,
 ) -> Result:
-    """Return a result with a buy-in of 1,000 each. Its time is its height in seconds."""
+    """Return a result with a buy-in of 1,000 each by default. Its time is its height in seconds.
+
+    A key of `nets` such as "Ann/phone" is another device of the person Ann.
+    """
+    bought_in = dict.fromkeys(nets, 1_000) | dict(buy_ins or {})
     players = tuple(
-        PlayerResult(key_of(name), name, int(name in guests), 0, 1_000, 1_000 + net)
-        for name, net in nets.items()
-    )
+        PlayerResult(
+            key_of(device), device.partition("/")[0], int(device in guests), 0,
+            bought_in[device], bought_in[device] + net,
+        )
+        for device, net in nets.items()
+    )  # fmt: skip
     validators = tuple(map(key_of, nets if founders is None else founders))
     summary = Summary(
         group=group,
@@ -44,5 +53,6 @@ def result_of(
         bank_closing=BANK - sum(nets.values()) - on_hold,
         on_hold=on_hold,
         players=players,
+        continues=key_of(continues) if continues else b"",
     )
     return Result(summary, evidence)

@@ -1,7 +1,7 @@
 """The agreement on the next game, among nodes on a simulated network in virtual time."""
 
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace as with_fields
 from itertools import combinations
 
@@ -29,6 +29,7 @@ from node.group.next_game import (
     same_terms,
     validate_terms,
 )
+from node.group.summary import PlayerResult
 from node.replica.genesis import MEMBERS_MAX
 from node.settings.table_rules import change_params, changed_settings, describe_params, parse_params
 from node.storage.keystore import Keys
@@ -51,6 +52,10 @@ SAME, FRESH = same_terms(OLD), Terms(0, OLD.descriptor.params)
 
 def entry(node: int) -> Founder:
     return Founder(member_of(KEYS[node], NAMES[IDS[node]]), (f"127.0.0.1:{7000 + node}",), 1, b"")
+
+
+def players_with(stacks: Mapping[bytes, int]) -> list[PlayerResult]:
+    return [PlayerResult(key, NAMES[key], 0, 0, PARAMS.buy_in, n) for key, n in stacks.items()]
 
 
 def consent_frame(sender: Founder, terms: Terms = SAME, **fields: object) -> bytes:
@@ -90,7 +95,8 @@ class Network:
             for index in active:
                 node = self.nodes[index]
                 situation = Situation(
-                    is_stopped=self.is_stopped, computers=self.computers, stacks=self.stacks[index],
+                    is_stopped=self.is_stopped, computers=self.computers,
+                    players=players_with(self.stacks[index]),
                     linked=frozenset(IDS[other] for other in self.neighbors(index)),
                 )  # fmt: skip
                 frame = node.step(situation, entry(index), self.now_ms)
@@ -329,7 +335,7 @@ def test_sender_of_a_table_cannot_change_the_addresses_of_other_founders() -> No
     network.type_continue(ANNA, BEN, CARLA)
     assert network.nodes[BEN].receive(IDS[ANNA], consent_frame(entry(ANNA)), network.now_ms)
     founders = {IDS[node]: entry(node) for node in (ANNA, BEN, CARLA)}
-    descriptor = next_descriptor(OLD, SAME, founders, STACKS)
+    descriptor = next_descriptor(OLD, SAME, founders, players_with(STACKS))
     assert descriptor is not None
     order = [IDS.index(member.identity) for member in descriptor.members]
     accepts = tuple(sign_accept(KEYS[node], descriptor) for node in order)
@@ -425,7 +431,7 @@ def test_validators_are_the_founders_that_want_a_vote_or_else_all(
     votes: tuple[int, int], validators: set[int]
 ) -> None:
     founders = {IDS[node]: replace(entry(node), votes=votes[node]) for node in (ANNA, BEN)}
-    descriptor = next_descriptor(OLD, SAME, founders, STACKS)
+    descriptor = next_descriptor(OLD, SAME, founders, players_with(STACKS))
     assert descriptor is not None
     members = descriptor.members
     assert {IDS.index(members[slot].identity) for slot in descriptor.validators} == validators

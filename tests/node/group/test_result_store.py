@@ -41,8 +41,11 @@ def test_higher_block_and_then_settled_roll_replace_a_result(
     assert store.add(pending, VERIFIED, BOB)
     assert not store.add(FIRST, OWN)
     assert store.add(settled, VERIFIED, BOB)
-    assert not store.add(pending, OWN)
+    assert not store.add(pending, VERIFIED, BOB)
+    assert store.add(pending, OWN)  # It replaces only the node's own result.
     assert counted_after_restart(store, tmp_path) == [settled]
+    assert [held.result for held in store.all()] == [settled, pending]
+    assert store.add(settled, OWN)
     assert len(list(tmp_path.iterdir())) == 1
 
 
@@ -177,7 +180,6 @@ def with_summary(result: Result, **changes: object) -> Result:
 @pytest.mark.parametrize(
     "result",
     [
-        result_of("invented", {"me": -900, "eve": 900}),
         with_summary(result_of("unbalanced", {"eve": 900}), bank_closing=1_000_000),
         with_summary(result_of("twice", {}), players=FIRST.summary.players[2:3] * 2),
         result_of("large", {"eve": 0}, evidence=bytes(EVIDENCE_BYTES_MAX + 1)),
@@ -187,6 +189,14 @@ def with_summary(result: Result, **changes: object) -> Result:
 def test_invalid_result_is_refused(store: ResultStore, result: Result) -> None:
     assert not store.add(result, VERIFIED, EVE)
     assert store.get(result.summary.chain_id) is None
+
+
+def test_invented_game_that_charges_the_player_is_kept_but_does_not_count(
+    store: ResultStore, tmp_path: Path
+) -> None:
+    invented = result_of("invented", {"me": -900, "eve": 900}, founders=("bob", "eve"))
+    assert store.add(invented, VERIFIED, EVE)
+    assert counted_after_restart(store, tmp_path) == [FIRST]
 
 
 def test_flood_of_results_fills_only_its_senders_share(
@@ -230,7 +240,7 @@ def test_file_that_a_crash_left_undeleted_does_not_count_twice(
 ) -> None:
     (path,) = tmp_path.iterdir()
     old, later = path.read_bytes(), result_of("first", {"me": 9}, height=2)
-    store.add(later, VERIFIED, BOB)
+    store.add(later, OWN)
     path.write_bytes(old)
     assert counted_after_restart(store, tmp_path) == [later]
 
@@ -238,11 +248,13 @@ def test_file_that_a_crash_left_undeleted_does_not_count_twice(
 def test_summary_of_any_rules_version_keeps_its_encoding() -> None:
     """Never change these bytes: they stand for the files that players already have."""
     key = "5820" + "11" * 32
-    player = f"86 {key} 6161 00 01 0a 07"
-    encoded = f"8d 50{'22' * 16} {key} 6174 1863 05 06 02 81{key} 80 00 03 00 81{player}"
+    player = f"88 {key} 6161 00 01 0a 07 02 04"
+    encoded = f"8e 50{'22' * 16} {key} 6174 1863 05 06 02 81{key} 80 00 03 00 81{player} {key}"
     summary = decode_as(bytes.fromhex(encoded), Summary)
     assert (summary.rules_version, summary.height, summary.status) == (99, 5, Status.ENDED)
     assert (summary.players[0].net, summary.players[0].removed, summary.bank_result) == (-3, 1, 3)
+    assert (summary.players[0].rebuys, summary.players[0].color) == (2, 4)
+    assert summary.continues == b"\x11" * 32
 
 
 def held_result(table: str, height: int, on_hold: int, source: Source, names: str) -> HeldResult:
@@ -273,6 +285,6 @@ def test_merging_is_independent_of_order_and_repetition(
         for held in arrivals:
             chain_id = held.summary.chain_id
             tables[chain_id] = merge([*tables.get(chain_id, ()), held])
-        return tables, counted(held for table in tables.values() for held in table)
+        return tables, counted([held for table in tables.values() for held in table], ME)
 
     assert merged(data.draw(st.permutations(results * 2))) == merged(results)

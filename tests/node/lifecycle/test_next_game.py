@@ -16,6 +16,7 @@ from node.game.operations import Sit
 from node.game.params import GameParams, encode_params
 from node.game.registry import CHECKING_EDGES
 from node.group.next_game import Founder, next_descriptor, same_terms
+from node.group.summary import PlayerResult
 from node.lifecycle.next_game import STALL_SECONDS
 from node.lifecycle.node import Node
 from node.lifecycle.stored_tables import store_new_table
@@ -121,8 +122,11 @@ async def test_founder_that_crashed_after_signing_follows_when_the_new_table_rea
 ) -> None:
     old, keys, _ = make_table(2, params=encode_params(PARAMS))
     founders = {member.identity: Founder(member, (), 1, b"") for member in old.descriptor.members}
-    stacks = dict.fromkeys(founders, PARAMS.buy_in)
-    descriptor = next_descriptor(old, same_terms(old), founders, stacks)
+    players = [
+        PlayerResult(member.identity, member.nickname, 0, 0, PARAMS.buy_in, PARAMS.buy_in)
+        for member in old.descriptor.members
+    ]
+    descriptor = next_descriptor(old, same_terms(old), founders, players)
     assert descriptor is not None
     new = Table(descriptor, tuple(sign_accept(key, descriptor) for key in keys), old.addresses)
     if is_backup:
@@ -149,7 +153,7 @@ async def test_continue_joins_the_newer_table_at_which_the_others_already_play(
         pass  # The stored result tells this node that the other computer belongs to the group.
     anna = old.descriptor.members[0]
     descriptor = next_descriptor(
-        old, same_terms(old), {anna.identity: Founder(anna, (), 1, b"")}, {}
+        old, same_terms(old), {anna.identity: Founder(anna, (), 1, b"")}, ()
     )
     assert descriptor is not None
     new = Table(descriptor, (sign_accept(keys[0], descriptor),), old.addresses[:1])

@@ -113,6 +113,7 @@ class Group:
     def __init__(self, root: Path, nursery: trio.Nursery) -> None:
         self.root, self.nursery = root, nursery
         self.nodes: dict[str, Node] = {}
+        self._exited: dict[str, trio.Event] = {}
         self.ports = dict(zip(NAMES, free_ports(len(NAMES)), strict=True))
 
     def table(self, *names: str, validators: int | None = None) -> Table:
@@ -127,12 +128,18 @@ class Group:
 
     async def start(self, name: str, table: Table, carla_stack: int = 8_400) -> OpenTable:
         data_dir = self.data_dir(name, carla_stack)
-        self.nodes[name] = await self.nursery.start(run_node, data_dir, table, KEYS[name])
+        exited = self._exited[name] = trio.Event()
+
+        async def run(task_status: "trio.TaskStatus[Node]") -> None:
+            await run_node(data_dir, table, KEYS[name], task_status=task_status)
+            exited.set()
+
+        self.nodes[name] = await self.nursery.start(run)
         return await self.nodes[name].at_table()
 
     async def stop(self, name: str) -> None:
         self.nodes[name].go_home()
-        await self.nodes[name].wait_stopped()
+        await self._exited[name].wait()
 
     async def next_table(self, name: str, closing: OpenTable) -> OpenTable:
         await closing.runtime.ended.wait()

@@ -181,11 +181,11 @@ def test_missing_damaged_truncated_or_ambiguous_invite_gives_a_specific_error() 
         parse_invite(INVITE[:40] + "!" + INVITE[41:])
     for garbage in ("hellohello", "AAAA", "_" * 300, "A" * 300):
         with pytest.raises(OperatorError, match="is not an invite: copy the whole line"):
-            parse_invite("bitcraps6:" + garbage)
-    for end in range(len("bitcraps6:"), len(INVITE)):
+            parse_invite("bitcraps7:" + garbage)
+    for end in range(len("bitcraps7:"), len(INVITE)):
         with pytest.raises(OperatorError, match="cut off"):
             parse_invite(INVITE[:end])
-    for index in range(len("bitcraps6:"), len(INVITE)):
+    for index in range(len("bitcraps7:"), len(INVITE)):
         with pytest.raises(OperatorError):
             parse_invite(
                 INVITE[:index] + ("A" if INVITE[index] != "A" else "B") + INVITE[index + 1 :]

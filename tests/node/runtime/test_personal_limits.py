@@ -17,6 +17,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
 from node.game.params import GameParams, encode_params
 from node.game.receipts import Receipt, ReceiptCode, describe
+from node.lifecycle.node import Node, NodeOptions
 from node.runtime.personal_limits import (
     COOLING_OFF_MS,
     DAY_MS,
@@ -227,3 +228,17 @@ def test_limits_command_shows_sets_and_validates_limits(tmp_path: Path) -> None:
         result = run(*args)
         assert result.exit_code == 2
         assert "not a number from 1 to" in result.output
+
+
+@pytest.mark.slow
+async def test_group_that_counts_toward_todays_loss_limit_is_not_deleted(tmp_path: Path) -> None:
+    params = GameParams(betting_min_ms=0, betting_max_ms=50)
+    table, (keys,), _ = make_table(1, params=encode_params(params))
+    write_limits(tmp_path, LimitSettings(loss=Limit(200)))
+    async with running_node(DataDir(tmp_path), table, keys) as node:
+        await Control(node).submit([Sit(0)])
+        assert await bet_on_seven(Control(node), 5) == ReceiptCode.DONE
+    node = Node(DataDir(tmp_path), NodeOptions(), keys)
+    with pytest.raises(OperatorError, match="today's loss limit"):
+        node.delete_group(node.games(), force=True)
+    assert [game.has_files for game in node.games()] == [True]

@@ -147,8 +147,8 @@ async def open_terminal(client: ControlClient) -> AsyncIterator[TerminalDriver]:
 async def test_terminal_prints_an_invite_on_one_line(data_dir: DataDir) -> None:  # noqa: F811
     async with solo_client(data_dir) as client, open_terminal(client) as driver:
         driver.type("invite")
-        await driver.expect("bitcraps6:")
-        assert parse_invite("bitcraps6:" + driver.text.splitlines()[0]).addresses
+        await driver.expect("bitcraps7:")
+        assert parse_invite("bitcraps7:" + driver.text.splitlines()[0]).addresses
 
 
 async def test_terminal_prints_standings_on_request_and_when_the_game_ends(

@@ -26,7 +26,7 @@ def roll(game: GameHarness, history: GameHistory, low: int, high: int) -> None:
 
 def charts_of(history: GameHistory, height: int, **nets: int) -> GameCharts:
     standings = build_report([], result_of("friday", nets, height=height).summary)
-    charts = build_game_report(standings, history.copy()).charts
+    charts = build_game_report(standings, lambda _chain_id: history.copy()).charts
     assert charts is not None
     return charts
 
@@ -48,8 +48,9 @@ def test_longest_hand_counts_the_rolls_and_points_up_to_the_seven_out() -> None:
     game.bet(1, CrapsBet.PASS, 10)  # The same shooter begins another hand.
     roll(game, history, 5, 6)
     charts = charts_of(history, 7, anna=-10, bob=10)
-    assert charts.longest_hand == Hand(shooter=1, start=2, end=6, rolls=4, points=1)
-    assert charts.bankrolls == ((0, 0, -10, -10, -10, -10, -10, -10), (0, 0, 0, 0, 10, 10, 0, 10))
+    # Bob, in slot 1, has the first row of the standings.
+    assert charts.longest_hand == Hand(shooter=0, start=2, end=6, rolls=4, points=1)
+    assert charts.bankrolls == ((0, 0, 0, 0, 10, 10, 0, 10), (0, 0, -10, -10, -10, -10, -10, -10))
     assert (charts.gaps, charts.dice[5]) == ((), DiceTotal(total=7, count=2, expected=7 / 6))
 
 

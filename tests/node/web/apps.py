@@ -4,7 +4,7 @@ import json
 import re
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
@@ -15,11 +15,14 @@ from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
 from tests.fork_server import QuickPopen
+from tests.node.processes import wait_until
 from tests.node.tables import free_ports
 
 TIMEOUT_SECONDS = 40
 LISTEN = "127.0.0.1:0"
 State = dict[str, Any]
+UNTIMED_RULES = {"betting_min_ms": "0", "betting_max_ms": "3600000", "absent_ms": "3600000"}
+"""The shooter may roll at once, and no timer rolls the dice or takes a seat away."""
 
 
 class App:
@@ -124,6 +127,21 @@ class App:
         reply = self.call("app/start", {})
         assert "error" not in reply, reply
         self.wait_for_stage("table")
+
+
+def roll_once(bets: Mapping[App, Mapping[str, int]]) -> None:
+    """Play the first roll of a table with `UNTIMED_RULES`. Everyone also bets 5 on Pass."""
+    for app, stakes in bets.items():
+        app.wait_for_view(lambda view: not view["quorum_shortfall"])
+        app.call("operations", {"op": "sit"})  # An open page may have done that.
+        placed = [{"bet": bet, "amount": chips} for bet, chips in {"pass": 5, **stakes}.items()]
+        (result,) = app.call("operations", {"op": "bets", "bets": placed})
+        assert not result["refused"], result
+    views = {app: app.call("table")["view"] for app in bets}
+    (shooter,) = (app for app, view in views.items() if view["shooter"] == view["me"])
+    wait_until(lambda: not shooter.call("operations", {"op": "roll"})[0]["refused"])
+    for app in bets:
+        app.wait_for_view(lambda view: view["rolls"])
 
 
 def create_player(data_dir: Path, nickname: str) -> Keys:

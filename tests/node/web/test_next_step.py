@@ -167,7 +167,9 @@ def test_page_shows_the_notice_about_different_versions_only_while_there_is_one(
     script = """async (state) => {
       const { buildGame } = await import("/screens/table/model.js");
       const pageState = { displayedBets: {}, rollValidity: new Map() };
-      (await import("/screens/table/stage.js")).drawStage({ ...buildGame(state), ...pageState });
+      const game = { ...buildGame(state), ...pageState };
+      (await import("/lib/store.js")).setGame(game);
+      (await import("/screens/table/stage.js")).drawStage(game);
     }"""
     for text, shown in (("versions differ", "Versions differ."), ("", "")):
         static_page.evaluate(script, page_state(replace(TABLE, version_text=text)))

@@ -42,7 +42,7 @@ from tests.node.web.test_guests import fetch, sit_down
 
 pytestmark = pytest.mark.extended
 
-NAMES = ("Anna", "Ben", "<b>Carla</b>", "Dev", "Elena", "Gus", "Maximilian Featherstone", "Priya")
+NAMES = ("Anna", "Ben", "<b>Carla<b>", "Dev", "Elena", "Gus", "Maximilian Featherstone", "Priya")
 RESULTS = "import('/screens/results/results.js')"
 
 
@@ -139,7 +139,7 @@ def test_stored_game_is_shown_and_a_missed_one_counts_once_confirmed(
     expect(sheet.get_by_role("img", name="expected 28.2")).to_be_visible()
     assert_accessible(page)
     sheet.get_by_role("button", name="Review Monday").click()
-    expect(sheet).to_contain_text("This result came from Ben. One computer made the dice")
+    expect(sheet).to_contain_text("From Ben; one computer made the dice")
     expect(sheet).to_contain_text("no record of this game's rolls")
     games = sheet.get_by_role("table", name="All games").get_by_role("row", name="Ben")
     expect(games.get_by_role("cell").first).to_have_text("1")

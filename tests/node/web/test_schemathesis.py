@@ -27,6 +27,7 @@ CONFIG = """
 [[operations]]
 include-operation-id = [
     "Decline", "SubmitOperations", "JoinTable", "Practice", "CreateTable", "NextGame",
+    "SetAlias",
     # These bodies must be signed. tests/fuzz/guests.py sends such requests.
     "JoinAsGuest", "ForwardAction",
 ]
@@ -88,7 +89,9 @@ def test_owner_server_at_home_matches_the_openapi_file(
     hooks = tmp_path / "hooks.py"
     hooks.write_text(GO_HOME_HOOK.format(url=go_home.full_url, headers=go_home.headers))
     monkeypatch.setenv("SCHEMATHESIS_HOOKS", str(hooks))
-    check_owner_api(app, "--include-path-regex", "^/(app|leave|standings|report|results|guests)")
+    check_owner_api(
+        app, "--include-path-regex", "^/(app|leave|standings|report|results|aliases|guests)"
+    )
 
 
 def test_guest_server_matches_the_openapi_file(app: App) -> None:

@@ -1,19 +1,22 @@
 /** @file A player's color and avatar, which are the same on every screen. */
 
 import { h } from "./dom.js";
+import { game } from "./store.js";
 
-const SEAT_COLORS = 8;
+const COLORS = 8;
 
 export const initial = (name) => ([...name][0] ?? "").toUpperCase();
 
-/** Return the classes that set `--p` to a member's color. Repeated colors are striped. */
-export const seatClass = (index) =>
-  `p${index % SEAT_COLORS}${index < SEAT_COLORS ? "" : " striped"}`;
+/** Return the number of the color of the member in a slot of the current table, or -1. */
+export const colorOf = (slot) => game.view.players[slot]?.color ?? -1;
 
-/** Return a member's initial in their color. An index of -1 is someone who has no seat yet. */
-export const avatar = (name, index) =>
+/** Return the classes that set `--p` to the color with this number. Repeated colors are striped. */
+export const playerClass = (color) => `p${color % COLORS}${color < COLORS ? "" : " striped"}`;
+
+/** Return a player's initial in their color. The color -1 is for someone who has no seat yet. */
+export const avatar = (name, color) =>
   h(
     "b",
-    { class: `avatar ${index < 0 ? "new" : seatClass(index)}`, "aria-hidden": "true" },
+    { class: `avatar ${color < 0 ? "new" : playerClass(color)}`, "aria-hidden": "true" },
     initial(name),
   );

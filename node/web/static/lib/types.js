@@ -71,7 +71,7 @@
  * @property {string[]} warnings
  * @property {any} lobby
  * @property {any[]} nearby
- * @property {any[]} games
+ * @property {any[]} groups
  */
 
 export {};

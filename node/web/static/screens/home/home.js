@@ -1,20 +1,22 @@
-/** @file The home screen: new table, join, practice and earlier games. */
+/** @file The home screen: new table, join, practice, and the player's groups. */
 
+import { confirm } from "../../lib/dialog.js";
 import { $, h, redraw } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
+import { avatar } from "../../lib/player.js";
 import { openResult } from "../results/results.js";
 import { errorLine, send, showError } from "./actions.js";
 import { openForm, renderForm } from "./new_table.js";
 import { HOME } from "./texts.js";
 
-/** The number of earlier games that are listed until the player asks for all. */
-const GAMES_SHOWN = 4;
+/** The number of a group's games that are listed until the player asks for all. */
+const GAMES_SHOWN = 2;
 
 /** @type {string | null} The name in the field, or null until the player edits the saved one. */
 let typedName = null;
 let link = "";
-let showsAllGames = false;
+const expandedGroups = new Set();
 
 /** Return the screen for the stage "home". */
 export function render({ app }) {
@@ -28,7 +30,7 @@ export function render({ app }) {
       welcome(app, nickname),
       h(
         "section.wood",
-        h("div.middle", joinForm(nickname), nearbyTables(app, nickname), earlierGames(app)),
+        h("div.middle", joinForm(nickname), nearbyTables(app, nickname), groupList(app, nickname)),
       ),
     )
   );
@@ -119,30 +121,70 @@ function nearbyTables(app, nickname) {
   ];
 }
 
-function earlierGames({ games }) {
-  const shown = showsAllGames ? games : games.slice(0, GAMES_SHOWN);
-  const onclick = () => {
-    showsAllGames = true;
-    redraw();
-  };
+function groupList({ groups }, nickname) {
   return [
-    h("h2.later", HOME.games),
-    games.length ? h("ul.list", shown.map(gameRow)) : h("p.note", HOME.noGames),
+    h("h2.later", HOME.groups),
+    groups.length ? groups.map((group) => groupCard(group, nickname)) : h("p.note", HOME.noGames),
     errorLine("games"),
-    shown.length < games.length &&
-      h("button.all", { onclick }, fill(HOME.allGames, { count: games.length })),
   ];
 }
 
-function gameRow({ id, name, date_ms: dateMs, players, net, ...game }) {
+const netChips = (net) =>
+  h("b", { class: `net ${net > 0 ? "up" : net < 0 ? "down" : ""}` }, signed(net));
+
+/** Return a group's people with their standings, its latest games, and its next game's button. */
+function groupCard(group, nickname) {
+  const { id, name, people, games } = group;
+  const isExpanded = expandedGroups.has(id);
+  const shown = games.filter((game, index) => isExpanded || game.can_resume || index < GAMES_SHOWN);
+  const toggle = () => {
+    if (!expandedGroups.delete(id)) expandedGroups.add(id);
+    redraw();
+  };
+  const person = ({ name, color, net }, index) =>
+    h("li", avatar(name, color), index === group.me ? HOME.you : name, netChips(net));
+  const nextGame = withName(nickname, (host) => openForm(host, group));
+  return h(
+    "div.group",
+    { id: `group-${id}`, role: "group", "aria-label": name },
+    h("header", h("h3", name), rowButton(HOME.nextGame, HOME.nextGameNamed, name, nextGame)),
+    h("ul.people", { "aria-label": HOME.standings }, people.map(person)),
+    h(
+      "ul.list",
+      shown.map((game) => gameRow(game, isExpanded)),
+    ),
+    h(
+      "footer",
+      h("button.all", { onclick: toggle }, isExpanded ? HOME.done : HOME.allGames),
+      isExpanded &&
+        h("button.all", { onclick: () => remove("group", group, games) }, HOME.deleteGroup),
+    ),
+  );
+}
+
+/** Return a game's row. A phone has room for two buttons, so Delete takes the place of Resume. */
+function gameRow(game, canDelete) {
+  const { id, name, date_ms: dateMs, players } = game;
   const date = new Date(dateMs).toLocaleDateString("en", { month: "short", day: "numeric" });
+  const time = new Date(dateMs).toLocaleTimeString("en", { timeStyle: "short" });
   const resume = () => send("games", "resume", { id });
   return row(
     `game-${id}`,
-    name,
-    [dateMs && date, players === 1 ? HOME.onePlayer : fill(HOME.players, { players })],
-    h("b", { class: `net ${net > 0 ? "up" : net < 0 ? "down" : ""}` }, signed(net)),
+    dateMs ? date : name,
+    [dateMs && time, players === 1 ? HOME.onePlayer : fill(HOME.players, { players })],
+    netChips(game.net),
     game.has_result && rowButton(HOME.results, HOME.resultsNamed, name, () => openResult(id)),
-    game.can_resume && rowButton(HOME.resume, HOME.resumeNamed, name, resume),
+    canDelete
+      ? rowButton(HOME.delete, HOME.deleteNamed, name, () => remove("game", game, [game]))
+      : game.can_resume && rowButton(HOME.resume, HOME.resumeNamed, name, resume),
   );
+}
+
+/** Delete a "game" or a "group", which has these `games`, once the player has confirmed it. */
+async function remove(kind, { id, name }, games) {
+  const [title, effect] = HOME.deleting[kind];
+  const isUnsettled = games.some((game) => game.has_unsettled_roll);
+  const text = isUnsettled ? `${HOME.unsettled} ${effect}` : effect;
+  if (await confirm({ title: fill(title, { name }), text, action: HOME.delete }))
+    send("games", `${kind}s/${id}/delete?force=${Number(isUnsettled)}`, {});
 }

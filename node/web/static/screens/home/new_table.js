@@ -11,12 +11,13 @@ let form = null;
 /** @type {any} The values in the form, with amounts as typed, or null while it is closed. */
 let values = null;
 
-/** Show the form, filled in so that it can be sent as it is. */
-export async function openForm(nickname) {
+/** Show the form, filled in so that it can be sent as it is. With a `group`, it is for its next game. */
+export async function openForm(nickname, group) {
   form ??= await send("start", "rules");
   if (!form) return;
   const host = [...nickname].slice(0, form.name_chars_max - form.name_suffix.length).join("");
-  values = { ...form.defaults, nickname, name: host + form.name_suffix, rules: {} };
+  const name = group?.name ?? host + form.name_suffix;
+  values = { ...form.defaults, nickname, name, group: group?.id ?? "", rules: {} };
   for (const key of Object.keys(TEXTS.amounts)) values[key] = chips(values[key]);
   showError();
   $("new-table-title").focus();
@@ -90,10 +91,18 @@ export function renderForm(app) {
       { onsubmit: create },
       h(
         "div.scroll",
-        h("h1", { id: "new-table-title", tabindex: "-1" }, TEXTS.title),
+        h(
+          "h1",
+          { id: "new-table-title", tabindex: "-1" },
+          values.group ? TEXTS.nextTitle : TEXTS.title,
+        ),
         textField("name", TEXTS.name, { maxlength: form.name_chars_max }),
         radioGroup("preset", TEXTS.game, presets, (preset) => update({ preset, rules: {} })),
         h("div.amounts", amounts),
+        values.group &&
+          radioGroup("keep_stacks", TEXTS.stacks, TEXTS.stackChoices, (keeps) =>
+            update({ keep_stacks: keeps }),
+          ),
         radioGroup("pace", TEXTS.pace, paces, (pace) => update({ pace })),
         h(
           "div.reach",

@@ -115,7 +115,7 @@ export function renderJoining(model) {
     name: game.returningName,
     terms: [...changed.slice(0, TERMS_SHOWN), ...(changed[TERMS_SHOWN] ? ["…"] : [])].join(", "),
   };
-  const players = game.members.map(({ name }) => [name, game.names.lastIndexOf(name)]);
+  const players = game.members.map(({ name, color }) => [name, color]);
   return guestScreen(game.table, greeting(key, values, players), controls(key, values));
 }
 

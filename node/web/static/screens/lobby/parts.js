@@ -3,7 +3,7 @@
 import { h } from "../../lib/dom.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { die, icon } from "../../lib/icons.js";
-import { avatar, initial, seatClass } from "../../lib/player.js";
+import { avatar, initial, playerClass } from "../../lib/player.js";
 import { linkedTable } from "../../lib/site.js";
 import { localStorage } from "../../lib/storage.js";
 import { TEXT } from "./texts.js";
@@ -45,21 +45,21 @@ export function welcome({ players, host }) {
   const index = players.findIndex((player) => player.is_you);
   const name = players[index]?.name ?? "";
   return [
-    h("b", { class: `hero ${seatClass(index)}`, "aria-hidden": "true" }, initial(name)),
+    h("b", { class: `hero ${playerClass(index)}`, "aria-hidden": "true" }, initial(name)),
     statusText("joined", { name, host }),
   ];
 }
 
 export const dice = () => h("div.tossed", die(5), die(6));
 
-/** Return two dice, the status, and the avatars of `players`, which are [name, seat index]. */
+/** Return two dice, the status, and the avatars of `players`, which are [name, color]. */
 export const greeting = (key, values, players = []) => [
   dice(),
   statusText(key, values),
   players.length > 0 &&
     h(
       "p.faces",
-      players.slice(0, FACES_SHOWN).map(([name, index]) => avatar(name, index)),
+      players.slice(0, FACES_SHOWN).map(([name, color]) => avatar(name, color)),
       h("span", playerCount(players.length)),
     ),
 ];

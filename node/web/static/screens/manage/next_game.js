@@ -4,7 +4,7 @@ import { isOwner } from "../../lib/api.js";
 import { closeSheet, openSheet } from "../../lib/dialog.js";
 import { $, h } from "../../lib/dom.js";
 import { fill, formatList } from "../../lib/format.js";
-import { initial, seatClass } from "../../lib/player.js";
+import { colorOf, initial, playerClass } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import { post } from "./actions.js";
 import { TEXT } from "./texts.js";
@@ -83,7 +83,7 @@ export function playAgain(_state) {
 function computers() {
   const item = ({ name, votes }, index) => {
     const isOffline = game.view.offline.includes(name);
-    const style = `avatar ${seatClass(index)}${isOffline ? " off" : ""}`;
+    const style = `avatar ${playerClass(colorOf(index))}${isOffline ? " off" : ""}`;
     return (
       votes &&
       h(

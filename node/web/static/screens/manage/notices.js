@@ -5,7 +5,7 @@ import { cue } from "../../lib/cues.js";
 import { h, redraw } from "../../lib/dom.js";
 import { fill, formatList } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
-import { avatar } from "../../lib/player.js";
+import { avatar, colorOf } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import { approve, END_GAME, mayModerate, post, vote } from "./actions.js";
 import { isStalled, openStalled } from "./next_game.js";
@@ -129,7 +129,7 @@ function noticeRow({ key, subject, text, seat, count, accept, refuse }) {
   return h(
     "div.request",
     { role: "group", "aria-label": `${subject} ${text}`.trim() },
-    seat !== undefined && avatar(game.view.players[seat]?.name ?? subject, seat),
+    seat !== undefined && avatar(game.view.players[seat]?.name ?? subject, colorOf(seat)),
     h("p", h("b", subject), ` ${text} `, count && h("span.tag", count)),
     refuse ? button("plain", refuse[0], refuse[1]) : button("plain", WORDS.dismiss, dismiss),
     accept && button("yes", accept[0], accept[1]),

@@ -6,7 +6,7 @@ import { h, redraw } from "../../lib/dom.js";
 import { chips, fill, signed } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { op, submit } from "../../lib/operations.js";
-import { avatar } from "../../lib/player.js";
+import { avatar, colorOf } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import { openStandings } from "../results/results.js";
 import { END_GAME, leave, mayModerate, rebuy, vote } from "./actions.js";
@@ -56,7 +56,7 @@ function playerRow(player, index) {
   const connection = WORDS.connections[view.connections[index]];
   const state = problem || [role, connection].filter(Boolean).join(" · ");
   const summary = [
-    avatar(player.name, index),
+    avatar(player.name, colorOf(index)),
     h(
       "span.who",
       h("b", isMe ? fill(WORDS.you, player) : player.name),

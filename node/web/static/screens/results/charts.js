@@ -2,7 +2,7 @@
 
 import { h } from "../../lib/dom.js";
 import { chips, fill, signed } from "../../lib/format.js";
-import { seatClass } from "../../lib/player.js";
+import { playerClass } from "../../lib/player.js";
 import { counted } from "./format.js";
 import { TEXT } from "./texts.js";
 
@@ -36,8 +36,8 @@ const image = (width, height, label, ...children) =>
 const text = (x, y, anchor, content) => h("text", { x, y, "text-anchor": anchor }, content);
 
 function describeBankrolls(charts, players) {
-  const lines = players.map(({ name, slot }) => {
-    const values = charts.bankrolls[slot];
+  const lines = players.map(({ name, row }) => {
+    const values = charts.bankrolls[row];
     const [low, high, last] = [Math.min(...values), Math.max(...values), values.at(-1)].map(signed);
     return fill(TEXT.bankrollAlternative, { name, low, high, last });
   });
@@ -49,11 +49,11 @@ function describeBankrolls(charts, players) {
  * Return the chart of each player's net result by roll.
  *
  * @param {any} charts A `GameCharts` (docs/openapi.json) with at least one roll.
- * @param {{name: string, slot: number, net: number, isMe: boolean}[]} ranking The best first.
+ * @param {{name: string, row: number, color: number, net: number, isMe: boolean}[]} ranking The best first.
  * @param {number} width The width in CSS pixels at which the text has its natural size.
  */
 export function bankrollChart(charts, ranking, width) {
-  const players = ranking.filter(({ slot }) => slot < charts.bankrolls.length);
+  const players = ranking.filter(({ row }) => row < charts.bankrolls.length);
   const values = charts.bankrolls.flat();
   const [least, most] = [Math.min(0, ...values), Math.max(0, ...values)];
   const margin = Math.max((most - least) / 10, 1);
@@ -71,12 +71,12 @@ export function bankrollChart(charts, ranking, width) {
     bottom,
   );
   const series = (player) => {
-    const points = charts.bankrolls[player.slot].map((net, i) => [x(charts.positions[i]), y(net)]);
+    const points = charts.bankrolls[player.row].map((net, i) => [x(charts.positions[i]), y(net)]);
     const labelY = labelYs[labeled.indexOf(player)];
-    const rebuys = charts.rebuys.filter(([slot]) => slot === player.slot);
+    const rebuys = charts.rebuys.filter(([row]) => row === player.row);
     return h(
       "g",
-      { class: `series ${seatClass(player.slot)}${player.isMe ? " me" : ""}` },
+      { class: `series ${playerClass(player.color)}${player.isMe ? " me" : ""}` },
       h("polyline", { points: points.join(" ") }),
       rebuys.map(([, position]) => {
         const [cx, cy] = points.findLast((_, i) => charts.positions[i] <= position);

@@ -1,33 +1,24 @@
 /** @file The parts of a result: headline, ledger, longest hand, charts and the group's standings. */
 
+import { isOwner } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { chips, fill, formatList, signed } from "../../lib/format.js";
+import { icon } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
 import { bankrollChart, diceHistogram } from "./charts.js";
 import { counted, date, duration, ordinal } from "./format.js";
 import { TEXT } from "./texts.js";
 
 const WINNERS_NAMED_MAX = 3;
-const KEY_CHARS = 8; // The digits of the identity key that tell apart two players with one name.
+const KEY_CHARS = 8; // The digits of the identity key that name a device.
 const GAMES_LISTED_MAX = 30;
 
 const net = (value) =>
   h("b", { class: `net ${value > 0 ? "up" : value < 0 ? "down" : ""}` }, signed(value));
 
-/** Return the players of a `Standings` with their slot in the shown game (or -1) and `isMe`. */
-export function rankingOf({ players }, slots, myIdentity) {
-  const counts = new Map();
-  for (const { name } of players) counts.set(name, (counts.get(name) ?? 0) + 1);
-  return players.map((player) => ({
-    ...player,
-    name:
-      counts.get(player.name) > 1
-        ? `${player.name} (${player.identity.slice(0, KEY_CHARS)})`
-        : player.name,
-    slot: slots.indexOf(player.identity),
-    isMe: player.identity === myIdentity,
-  }));
-}
+/** Return the people of a `Standings`, each with their `row` and `isMe`. */
+export const rankingOf = ({ players }, myIdentity) =>
+  players.map((player, row) => ({ ...player, row, isMe: player.devices.includes(myIdentity) }));
 
 function headline(ranking, phase) {
   const best = ranking[0]?.net ?? 0;
@@ -69,7 +60,7 @@ function playerTable(label, ranking, columns, onHold) {
         { scope: "row" },
         h(
           "div",
-          avatar(player.name, player.slot),
+          avatar(player.name, player.color),
           h("span", player.name, player.isMe && TEXT.youMark),
         ),
       ),
@@ -126,13 +117,13 @@ export function ledger(ranking, phase, onHold) {
 }
 
 export function longestHand(hand, ranking) {
-  const shooter = hand && ranking.find((player) => player.slot === hand.shooter);
+  const shooter = hand && ranking[hand.shooter];
   if (!shooter) return null;
   const held = fill(TEXT.heldDice, { name: shooter.name, rolls: counted(hand.rolls, "roll") });
   return h(
     "section",
     { class: "panel longest" },
-    avatar(shooter.name, shooter.slot),
+    avatar(shooter.name, shooter.color),
     h("p", h("small", TEXT.longestHand), h("b", held)),
     h(
       "p.points",
@@ -174,18 +165,13 @@ export function chartPanels(charts, ranking, width) {
 }
 
 /** Return the totals of all games of the group, or null if they equal the ledger. */
-export function groupStandings({ group, history, slots, result }, myIdentity) {
+export function groupStandings({ group, history, result }, myIdentity) {
   if (group.games < 2 && !["waiting", "rejected"].includes(result.state)) return null;
   const columns = [
     [TEXT.games, "games"],
     [TEXT.buyIns, "bought_in"],
   ];
-  const table = playerTable(
-    TEXT.group,
-    rankingOf(history, slots, myIdentity),
-    columns,
-    history.on_hold,
-  );
+  const table = playerTable(TEXT.group, rankingOf(history, myIdentity), columns, history.on_hold);
   return panel("all-games", TEXT.group, counted(group.games, "game"), table);
 }
 
@@ -201,7 +187,7 @@ export function gameList({ results, result: shown }, onOpen) {
     const onclick = () => onOpen(result.state === "played" ? result.chain : result.id);
     return h(
       "li",
-      h("p.who", h("b", title), h("small", TEXT.state[result.state])),
+      h("p.who", h("b", title), h("small", result.trust)),
       h("button.secondary", { "aria-label": `${action} ${title}`, onclick }, action),
     );
   };
@@ -209,23 +195,47 @@ export function gameList({ results, result: shown }, onOpen) {
   return others.length > 0 && panel("", TEXT.gameList, "", list);
 }
 
-/** Return how far a missed game's result can be trusted, with the buttons that decide on it. */
+/** Return how far a result from a peer can be trusted, with the buttons that decide on it. */
 export function decision(result, onDecide) {
   if (result.state === "played") return null;
-  const dice =
-    result.founders === 1 ? TEXT.oneFounder : fill(TEXT.founders, { count: result.founders });
-  const sentences = [
-    fill(TEXT.sender, { name: result.sender || TEXT.someone }),
-    result.verified ? dice : TEXT.unverified,
-    TEXT.state[result.state],
-  ];
   const button = (choice) =>
-    h("button.secondary", { onclick: () => onDecide(choice) }, TEXT[choice]);
+    h("button.secondary", { onclick: () => onDecide(result.id, choice) }, TEXT[choice]);
   return h(
     "section",
     { class: "panel decision" },
-    h("p", { role: "status" }, sentences.join(" ")),
-    ["waiting", "rejected"].includes(result.state) && button("confirm"),
-    result.state !== "rejected" && button("reject"),
+    h("p", { role: "status" }, result.trust),
+    isOwner && ["waiting", "rejected"].includes(result.state) && button("confirm"),
+    isOwner && result.state !== "rejected" && button("reject"),
+  );
+}
+
+/** Return each person's devices, with a choice of the name under which each one counts. */
+export function deviceList({ players }, onAlias) {
+  const names = players.map(({ name }) => name).sort();
+  const item = (person) => (device) => {
+    const id = device.slice(0, KEY_CHARS);
+    const field = {
+      // A browser ignores `selected` after the first choice, so a new id replaces the field.
+      id: `device-${device}-${names.indexOf(person.name)}-${names.length}`,
+      "aria-label": fill(TEXT.countsAs, { id }),
+      onchange: (event) => onAlias(device, event.target.value),
+    };
+    const options = [
+      names.map((name) => h("option", { value: name, selected: name === person.name }, name)),
+      h("option", { value: "" }, TEXT.ownName),
+    ];
+    return h(
+      "li",
+      h("p.who", h("b", person.name), h("small", fill(TEXT.device, { id }))),
+      h("div.input", h("select", field, options), icon("down")),
+    );
+  };
+  const items = players.flatMap((person) => person.devices.map(item(person)));
+  return h(
+    "details",
+    { class: "panel devices" },
+    h("summary", h("h2", TEXT.devices), icon("down")),
+    h("p.note", TEXT.devicesNote),
+    h("ul.list", items),
   );
 }

@@ -32,13 +32,15 @@ class Report {
     for (let attempt = 0; attempt < ATTEMPTS_MAX && version === this.#version; attempt++) {
       const reply = await request("GET", `report?result=${encodeURIComponent(this.id)}`);
       if (version !== this.#version) return;
-      const result = reply.standings?.result;
-      if (result?.height >= height && [result.id, result.chain].includes(this.id)) {
+      const results = reply.standings?.tables.map((table) => table.result);
+      if (
+        results?.some((each) => each.height >= height && [each.id, each.chain].includes(this.id))
+      ) {
         this.data = reply;
         this.#drawn.key = "";
         return redraw();
       }
-      this.error = result ? "" : reply.error || TEXT.unreachable;
+      this.error = results ? "" : reply.error || TEXT.unreachable;
       redraw();
       await retryDelay();
     }
@@ -48,8 +50,8 @@ class Report {
   /** Return the report's panels. They are built again only if the data or the layout changes. */
   draw() {
     const { standings, owner } = this.data;
-    const isAtTable = standings.result.chain === game?.chain;
-    const me = isBigScreen ? "" : isAtTable ? standings.slots[game.myIndex] : owner;
+    const isAtTable = standings.tables.some(({ result }) => result.chain === game?.chain);
+    const me = isBigScreen ? "" : isAtTable ? game.view.member_keys[game.myIndex] : owner;
     const key = `${me} ${innerWidth}`;
     if (key !== this.#drawn.key) this.#drawn = { key, nodes: drawReport(this.data, me) };
     return this.#drawn.nodes;
@@ -58,8 +60,8 @@ class Report {
 
 function drawReport({ standings, charts }, me) {
   const { result } = standings;
-  const phase = ["ended", "continued"].includes(result.status) ? "final" : "open";
-  const ranking = panels.rankingOf(standings.game, standings.slots, me);
+  const phase = ["ended", "superseded"].includes(result.status) ? "final" : "open";
+  const ranking = panels.rankingOf(standings.game, me);
   const allGames = panels.groupStandings(standings, me);
   const hasThreeColumns = isBigScreen && allGames; // Nobody can scroll a TV.
   const wideWidth = hasThreeColumns ? 440 : 652;
@@ -67,7 +69,7 @@ function drawReport({ standings, charts }, me) {
   return [
     panels.summary(result.name, charts, ranking, phase),
     TEXT.status[result.status] && h("p.note", TEXT.status[result.status]),
-    panels.decision(result, (choice) => decide(result.id, choice)),
+    standings.tables.map((table) => panels.decision(table.result, decide)),
     h(
       "div",
       { class: hasThreeColumns ? "columns three" : "columns" },
@@ -81,6 +83,7 @@ function drawReport({ standings, charts }, me) {
         "div",
         panels.chartPanels(charts, ranking, chartWidth),
         !isBigScreen && panels.gameList(standings, openResult),
+        isOwner && !isBigScreen && panels.deviceList(standings.history, setAlias),
       ),
       hasThreeColumns && h("div", allGames),
     ),
@@ -90,9 +93,9 @@ function drawReport({ standings, charts }, me) {
 /** Return a ledger from the table's last state, in case the node stops before it sends a report. */
 function drawLastState(error) {
   const ranking = game.view.players
-    .map(({ name, bought_in, net }, slot) => {
+    .map(({ name, bought_in, net, color }, slot) => {
       const isMe = slot === game.myIndex && !isBigScreen;
-      return { name, bought_in, net, stack: bought_in + net, slot, isMe };
+      return { name, bought_in, net, stack: bought_in + net, color, isMe };
     })
     .sort((a, b) => b.net - a.net);
   return [
@@ -110,6 +113,13 @@ async function decide(id, choice) {
   if (!reply.result) return toast(reply.error || TEXT.unreachable);
   decisions++;
   openResult(reply.result.id);
+}
+
+async function setAlias(device, name) {
+  const reply = await request("POST", "aliases", { device, name });
+  if (reply) return toast(reply.error || TEXT.unreachable);
+  decisions++;
+  redraw();
 }
 
 function downloadButton({ data }) {
@@ -145,7 +155,7 @@ export function openResult(id) {
 export function openStandings() {
   const report = new Report(game.chain);
   openReport(TEXT.standings, report, () =>
-    report.load(`${game.rolls} ${game.hasEnded}`, game.height),
+    report.load(`${game.rolls} ${game.hasEnded} ${decisions}`, game.height),
   );
 }
 

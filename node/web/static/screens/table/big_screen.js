@@ -8,7 +8,7 @@ import { BIG_SCREEN_QUERY, subscribe } from "../../lib/api.js";
 import { $, h, patch, redraw } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
-import { avatar } from "../../lib/player.js";
+import { avatar, colorOf } from "../../lib/player.js";
 import { isOnSite } from "../../lib/site.js";
 import { game, setGame } from "../../lib/store.js";
 import { resetRollValidity, rollValidity, trackEarlyRoll, verifyRecentRolls } from "./checks.js";
@@ -95,7 +95,7 @@ export function drawBigScreen() {
   drawCountdown(countdownOf(game));
   const lastRoll = game.recentRolls.at(-1);
   const showsRoll = lastRoll && !game.rolling && $("status").className === "call";
-  const winner = ([index, net]) => h("li", avatar(game.names[index], index), signed(net));
+  const winner = ([index, net]) => h("li", avatar(game.names[index], colorOf(index)), signed(net));
   patch(
     $("winners"),
     showsRoll &&

@@ -3,7 +3,7 @@
 import { isBigScreen } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { fill, chips as formatChips } from "../../lib/format.js";
-import { initial, seatClass } from "../../lib/player.js";
+import { colorOf, initial, playerClass } from "../../lib/player.js";
 import { highlightedIndex } from "./players.js";
 import { TEXT } from "./texts.js";
 
@@ -85,7 +85,7 @@ const DOTS = h("b.folded", "···");
 /** Return the classes for a player's color, and for the highlighting of one player's bets. */
 function colorClass({ index }) {
   const emphasis = index === highlightedIndex ? " highlighted" : " dimmed";
-  return seatClass(index) + (highlightedIndex < 0 ? "" : emphasis);
+  return playerClass(colorOf(index)) + (highlightedIndex < 0 ? "" : emphasis);
 }
 
 /** @param {Stake} stake */

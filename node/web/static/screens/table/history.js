@@ -5,7 +5,7 @@ import { openSheet, refreshSheet } from "../../lib/dialog.js";
 import { $, h, patch } from "../../lib/dom.js";
 import { fill, formatList, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
-import { initial, seatClass } from "../../lib/player.js";
+import { colorOf, initial, playerClass } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import {
   diceFromProof,
@@ -186,7 +186,7 @@ function rollList() {
   const result = ([index, net]) =>
     h(
       "b",
-      { class: `other-chip ${seatClass(index)}`, title: game.names[index] },
+      { class: `other-chip ${playerClass(colorOf(index))}`, title: game.names[index] },
       h("i", { "aria-hidden": "true" }, initial(game.names[index])),
       h("span.visually-hidden", `${game.names[index]} `),
       signed(net),

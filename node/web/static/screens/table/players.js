@@ -4,7 +4,7 @@ import { isBigScreen } from "../../lib/api.js";
 import { $, h, patch, redraw } from "../../lib/dom.js";
 import { chips, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
-import { avatar, seatClass } from "../../lib/player.js";
+import { avatar, colorOf, playerClass } from "../../lib/player.js";
 import { TEXT } from "./texts.js";
 
 const PLAYERS_WITHOUT_SCROLLING = 8;
@@ -32,7 +32,7 @@ function playerItem({ name, index, me, status, stack, net }) {
   const shownName = me ? TEXT.you : name;
   const statusText = (me && TEXT.myStatus[status]) || TEXT.playerStatus[status];
   const content = [
-    avatar(name, index),
+    avatar(name, colorOf(index)),
     h(
       "span.player-name",
       h("b", shownName),
@@ -48,7 +48,7 @@ function playerItem({ name, index, me, status, stack, net }) {
     onclick: () => toggleHighlight(index),
   };
   // The stripes of a repeated color would be behind the text, so only the avatar has them.
-  const [color] = seatClass(index).split(" ");
+  const [color] = playerClass(colorOf(index)).split(" ");
   return h(
     "li",
     { class: `${color} ${status}${me ? " me" : ""}` },

@@ -1,0 +1,31 @@
+"""The ledger counts the rebuys that a continued game brings along."""
+
+import pytest
+from msgspec.structs import replace
+
+from netsim.cluster.players import PLAYER_PARAMS
+from netsim.scenario.resolve import resolve
+from netsim.scenario.schema import parse_scenario
+from netsim.tiers.core import CoreTierRun
+from node.replica.genesis import name_id
+
+pytestmark = [pytest.mark.simulation, pytest.mark.slow]
+
+SCENARIO = 'name = "x"\nduration = "40s"\n[nodes]\ncount = 4\n[workload]\nmanage_per_min = 30.0\n'
+
+
+@pytest.mark.parametrize("is_renewed", [False, True])
+def test_rebuy_beyond_the_limit_of_the_whole_game_is_a_violation(
+    monkeypatch: pytest.MonkeyPatch, *, is_renewed: bool
+) -> None:
+    used = tuple((name_id(f"player {slot}"), PLAYER_PARAMS.rebuys_max) for slot in range(4))
+    monkeypatch.setattr("netsim.tiers.core.PLAYER_PARAMS", replace(PLAYER_PARAMS, rebuys_used=used))
+    if is_renewed:
+        monkeypatch.setattr("node.replica.state.rebuys_used", lambda _params, _nickname: 0)
+    run = CoreTierRun(resolve(parse_scenario(SCENARIO), 1), 1)
+    run.advance(10**7)
+    if is_renewed:
+        assert run.violation is not None
+        assert f"made rebuy {PLAYER_PARAMS.rebuys_max + 1}," in run.violation.text
+    else:
+        assert run.violation is None
