@@ -47,6 +47,7 @@ from node.replica.genesis import (
     name_id,
     validate_members,
 )
+from node.replica.names import validate_name
 from node.storage.keystore import Keys
 from node.storage.table_file import (
     Table,
@@ -214,13 +215,15 @@ def next_descriptor(
     if room < 0 or validate_params(params, len(members)):
         return None
     nonce = next_nonce(table.chain_id, members, players)
+    # The result can come from a state that a sole founder has forged, with any names in it.
+    names = (player.name for player in players if validate_name("nickname", player.name) is None)
     members.sort(key=lambda member: not founders[member.identity].votes)
     return build_descriptor(
         table.descriptor.name, nonce, members, encode_params(params),
         sum(entry.votes for entry in founders.values()) or None,
         group=table.descriptor.group, stacks=opening, keeps_stacks=bool(terms.keeps_stacks),
         continues=(table.descriptor.continues or table.chain_id) if terms.continues else b"",
-        people=list(color_order(table.descriptor, (player.name for player in players)).values()),
+        people=list(color_order(table.descriptor, names).values()),
     )  # fmt: skip
 
 
@@ -231,7 +234,8 @@ def _rebuys_so_far(
     counts = dict(params.rebuys_used)
     for player in players:
         counts[name_id(player.name)] = max(player.rebuys, counts.get(name_id(player.name), 0))
-    return tuple((key, count) for key, count in counts.items() if count)[:PEOPLE_MAX]
+    limited = ((key, min(count, params.rebuys_max)) for key, count in counts.items())
+    return tuple((key, count) for key, count in limited if count)[:PEOPLE_MAX]
 
 
 class NextGameAgreement:

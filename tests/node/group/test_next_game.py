@@ -8,10 +8,10 @@ from itertools import combinations
 import pytest
 from msgspec.structs import replace
 
-from consensus.encoding import encode
+from consensus.encoding import decode_as, encode
 from node.errors import OperatorError
 from node.game.craps.params import CrapsParams
-from node.game.params import CHIPS_MAX, GameParams, encode_params
+from node.game.params import CHIPS_MAX, GameParams, decode_params, encode_params
 from node.game.registry import rules_of_table
 from node.group.next_game import (
     ALONE_DELAY_MS,
@@ -30,7 +30,7 @@ from node.group.next_game import (
     validate_terms,
 )
 from node.group.summary import PlayerResult
-from node.replica.genesis import MEMBERS_MAX
+from node.replica.genesis import MEMBERS_MAX, Descriptor, rebuys_used, validate_descriptor
 from node.settings.table_rules import change_params, changed_settings, describe_params, parse_params
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_accept
@@ -487,3 +487,18 @@ def test_default_minimum_bet_is_at_most_the_buy_in(
     assert not isinstance(rules, str)
     assert isinstance(rules.options, CrapsParams)
     assert (rules.options.field.minimum, rules.options.field.maximum) == limits
+
+
+def test_forged_names_and_rebuys_in_a_result_do_not_spoil_the_next_descriptor() -> None:
+    """A sole founder can sign a later state, whose result counts if the player loses nothing."""
+    founder = entry(ANNA)
+    players = [
+        PlayerResult(founder.member.identity, founder.member.nickname, 0, 0, 10, 10, rebuys=10**6),
+        PlayerResult(bytes(32), "x" * 90, 1, 0, 10, 10),
+        PlayerResult(bytes([1] * 32), "two\nlines", 1, 0, 10, 10),
+    ]
+    descriptor = next_descriptor(OLD, SAME, {founder.member.identity: founder}, players)
+    assert descriptor is not None
+    assert validate_descriptor(decode_as(encode(descriptor), Descriptor)) is None
+    params = decode_params(descriptor.params)
+    assert rebuys_used(params, founder.member.nickname) == params.rebuys_max
