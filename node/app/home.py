@@ -44,7 +44,7 @@ from node.terminal.console import tell
 from node.terminal.status_text import as_sentence
 from node.web.app_state import EarlierGame, HomeGroup
 
-Excursion: TypeAlias = Callable[[], Awaitable[str]]
+AwayTask: TypeAlias = Callable[[], Awaitable[str]]
 """Runs while the page is away from Home, and returns a sentence for Home, or ""."""
 
 GAMES_LISTED = 100
@@ -63,30 +63,30 @@ class Home(OwnerPage):
         self._update(nickname=_saved_nickname(node.data_dir))
         self._nearby = NearbyTables(lambda: self._update(nearby=self._nearby.listing()))
         self._games: list[StoredGame] = []
-        self._send_excursion, self._excursions = trio.open_memory_channel[Excursion](1)
-        self._excursion_scope = trio.CancelScope()
+        self._send_away_task, self._away_tasks = trio.open_memory_channel[AwayTask](1)
+        self._away_task_scope = trio.CancelScope()
 
     async def start(self, *, resumes: bool) -> None:
         """Show Home. With `resumes`, return to the game that the app was at when it stopped."""
         await self._show_home("")
-        self._nursery.start_soon(self._run_excursions)
-        self._nursery.start_soon(self._node.for_each_activity, self._accompany_activity)
+        self._nursery.start_soon(self._run_away_tasks)
+        self._nursery.start_soon(self._node.for_each_activity, self._serve_activity)
         if resumes and load_app_settings(self._data_dir).is_playing:
             for game in self._games:
                 if game.is_current and game.unfinished_table is not None:
                     self.resume(game.chain_id.hex())
 
-    async def _run_excursions(self) -> None:
+    async def _run_away_tasks(self) -> None:
         while True:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._nearby.run)
                 nursery.start_soon(self._follow_decisions)
-                excursion = await self._excursions.receive()
+                away_task = await self._away_tasks.receive()
                 nursery.cancel_scope.cancel()
             message = ""
             try:
-                with self._excursion_scope:
-                    message = await excursion()
+                with self._away_task_scope:
+                    message = await away_task()
             except Exception as error:  # noqa: BLE001  # The page must outlive a failed table.
                 message = _report(unwrap_operator_error(error))
             # If the app is stopping, this wait does not end, and the app resumes the game later.
@@ -97,7 +97,7 @@ class Home(OwnerPage):
             await self._show_home(message)
 
     async def _follow_decisions(self) -> None:
-        """Update the standings on Home whenever the player changes what counts, and for whom."""
+        """Update the standings on Home after the player decides on a result or renames a device."""
         while True:
             await self._node.decisions.changed.wait()
             with suppress(OperatorError):
@@ -112,14 +112,14 @@ class Home(OwnerPage):
             return _report(stage.error)
         return stage.left and f"You have left {stage.left}."
 
-    async def _accompany_activity(self) -> None:
-        """Let phones in if the activity calls for it, and store what a restart has to repeat."""
+    async def _serve_activity(self) -> None:
+        """Open the guest server if it is wanted, and save what is needed to resume the game."""
         guests = await self._own_pages.wait_for_guests()
         if self._opens_guests:
             try:
                 await guests.open()
             except OperatorError as error:
-                self._node.notices.warn(as_sentence(f"the game goes on without phones: {error}"))
+                self._node.notices.warn(as_sentence(f"phones cannot join this game: {error}"))
             self._opens_guests = False
             self._show_stage()
         while not isinstance(stage := self._node.stage.value, AtTable):
@@ -169,10 +169,10 @@ class Home(OwnerPage):
             raise OperatorError("you already have a table open: go to Home first")
 
     def _leave_home(
-        self, excursion: Excursion, progress: str, *, opens_guests: bool = False
+        self, away_task: AwayTask, progress: str, *, opens_guests: bool = False
     ) -> None:
-        self._excursion_scope, self._opens_guests = trio.CancelScope(), opens_guests
-        self._send_excursion.send_nowait(excursion)
+        self._away_task_scope, self._opens_guests = trio.CancelScope(), opens_guests
+        self._send_away_task.send_nowait(away_task)
         self._update(
             stage="joining", progress=progress, error="", groups=(), nearby=(), internet_notice=""
         )
@@ -310,7 +310,7 @@ class Home(OwnerPage):
 
     async def go_home(self) -> None:
         """Close the lobby or the table, and wait until the page shows Home. The seat is kept."""
-        self._excursion_scope.cancel()
+        self._away_task_scope.cancel()
         self._node.go_home()
         await self.state.wait_for(lambda state: state.stage == "home")
         self._update(error="")

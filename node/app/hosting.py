@@ -17,7 +17,7 @@ from node.terminal.console import tell
 def game_to_follow(
     games: Sequence[StoredGame], results: ResultStore, name: str | None, group: str | None
 ) -> StoredGame | None:
-    """Return the last game of the group that `host` goes on with, or None to start a new group.
+    """Return the last game of the group to host for, or None to start a new group.
 
     A name is only a label, which a stranger's group may share. It therefore selects only among the
     groups that this player has hosted. Without `name` and `group`, any group will do.

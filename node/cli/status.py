@@ -211,7 +211,7 @@ def link_text(peer: Mapping[str, Any]) -> str:
 
 def _node_text(live: dict[str, Any] | None) -> str:
     if live is None:
-        return "not running"
+        return "not running at this table"
     texts = (
         [waiting_text(live["quorum_shortfall"], live["offline"])]
         if live["quorum_shortfall"]

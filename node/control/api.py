@@ -81,7 +81,7 @@ def reply_type(request: type[Any]) -> Any:  # noqa: ANN401  # any annotation
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """Where a request is served, and for whom.
+    """A request's HTTP route, and who may call it.
 
     Attributes:
         request: The type of the request. Its name identifies it on the local socket.

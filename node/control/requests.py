@@ -217,7 +217,7 @@ class CreateInvite(Request, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class StartReply:
-    """The players with whom the game starts, unless one of them leaves before all have signed."""
+    """The players in the lobby. The game starts unless one leaves before all have signed."""
 
     players: tuple[str, ...]
 

@@ -10,7 +10,7 @@ roll may be a slow shooter's; two mean that nobody is watching.
 TICK_LATE_MS_MAX = 30_000
 """A tick that comes more than this after its timer expired restarts the timers instead.
 
-Block time has then jumped, or the table has stood still, so the players did not have that time to
+Block time has then jumped, or the table has stalled, so the players did not have that time to
 act. The limit is three message delays on the slowest link.
 """
 

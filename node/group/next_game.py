@@ -83,7 +83,7 @@ _PER_FOUNDER = msgspec.Meta(max_length=MEMBERS_MAX)
 
 
 class Terms(Record, frozen=True):
-    """What the players agree to. `continues` is 1 if the next table goes on with the same game."""
+    """What the players agree to. `continues` is 1 if the next table is part of the same game."""
 
     keeps_stacks: _Flag
     params: ParamsBytes

@@ -211,8 +211,8 @@ class PlayerStanding:
         color: The number of the person's color in the latest of these games.
         games: The number of games that the person took part in.
         rebuys: The number of rebuys.
-        bought_in: The chips that the person was given. A stack that went on to the next table or
-            device of the same game counts once.
+        bought_in: The chips that the person was given. A stack that was carried to the next table
+            or device of the same game counts once.
         stack: `bought_in` plus `net`. In one game, that is the closing stack.
         net: The chips that the person has won, or lost if negative.
     """

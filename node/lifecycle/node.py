@@ -66,7 +66,7 @@ log = logging.getLogger(__name__)
 class AtHome:
     """Stage: the node has no lobby or table.
 
-    `left` is the name of the table that the player has just left for good, and `error` is the
+    `left` is the name of the table that the player has just left, and `error` is the
     failure that has ended the last activity.
     """
 
@@ -108,7 +108,7 @@ class AtTable:
 
 @dataclass(frozen=True, slots=True)
 class Stopped:
-    """Stage: the node has stopped for good."""
+    """Stage: the node has stopped, and cannot be started again."""
 
 
 Stage: TypeAlias = AtHome | Joining | Hosting | Starting | AtTable | Stopped
@@ -153,7 +153,7 @@ class Node:
         stage: Where the node is in its life cycle. Only the node sets it.
         events: The events of the node and of all of its tables.
         notices: What the node has to tell its player.
-        lobby_guests: The guests whom the player saw in another host's lobby for this table.
+        lobby_guests: The names of the guests that another host's lobby listed for this table.
         decisions: How often the player has confirmed or rejected a result, or renamed a device.
     """
 

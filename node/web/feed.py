@@ -323,8 +323,8 @@ class TableFeed:
     async def events(self, member: bytes = b"") -> AsyncGenerator[bytes, None]:
         """Yield the full state as JSON, then the changed fields after each update.
 
-        A slow consumer skips intermediate states. An empty value is a heartbeat. The stream goes on
-        at the node's next table, and ends when the node stops.
+        A slow consumer skips intermediate states. An empty value is a heartbeat. The stream
+        continues at the node's next table, and ends when the node stops.
         """
         encoder = UpdateEncoder()
         state: PageState | None = None
