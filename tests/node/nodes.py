@@ -42,9 +42,11 @@ async def run_node(
     keys: Keys,
     config: Config = LOOPBACK_CONFIG,
     task_status: "trio.TaskStatus[Node]" = trio.TASK_STATUS_IGNORED,
+    *,
+    options: NodeOptions | None = None,
 ) -> None:
     """`running_node` for `Nursery.start`. Return when the node has stopped."""
-    async with running_node(data_dir, table, keys, config) as node:
+    async with running_node(data_dir, table, keys, config, options) as node:
         task_status.started(node)
         await node.wait_stopped()
 

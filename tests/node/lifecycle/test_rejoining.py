@@ -19,7 +19,7 @@ from node.errors import OperatorError
 from node.game.params import GameParams, JoinRule, encode_params
 from node.group.result_store import ResultStore, Source
 from node.group.summary import PlayerResult, Result, Status, Summary
-from node.lifecycle.node import Node
+from node.lifecycle.node import Node, NodeOptions
 from node.lifecycle.open_table import OpenTable
 from node.lifecycle.stored_tables import store_new_table
 from node.lifecycle.table_offer import OFFER_BYTES_MAX, TableOffer, offer_frame, parse_offer
@@ -129,9 +129,13 @@ class Group:
     async def start(self, name: str, table: Table, carla_stack: int = 8_400) -> OpenTable:
         data_dir = self.data_dir(name, carla_stack)
         exited = self._exited[name] = trio.Event()
+        # A founder without a vote would otherwise ask for one as soon as its node runs.
+        options = NodeOptions(
+            votes=table.slot_of(identity(name)) in {None, *table.descriptor.validators}
+        )
 
         async def run(task_status: "trio.TaskStatus[Node]") -> None:
-            await run_node(data_dir, table, KEYS[name], task_status=task_status)
+            await run_node(data_dir, table, KEYS[name], options=options, task_status=task_status)
             exited.set()
 
         self.nodes[name] = await self.nursery.start(run)
