@@ -59,10 +59,11 @@ class Departure:
         """Once the node has caught up, ask for a vote, or give it up if `votes` is False.
 
         A vote is not given up if that would end or stall the game. Returns when nothing is left to
-        do, and raises `NoTableError` if the node stops during a request.
+        do or a later call asks for the opposite. Raises `NoTableError` if the node stops during a
+        request.
         """
         self.wants_vote = votes
-        while not (self.is_leaving or self._membership.has_ended):
+        while self.wants_vote == votes and not (self.is_leaving or self._membership.has_ended):
             replica = self._replica()
             me = replica.player
             if me is None or SetVote in map(type, replica.pending) or not replica.is_caught_up:
