@@ -1,13 +1,17 @@
 """Builders for signed test tables whose members listen on free loopback ports."""
 
-from collections.abc import Callable
-from contextlib import ExitStack
+import os
+import secrets
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from itertools import cycle, islice
 from typing import Any, TypeAlias
 
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.mesh import Contact, Mesh
-from node.storage.config import Config, reserve_port
+from node.storage.config import PORTS, Config
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
 from transport.base import Address
@@ -20,13 +24,31 @@ TableSetup: TypeAlias = tuple[Table, list[Keys], list[int]]
 """A table, its members' keys and their listening ports, both in member order."""
 
 
-def free_ports(count: int) -> list[int]:
-    """Return `count` distinct free ports.
+def _candidate_ports() -> Iterator[int]:
+    """Cycle through this test process's ports, from a random one on.
 
-    They are below the ephemeral range, so a socket that is bound to port 0 later cannot take one.
+    They are below the ephemeral range and the ports that a node picks by itself, and parallel
+    workers have different ones. A port is therefore not taken before its test binds it.
     """
-    with ExitStack() as stack:
-        return [stack.enter_context(reserve_port(Address(HOST, 0))).port for _ in range(count)]
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+    ports = range(10_000, PORTS.start)[worker % workers :: workers]
+    return islice(cycle(ports), secrets.randbelow(len(ports)), None)
+
+
+def _is_free(port: int) -> bool:
+    with suppress(OSError), socket.socket() as probe:
+        probe.bind(("", port))
+        return True
+    return False
+
+
+_PORTS = _candidate_ports()
+
+
+def free_ports(count: int) -> list[int]:
+    """Return `count` free ports that no other test gets at the same time."""
+    return list(islice(filter(_is_free, _PORTS), count))
 
 
 def make_table(

@@ -203,9 +203,11 @@ def four_nodes(tmp_path: Path) -> Iterator[FourNodeTable]:
     for name, path in data_dirs.items():
         options = ("--guests", "1") if name in hosts else ()
         nodes[name] = start_node("run", "--data", path, "--exit-on-eof", "--admit-all", *options)
-    yield FourNodeTable(data_dirs, nodes, {name: read_guest_url(nodes[name]) for name in hosts})
-    for node in nodes.values():
-        node.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin makes the node exit.
+    try:
+        yield FourNodeTable(data_dirs, nodes, {name: read_guest_url(nodes[name]) for name in hosts})
+    finally:
+        for node in nodes.values():
+            node.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin makes the node exit.
 
 
 Visit = Callable[[str], "Page"]
