@@ -330,7 +330,8 @@ async def connect_broker(url: BrokerUrl) -> AsyncIterator[BrokerSession]:
         session = _MqttSession(url, tcp, tls)
         async with trio.open_nursery() as nursery:
             # The tasks outlive a cancellation, so that `close` can send the last messages.
-            tasks = await nursery.start(_run_shielded_nursery)
+            with trio.CancelScope(shield=True):  # A cancelled `start` would wait for them forever.
+                tasks = await nursery.start(_run_shielded_nursery)
             assert isinstance(tasks, trio.Nursery)
             try:
                 await session.open(tasks)

@@ -1,6 +1,7 @@
 """The MQTT client against two real brokers and a hostile one (PROTOCOL 14.6)."""
 
 import os
+import socket
 import subprocess
 import sys
 import tracemalloc
@@ -258,3 +259,19 @@ def test_session_ends_when_the_local_address_changes() -> None:
     code = "import trio, tests.transport.broker.test_mqtt as t; trio.run(t.change_address)"
     argv = ["unshare", "-rn", sys.executable, "-c", code]
     subprocess.run(argv, cwd=Path(__file__).parents[3], check=True)
+
+
+async def test_connecting_can_be_cancelled_at_any_moment() -> None:
+    async def connect(url: BrokerUrl) -> None:
+        async with connect_broker(url):
+            raise AssertionError("this broker never answers")
+
+    with socket.create_server(("127.0.0.1", 0), backlog=64) as server:
+        url = parse_broker_url(f"ws://127.0.0.1:{server.getsockname()[1]}/mqtt")
+        for steps in range(40):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(connect, url)
+                for _ in range(steps):
+                    await trio.lowlevel.checkpoint()
+                nursery.cancel_scope.cancel()
+            assert nursery.cancel_scope.cancelled_caught
