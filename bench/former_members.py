@@ -19,16 +19,14 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import trio
-from msgspec.structs import replace
 
 from bench.measures import rounded
 from bench.runtimes import play
 from bench.table import PARAMS, make_keys, make_table
 from consensus.crypto.signing import Domain, key_id, sign_envelope
 from consensus.encoding import digest, encode
-from node.game.params import JoinRule
 from node.replica.genesis import Join
-from node.replica.membership import Admit
+from node.replica.membership import Admit, majority
 from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime, replica_setup
 from node.storage.journal import NodeJournal
@@ -52,7 +50,7 @@ async def start_table(
         ]
         ports = [server.getsockname()[1] for server in servers]
     keys = make_keys(NODES)
-    table = make_table(keys, ports, replace(PARAMS, join_rule=JoinRule.ANY_VOTER))
+    table = make_table(keys, ports, PARAMS)
     runtimes = []
     for own_keys, port in zip(keys, ports, strict=True):
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -63,12 +61,11 @@ async def start_table(
         await nursery.start(runtimes[-1].run, Address("127.0.0.1", port))
     for number in range(former):
         absent = Keys(digest("former", number.to_bytes(2)))
-        request = encode(Join(b"an invite secret", member_of(absent, f"former {number}"), ()))
+        request = encode(Join(member_of(absent, f"former {number}")))
         envelope = sign_envelope(absent.identity, Domain.JOIN, table.chain_id, request)
-        [result] = await runtimes[0].submit(
-            [Admit(envelope, runtimes[0].replica.setup.params.buy_in, ())]
-        )
-        assert not result.receipt.code, result
+        for runtime in runtimes[: majority(NODES)]:
+            [result] = await runtime.submit([Admit(envelope, PARAMS.buy_in, ())])
+            assert not result.receipt.code, result
         for runtime in runtimes:
             runtime.book.add_unsigned(absent.identity.public_key, [CLOSED_ADDRESS])
             runtime.mesh.dial_soon(absent.identity.public_key)

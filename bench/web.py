@@ -187,9 +187,7 @@ class ScriptedGuest:
     @property
     def join(self) -> bytes:
         """The guest's signed join request."""
-        return sign_join(
-            self.keys, self._chain_id, Join(bytes(16), member_of(self.keys, self.name), ())
-        )
+        return sign_join(self.keys, self._chain_id, Join(member_of(self.keys, self.name), guest=1))
 
     def sign(self, *operations: Operation) -> bytes:
         """Return the envelope of the guest's next action."""

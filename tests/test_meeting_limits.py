@@ -36,7 +36,7 @@ from node.network.peer import INBOX_BYTES_MAX
 from node.replica.absence import SILENT_BLOCKS_MAX
 from node.replica.evidence_pool import EVIDENCE_BYTES_MAX
 from node.replica.execution import _JUSTIFICATION_BYTES, MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX
-from node.replica.genesis import ADDRESS_CHARS_MAX, ADDRESSES_MAX, SECRET_BYTES, Join, MemberKeys
+from node.replica.genesis import ADDRESS_CHARS_MAX, Join, MemberKeys
 from node.replica.membership import (
     EPOCH_MS_MIN,
     JOIN_BYTES_MAX,
@@ -81,11 +81,11 @@ def certificate_bytes(n: int) -> int:
 
 def join_bytes() -> int:
     """Return the size of the largest signed join request."""
-    key, addresses = bytes(32), ("a" * ADDRESS_CHARS_MAX,) * ADDRESSES_MAX
+    key = bytes(32)
     member = MemberKeys(
         identity=key, consensus_key=key, dealing_key=key, nickname="a" * NAME_BYTES_MAX
     )
-    payload = encode(Join(bytes(SECRET_BYTES), member, addresses))
+    payload = encode(Join(member, guest=1))
     return len(build_envelope(KeyId(bytes(KID_BYTES)), payload, bytes(SIGNATURE_BYTES)))
 
 

@@ -337,8 +337,6 @@ class FrameType(enum.IntEnum):
     DEAL = 3
     ACK = 4
     REVEAL = 5
-    JOIN = 6
-    ACCEPT = 7
     PEER_ADDRS = 8
     PROPOSAL = 16
     CERTIFICATE = 17
@@ -347,7 +345,6 @@ class FrameType(enum.IntEnum):
     GET_BLOCKS = 20
     BLOCKS = 21
     GET_REVEAL = 22
-    DESCRIPTOR = 23
     SYSTEM_ITEMS = 25
     REVEAL_PATHS = 26
     GET_STATE = 27

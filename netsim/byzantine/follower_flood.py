@@ -11,13 +11,13 @@ INTERVAL_MS = 10
 """Time between two requests of a flooder to one host. One flooder alone exceeds the budget."""
 
 
-def start_follower_flood(cluster: CrapsCluster, sponsor: int, end_ms: int) -> None:
-    """Let the host `sponsor` admit all newcomers, which then flood every node until `end_ms`."""
+def start_follower_flood(cluster: CrapsCluster, end_ms: int) -> None:
+    """Let the validators admit all newcomers, which then flood every node until `end_ms`."""
     network = cluster.network
     flooders = range(len(cluster.replicas), len(network.hosts))
-    cluster.submit(sponsor, *map(cluster.admission_of, flooders))
 
     def send_requests() -> None:
+        cluster.approve_newcomers(flooders)
         for host, replica in enumerate(cluster.replicas):
             request = GetBlocks(replica.engine.final.hash, HEADERS_PER_REQUEST_MAX, 0)
             # A node accepts a link only from a member whose admission it has executed.

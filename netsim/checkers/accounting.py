@@ -17,7 +17,7 @@ from netsim.checkers import craps_reference, house_edge
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.lifecycle import ADMIT, SET_LOCKED, LifecycleChecker
 from netsim.checkers.pauses import PauseChecker
-from node.game.params import GameParams, JoinRule
+from node.game.params import GameParams
 from node.game.receipts import BlockResult, ReturnedBet, RollResult
 from node.replica.names import name_key
 
@@ -113,7 +113,7 @@ class AccountingChecker:
         self.chips = [params.buy_in] * len(identities)
         self.bought_in = list(self.chips)
         self._rebuys = [self._earlier_rebuys(nickname) for nickname in nicknames]
-        self._applicants: dict[bytes, str] = {}  # identity -> nickname
+        self._applicants: dict[bytes, tuple[bytes, str]] = {}  # request id -> identity, nickname
         self.seqs = [0] * len(identities)
         self._rate_clocks_ms: dict[int, int] = {}
         self.bank = params.bank
@@ -131,8 +131,6 @@ class AccountingChecker:
             tuple[int, int], int
         ] = {}  # (dealer, batch) -> number of secrets used
         self._used_secret_ids: dict[tuple[int, int, int, int], None] = {}
-        self._approvals: dict[tuple[bytes, int], dict[int, None]] = {}
-        self._validator_count = len(identities)
         # closing height -> the dealers whose secrets the roll must use
         self._dealers_at: dict[int, tuple[int, ...]] = {}
 
@@ -144,8 +142,6 @@ class AccountingChecker:
         time_ms: int,
         body: Sequence[Any],
         result: BlockResult,
-        *,
-        validator_count: int,
     ) -> None:
         """Apply and check the next finalized block.
 
@@ -154,11 +150,9 @@ class AccountingChecker:
             time_ms: The block time.
             body: The block body, decoded without a schema.
             result: The result that a replica reported for the block.
-            validator_count: The number of validators in the block's epoch.
         """
         self.height += 1
         self._time_ms = time_ms
-        self._validator_count = validator_count
         height = self.height
         if (result.height, result.time_ms) != (height, time_ms):
             raise InvariantViolationError(
@@ -326,8 +320,7 @@ class AccountingChecker:
 
     def compare(self, host: int, chips: Sequence[int], bank: int) -> None:
         """Check the stacks and the bank that a host reports for the current height."""
-        player_count = len(self.chips)
-        if list(chips[:player_count]) != self.chips or bank != self.bank:
+        if list(chips) != self.chips or bank != self.bank:
             raise InvariantViolationError(
                 f"conservation: host {host} has stacks {list(chips)} and bank {bank} at "
                 f"height {self.height}, but the checker has {self.chips} and {self.bank}"
@@ -454,7 +447,6 @@ class AccountingChecker:
             self._approve(player, operation[1], operation[2])
         elif operation[0] == SET_LOCKED and operation[1]:
             self.tally.locks += 1
-            self._approvals.clear()
         for session in self._sessions.values():
             if removed is not None and removed in session.seats and removed not in session.departed:
                 if session.closed_at or (session.is_called and session.caller == removed):
@@ -600,21 +592,23 @@ class AccountingChecker:
 
     def _approve(self, player: int, join: bytes, stack: int) -> None:
         """Count an approval, and open the applicant's account once there are enough approvals."""
-        identity = join
+        request_id = join
         if len(join) != 32:
-            identity, _, _, nickname = _decode(parse_envelope(join).payload)[1]
-            self._applicants[identity] = nickname
-        approvers = self._approvals.setdefault((identity, stack), {})
-        approvers[player] = None
-        is_routine = (self._params.join_rule, stack) == (JoinRule.ANY_VOTER, self._params.buy_in)
-        needed = 1 if is_routine else self._validator_count // 2 + 1
-        if len(approvers) < needed:
+            (identity, *keys, nickname), is_guest = _decode(parse_envelope(join).payload)
+            fields = identity, nickname, *keys, is_guest
+            request_id = _hash(b"join-request", encoding.encode(fields))
+            self._applicants[request_id] = identity, nickname
+        if request_id not in self._applicants:
+            raise InvariantViolationError(f"validity: player {player} approved an unknown request")
+        identity, nickname = self._applicants[request_id]
+        if hashlib.sha256(identity).digest()[:8] in self._params.barred:
+            raise InvariantViolationError(f"validity: player {player} approved a barred key")
+        if not self.lifecycle.admits(player, request_id, stack):
             return
-        del self._approvals[identity, stack]
         self.identities.append(PublicKey(identity))
         self.chips.append(stack)
         self.bought_in.append(stack)
-        self._rebuys.append(self._earlier_rebuys(self._applicants[identity]))
+        self._rebuys.append(self._earlier_rebuys(nickname))
         self.seqs.append(0)
 
     # Dice.

@@ -1,4 +1,4 @@
-"""An independent model of a table's removals, lock and end (PROTOCOL 13).
+"""An independent model of a table's admissions, removals, lock and end (PROTOCOL 13).
 
 The model does not know of convictions, so it requires that convicted validators approve nothing.
 """
@@ -27,6 +27,7 @@ class LifecycleChecker:
         self._validators: Sequence[int] = range(founders)
         self._epoch = 0
         self._approvals: dict[tuple[int, ...], dict[int, int]] = {}  # motion -> approver -> time
+        self._admissions: dict[tuple[bytes, int], list[int]] = {}  # (request, stack) -> approvers
         self._removed: dict[int, None] = {}
         self._without_vote: dict[int, None] = {}
         self._is_locked = self._must_end = False
@@ -42,6 +43,8 @@ class LifecycleChecker:
                 f"lifecycle: epoch {epoch} has only the validators {list(validators)}"
             )
         self._epoch, self._validators = epoch, validators
+        for approvers in self._admissions.values():
+            approvers[:] = (slot for slot in approvers if slot in validators)
         self._validators_min = min(VALIDATORS_MIN, len(validators))
 
     def on_operation(self, player: int, operation: Sequence[Any], time_ms: int) -> int | None:
@@ -55,6 +58,8 @@ class LifecycleChecker:
             raise InvariantViolationError("lifecycle: a locked table accepted an approval")
         if tag == SET_LOCKED:
             self._is_locked = bool(operation[1])
+            if self._is_locked:
+                self._admissions.clear()
         elif tag == SET_VOTE and operation[1]:
             self._without_vote.pop(player, None)
         elif tag == SET_VOTE:
@@ -65,6 +70,13 @@ class LifecycleChecker:
                 return int(operation[1])
             self._must_end = True
         return None
+
+    def admits(self, player: int, request_id: bytes, stack: int) -> bool:
+        """Count an approval of a join request. Return True if a majority has now approved it."""
+        approvers = self._admissions.setdefault((request_id, stack), [])
+        if player not in approvers:
+            approvers.append(player)
+        return 2 * sum(slot not in self._removed for slot in approvers) > len(self._validators)
 
     def _passes(self, player: int, motion: tuple[int, ...], time_ms: int) -> bool:
         approvals = self._approvals.setdefault(motion, {})

@@ -49,7 +49,15 @@ from node.replica.genesis import (
     chain_id_of,
 )
 from node.replica.key_ring import EpochKeys
-from node.replica.membership import Admit, Member, SetVote, genesis_members, new_member
+from node.replica.membership import (
+    REQUESTS_PER_VALIDATOR,
+    Admit,
+    Member,
+    SetVote,
+    genesis_members,
+    new_member,
+    request_id,
+)
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica, Setup
 from node.replica.state import ChainContext
@@ -231,25 +239,47 @@ class CrapsCluster:
         """Return the operation that proposes a newcomer's signed join request for admission."""
         member = self.newcomers[index - len(self._members)]
         request = Join(
-            b"an invite's own ",
             JoiningMember(
                 member.identity, member.consensus_key, member.dealing_key, member.nickname
-            ),
-            (),
+            )
         )
         key = self._keys[index][1]
         return Admit(
             sign_envelope(key, Domain.JOIN, self.chain_id, encode(request)), self.params.buy_in, ()
         )
 
-    def approval_of(self, index: int) -> Admit:
-        """Return the shortest operation that approves a newcomer.
+    def approval_of(self, index: int, host: int = 0) -> Admit:
+        """Return the shortest operation with which a host approves a newcomer.
 
-        It contains only the identity key if the join request has already been proposed.
+        It contains only the request's id if the host knows that the request has been proposed.
         """
-        identity = self.identity_of(index)
-        is_proposed = self.replicas[0].final.membership.find_applicant(identity) is not None
-        return Admit(identity, self.params.buy_in, ()) if is_proposed else self.admission_of(index)
+        request = request_id(self.newcomers[index - len(self._members)])
+        is_proposed = self.replicas[host].final.membership.find_applicant(request) is not None
+        return Admit(request, self.params.buy_in, ()) if is_proposed else self.admission_of(index)
+
+    def approve_newcomers(self, newcomers: range) -> None:
+        """Let each running honest validator submit the approvals that it still owes.
+
+        A validator waits until its earlier operations are final. The newcomers are admitted in
+        order, so that their slots equal their host indices.
+        """
+        for host in filter(self.network.is_up, self.honest):
+            replica = self.replicas[host]
+            membership = replica.final.membership
+            if (
+                replica.pending
+                or not membership.may_approve(host)
+                or membership.admission_refusal()
+            ):
+                continue
+            approved = {r.member.identity for r in membership.join_requests if host in r.approvers}
+            waiting = [index for index in newcomers if index >= len(membership.members)]
+            if owed := [
+                self.approval_of(index, host)
+                for index in waiting[:REQUESTS_PER_VALIDATOR]
+                if self.identity_of(index) not in approved
+            ]:
+                self.submit(host, *owed)
 
     @property
     def validator_slots(self) -> list[int]:

@@ -61,7 +61,7 @@ class Bug:
     description: str
     plant: Plant
     scenario: str
-    """The name of a scenario, or of a stopping strategy."""
+    """The name of a scenario or of a stopping strategy, or "groups" for `netsim stress groups`."""
     seeds: int
     needs_two_processes: bool = False
     """True if the bug shows only as differing digests of processes with different hash seeds."""

@@ -54,6 +54,7 @@ from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.stopping_gains import validate_gains
 from netsim.runner.patcher import Bug, Patcher, Plant
 from netsim.runner.planted_early_dice_bugs import EARLY_DICE_BUGS
+from netsim.runner.planted_group_bugs import GROUP_BUGS, GROUP_SCENARIO, search_groups
 from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_BUGS, LIFECYCLE_SCENARIOS
 from netsim.runner.planted_liveness_bugs import LIVENESS_BUGS, LIVENESS_SCENARIOS
 from netsim.runner.planted_rules import EXPECTED_RULES
@@ -867,6 +868,7 @@ BUGS: tuple[Bug, ...] = (
     ),
     *LIFECYCLE_BUGS,
     *LIVENESS_BUGS,
+    *GROUP_BUGS,
 )
 
 
@@ -980,6 +982,8 @@ def _search(bug: Bug, seeds: int) -> Finding:
     """
     if bug.scenario in STRATEGIES:
         return _search_for_gain(bug, seeds)
+    if bug.scenario == GROUP_SCENARIO:
+        return Finding(bug, *search_groups(bug, seeds))
     scenario = load_selftest_scenario(bug.scenario)
     dice: Sums = {}
     unexpected = None

@@ -190,6 +190,31 @@ def stopping(seeds: int) -> None:
             sys.exit(1)
 
 
+@stress.command("groups")
+@click.option("--seeds", type=click.IntRange(1), default=200, show_default=True,
+              help="Number of runs.")  # fmt: skip
+@click.option("--seed", type=int, help="Repeat only the run with this seed.")
+def groups(seeds: int, seed: int | None) -> None:
+    """Found tables and admit players beside a Byzantine member.
+
+    Four honest computers run the lobby, the roster and the queue of join requests under link
+    losses, partitions, crashes and restored backups. The first failing seed ends the test.
+    """
+    from netsim.stress.groups import GroupRun
+
+    totals: Counter[str] = Counter()
+    for number in range(seeds) if seed is None else (seed,):
+        try:
+            totals += GroupRun(number).run() + Counter(runs=1)
+        except InvariantViolationError as error:
+            click.echo(f"seed {number}: {error}")
+            sys.exit(1)
+        except Exception as error:
+            error.add_note(f"seed {number}")
+            raise
+    click.echo(f"no violation: {_format_counts(totals)}")
+
+
 @stress.command("twins")
 @click.option("--validators", type=click.IntRange(4, 7), default=4, show_default=True,
               help="Number of validators.")  # fmt: skip
@@ -219,7 +244,9 @@ def run_twins(validators: int, views: int, sample: int | None, seed: int) -> Non
 
 def _require_linux() -> None:
     if not IS_LINUX:
-        raise OperatorError("this stress test needs Linux; catch-up, stopping and twins do not")
+        raise OperatorError(
+            "this stress test needs Linux; catch-up, groups, stopping and twins do not"
+        )
 
 
 def _format_counts(counts: Mapping[str, int]) -> str:

@@ -1,11 +1,12 @@
 """Crash-point test of `continue`: a fault at every disk write while a stalled table is replaced.
 
-A table of three has lost one computer, so the other two continue at a new table (PROTOCOL 17). Each
-trial starts from a copy of their data directories, and strace injects a fault into the next system
-call of one node. That node is restarted if it exits.
+A table of three has lost one computer, so the other two continue at a new table (PROTOCOL 15.4).
+Each trial starts from a copy of their data directories, and strace injects a fault into the next
+system call of one node. That node is restarted if it exits.
 
 Both nodes must then reach the same new table with their closing stacks, and roll there. Their
-players repeat `continue` only while neither node has moved.
+players repeat `continue` while neither node has moved. A node forgets its consent when it restarts,
+so the player of the faulty node also accepts an offer to join the new table.
 """
 
 import itertools
@@ -54,7 +55,7 @@ TABLES = 4
 """Number of trials that run at a time. A trial spends most of its time waiting for timers."""
 STDERR_FILE = "stderr.txt"
 REQUIRED_FILES = (
-    "current.txt", "results/result", "new/table.bin", f"new/{WATERMARK_FILE}",
+    "current.txt", "results/result", "results/roster", "new/table.bin", f"new/{WATERMARK_FILE}",
     f"new/{STORE_FILE}.new", "old/statistics.json",
 )  # fmt: skip
 """Files that the faults must hit, so that the test cannot pass without covering the move."""
@@ -96,6 +97,13 @@ class _Node:
     @property
     def stderr(self) -> Path:
         return self.data_dir.root / STDERR_FILE
+
+    @property
+    def is_recording(self) -> bool:
+        """True if the node has opened a recording file since its directory was restored."""
+        roots = self.data_dir.root, self.data_dir.root.with_suffix(".saved")
+        now, saved = (len([*root.rglob("*.rec")]) for root in roots)
+        return now > saved
 
     async def start(self) -> None:
         await self.server.start(self.stderr, ("run", "--data", str(self.data_dir.root)))
@@ -159,6 +167,9 @@ class StalledTable:
             nursery.start_soon(self._supervise, other, None, trace)
             async with _deadline("the nodes did not connect"):
                 await _poll(self._nodes, self._are_linked)
+                # A timer opens the recording, whose calls would otherwise race with the move's.
+                while "mkdir" in sweep.call and not faulty.is_recording:  # noqa: ASYNC110
+                    await trio.sleep(POLL_SECONDS)
             async with (
                 _inject(faulty.server.pid, sweep, number, trace),
                 _deadline("the nodes did not reach the same new table"),
@@ -201,6 +212,7 @@ class StalledTable:
 
     async def _continue(self, nodes: Sequence[_Node]) -> None:
         """Let the players consent in this order, and wait until both nodes have moved."""
+        faulty = self._nodes[0]
 
         async def step(views: Sequence[TableView]) -> bool:
             first, second = views
@@ -209,6 +221,9 @@ class StalledTable:
                     await nodes[0].request(NextGame())
                 elif second.next_game.offer and not second.next_game.has_agreed:
                     await nodes[1].request(NextGame())
+            offer = views[nodes.index(faulty)].offer
+            if offer is not None and not offer.is_asking:
+                await faulty.request(NextGame())
             return first.chain == second.chain != self._table.chain_id.hex()
 
         await _poll(nodes, step)
@@ -226,8 +241,11 @@ class StalledTable:
                 f"standings: the new table opens with {descriptor.stacks}"
             )
         for index, node in enumerate(self._nodes):
-            if set(node.data_dir.table_ids()) != {self._table.chain_id, new.chain_id}:
-                raise InvariantViolationError(f"agreement: node {index} has a third table")
+            # A host that crashes while it stores a table leaves files of one that nobody opens.
+            stores = node.data_dir.tables_root.glob(f"*/{STORE_FILE}")
+            opened = {path.parent.name for path in stores}
+            if opened != {self._table.chain_id.hex(), new.chain_id.hex()}:
+                raise InvariantViolationError(f"agreement: node {index} has opened a third table")
             if self._closing_stacks(index) != self._stacks:
                 raise InvariantViolationError(f"standings: node {index} changed the old result")
         self._check_chain(new)
@@ -263,7 +281,7 @@ class StalledTable:
             (r"(^|/)\.([^/]*)\.[0-9a-f]{8}$", r"\1\2"),  # the temporary file of an atomic write
             (f"tables/{self._table.chain_id.hex()}", "old"),
             (r"tables/[0-9a-f]{64}", "new"),
-            (r"[0-9a-f]{64}\.|/\d+\.rec", ""),
+            (r"[0-9a-f]{32,64}\.|/\d+\.rec", ""),
         ):
             path = re.sub(pattern, replacement, path)
         return path

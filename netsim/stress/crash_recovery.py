@@ -42,6 +42,7 @@ from netsim.stress.fork_server import SIGKILL, ForkServer, open_fork_server
 from netsim.stress.power_loss import TracedDisk, build_strace_prefix, check_crash_states
 from netsim.tiers.process import GAME_PARAMS, ManagedNode, ProcessTierRun
 from netsim.tiers.proxies import LOOPBACK
+from node.admission.roster import Entry, Roster, save_roster
 from node.app.demo_table import NodeProcess
 from node.control.control_socket import open_control
 from node.errors import OperatorError
@@ -543,8 +544,10 @@ def create_data_dirs(roots: Sequence[Path], params: GameParams) -> tuple[Table, 
     keys = [keys for keys, _ in members]
     table = build_signed_table(keys, encode_params(params), addresses=addresses)
     for member, (_, data_dir) in zip(table.descriptor.members, members, strict=True):
+        roster = Roster().approve(Entry.of(m) for m in table.descriptor.members if m != member)
         write_config(data_dir, member.nickname, f"{LOOPBACK}:0")
         store_new_table(data_dir, table)
+        save_roster(data_dir.roster(table.descriptor.group), roster)
     return table, [data_dir for _, data_dir in members]
 
 

@@ -34,10 +34,10 @@ from node.errors import OperatorError
 from node.replica.effects import PeerId
 from node.replica.genesis import Join
 from node.replica.membership import Admit
-from node.runtime.watched import Watched
 from node.storage.keystore import Keys, credentials_of, load_keys
 from node.storage.store import Store
 from node.storage.table_file import member_of, sign_join
+from node.watched import Watched
 from transport.base import Address, Counters, LinkClosed, LinkRefused, parse_address
 from transport.endpoint import dial
 from transport.link import Link
@@ -108,7 +108,7 @@ class FloodRun:
         crowd = [Keys(bytes([number]) * 32) for number in range(count)]
         async with self._run_nodes(), trio.open_nursery() as nursery:
             for number, keys in enumerate(crowd):
-                join = Join(b"an invite secret", member_of(keys, f"flooder {number}"), ())
+                join = Join(member_of(keys, f"flooder {number}"))
                 for data_dir in self._data_dirs:
                     async with await open_control(data_dir.root) as client:
                         await client.submit(

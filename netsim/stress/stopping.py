@@ -242,7 +242,7 @@ class StoppingRun:
         old = table.descriptor
         members = [old.members[host] for host in hosts]
         stacks = {player.identity: player.stack for player in summary.players}
-        nonce = self._rng.randbytes(len(old.nonce))
+        nonce = self._rng.randbytes(len(old.group))
         return build_descriptor(
             old.name, nonce, members, old.params, group=old.group, stacks=stacks
         )

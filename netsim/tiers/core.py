@@ -39,7 +39,7 @@ from netsim.tiers.core_results import ResultReporter
 from netsim.tiers.evidence_monitor import EvidenceMonitor
 from netsim.tiers.outcome import TableResult, Violation, rule_of
 from netsim.tiers.registry import Registry
-from node.game.params import GameParams, JoinRule
+from node.game.params import GameParams
 from node.recording.recorder import EntryValues
 from node.replica.effects import BlockExecuted
 from node.replica.replica import Replica
@@ -112,9 +112,7 @@ class CoreTierRun:
         self._faults_at_heal = ""
         self._work_done_us: dict[int, tuple[Replica, int]] = {}
 
-        params = msgspec.structs.replace(
-            PLAYER_PARAMS, join_rule=JoinRule.ANY_VOTER, bank=scenario.workload.bank
-        )
+        params = msgspec.structs.replace(PLAYER_PARAMS, bank=scenario.workload.bank)
         key_label = scenario.key_label or scenario.name
         chain_id = digest("simulated", f"{key_label} {seed} {table}".encode())
         self.cluster = cluster = self._build_cluster(chain_id, params)

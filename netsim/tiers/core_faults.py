@@ -330,20 +330,16 @@ class FaultInjector:
 
     def _change_membership(self, fault: s.NewMember | s.FollowerFlood, end_ms: int) -> None:
         cluster = self._cluster
-        running = [slot for slot in cluster.honest if self._network.is_up(slot)]
-        if not running:
-            return
         if isinstance(fault, s.FollowerFlood):
-            start_follower_flood(cluster, running[0], end_ms)
+            start_follower_flood(cluster, end_ms)
             return
         index = len(cluster.replicas)
         if index < len(self._network.hosts):
             self._trace.count("joins")
-            cluster.submit(running[0], cluster.admission_of(index))
             self._complete_join(index)
 
     def _complete_join(self, index: int) -> None:
-        """Boot a new member's node once it is admitted, then make it a validator and a player."""
+        """Have a new member admitted, boot its node, then make it a validator and a player."""
         cluster, network = self._cluster, self._network
         kid = key_id(cluster.identity_of(index))
         if len(cluster.replicas) == index:
@@ -353,9 +349,8 @@ class FaultInjector:
             )
             if is_admitted:
                 network.boot(index)
-            elif self._scenario.workload.manage_per_min and self._players.is_playing:
-                # The table may have been locked.
-                cluster.submit(network.rng.choice(cluster.honest), cluster.admission_of(index))
+            elif self._players.is_playing:
+                cluster.approve_newcomers(range(index, index + 1))
         elif network.is_up(index) and cluster.replicas[index].player is not None:
             cluster.submit(index, SetVote(1))
             self._players.add_player(index)

@@ -123,9 +123,7 @@ class EffectObserver:
             header.epoch, validators, closes_betting=bool(result.closed)
         )
         block_hash = self._cluster.invariants.hash_at(header.height)
-        self._ledger.apply_block(
-            block_hash, header.time_ms, parts, result, validator_count=len(validators)
-        )
+        self._ledger.apply_block(block_hash, header.time_ms, parts, result)
         stored_ms = self._stored_ms_by_hash.pop(block_hash, now_ms)
         self._stored_ms_by_block_time[result.time_ms] = stored_ms
         if any(item[1] == 3 for item in body.system):

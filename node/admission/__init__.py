@@ -1,1 +1,1 @@
-"""How a computer or a guest gets a place at a table: the lobby and requests to join."""
+"""Who plays: the roster, the join requests, and the lobby that founds a table (PROTOCOL 15)."""

@@ -1,619 +1,488 @@
-"""Admission of new members to a running table, on the inviting side (PROTOCOL 15).
+"""A node's one queue of join requests, and the approvals that it gives (PROTOCOL 15.3).
 
-A member creates a single-use invite that contains the chain ID. The newcomer signs a join request
-for that chain, and the validators decide on it according to the table's join rule. The member then
-sends what a node needs to start: the table descriptor, the genesis members' signatures, and the
-member list with addresses. The newcomer verifies this data against the chain ID in the invite and
-follows the chain from its first block, so it does not have to trust the member.
+Computers and phones ask in the same way, in a lobby and at a table. Each repetition of a request is
+decided again from the replicated state, so nothing here has to survive a restart. This module does
+no I/O and reads no clock. Times are monotonic, in milliseconds.
 """
 
-import contextlib
-import hmac
-import logging
-import math
-import os
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+import enum
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
 
-import trio
+from msgspec import structs
 
-from consensus.crypto.signing import key_id, verify
-from consensus.encoding import DecodeError
-from node.admission.declines import PAYLOAD_BYTES, Declines
-from node.admission.lobby_messages import (
-    CONTACTS_PER_FRAME,
-    JOIN_TIMEOUT_SECONDS,
-    REASON_CHARS_MAX,
-    REQUEST_LINGER_SECONDS,
-    AwaitingApproval,
-    Contacts,
-    LobbyFrameType,
-    LobbyRefusal,
-    TableMessage,
-    lobby_frame,
-)
-from node.errors import OperatorError
-from node.game.params import GameParams, JoinRule, decode_params
+from consensus.crypto.signing import key_id, parse_envelope, verify
+from consensus.encoding import DecodeError, decode_as, digest, encode
+from node.admission.presence import DECLINED_MAX, FORWARDED_MAX, Answer, Presence, SignedRequest
+from node.admission.roster import Entry, Roster
+from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe
-from node.network.address_book import AddressBook
-from node.network.frames import ServiceFrame
-from node.network.invite import EXPIRES_S_MAX, TABLE_INVITE, Invite, format_invite
-from node.network.mesh import Mesh
-from node.replica.execution import approvals_needed
-from node.replica.genesis import NO_INVITE, RULES_VERSION, SECRET_BYTES, Join
-from node.replica.membership import Member, Membership, majority, new_member, verify_join_request
+from node.replica.genesis import MEMBERS_MAX, Join
+from node.replica.membership import (
+    REQUESTS_PER_VALIDATOR,
+    Admit,
+    Member,
+    Membership,
+    majority,
+    request_id,
+    verify_join_request,
+)
 from node.replica.names import name_key, validate_name
-from node.storage.internet import InternetSettings
-from node.storage.table_file import Table, params_of, validate_addresses, verify_join
-from node.views.table import JoinRequestView
-from node.views.versions import OTHER_RULES_REFUSAL, Version
-from transport.base import LinkClosed, parse_address
-from transport.link import Link
+from node.views.lobby import JoinRequestView
 
-log = logging.getLogger(__name__)
-
-INVITES_MAX = 16
-"""Maximum number of this node's invites that are valid at once. The oldest is dropped first."""
-NEARBY_REQUESTS_MAX = 8
-"""Maximum number of pending join requests that use the open invite for nearby players."""
-INVITE_SECONDS = 24 * 3600
-"""Lifetime of an invite to a running table. Invites also expire when the node's process exits."""
-VERSION_NOTICE_SECONDS = 120
-"""How long players are told that an invited newcomer was refused because of its version."""
-REQUESTS_MAX = 64
-"""Maximum number of stored join requests; more than the newcomers that can be connected at once.
-
-Beyond it, the oldest request of a disconnected newcomer is dropped.
+GUEST_SEATS_MAX = 64
+"""A guest who has gone home keeps their seat, so this is well above the size of one party."""
+SECONDED_MAX = 16
+"""The most phones that this node approves at one table only because one other validator did."""
+DECLINES_PER_SOURCE = 3
+"""After this many declined requests, an IP address needs an invite. Keys and names cost nothing,
+so a stranger could otherwise refill the list as fast as the player clears it.
 """
-DELEGATED_INVITES_MAX = 4
-"""Maximum number of invites delegated here by one member. The oldest is dropped first."""
-_KEY_BYTES = 32
 
 
-@dataclass(slots=True)
-class _ValidInvite:
-    """An invite that this node currently accepts."""
+class Standing(enum.IntEnum):
+    """Why a node listens to an applicant. Requests are listed in this order."""
 
-    expires_at: float
-    used_by: bytes = b""
-    inviter: bytes = b""
-    """The identity key of the member that delegated the invite; empty for a local invite."""
-    has_reported_version: bool = False
+    KNOWN = 0
+    INVITED = 1
+    UNINVITED = 2
 
 
-@dataclass(slots=True)
-class _JoinRequest:
-    """A newcomer's signed request to join. `link` is None unless it is connected to this node."""
-
-    envelope: bytes
-    join: Join
-    link: Link | None
-    delegate: bytes = b""
-    """The identity key of the member that the newcomer is connected to, if not this node."""
-    forwarded_to: tuple[bytes, ...] = ()
-    """The identity keys of the validators to which this node has forwarded the request."""
+WAITING_MAX = {Standing.KNOWN: 24, Standing.INVITED: MEMBERS_MAX, Standing.UNINVITED: 8}
+"""How many computers of each standing may wait, and how many phones."""
 
 
-class AdmissionServer:
-    """Issues invites and serves the connections of newcomers that request to join a table."""
+class Approves(enum.IntEnum):
+    """Whose requests an unattended node treats as if its player had clicked on them."""
 
-    def __init__(  # noqa: PLR0917  (three dependencies and three callbacks)
-        self,
-        table: Table,
-        identity: bytes,
-        book: AddressBook,
-        on_requests_changed: Callable[[], None],
-        send_now: Callable[[bytes, bytes], bool] = lambda *_: False,
-        public_peers: Callable[[], Sequence[tuple[bytes, str]]] = tuple,
-    ) -> None:
-        """Create the admission server of one member.
+    NOBODY = 0
+    INVITED = 1
+    EVERYONE = 2
 
-        Args:
-            table: The running table.
-            identity: This member's identity key.
-            book: Provides the member list for newcomers and stores their addresses.
-            on_requests_changed: Called when a join request arrives or its sender disconnects.
-            send_now: Sends a frame to a member, and returns False if that is not possible.
-            public_peers: Returns the identity key and address of each publicly reachable member.
-        """
-        self.returning_stack: Callable[[Member], int | None] = lambda _: None
-        """Returns the stack with which an applicant is approved automatically, or None."""
-        self._send_now, self._public_peers = send_now, public_peers
-        self._on_requests_changed = on_requests_changed
-        self._table = table
-        self._identity = identity
-        self._book = book
-        self._invites: dict[bytes, _ValidInvite] = {}
-        # the secret of the open invite that is advertised to nearby players
-        self._nearby_secret = b""
-        self._offered: set[bytes] = set()
-        self._requests: dict[bytes, _JoinRequest] = {}
-        self._refused_version: tuple[dict[str, Version], float] = ({}, 0.0)  # with its expiry time
-        self._membership: Membership | None = None
-        self._genesis_members = {member.identity: None for member in table.descriptor.members}
-        self._changed = trio.Event()
-        self.declines = Declines(identity, self._broadcast)
 
-    def _broadcast(self, payload: bytes) -> None:
-        for member in self._membership.members if self._membership else ():
-            if not (member.guest or member.removed or member.identity == self._identity):
-                self._send_now(member.identity, bytes((ServiceFrame.DELEGATED_INVITE,)) + payload)
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Venue:
+    """The lobby or table at which requests are decided, as this node knows it now.
 
-    # Called by the runtime.
+    Attributes:
+        chain_id: The id for which requests are signed.
+        membership: The table's members. That of a lobby has only the host.
+        me: This node's slot, or None while it is catching up.
+        params: The table's parameters.
+        roster: The player's roster.
+        closing_stacks: Each person's last closing stack in this node's results, by `name_key`.
+        keeps_stacks: Whether those are the opening stacks.
+        members: The presences of the table's other computers, by identity key.
+        seats: In a lobby, the most computers including the host; 0 at a table.
+    """
 
-    def register(self, mesh: Mesh) -> None:
-        """Serve the newcomers that connect to `mesh`, and the invites that members delegate."""
-        mesh.register(
-            ServiceFrame.DELEGATED_INVITE,
-            lambda peer, _link, frame: self.receive_delegation(peer.identity, frame),
-            visitors=self,
-        )
+    chain_id: bytes
+    membership: Membership
+    me: int | None
+    params: GameParams
+    roster: Roster
+    closing_stacks: Mapping[str, int] = field(default_factory=dict)
+    keeps_stacks: bool = False
+    members: Mapping[bytes, Presence] = field(default_factory=dict)
+    seats: int = 0
 
-    def decline(self, join: bytes, membership: Membership) -> None:
-        """Decline a request, given as the `join` of its `JoinRequestView`."""
-        self._membership = membership
-        applicant = verify_join_request(join, self._table.chain_id, verify)
-        self.declines.decline(join if applicant is None else applicant.identity)
-        self._on_requests_changed()
-        self._notify()
+    def expected_stack(self, name: str) -> int:
+        """Return the opening stack of a person, according to this node's results."""
+        kept = self.closing_stacks.get(name_key(name)) if self.keeps_stacks else None
+        return self.params.buy_in if kept is None else min(kept, OPENING_STACK_MAX)
 
-    def invite(
-        self,
-        membership: Membership,
-        me: int | None,
-        wall_ms: int,
-        internet: InternetSettings | None = None,
-    ) -> str:
-        """Return a single-use invite that is valid for one day.
 
-        With `internet`, the invite names its servers. Otherwise, if this node has no public
-        address, the invite points to a reachable member where possible.
+@dataclass(frozen=True, slots=True)
+class Request:
+    """A join request together with an opening stack or a seat to replace, which are in `applicant`.
 
-        Raises:
-            OperatorError: The table admits nobody, the local player is not a member, or this node
-                has no address.
-        """
-        if refusal := admission_refusal(self._table, membership):
-            raise OperatorError(refusal)
-        if me is None or membership.is_removed(me):
-            raise OperatorError("only members can invite, and you are not a member of this table")
-        addresses = self._book.addresses_of(self._identity)
-        if not addresses:
-            raise OperatorError("cannot invite: this node has not announced an address")
-        self._membership = membership
-        secret = os.urandom(SECRET_BYTES)
-        self._add_invite(secret, b"", INVITES_MAX)
-        expires_s = wall_ms // 1000 + INVITE_SECONDS
-        host = self._identity
-        if internet is None and not any(parse_address(text).is_public for text in addresses):
-            for member, address in self._public_peers():
-                if self._send_now(member, bytes((ServiceFrame.DELEGATED_INVITE,)) + secret):
-                    host, addresses = member, (address,)
-                    break
-        chain_id, group = self._table.chain_id, self._table.descriptor.group
-        invite = Invite(TABLE_INVITE, chain_id, host, secret, addresses, expires_s, group)
-        return format_invite(invite.with_internet(internet))
+    `envelope` is empty if the request is known only from the chain.
+    """
 
-    def _add_invite(self, secret: bytes, inviter: bytes, limit: int) -> None:
-        """Accept an invite secret, dropping the inviter's oldest one if it already has `limit`."""
-        secrets = [
-            other_secret
-            for other_secret, invite in self._invites.items()
-            if invite.inviter == inviter
-        ]
-        if len(secrets) >= limit:
-            del self._invites[secrets[0]]
-        self._invites[secret] = _ValidInvite(trio.current_time() + INVITE_SECONDS, inviter=inviter)
-
-    def nearby_invite(self, membership: Membership, me: int | None, address: str) -> Invite | None:
-        """Return the open invite for nearby players, or None if this node cannot admit anyone.
-
-        The invite is valid until this process exits.
-        """
-        if admission_refusal(self._table, membership) or me is None or membership.is_removed(me):
-            return None
-        self._membership = membership
-        self._nearby_secret = self._nearby_secret or os.urandom(SECRET_BYTES)
-        return Invite(
-            TABLE_INVITE,
-            self._table.chain_id,
-            self._identity,
-            self._nearby_secret,
-            (address,),
-            EXPIRES_S_MAX,
-            self._table.descriptor.group,
-        )
-
-    def refused_version(self) -> dict[str, Version]:
-        """Return the nickname and version of a newcomer just refused for its rules, if any."""
-        newcomer, expires_at = self._refused_version
-        return newcomer if newcomer and trio.current_time() < expires_at else {}
-
-    def expect_return(self, identity: bytes) -> None:
-        """Let a known computer of the group ask to join without an invite (PROTOCOL 14.5)."""
-        self._offered.add(identity)
-
-    def update_membership(self, membership: Membership) -> None:
-        """Update the pending join requests after a finalized block has changed the membership."""
-        self._membership = membership
-        for identity, request in self._requests.items():
-            if membership.slot_of(key_id(identity)) is not None:
-                self._book.add_unsigned(identity, request.join.addresses)
-        self._notify()
-
-    def pending_requests(self, me: int | None) -> tuple[JoinRequestView, ...]:
-        """Return the join requests that are waiting for approval.
-
-        Requests already proposed on the chain come first, then those with a personal invite, then
-        those from nearby players. If two have the same nickname, that nickname refers to the first.
-        """
-        membership = self._membership
-        if membership is None:
-            return ()
-        proposed = []
-        for newcomer in membership.join_requests:
-            member = newcomer.member
-            approvals = sum(map(membership.may_approve, newcomer.approvers))
-            needed = self._approvals_needed(membership, member.opening_stack)
-            if member.replaces:
-                needed = majority(len(membership.validator_slots))
-            if self.declines.refusal(member.identity, membership, needed):
-                continue
-            proposed.append(
-                JoinRequestView(
-                    name=member.nickname,
-                    approvals=approvals,
-                    needed=needed,
-                    # After validators have left, it can take a repeated approval to admit.
-                    approved=me in newcomer.approvers and approvals < needed,
-                    join=member.identity,
-                    stack=member.opening_stack,
-                    returning_stack=self.returning_stack(member),
-                    replaces=member.replaces,
-                    guest=bool(member.guest),
-                )
-            )
-        unproposed = [
-            self._unproposed_view(membership, request)
-            for identity, request in sorted(
-                self._requests.items(), key=lambda item: self._is_nearby(item[1].join)
-            )
-            if self.is_waiting(identity)
-            and self._identity not in self.declines.decliners(identity)
-            and membership.find_applicant(identity) is None
-            and membership.slot_of(key_id(identity)) is None
-        ]
-        return (*proposed, *unproposed)
-
-    def _unproposed_view(self, membership: Membership, request: _JoinRequest) -> JoinRequestView:
-        returning_stack = self.returning_stack(_applicant_of(request.join))
-        stack = self._params.buy_in if returning_stack is None else returning_stack
-        return JoinRequestView(
-            name=request.join.member.nickname,
-            approvals=0,
-            needed=self._approvals_needed(membership, stack),
-            approved=False,
-            join=request.envelope,
-            stack=stack,
-            returning_stack=returning_stack,
-        )
-
-    def is_waiting(self, identity: bytes) -> bool:
-        """Return True if the newcomer with this identity key is connected and asks to join."""
-        request = self._requests.get(identity)
-        return request is not None and (request.link is not None or bool(request.delegate))
+    applicant: Member
+    envelope: bytes = b""
+    is_invited: bool = False
+    approvers: tuple[int, ...] = ()
 
     @property
-    def _params(self) -> GameParams:
-        return decode_params(self._table.descriptor.params)
+    def id(self) -> str:
+        """The text by which a player decides on exactly this request."""
+        return digest("decision", encode(self.applicant))[:16].hex()
 
-    def _approvals_needed(self, membership: Membership, stack: int) -> int:
-        """Return the number of approvals that a newcomer needs under the table's join rule."""
-        return approvals_needed(self._params, len(membership.validator_slots), stack)
+    def standing(self, roster: Roster) -> Standing:
+        """Return why a node with this roster listens to the applicant."""
+        if roster.knows(Entry.of(self.applicant)):
+            return Standing.KNOWN
+        return Standing.INVITED if self.is_invited else Standing.UNINVITED
 
-    # Called by the mesh.
 
-    def expects(self, identity: bytes) -> bool:
-        """Return True if `identity` may connect in order to request a seat or download the table.
+@dataclass(slots=True)
+class _Waiting:
+    """A request that was made to this node, from the IP address `source`."""
 
-        This includes an admitted newcomer that has never announced an address, because its node has
-        not started yet. It never includes a guest, which has no node.
+    request: Request
+    source: str
+    expires_ms: int
+
+
+class Desk:
+    """The requests that wait at one node, and its player's decisions on them.
+
+    Attributes:
+        approves: Whose requests count as clicked.
+        guest_seats: New phones are refused while the table has this many that were not removed.
+    """
+
+    def __init__(self, approves: Approves = Approves.NOBODY) -> None:
+        """Start with an empty queue."""
+        self.approves = approves
+        self.guest_seats = 0
+        self._waiting: dict[bytes, _Waiting] = {}
+        self._clicked: set[str] = set()
+        self._declined: set[bytes] = set()
+        self._declines_by_source = Counter[str]()
+        self._seconded = defaultdict[int, set[bytes]](set)
+
+    def clear(self) -> None:
+        """Drop all requests, because they were signed for the previous lobby or table."""
+        for collection in (self._waiting, self._clicked, self._declined, self._seconded):
+            collection.clear()
+
+    # Applicants.
+
+    def receive(
+        self, venue: Venue, signed: SignedRequest, source: str, now_ms: int, lifetime_ms: int
+    ) -> Answer | None:
+        """Handle a request or its repetition. Return None if the applicant is a member.
+
+        The request waits for `lifetime_ms`. In a lobby, an invited phone waits until its place is
+        needed, because it may sleep until the start.
         """
-        membership = self._membership
-        if membership is not None and (slot := self._slot_of(identity)) is not None:
-            has_started = identity in self._genesis_members or self._book.has_announced(identity)
-            member = membership.members[slot]
-            return not (has_started or member.guest or member.removed)
-        self._expire_invites()
-        is_known = identity in self._requests or identity in self._offered
-        return is_known or bool(self._invites or self._nearby_secret)
+        request = _request_of(signed, venue)
+        if isinstance(request, str):
+            return Answer(refusal=request)
+        identity, membership = request.applicant.identity, venue.membership
+        slot = membership.slot_of(key_id(identity))
+        if slot is not None and not membership.is_removed(slot):
+            return None
+        self.expire(venue, now_ms)
+        waiting = _Waiting(request, source, now_ms + lifetime_ms)
+        if refusal := self._refusal(venue, waiting) or self._make_room(venue, waiting, now_ms):
+            self.withdraw(identity)
+            return Answer(refusal=refusal)
+        self._waiting[identity] = waiting
+        approvals = (
+            sum(map(membership.may_approve, proposal.approvers))
+            for proposal in membership.join_requests
+            if proposal.member.identity == identity
+        )
+        return Answer(max(approvals, default=0), majority(len(membership.validator_slots)))
 
-    def receive_delegation(self, member: bytes, frame: bytes) -> bool:
-        """Handle a frame about an invite that one member serves for another; False if malformed.
+    def withdraw(self, identity: bytes) -> None:
+        """Drop the request of an applicant. They may ask again, even if they were declined."""
+        if (waiting := self._waiting.pop(identity, None)) is not None:
+            self._declined.discard(request_id(waiting.request.applicant))
 
-        The payload is one of:
+    def expire(self, venue: Venue, now_ms: int) -> None:
+        """Drop the requests that were admitted, or that their applicants have stopped repeating."""
+        for identity, waiting in list(self._waiting.items()):
+            request = waiting.request
+            is_arrival = venue.seats and request.standing(venue.roster) != Standing.UNINVITED
+            may_sleep = is_arrival and request.applicant.guest
+            is_member = venue.membership.slot_of(key_id(identity)) is not None
+            if is_member or (now_ms >= waiting.expires_ms and not may_sleep):
+                self.withdraw(identity)
+        if self._declined or self._clicked:
+            pending = self._all_requests(venue)
+            self._declined &= {
+                request_id(r.applicant) for r in pending if r.envelope or r.approvers
+            }
+            self._clicked &= {request.id for request in pending}
 
-        - the secret of an invite that the member delegates to this node;
-        - the join request of a newcomer that connected to the member, and that has this node's
-          invite or is a returning player;
-        - the identity key of such a newcomer, after it has disconnected;
-        - a payload of `Declines`.
-        """
-        payload = frame[1:]
-        if len(payload) == SECRET_BYTES and self._params.join_rule != JoinRule.CLOSED:
-            self._add_invite(payload, member, DELEGATED_INVITES_MAX)
-            return True
-        if len(payload) == PAYLOAD_BYTES:
-            is_valid = self.declines.receive(member, payload)
-            self._on_requests_changed()
-            self._notify()
-            return is_valid
-        if len(payload) == _KEY_BYTES:
-            request = self._requests.get(payload)
-            if request is not None and request.delegate == member:
-                request.delegate = b""
-                self._on_requests_changed()
-            return True
-        try:
-            join = verify_join(self._table.chain_id, payload)
-        except DecodeError:
-            return False
-        invite = self._invites.get(join.secret)
-        if invite is not None and not invite.inviter:
-            is_accepted = not self._validate_request(payload, join)
-        else:
-            stored = self._requests.get(join.member.identity)
-            is_accepted = self._is_returning(join) and (stored is None or stored.link is None)
-        if is_accepted:
-            self._store_request(_JoinRequest(payload, join, None, member))
-            self._on_requests_changed()
-        return True
-
-    def _is_returning(self, join: Join) -> bool:
-        """Return True for the request of a computer that this node would approve by itself."""
-        return join.secret != NO_INVITE and self.returning_stack(_applicant_of(join)) is not None
-
-    def _other_approvers(self) -> tuple[bytes, ...]:
-        """Return the identity keys of the validators if this node cannot approve, else ()."""
-        membership, me = self._membership, self._slot_of(self._identity)
-        if membership is None or (me is not None and membership.may_approve(me)):
-            return ()
-        return tuple(map(membership.identity_of, membership.validator_slots))
-
-    def _forward(self, request: _JoinRequest, payload: bytes) -> None:
-        """Tell the members that have to know about a join request, or about its disconnect."""
-        invite = self._invites.get(request.join.secret)
-        inviter = () if invite is None or not invite.inviter else (invite.inviter,)
-        for member in dict.fromkeys((*inviter, *request.forwarded_to)):
-            self._send_now(member, bytes((ServiceFrame.DELEGATED_INVITE,)) + payload)
-
-    async def receive(self, link: Link) -> list[bytes]:
-        """Serve a newcomer's link until it closes.
-
-        Returns:
-            The frames received so far if the peer turns out to be a member with a running node, so
-            that the mesh can take over the link. Otherwise an empty list.
-        """
-        with trio.move_on_after(JOIN_TIMEOUT_SECONDS) as timeout:
-            frames = await link.receive()
-        if timeout.cancelled_caught:
-            return []
-        if frames[0][0] != LobbyFrameType.JOIN and self._slot_of(link.peer) is not None:
-            return frames
-        if refusal := self._accept_request(link, frames[0]):
-            log.info("newcomer refused peer=%s reason=%s", link.remote, refusal)
-            reason = refusal[:REASON_CHARS_MAX]
-            await link.send([lobby_frame(LobbyFrameType.REFUSED, LobbyRefusal(reason))])
-            return []
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(link.keep_alive)
-            nursery.start_soon(self._send_progress, link)
-            with contextlib.suppress(LinkClosed):
-                # The only message expected is SAVED, after the table was sent.
-                await link.receive()
-            nursery.cancel_scope.cancel()
-        request = self._requests.get(link.peer)
-        if (
-            request is not None
-            and self._is_nearby(request.join)
-            and self._slot_of(link.peer) is None
-        ):
-            await trio.sleep(REQUEST_LINGER_SECONDS)
-        if request is not None and request.link is link:
-            request.link = None
-            self._forward(request, link.peer)
-            self._on_requests_changed()
-        return []
-
-    def _slot_of(self, identity: bytes) -> int | None:
-        return None if self._membership is None else self._membership.slot_of(key_id(identity))
-
-    def _expire_invites(self) -> None:
-        now = trio.current_time()
-        self._invites = {
-            secret: invite for secret, invite in self._invites.items() if now < invite.expires_at
-        }
-
-    def _accept_request(self, link: Link, frame: bytes) -> str:
-        """Validate and store a join request. Return the reason for refusing it, or "" if valid."""
-        if frame[0] != LobbyFrameType.JOIN:
-            return "the first message is not a join request"
-        try:
-            join = verify_join(self._table.chain_id, frame[1:])
-        except DecodeError as error:
-            return f"the join request is malformed: {error}"
-        if join.member.identity != link.peer:
-            return "the join request does not match the identity of this connection"
-        if link.peer_version[0] != RULES_VERSION:
-            self._report_version(join, link.peer_version)
-            return OTHER_RULES_REFUSAL
-        is_member = self._slot_of(link.peer) is not None
-        if not is_member and (refusal := self._validate_request(frame[1:], join)):
+    def _refusal(self, venue: Venue, waiting: _Waiting) -> str:
+        """Return why a request cannot wait, or "" if it can."""
+        request, roster = waiting.request, venue.roster
+        applicant, standing = request.applicant, request.standing(roster)
+        if refusal := _table_refusal(venue, applicant) or self._declined_text(venue, applicant):
             return refusal
-        request = _JoinRequest(frame[1:], join, link)
-        self._store_request(request)
-        if not is_member:
-            self.declines.reopen(link.peer)
-            if self._is_returning(join):
-                request.forwarded_to = self._other_approvers()
-            self._forward(request, request.envelope)
-            self._on_requests_changed()
-        self._notify()
-        return ""
-
-    def _report_version(self, join: Join, version: Version) -> None:
-        """Tell the player about a newcomer with other rules, once for each unused personal invite.
-
-        Anyone nearby has the open invite, so it causes no notice.
-        """
-        invite, name = self._invites.get(join.secret), join.member.nickname
-        if invite is None or invite.used_by or invite.has_reported_version:
-            return
-        if not validate_name("nickname", name):
-            invite.has_reported_version = True
-            self._refused_version = {name: version}, trio.current_time() + VERSION_NOTICE_SECONDS
-            self._on_requests_changed()
-
-    def _store_request(self, request: _JoinRequest) -> None:
-        self._requests[request.join.member.identity] = request
-        disconnected = [
-            identity for identity, stored in self._requests.items() if stored.link is None
+        host = _own_name(venue)
+        is_uninvited = standing == Standing.UNINVITED
+        if is_uninvited and self._declines_by_source[waiting.source] >= DECLINES_PER_SOURCE:
+            return f"{host} declined your request: ask for the table's link"
+        # An uninvited request holds no name and no seat against one that is invited.
+        rivals = [
+            other.request
+            for identity, other in self._waiting.items()
+            if identity != applicant.identity
+            if is_uninvited or other.request.standing(roster) != Standing.UNINVITED
         ]
-        if len(self._requests) > REQUESTS_MAX and disconnected:
-            del self._requests[disconnected[0]]
-
-    def _validate_request(self, envelope: bytes, join: Join) -> str:
-        """Validate a join request and mark its invite as used. Return an error message or ""."""
-        membership = self._membership
-        if membership is not None and (refusal := admission_refusal(self._table, membership)):
-            return refusal
-        if join.member.identity in self._offered and join.secret != NO_INVITE:
-            invite: _ValidInvite | None = _ValidInvite(math.inf)
-        elif self._is_nearby(join):
-            name = join.member.nickname
-            for key, stored in self._requests.items():
-                other = stored.join.member.nickname
-                if (
-                    stored.link
-                    and key != join.member.identity
-                    and name_key(other) == name_key(name)
-                ):
-                    return (
-                        f"another player named {other} is already waiting to join; choose a "
-                        "different name"
-                    )
-            if not self._make_room_for_nearby(join.member.identity):
-                return (
-                    f"{NEARBY_REQUESTS_MAX} others are already waiting to join; try again soon, "
-                    "or ask for an invite"
-                )
-            invite = _ValidInvite(math.inf)
-        else:
-            invite = next(
-                (
-                    stored
-                    for key, stored in self._invites.items()
-                    if hmac.compare_digest(key, join.secret)
-                ),
-                None,
-            )
-        if invite is None:
-            return "this invite is unknown or has expired; ask for a new one"
-        if invite.used_by not in {b"", join.member.identity}:
-            return "this invite has already been used; ask for a new one"
-        if problem := validate_name("nickname", join.member.nickname):
-            return problem
-        if problem := validate_addresses(join.addresses):
-            return problem
-        assert membership is not None, "creating an invite sets the membership"
-        newcomer = verify_join_request(envelope, self._table.chain_id, verify)
-        # No block would accept this request, so do not show it to the players.
-        if newcomer is None:
+        name = applicant.nickname
+        if any(Entry.of(other.applicant).has_name(name) for other in rivals):
+            if applicant.replaces:
+                return f"someone else is asking for {name}'s seat: tell the table that it isn't you"
+            return f"another player is named {name}: choose another name"
+        seated = [r.applicant for r in rivals if r.standing(roster) != Standing.UNINVITED]
+        if any(other.consensus_key == applicant.consensus_key for other in seated):
             return describe(Receipt(ReceiptCode.KEYS_IN_USE))
-        if (receipt := membership.validate_applicant(newcomer)) is not None:
-            return describe(receipt)
-        invite.used_by = join.member.identity
+        alike = sum(other.guest == applicant.guest for other in seated)
+        if not applicant.guest:
+            is_full = 0 < venue.seats <= alike + 1
+            return f"the table is full: it has {venue.seats} seats" if is_full else ""
+        needs_seat = not (applicant.replaces or standing == Standing.KNOWN or venue.seats)
+        if needs_seat and venue.membership.guest_count + alike >= self.guest_seats:
+            return f"the table is full: ask {host} to add a seat"
         return ""
 
-    def _is_nearby(self, join: Join) -> bool:
-        """Return True if the join request uses the invite advertised to nearby players."""
-        return hmac.compare_digest(self._nearby_secret, join.secret)
+    def _declined_text(self, venue: Venue, applicant: Member) -> str:
+        """Return the sentence for an applicant whose request is declined, otherwise "".
 
-    def _make_room_for_nearby(self, identity: bytes) -> bool:
-        """Return True if a nearby player's request fits; evict a disconnected one if full."""
+        That takes the local player, or so many validators that the others are no majority.
+        """
+        declined, membership = request_id(applicant), venue.membership
+        validators = [membership.members[slot] for slot in membership.validator_slots]
+        names = [
+            member.nickname
+            for member in validators
+            if member.identity in venue.members
+            and declined in venue.members[member.identity].declined
+        ]
+        if declined in self._declined:
+            names = [_own_name(venue)]
+        elif len(validators) - len(names) >= majority(len(validators)):
+            return ""
+        return f"{names[0]} declined your request: ask them before you try again"
+
+    def _make_room(self, venue: Venue, new: _Waiting, now_ms: int) -> str:
+        """Ensure that a request has a place in the queue and return "", or return the refusal.
+
+        If all places of its kind are taken, a sleeping phone gives up its place. Otherwise the
+        source with the most gives up its newest, unless it would then have fewer than the new one.
+        """
+        applicant, standing = new.request.applicant, new.request.standing(venue.roster)
         others = [
-            key for key, request in self._requests.items()
-            if key != identity and self._is_nearby(request.join)
-        ]  # fmt: skip
-        if len(others) < NEARBY_REQUESTS_MAX:
+            other
+            for identity, other in self._waiting.items()
+            if identity != applicant.identity and other.request.applicant.guest == applicant.guest
+            if other.request.standing(venue.roster) == standing
+        ]
+        if len(others) < WAITING_MAX[standing]:
+            return ""
+        places = Counter(other.source for other in others)
+        victim = min(others, key=lambda other: other.expires_ms)
+        if now_ms < victim.expires_ms:
+            victim = max(reversed(others), key=lambda other: places[other.source])
+            if places[victim.source] <= places[new.source] + 1:
+                advice = ", or ask for the link" if standing == Standing.UNINVITED else ""
+                return f"{len(others)} others are already waiting to join: try again soon{advice}"
+        self.withdraw(victim.request.applicant.identity)
+        return ""
+
+    # The other members.
+
+    def forwarded(self, roster: Roster) -> tuple[SignedRequest, ...]:
+        """Return the requests that this node passes on to the other members of its table."""
+        requests = sorted(self.waiting, key=lambda request: request.standing(roster))
+        return tuple(
+            SignedRequest(request.envelope, int(request.standing(roster) != Standing.UNINVITED))
+            for request in requests[:FORWARDED_MAX]
+        )
+
+    @property
+    def declined(self) -> tuple[bytes, ...]:
+        """The `request_id` of each pending request that the player has declined."""
+        return tuple(sorted(self._declined))[:DECLINED_MAX]
+
+    # The player.
+
+    @property
+    def waiting(self) -> list[Request]:
+        """The requests that were made to this node, oldest first."""
+        return [waiting.request for waiting in self._waiting.values()]
+
+    def requests(self, venue: Venue) -> list[Request]:
+        """Return the requests that can be approved: those on the chain first, then by standing."""
+        return [
+            request
+            for request in self._all_requests(venue)
+            if not self._declined_text(venue, request.applicant)
+            and not _table_refusal(venue, request.applicant)
+        ]
+
+    def _all_requests(self, venue: Venue) -> list[Request]:
+        forwarded = (
+            _request_of(signed, venue)
+            for peer in venue.members.values()
+            for signed in peer.requests
+        )
+        signed = [*self.waiting, *(r for r in forwarded if isinstance(r, Request))]
+        signed.sort(key=lambda request: request.standing(venue.roster))
+        requests = {
+            proposal.member: Request(proposal.member, approvers=proposal.approvers)
+            for proposal in venue.membership.join_requests
+        }
+        for request in signed:
+            earlier = requests.get(request.applicant, request)
+            if earlier is request or not earlier.envelope:
+                requests[request.applicant] = replace(request, approvers=earlier.approvers)
+        return list(requests.values())
+
+    def decide(self, request: Request, *, approves: bool) -> None:
+        """Record a click. After an approval, the caller adds the applicant to the roster."""
+        if approves:
+            self._clicked.add(request.id)
+            return
+        self._declined.add(request_id(request.applicant))
+        if (waiting := self._waiting.get(request.applicant.identity)) is not None:
+            self._declines_by_source[waiting.source] += 1
+
+    def unattended(self, venue: Venue) -> list[Entry]:
+        """Return the applicants whom `approves` adds to the roster, as a click would."""
+        if self.approves == Approves.NOBODY:
+            return []
+        return [
+            Entry.of(request.applicant)
+            for request in self.requests(venue)
+            if self.approves == Approves.EVERYONE or request.is_invited
+            if not request.applicant.replaces and request.standing(venue.roster) != Standing.KNOWN
+        ]
+
+    def approves_unasked(self, venue: Venue, request: Request) -> bool:
+        """Return True if this node approves a request without a click. Nothing else does that.
+
+        The player must have approved this key, name and role before. Or the applicant is a phone
+        that a validator whom the player has not removed has proposed, and does not pass for someone
+        whom the player knows.
+        """
+        applicant, roster = request.applicant, venue.roster
+        if roster.is_removed(applicant.identity) or applicant.replaces:
+            return False
+        if applicant.opening_stack != venue.expected_stack(applicant.nickname):
+            return False
+        if roster.knows(Entry.of(applicant)):
             return True
-        disconnected = next((key for key in others if self._requests[key].link is None), None)
-        if disconnected is not None:
-            del self._requests[disconnected]
-        return disconnected is not None
+        if not (applicant.guest and request.approvers):
+            return False
+        if roster.is_removed(venue.membership.identity_of(request.approvers[0])):
+            return False
+        protected = (*roster.removed, *(entry for entry in roster.entries if not entry.guest))
+        seconded = self._seconded.get(request.approvers[0], set()) - {applicant.identity}
+        return len(seconded) < SECONDED_MAX and not _has_name(protected, applicant.nickname)
 
-    async def _send_progress(self, link: Link) -> None:
-        """Send approval progress to a newcomer, then the table data once it is admitted."""
-        last_sent: AwaitingApproval | None = None
-        while True:
-            assert self._membership is not None, "creating an invite sets the membership"
-            if self._slot_of(link.peer) is not None:
-                with contextlib.suppress(LinkClosed):
-                    await link.send(list(self._handover_frames()))
-                return
-            proposed = self._membership.find_applicant(link.peer)
-            approvers = [
-                len(newcomer.approvers)
-                for newcomer in self._membership.join_requests
-                if newcomer.member == proposed
-            ]
-            stack = self._params.buy_in if proposed is None else proposed.opening_stack
-            progress = AwaitingApproval(
-                sum(approvers), self._approvals_needed(self._membership, stack)
-            )
-            request = self._requests.get(link.peer)
-            invite = None if request is None else self._invites.get(request.join.secret)
-            if refusal := admission_refusal(self._table, self._membership) or self.declines.refusal(
-                link.peer, self._membership, progress.needed, invite.inviter if invite else b""
-            ):
-                with contextlib.suppress(LinkClosed):
-                    await link.send([lobby_frame(LobbyFrameType.REFUSED, LobbyRefusal(refusal))])
-                return
-            if progress != last_sent:
-                last_sent = progress
-                with contextlib.suppress(LinkClosed):
-                    await link.send([lobby_frame(LobbyFrameType.WAITING, progress)])
-            else:
-                await self._changed.wait()
+    def _is_approved(self, venue: Venue, request: Request) -> bool:
+        return request.id in self._clicked or self.approves_unasked(venue, request)
 
-    def _handover_frames(self) -> Iterator[bytes]:
-        """Yield the frames with the descriptor, signatures and member list for a new member."""
-        table, entries = self._table, self._book.entries()
-        yield lobby_frame(LobbyFrameType.DESCRIPTOR, table.descriptor)
-        message = TableMessage(table.chain_id, table.accepts, table.addresses)
-        yield lobby_frame(LobbyFrameType.TABLE, message)
-        for first in range(0, len(entries), CONTACTS_PER_FRAME):
-            chunk = entries[first : first + CONTACTS_PER_FRAME]
-            yield lobby_frame(LobbyFrameType.CONTACTS, Contacts(len(entries), first, chunk))
+    def due_approvals(self, venue: Venue) -> list[Admit]:
+        """Return the approvals that this validator owes the table. The caller submits them."""
+        membership, me = venue.membership, venue.me
+        if me is None or membership.has_ended or not membership.may_approve(me):
+            return []
+        requests, approvals = self.requests(venue), []
+        # A proposal beyond the limit pushes this node's oldest off the chain. If that applicant
+        # still waits, it is proposed again, so only those who have gone lose their places.
+        room = REQUESTS_PER_VALIDATOR - sum(
+            bool(request.envelope) for request in requests if request.approvers[:1] == (me,)
+        )
+        for request in requests:
+            applicant, approvers = request.applicant, request.approvers
+            # After validators have left, it can take a repeated approval to admit.
+            count = sum(map(membership.may_approve, approvers))
+            has_approved = me in approvers and count < majority(len(membership.validator_slots))
+            if has_approved or not (approvers or room) or not self._is_approved(venue, request):
+                continue
+            if not approvers:
+                room -= 1
+            elif request.standing(venue.roster) != Standing.KNOWN:
+                self._seconded[approvers[0]].add(applicant.identity)
+            join = request_id(applicant) if approvers else request.envelope
+            approvals.append(Admit(join, applicant.opening_stack, applicant.replaces))
+        return approvals
 
-    def _notify(self) -> None:
-        self._changed.set()
-        self._changed = trio.Event()
+    def view(self, venue: Venue, request: Request) -> JoinRequestView:
+        """Describe a request to the player."""
+        applicant, membership = request.applicant, venue.membership
+        standing = request.standing(venue.roster)
+        return JoinRequestView(
+            id=request.id,
+            key=applicant.identity.hex(),
+            name=applicant.nickname,
+            guest=bool(applicant.guest),
+            stack=applicant.opening_stack,
+            approvals=sum(map(membership.may_approve, request.approvers)),
+            needed=majority(len(membership.validator_slots)),
+            approved=venue.me in request.approvers or self._is_approved(venue, request),
+            uninvited=standing == Standing.UNINVITED and not request.approvers,
+            replaces=applicant.replaces,
+            note=stranger_note(Entry.of(applicant), venue.roster, venue.closing_stacks),
+        )
 
 
-def admission_refusal(table: Table, membership: Membership) -> str:
-    """Return why a table admits nobody now: it has ended, or is locked or closed. Otherwise ""."""
-    if params_of(table).join_rule == JoinRule.CLOSED:
-        return "this table is closed to new players (join_rule=0)"
+def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> str:
+    """Return a warning if an unknown key has the name of a known person, otherwise "".
+
+    `names` are those in the group's standings, as `name_key` gives them.
+    """
+    if roster.knows(entry):
+        return ""
+    if _has_name(roster.removed, entry.name):
+        return "whom you removed"
+    is_taken = name_key(entry.name) in names or _has_name(roster.entries, entry.name)
+    return "on a new device" if is_taken else ""
+
+
+def _has_name(entries: Iterable[Entry], name: str) -> bool:
+    return any(entry.has_name(name) for entry in entries)
+
+
+def _own_name(venue: Venue) -> str:
+    return "the host" if venue.me is None else venue.membership.members[venue.me].nickname
+
+
+def _table_refusal(venue: Venue, applicant: Member) -> str:
+    """Return why no approval could admit an applicant, or "". An ended table lets it wait."""
+    membership = venue.membership
+    if venue.roster.is_removed(applicant.identity):
+        return f"{_own_name(venue)} has removed you from this group: ask them to let you back in"
+    if key_id(applicant.identity) in venue.params.barred:
+        return describe(Receipt(ReceiptCode.REMOVED))
     if membership.has_ended:
-        return "this game has ended, so players can be invited only to the next one"
-    receipt = membership.admission_refusal()
+        return ""
+    if venue.params.join_rule == JoinRule.CLOSED and (applicant.guest or not venue.seats):
+        return describe(Receipt(ReceiptCode.CLOSED_TABLE))
+    lock = None if applicant.replaces else membership.admission_refusal()
+    receipt = lock or membership.validate_applicant(applicant)
     return "" if receipt is None else describe(receipt)
 
 
-def _applicant_of(join: Join) -> Member:
-    """Return the member record that the join request of a computer would create."""
-    keys = join.member
-    return new_member(
-        keys.identity, keys.nickname, keys.consensus_key, keys.dealing_key, votes=False
+def _request_of(signed: SignedRequest, venue: Venue) -> Request | str:
+    """Return a verified request as this node would propose it, or the reason why it is invalid.
+
+    A phone that has the name of a guest at the table asks for that guest's seat.
+    """
+    applicant = verified_applicant(signed.envelope, venue.chain_id)
+    if isinstance(applicant, str):
+        return applicant
+    key, members = name_key(applicant.nickname), venue.membership.members
+    replaces = tuple(
+        slot
+        for slot, member in enumerate(members)
+        if applicant.guest and member.guest and not member.removed
+        if name_key(member.nickname) == key
     )
+    stack = 0 if replaces else venue.expected_stack(applicant.nickname)
+    applicant = structs.replace(applicant, opening_stack=stack, replaces=replaces)
+    return Request(applicant, signed.envelope, bool(signed.is_invited))
+
+
+@lru_cache(maxsize=1_024)
+def verified_applicant(envelope: bytes, chain_id: bytes) -> Member | str:
+    """Return the applicant of a request that is signed for `chain_id`, or why it is invalid."""
+    invalid = describe(Receipt(ReceiptCode.JOIN_INVALID))
+    try:
+        join = decode_as(parse_envelope(envelope).payload, Join)
+    except DecodeError:
+        return invalid
+    if problem := validate_name("your name", join.member.nickname):
+        return problem
+    return verify_join_request(envelope, chain_id, verify) or invalid

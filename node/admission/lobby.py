@@ -1,590 +1,745 @@
-"""Host side of the lobby, where players gather and sign a table descriptor (PROTOCOL 15).
+"""Found a table: the one protocol for New table, Play again and Continue (PROTOCOL 15.4).
 
-The host can refuse players or stall, but it cannot create a fork. A table starts only when every
-member has signed the same descriptor, and each joiner verifies all the signatures itself. Both
-sides save the table before they continue.
+A *click* carries what its *screen* showed. One of the computers, the host, drafts the descriptor.
+A node signs a draft only if its player's click covers it, and the host signs last. A node moves by
+itself only to a fully signed descriptor that its click covers at that moment.
+
+Clicks exist only in memory, so a node that restarts has agreed to nothing. This module does no I/O
+and reads no clock. Times are monotonic, in milliseconds.
 """
 
-import contextlib
-import hmac
-import logging
-import os
-from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
 
-import trio
+from msgspec import structs
 
-from consensus.crypto.signing import parse_envelope
-from consensus.encoding import DecodeError, decode_as
-from node.admission.lobby_messages import (
-    HANDOVER_TIMEOUT_SECONDS,
-    JOIN_TIMEOUT_SECONDS,
-    LOBBY_FRAME_BYTES_MAX,
-    REASON_CHARS_MAX,
-    REQUEST_LINGER_SECONDS,
-    AwaitingApproval,
-    LobbyFrameType,
-    LobbyRefusal,
-    LobbyView,
-    RoomMessage,
-    Saved,
-    TableMessage,
-    lobby_frame,
+from consensus.crypto.signing import key_id
+from consensus.encoding import DecodeError, digest, encode
+from node.admission.desk import stranger_note
+from node.admission.presence import LEFT_OUT_MAX, Computer, Consent, Presence, Room, Terms
+from node.admission.roster import Entry, Roster
+from node.game.params import (
+    CHIPS_MAX,
+    PEOPLE_MAX,
+    GameParams,
+    decode_params,
+    encode_params,
+    validate_params,
 )
-from node.errors import OperatorError
-from node.network.broker_links import relay_outage
-from node.network.invite import Invite, format_invite
-from node.network.mdns import advertise_table
-from node.network.mesh import LocalLinkFactory
+from node.game.registry import rules_of_table
+from node.group.summary import PlayerResult
 from node.replica.genesis import (
     MEMBERS_MAX,
-    NONCE_BYTES,
-    RULES_VERSION,
-    SECRET_BYTES,
     Descriptor,
-    MemberKeys,
     build_descriptor,
-    lobby_id_of,
+    color_order,
+    name_id,
     validate_descriptor,
-    validate_members,
 )
+from node.replica.membership import Member
 from node.replica.names import name_key, validate_name
-from node.storage.internet import InternetSettings
-from node.storage.keystore import VERSION, Keys, credentials_of
-from node.storage.table_file import (
-    Table,
-    is_accepted_by,
-    member_of,
-    sign_accept,
-    validate_addresses,
-    verify_join,
-)
-from node.views.versions import OTHER_RULES_REFUSAL, Version, versions_text
-from transport.base import Address, Counters, LinkClosed
-from transport.broker.rendezvous import Rendezvous
-from transport.endpoint import LinkListener
-from transport.link import NO_CHAIN, Link
+from node.storage.keystore import Keys
+from node.storage.table_file import Table, is_accepted_by, sign_accept
+from node.views.lobby import Agreement
+from node.views.wording import join_names
 
-log = logging.getLogger(__name__)
-
-SIGN_TIMEOUT_SECONDS = 30
-"""A joiner that has not signed the descriptor within this time loses its seat.
-
-The remaining joiners later receive a new descriptor.
-"""
-RELAY_CHECK_SECONDS = 5
-"""Interval between checks that a relay is connected. A slow connection takes a few seconds."""
-
-AWAITING_APPROVAL_MAX = 8
-"""Maximum number of nearby players that may wait for the host's approval at once."""
-DECLINES_PER_ADDRESS = 3
-"""After this many declined requests, an IP address needs the invite. Keys and names cost nothing,
-so a stranger could otherwise refill the list as fast as the host clears it.
-"""
+GRACE_MS = 2_000
+"""How long a draft may go unsigned before that is shown. A node may be a block behind its host."""
+SCREENS_KEPT = 32
+"""The number of recent screens on which a click still counts."""
 
 
-@dataclass(slots=True)
-class _Joiner:
-    """A seated player. `accept` is its signature of the current descriptor, once received."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Screen:
+    """What a player sees before a click.
 
-    member: MemberKeys
-    addresses: tuple[str, ...]
-    link: Link | None
-    votes: bool
-    accept: bytes = b""
-    saved: bool = False
-
-
-async def host(  # noqa: PLR0917  (the keys and five table settings)
-    keys: Keys,
-    nickname: str,
-    name: str,
-    params: bytes,
-    seats: int,
-    listen: Address,
-    *,
-    on_change: Callable[[LobbyView], None],
-    save: Callable[[Table], None],
-    public_hosts: Sequence[str] = (),
-    group: bytes | None = None,
-    stacks: Mapping[bytes, int] | None = None,
-    votes: bool = True,
-    on_open: "Callable[[OpenLobby], None]" = lambda _lobby: None,
-    advertises: bool = False,
-    bluetooth: LocalLinkFactory | None = None,
-    internet: InternetSettings | None = None,
-) -> Table:
-    """Host a lobby until it is full or started, and return the table that everyone signed.
-
-    Args:
-        keys: The host's private keys.
-        nickname: The host's name at the table.
-        name: The table's name.
-        params: The encoded game parameters.
-        seats: The most players including the host, from 1 to 16.
-        listen: The address of the lobby and, later, of the table. Port 0 selects a free port.
-        on_change: Called first with the invite, then whenever a player joins or leaves.
-        save: Stores the finished table durably.
-        public_hosts: The hosts to put in the invite when listening on all interfaces.
-        group: The id of the group whose next game this is, or None for a new group.
-        stacks: The last closing stacks by identity key, if the table keeps stacks.
-        votes: Whether the host wants to be a validator. It is one anyway if nobody else is.
-        on_open: Receives the lobby before the first `on_change`, to start it and to decide its
-            requests.
-        advertises: Whether nearby players can find the lobby, and request a seat without an invite.
-        bluetooth: Lets players connect over Bluetooth, without a network address.
-        internet: Lets players who have the invite connect through a broker.
-
-    Raises:
-        OperatorError: A name or count is invalid, listening fails, or the table cannot be saved.
-    """
-    own_keys = member_of(keys, nickname)
-    if problem := validate_name("table name", name):
-        raise OperatorError(problem)
-    if not 1 <= seats <= MEMBERS_MAX:
-        raise OperatorError(f"a table needs 1 to {MEMBERS_MAX} seats, not {seats}")
-    lobby = OpenLobby(
-        keys, own_keys, name, params, seats, on_change, group, stacks, votes, internet
-    )
-    on_open(lobby)
-    is_hidden = internet is not None and internet.relay_only
-    is_advertised = advertises and not is_hidden
-    listener = LinkListener(
-        credentials_of(keys), lobby.lobby_id, lambda _: True, Counters(), lobby.serve_joiner
-    )
-    outcome: Table | OperatorError | None = None
-    async with trio.open_nursery() as nursery:
-        try:
-            bound = [listen] if is_hidden else await nursery.start(listener.serve, listen)
-            if internet is not None:
-                nursery.start_soon(lobby.accept_brokered, internet, listener)
-            if bluetooth is not None:
-                local_links = bluetooth(lobby.lobby_id, NO_CHAIN)
-                if is_advertised:
-                    local_links.advertise(bound[0], lobby.nearby_invite, name, nickname)
-                nursery.start_soon(local_links.receive, listener)
-            if is_advertised:
-                nursery.start_soon(advertise_table, bound[0], lobby.nearby_invite, name, nickname)
-            hosts = public_hosts or (bound[0].host,)
-            table = await lobby.run([Address(name, bound[0].port) for name in hosts])
-            save(table)
-            await lobby.hand_over(table)
-            outcome = table
-        except OSError as error:
-            outcome = OperatorError(f"cannot listen on {listen}: {error.strerror}")
-        # Caught here because the nursery would wrap it in an exception group.
-        except OperatorError as error:
-            outcome = error
-        nursery.cancel_scope.cancel()
-    if isinstance(outcome, Table):
-        return outcome
-    assert outcome is not None, "cancellation propagates before this point"
-    raise outcome
-
-
-@dataclass
-class OpenLobby:
-    """The host's state of one lobby.
-
-    Each joiner receives updates from a separate task, so a slow joiner does not delay the others.
+    Attributes:
+        terms: The terms that the host or another player offers, or None.
+        computers: The founders, sorted by identity key.
+        phones: The phones that the click approves.
+        barred: The entries of the roster that other founders have removed.
+        stacks: The opening stacks by identity key, if the host has named them.
+        rebuys: The host's `GameParams.rebuys_used`, if it has named them.
+        offered_by: The identity key of the computer whose table the player can join instead.
     """
 
-    keys: Keys
-    own_keys: MemberKeys
-    name: str
-    params: bytes
-    seats: int
-    on_change: Callable[[LobbyView], None]
-    group: bytes | None = None
-    stacks: Mapping[bytes, int] | None = None
-    votes: bool = True
-    internet: InternetSettings | None = None
-    is_starting: bool = False
-    nonce: bytes = field(default_factory=lambda: os.urandom(NONCE_BYTES))
-    secret: bytes = field(default_factory=lambda: os.urandom(SECRET_BYTES))
-    nearby_secret: bytes = field(default_factory=lambda: os.urandom(SECRET_BYTES))
-    """Secret of the open invite advertised to nearby players. It only allows requesting a seat."""
-    awaiting_approval: dict[Link, str] = field(default_factory=dict)
-    """The link and validated nickname of each nearby player that is waiting for approval."""
-    approved: set[bytes] = field(default_factory=set)
-    declined: set[Link] = field(default_factory=set)
-    """The links in `awaiting_approval` whose refusal is about to be sent."""
-    declines: Counter[str] = field(default_factory=Counter)
-    """The number of declined requests by IP address. Only the host's decisions add to it."""
-    guests: tuple[str, ...] = ()
-    joiners: dict[bytes, _Joiner] = field(default_factory=dict)
-    other_versions: dict[str, Version] = field(default_factory=dict)
-    """The versions of invited players that differ from the host's, for at most one per seat."""
-    descriptor: Descriptor | None = None
-    table: Table | None = None
-    changed: trio.Event = field(default_factory=trio.Event)
-    invite: str = ""
-    relay_warning: str = ""
+    terms: Terms | None = None
+    computers: tuple[Computer, ...]
+    phones: tuple[Entry, ...] = ()
+    barred: tuple[Entry, ...] = ()
+    stacks: tuple[tuple[bytes, int], ...] = ()
+    rebuys: tuple[tuple[bytes, int], ...] | None = None
+    offered_by: bytes = b""
 
-    def __post_init__(self) -> None:
-        """Derive the lobby ID, which commits to the settings that the host may not change."""
-        self.preview = self._describe([self.own_keys], 1)
-        self.lobby_id = lobby_id_of(self.own_keys.identity, self.preview)
+    @property
+    def shows_draft(self) -> bool:
+        """True if the screen shows a draft that differs from the player's click."""
+        return self.rebuys is not None
 
-    def _describe(self, members: Sequence[MemberKeys], validator_count: int) -> Descriptor:
-        return build_descriptor(
-            self.name, self.nonce, members, self.params, validator_count,
-            group=self.group, stacks=self.stacks, keeps_stacks=self.stacks is not None,
-            people=(*(joiner.member.nickname for joiner in self.joiners.values()), *self.guests),
-        )  # fmt: skip
+    @property
+    def id(self) -> str:
+        """The text by which a click names this screen."""
+        named = (() if value is None else (value,) for value in (self.terms, self.rebuys))
+        fields = (self.computers, self.phones, self.barred, self.stacks, self.offered_by, *named)
+        return digest("screen", encode(fields))[:16].hex()
 
-    async def accept_brokered(self, internet: InternetSettings, listener: LinkListener) -> None:
-        """Accept joiners through the brokers, and warn while none works, until cancelled."""
-        rendezvous = Rendezvous(
-            internet.brokers, internet.secret, credentials_of(self.keys),
-            is_member=self.joiners.__contains__,
-        )  # fmt: skip
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(rendezvous.run, listener.accept_brokered)
-            while True:
-                await trio.sleep(RELAY_CHECK_SECONDS)
-                if bool(warning := relay_outage(rendezvous)) != bool(self.relay_warning):
-                    self.relay_warning = warning
-                    self._publish_view()
 
-    def start(self) -> None:
-        """Start with the seated players, unless one of them leaves before all have signed."""
-        self.is_starting = True
-        self._notify()
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Situation:
+    """What a node knows at one moment.
 
-    def set_guests(self, names: tuple[str, ...]) -> None:
-        """Reserve the names of up to `LOBBY_GUESTS_MAX` guests. The next update lists them."""
-        self.guests = names
+    Attributes:
+        own: This computer.
+        roster: Its player's roster.
+        peers: The presences of the linked computers, by identity key.
+        present: What the screen shows unless a draft differs: those in the lobby, or at the table.
+        host: The identity key of a new table's host. If it is empty, the lowest key hosts.
+        closing_stacks: Each person's last closing stack in this node's results, by `name_key`.
+        rebuys: `GameParams.rebuys_used` for a table that continues the game.
+        people: Names in the order of their colors.
+        may_sign: False while the old table can still play, or a node alone looks for the others.
+    """
 
-    def update(self) -> None:
-        """Send the state of the lobby to the host and the joiners."""
-        self._publish_view()
-        self._notify()
+    own: Computer
+    roster: Roster
+    peers: Mapping[bytes, Presence]
+    present: Screen
+    host: bytes = b""
+    closing_stacks: Mapping[str, int] = field(default_factory=dict)
+    rebuys: tuple[tuple[bytes, int], ...] = ()
+    people: Sequence[str] = ()
+    may_sign: bool = True
 
-    async def run(self, host_addresses: Sequence[Address]) -> Table:
-        """Wait until the lobby is full or started, and all who are in it have signed."""
-        addresses = tuple(map(str, host_addresses))
-        invite = Invite(1, self.lobby_id, self.own_keys.identity, self.secret, addresses, 0)
-        self.invite = format_invite(invite.with_internet(self.internet))
-        self.joiners[self.own_keys.identity] = _Joiner(
-            self.own_keys, addresses, None, self.votes, saved=True
-        )
-        self._room_changed()
-        while self.table is None:
-            if len(self.joiners) < self.seats and not self.is_starting:
-                await self.changed.wait()
-            else:
-                await self._collect_signatures()
-        return self.table
+    def expected_stack(self, terms: Terms, name: str) -> int:
+        """Return the opening stack of a founder, according to this node's results."""
+        buy_in = decode_params(terms.params).buy_in
+        is_kept = terms.keeps_stacks or terms.continues
+        return self.closing_stacks.get(name_key(name), buy_in) if is_kept else buy_in
 
-    async def _collect_signatures(self) -> None:
-        """Offer a descriptor until everyone has signed, the player list changes, or 30 s pass."""
-        offered = dict(self.joiners)
-        # The host is the first joiner, so it becomes the validator if nobody wants a vote.
-        voters_first = sorted(offered.values(), key=lambda joiner: not joiner.votes)
-        validator_count = sum(joiner.votes for joiner in voters_first) or 1
-        descriptor = self._describe([joiner.member for joiner in voters_first], validator_count)
-        if problem := validate_descriptor(descriptor):
-            raise OperatorError(f"cannot start the table: {problem}")
-        self.descriptor = descriptor
-        for joiner in offered.values():
-            joiner.accept = b""
-        self.joiners[self.own_keys.identity].accept = sign_accept(self.keys, descriptor)
-        self._notify()
-        with trio.move_on_after(SIGN_TIMEOUT_SECONDS) as timeout:
-            while self._is_room_unchanged(offered) and not all(g.accept for g in offered.values()):
-                await self.changed.wait()
-        if self._is_room_unchanged(offered) and not timeout.cancelled_caught:
-            ordered = [offered[member.identity] for member in descriptor.members]
-            self.table = Table(
-                descriptor,
-                tuple(joiner.accept for joiner in ordered),
-                tuple(joiner.addresses for joiner in ordered),
-            )
-            self._notify()
-            return
-        if timeout.cancelled_caught:
-            await self._unseat([key for key, joiner in offered.items() if not joiner.accept])
 
-    def _is_room_unchanged(self, offered: dict[bytes, _Joiner]) -> bool:
-        """Return True if no player has joined, left or changed since the descriptor was offered."""
-        return self.joiners.keys() == offered.keys() and all(
-            self.joiners[key] is joiner for key, joiner in offered.items()
-        )
+@dataclass(frozen=True, slots=True)
+class Click:
+    """The player's latest click: the screen without those left out, and the consent to publish."""
 
-    async def _unseat(self, identities: Sequence[bytes]) -> None:
-        removed = [
-            self.joiners.pop(identity) for identity in identities if identity in self.joiners
+    screen: Screen
+    consent: Consent
+
+
+class Lobby:
+    """One node's part in founding a table. The driver calls `step` whenever anything has changed.
+
+    Attributes:
+        click: The player's click, or None. The driver publishes its consent.
+    """
+
+    def __init__(self, keys: Keys, group: bytes) -> None:
+        """Start without a click."""
+        self.click: Click | None = None
+        self._keys, self._group = keys, group
+        self._identity: bytes = keys.identity.public_key
+        self._screens: dict[str, Screen] = {}
+        self._listed: dict[bytes, Computer] = {}
+        self._draft: Descriptor | None = None
+        self._since_ms: int | None = None  # When everyone on the list had clicked.
+
+    def screen(self, shown: str) -> Screen | None:
+        """Return a recent screen by its id, or the latest one for "". None if there is none."""
+        return self._screens.get(shown or next(reversed(self._screens), ""))
+
+    def others_named(self, screen: Screen, name: str) -> list[bytes]:
+        """Return the identity keys of the other computers with this name, to leave them out."""
+        return [
+            computer.identity
+            for computer in (*screen.computers, *self._listed.values())
+            if computer.identity != self._identity and Entry.of(computer.member).has_name(name)
         ]
-        self.is_starting = False  # The host may not want to play without them.
-        self._room_changed()
-        for joiner in removed:
-            if joiner.link:
-                await joiner.link.aclose()
 
-    async def hand_over(self, table: Table) -> None:
-        """Wait up to 10 s for every joiner to confirm that it has saved the table."""
-        with trio.move_on_after(HANDOVER_TIMEOUT_SECONDS):
-            while not all(joiner.saved for joiner in self.joiners.values()):
-                await self.changed.wait()
-        for joiner in self.joiners.values():
-            if not joiner.saved:
-                log.warning(
-                    "joiner did not confirm saving the table nickname=%s", joiner.member.nickname
-                )
+    def press(
+        self,
+        screen: Screen,
+        terms: Terms,
+        nonce: bytes,
+        *,
+        without: Collection[bytes] = (),
+        is_proposal: bool = False,
+    ) -> None:
+        """Record a click on `screen`. The caller has checked the rules in `terms`.
 
-    async def serve_joiner(self, link: Link) -> None:
-        """Serve a joiner's link, then free its seat unless the table has started."""
-        first_frame = b""
-        with trio.move_on_after(JOIN_TIMEOUT_SECONDS):
-            first_frame = (await link.receive())[0]
-        if not first_frame:
-            return
-        if (
-            name := self._nickname_needing_approval(link, first_frame)
-        ) and not await self._wait_for_approval(link, name):
-            return
-        if refusal := self._seat(link, first_frame):
-            await self._refuse(link, refusal)
-            return
-        joiner = self.joiners.get(link.peer)
-        if joiner is None or joiner.link is not link:
-            return
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(link.keep_alive)
-            nursery.start_soon(self._send_updates, joiner, link)
-            try:
-                while True:
-                    for frame in await link.receive():
-                        self._handle_message(joiner, frame)
-            except (LinkClosed, DecodeError) as error:
-                log.info("joiner disconnected nickname=%s reason=%s", joiner.member.nickname, error)
-            nursery.cancel_scope.cancel()
-        # Do not free the seat if a newer connection has taken it over or the table has started.
-        if self.table is None and joiner.link is link and self.joiners.get(link.peer) is joiner:
-            await self._unseat([link.peer])
+        If the screen shows a draft, a click that leaves someone out refuses that draft. It agrees
+        only to what the previous click agreed to.
 
-    # Nearby players, who have no personal invite and need the host's approval.
-
-    def nearby_invite(self, address: str) -> Invite:
-        """Return the open invite with which any nearby player may request a seat."""
-        return Invite(1, self.lobby_id, self.own_keys.identity, self.nearby_secret, (address,), 0)
-
-    def requests(self) -> dict[bytes, str]:
-        """Return the nickname of each nearby player that the host has to decide, by identity."""
-        return {
-            link.peer: name
-            for link, name in self.awaiting_approval.items()
-            if link not in self.declined and link.peer not in self.approved
-        }
-
-    def decide(self, identity: bytes, *, approve: bool) -> None:
-        """Approve or decline the request of the nearby player with this identity key."""
-        links = [link for link in self.awaiting_approval if link.peer == identity]
-        if approve:
-            self.approved.update(link.peer for link in links)
-        else:
-            self.declines.update({_ip_address(link) for link in links})
-            self.declined.update(links, filter(self._is_blocked, self.awaiting_approval))
-        self._publish_view()
-        self._notify()
-
-    def _is_blocked(self, link: Link) -> bool:
-        return self.declines[_ip_address(link)] >= DECLINES_PER_ADDRESS
-
-    def _nickname_needing_approval(self, link: Link, frame: bytes) -> str:
-        """Return the nickname in a join request that needs the host's approval, otherwise ""."""
-        if link.peer in self.approved or self.table is not None:
-            return ""
-        with contextlib.suppress(DecodeError):
-            join = verify_join(self.lobby_id, frame[1:])
-            if hmac.compare_digest(join.secret, self.nearby_secret):
-                return join.member.nickname
-        return ""
-
-    def _validate_approval_request(self, identity: bytes, name: str) -> str | None:
-        """Return an error message if a nearby player cannot be queued for approval, else None.
-
-        Nicknames in the queue must be unique, so that one approval admits exactly one player.
+        Args:
+            screen: What the player saw.
+            terms: The terms that the player chose or was offered.
+            nonce: 16 random bytes. A further click keeps the nonce of the first.
+            without: The identity keys of the computers to leave out.
+            is_proposal: The player chose the terms, instead of agreeing to an offer.
         """
-        if problem := validate_name("nickname", name):
-            return problem
-        for link, other in self.awaiting_approval.items():
-            if link.peer != identity and name_key(other) == name_key(name):
-                return (
-                    f"another player named {other} is already waiting to join; choose a "
-                    "different name"
-                )
-        if len(self.awaiting_approval) >= AWAITING_APPROVAL_MAX:
-            return f"{AWAITING_APPROVAL_MAX} others are already waiting to join; try again soon"
+        left_out = list(without)
+        if (old := self.click) is not None:
+            nonce = old.consent.nonce
+            is_proposal |= bool(old.consent.is_proposal) and old.consent.terms == terms
+            left_out += old.consent.left_out
+            if screen.shows_draft and without:
+                screen = old.screen
+            elif screen.shows_draft:  # It may lack a friend.
+                left_out += self._listed
+        computers = [c for c in screen.computers if c.identity not in {*without} - {self._identity}]
+        kept = {computer.identity for computer in computers} | {self._identity}
+        left_out = [key for key in dict.fromkeys(left_out) if key not in kept][:LEFT_OUT_MAX]
+        consent = Consent(terms, nonce, int(is_proposal), tuple(left_out))
+        self.click = Click(replace(screen, computers=tuple(computers)), consent)
+        self._since_ms = None
+
+    def cancel(self) -> None:
+        """Withdraw the click. What this node has signed can no longer make it move."""
+        self.click, self._draft, self._since_ms, self._listed = None, None, None, {}
+
+    def step(self, situation: Situation, now_ms: int) -> Table | None:
+        """Draft and sign as far as the click allows. Return the new table once all have signed.
+
+        The driver then stores `roster_after`, stores the table, publishes it, and moves.
+        """
+        if self.click is not None and self._is_outdated(self.click, situation):
+            self.cancel()
+        if (click := self.click) is None:
+            return None
+        for signed in (table for peer in situation.peers.values() for table in peer.table):
+            if self._covers(signed.descriptor, situation):
+                table = Table(signed.descriptor, signed.accepts, signed.addresses)
+                if table.validate() is None:
+                    return _with_known_addresses(table, situation)
+        consents = _consents(situation, click.consent.terms)
+        self._listed = self._list(situation, click, consents)
+        host = self._host(situation)
+        is_host, is_complete = host == self._identity, not self._missing(situation)
+        if is_host:
+            self._draft = self._make_draft(situation, consents) if is_complete else None
+        else:
+            self._draft = _draft_of(host, consents, click.consent.nonce)
+        draft = self._draft
+        if draft is None and not is_complete:
+            self._since_ms = None
+        elif self._since_ms is None:
+            self._since_ms = now_ms
+        accept = b""
+        if draft is not None and situation.may_sign and self._covers(draft, situation):
+            accept = sign_accept(self._keys, draft)
+            if is_host and not self._unsigned(draft, situation):
+                accepts = {key: consent.accept for key, consent in consents.items()}
+                ordered = tuple(accepts.get(member.identity, accept) for member in draft.members)
+                table = Table(draft, ordered, ((),) * len(ordered))
+                return _with_known_addresses(table, situation)
+        consent = structs.replace(
+            click.consent,
+            draft=(draft,) if is_host and draft is not None else (),
+            accept=b"" if is_host else accept,
+        )
+        self.click = Click(click.screen, consent)
         return None
 
-    async def _wait_for_approval(self, link: Link, name: str) -> bool:
-        """Wait until the host approves a nearby player or the player leaves. True if approved."""
-        declined = f"{self.own_keys.nickname} declined your request; ask for the table's link"
-        problem = self._validate_approval_request(link.peer, name)
-        if problem := declined if self._is_blocked(link) else problem:
-            await self._refuse(link, problem)
-            return False
-        self.awaiting_approval[link] = name
-        try:
-            self._publish_view()
-            await link.send([lobby_frame(LobbyFrameType.WAITING, AwaitingApproval(0, 1))])
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(link.keep_alive)
-                nursery.start_soon(_cancel_on_link_activity, link, nursery.cancel_scope)
-                while link.peer not in self.approved and link not in self.declined:
-                    await self.changed.wait()
-                nursery.cancel_scope.cancel()
-            if link in self.declined:
-                await self._refuse(link, declined)
-                return False
-            if link.peer not in self.approved:
-                await trio.sleep(REQUEST_LINGER_SECONDS)
-        finally:
-            self.declined.discard(link)
-            del self.awaiting_approval[link]
-            self._publish_view()
-        return link.peer in self.approved
+    def roster_after(self, table: Table, roster: Roster) -> Roster:
+        """Return the roster with the founders and phones of the click, and without barred keys."""
+        assert self.click is not None, "the table is the result of a click"
+        founders = (m for m in table.descriptor.members if m.identity != self._identity)
+        approved = roster.approve((*self.click.screen.phones, *map(Entry.of, founders)))
+        return approved.forget(decode_params(table.descriptor.params).barred)
 
-    async def _refuse(self, link: Link, refusal: str) -> None:
-        log.info("join refused peer=%s reason=%s", link.remote, refusal)
-        reason = refusal[:REASON_CHARS_MAX]
-        await link.send([lobby_frame(LobbyFrameType.REFUSED, LobbyRefusal(reason))])
+    # Who founds the table.
 
-    async def _send_updates(self, joiner: _Joiner, link: Link) -> None:
-        """Send a joiner each update of the player list, the descriptor and the finished table."""
-        room: bytes | None = None
-        descriptor: Descriptor | None = None
-        has_sent_table = False
-        while joiner.link is link:
-            frames = []
-            if room != (current_room := self._room_frame()):
-                frames.append(room := current_room)
-            if self.descriptor is not None and descriptor is not self.descriptor:
-                descriptor = self.descriptor
-                frames.append(lobby_frame(LobbyFrameType.DESCRIPTOR, descriptor))
-            if self.table is not None and not has_sent_table:
-                has_sent_table = True
-                table = self.table
-                message = TableMessage(table.chain_id, table.accepts, table.addresses)
-                frames.append(lobby_frame(LobbyFrameType.TABLE, message))
-            if frames:
-                # The reader task also detects the closed link.
-                with contextlib.suppress(LinkClosed):
-                    await link.send(frames)
-            else:
-                await self.changed.wait()
-        await link.aclose()  # A newer connection of this joiner has replaced this one.
+    def _is_outdated(self, click: Click, situation: Situation) -> bool:
+        """Return True if a new table's terms have changed, or if its host has lost a founder."""
+        if situation.host == self._identity:  # Its player may not want to start without them.
+            linked = {*situation.peers, self._identity}
+            return any(computer.identity not in linked for computer in click.screen.computers)
+        return bool(situation.host) and situation.present.terms not in {None, click.consent.terms}
 
-    def _room_frame(self) -> bytes:
-        names = tuple(joiner.member.nickname for joiner in self.joiners.values())
-        room = RoomMessage(self.seats, names, self.guests, (self.preview,))
-        return lobby_frame(LobbyFrameType.ROOM, room)
+    def _list(
+        self, situation: Situation, click: Click, consents: Mapping[bytes, Consent]
+    ) -> dict[bytes, Computer]:
+        """Return the computers shown, and the known ones that are present or want the same.
 
-    def _seat(self, link: Link, frame: bytes) -> str:
-        """Validate a join request and seat its sender. Return the reason for refusing it, or ""."""
-        if frame[0] != LobbyFrameType.JOIN or len(frame) > LOBBY_FRAME_BYTES_MAX:
-            return "the first message is not a join request"
-        try:
-            join = verify_join(self.lobby_id, frame[1:])
-        except DecodeError as error:
-            return f"the join request is malformed: {error}"
-        if link.peer not in self.approved and not hmac.compare_digest(join.secret, self.secret):
-            return "the invite's secret is wrong"
-        if join.member.identity != link.peer:
-            return "the join request does not match the identity of this connection"
-        self._report_version(join.member.nickname, link.peer_version)
-        if link.peer_version[0] != RULES_VERSION:
-            return OTHER_RULES_REFUSAL
-        existing = self.joiners.get(link.peer)
-        if self.table is not None:
-            if existing is None or existing.member != join.member:
-                return "the table has already started"
-            # The joiner reconnected after signing. The table retains its original addresses.
-            existing.link, existing.saved = link, False
-            self._notify()
-            return ""
-        others = [joiner.member for key, joiner in self.joiners.items() if key != link.peer]
-        if len(others) >= self.seats:
-            return f"the table is full: {self.seats} of {self.seats} seats are taken"
-        if problem := validate_members([*others, join.member]):
-            return problem
-        if name_key(join.member.nickname) in map(name_key, self.guests):
-            return f"another player is named {join.member.nickname}; choose a different name"
-        if problem := validate_addresses(join.addresses):
-            return problem
-        if existing and (existing.member, existing.votes) == (join.member, join.votes):
-            # The newest connection of an identity replaces the old one. Its signature stays valid.
-            existing.link, existing.addresses = link, join.addresses
-            self._notify()
-        else:
-            if existing:
-                existing.link = None
-            self.joiners[link.peer] = _Joiner(join.member, join.addresses, link, bool(join.votes))
-            self._room_changed()
-        return ""
+        Each is listed as it describes itself now, unless it has changed its name.
+        """
+        shown = (c for c in click.screen.computers if not situation.roster.is_removed(c.identity))
+        listed = {computer.identity: computer for computer in shown}
+        for key, peer in situation.peers.items():
+            if key in listed and listed[key].member.nickname == peer.sender.member.nickname:
+                listed[key] = peer.sender
+        if not situation.host:
+            agreeing = (situation.peers[key].sender for key in consents)
+            for computer in (*situation.present.computers, *agreeing):
+                if self._may_add(computer.identity, computer.member.nickname, situation):
+                    listed.setdefault(computer.identity, computer)
+        listed[self._identity] = situation.own
+        return dict(sorted(listed.items())[:MEMBERS_MAX])
 
-    def _report_version(self, name: str, version: Version) -> None:
-        """Tell the host if a player who has the invite or an approval uses another version."""
-        is_new = name not in self.other_versions and len(self.other_versions) < self.seats
-        if version == VERSION:
-            self.other_versions.pop(name, None)  # The player may have updated.
-        elif is_new and not validate_name("nickname", name):
-            self.other_versions[name] = version
-            self._publish_view()
+    def _may_add(self, identity: bytes, name: str, situation: Situation) -> bool:
+        assert self.click is not None, "only a click lists computers"
+        is_left_out = identity in self.click.consent.left_out
+        return situation.roster.knows(Entry(identity, name)) and not is_left_out
 
-    def _handle_message(self, joiner: _Joiner, frame: bytes) -> None:
-        """Handle one message from a seated joiner. Raises `DecodeError` if it is invalid."""
-        if len(frame) > LOBBY_FRAME_BYTES_MAX:
-            raise DecodeError(f"message of {len(frame)} bytes is too large")
-        body = frame[1:]
-        if frame[0] == LobbyFrameType.SAVED:
-            saved = decode_as(body, Saved)
-            if self.table is not None and saved.chain_id == self.table.chain_id:
-                joiner.saved = True
-                self._notify()
-        elif frame[0] == LobbyFrameType.ACCEPT:
-            parse_envelope(body)
-            # Ignore a signature for a descriptor that has been withdrawn in the meantime.
-            if (
-                self.descriptor is not None
-                and not joiner.accept
-                and is_accepted_by(joiner.member, self.descriptor, body)
-            ):
-                joiner.accept = body
-                self._notify()
-        else:
-            raise DecodeError(f"unexpected frame type {frame[0]} from a joiner")
+    def _host(self, situation: Situation) -> bytes:
+        return situation.host or min(self._listed)
 
-    def _room_changed(self) -> None:
-        # The descriptor lists the old players, so it must not be sent or signed any more.
-        self.descriptor = None
-        self._publish_view()
-        self._notify()
+    def _missing(self, situation: Situation) -> list[bytes]:
+        """Return the listed computers that have not clicked for the same terms."""
+        assert self.click is not None, "only a click lists computers"
+        consents = _consents(situation, self.click.consent.terms)
+        return [key for key in self._listed if key != self._identity and key not in consents]
 
-    def _publish_view(self) -> None:
-        names = tuple(joiner.member.nickname for joiner in self.joiners.values())
-        waiting = tuple(self.awaiting_approval.values())
-        notice = versions_text(self.other_versions | {self.own_keys.nickname: VERSION})
-        view = LobbyView(
-            self.invite, self.seats, names, waiting, notice, self.guests, self.preview,
-            self.internet, self.relay_warning,
+    def _unsigned(self, draft: Descriptor, situation: Situation) -> list[bytes]:
+        """Return the founders who owe the host their acceptance, apart from this node."""
+        assert self.click is not None, "only a click has a draft"
+        consents = _consents(situation, self.click.consent.terms)
+        return [
+            member.identity
+            for member in draft.members
+            if member.identity not in {self._identity, self._host(situation)}
+            if member.identity not in consents
+            or not _has_signed(member, draft, consents[member.identity].accept)
+        ]
+
+    # The descriptor.
+
+    def _make_draft(
+        self, situation: Situation, consents: Mapping[bytes, Consent]
+    ) -> Descriptor | None:
+        """Return the descriptor of the listed computers, or None if they cannot share a table."""
+        assert self.click is not None, "only a click has a draft"
+        terms = self.click.consent.terms
+        peers = [situation.peers[key] for key in self._listed if key != self._identity]
+        computers = sorted(self._listed.values(), key=lambda computer: not computer.votes)
+        nonces = {key: consent.nonce for key, consent in consents.items()}
+        stacks = {c.identity: situation.expected_stack(terms, c.member.nickname) for c in computers}
+        barred = {*situation.roster.removed_ids}.union(*(peer.removed for peer in peers))
+        rebuys = situation.rebuys if terms.continues else ()
+        params = _params_for(terms, stacks.values(), tuple(sorted(barred)), rebuys)
+        if params is None:
+            return None
+        draft = build_descriptor(
+            terms.name, self.click.consent.nonce, [computer.member for computer in computers],
+            encode_params(params), sum(computer.votes for computer in computers) or None,
+            group=self._group, stacks=stacks, keeps_stacks=bool(terms.keeps_stacks),
+            continues=terms.continues, people=situation.people, nonces=nonces,
         )  # fmt: skip
-        self.on_change(view)
+        return None if _validate_descriptor(draft) else draft
 
-    def _notify(self) -> None:
-        self.changed.set()
-        self.changed = trio.Event()
+    def _covers(self, draft: Descriptor, situation: Situation) -> bool:
+        """The signing rule, which is also the rule for moving without a further click."""
+        params = self._acceptable_params(draft, situation)
+        return params is not None and not self._differences(draft, params, situation)
+
+    def _acceptable_params(self, draft: Descriptor, situation: Situation) -> GameParams | None:
+        """Return the parameters of a draft, or None if no click could make this node sign it."""
+        assert self.click is not None, "only a click has a draft"
+        consent, own = self.click.consent, situation.own
+        terms = consent.terms
+        if (own.member, consent.nonce) not in zip(draft.members, draft.nonces, strict=False):
+            return None
+        if not has_rules(draft, terms):
+            return None
+        params = decode_params(draft.params)
+        votes = draft.members.index(own.member) in draft.validators
+        linked = (situation.peers.get(member.identity) for member in draft.members)
+        founders = (own, *(peer.sender for peer in linked if peer is not None))
+        is_acceptable = (
+            _validate_descriptor(draft) is None
+            and draft.group == self._group
+            and Terms(draft.name, terms.params, draft.keeps_stacks, draft.continues) == terms
+            and (votes == own.votes or _all_must_vote(draft, founders))
+            and {*situation.roster.removed_ids} <= {*params.barred}
+        )
+        return params if is_acceptable else None
+
+    def _differences(
+        self, draft: Descriptor, params: GameParams, situation: Situation
+    ) -> list[str]:
+        """Return a sentence for each way in which an acceptable draft differs from the click."""
+        assert self.click is not None, "only a click has a draft"
+        screen, terms = self.click.screen, self.click.consent.terms
+        shown = {computer.member: computer for computer in screen.computers}
+        stacks = dict(screen.stacks)
+        texts = [
+            f"{member.nickname} is left out." for member in shown if member not in draft.members
+        ]
+        for slot, (member, stack) in enumerate(zip(draft.members, draft.stacks, strict=True)):
+            name, votes = member.nickname, slot in draft.validators
+            if member == situation.own.member and votes == situation.own.votes:
+                pass
+            elif member not in shown:
+                if not self._may_add(member.identity, name, situation):
+                    texts.append(f"{name} plays too.")
+            elif votes != shown[member].votes and not _all_must_vote(draft, shown.values()):
+                texts.append(f"{name}'s computer {'votes' if votes else 'does not vote'}.")
+            if stack not in {stacks.get(member.identity), situation.expected_stack(terms, name)}:
+                texts.append(f"{name} starts with {stack:,}.")
+        if params.rebuys_used not in {situation.rebuys if terms.continues else (), screen.rebuys}:
+            texts.append("The count of rebuys differs from yours.")
+        barred = _entries_among(situation.roster, params.barred)
+        return texts + [
+            f"{entry.name} is barred." for entry in barred if entry not in screen.barred
+        ]
+
+    # What the player sees.
+
+    def offer(self, situation: Situation) -> tuple[Terms, list[bytes]] | None:
+        """Return the terms with the most consents at a stopped table, and who has consented.
+
+        Terms that nobody proposes any longer are not offered, so that bots cannot keep them alive.
+        """
+        backers = defaultdict[Terms, list[tuple[bool, bytes]]](list)
+        consents = {key: peer.consent for key, peer in situation.peers.items()}
+        consents[self._identity] = () if self.click is None else (self.click.consent,)
+        for key, consent in ((key, c) for key, own in consents.items() for c in own):
+            is_left_out = self.click is not None and key in self.click.consent.left_out
+            if not is_left_out:
+                backers[consent.terms].append((not consent.is_proposal, key))
+        ranked = sorted(
+            (min(members)[0], -len(members), sorted(members), terms)
+            for terms, members in backers.items()
+        )
+        for is_abandoned, _, members, terms in ranked:
+            keys = [key for _, key in members]
+            if not is_abandoned or self._identity in keys:
+                return terms, keys
+        return None
+
+    def view(self, situation: Situation, now_ms: int) -> Agreement:
+        """Return the state of the agreement after a `step`, and remember its screen for a click."""
+        is_late = self._since_ms is not None and now_ms >= self._since_ms + GRACE_MS
+        screen, differences = self._screen(situation, is_due=is_late or bool(situation.host))
+        self._screens.pop(screen.id, None)
+        self._screens[screen.id] = screen
+        if len(self._screens) > SCREENS_KEPT:
+            del self._screens[next(iter(self._screens))]
+        names = {c.identity: c.member.nickname for c in (*self._listed.values(), *screen.computers)}
+        disputes = self._disputes(screen, situation)
+        disputed = {key for pair in disputes for key in pair} - {self._identity}
+        without = {key for by, key in disputes if (key, by) not in disputes} - {self._identity}
+        waiting_for = self._waiting_for(situation, is_late=is_late, differs=bool(differences))
+        left_out = () if self.click is None else self.click.consent.left_out
+        # A click that leaves out the same people again would change nothing.
+        is_open = bool(without.difference(left_out) if without else differences)
+
+        def named(keys: Iterable[bytes]) -> tuple[str, ...]:
+            return tuple(sorted(names[key] for key in keys if key in names))
+
+        return Agreement(
+            shown=screen.id,
+            computers=named(computer.identity for computer in screen.computers),
+            phones=tuple(phone.name for phone in screen.phones),
+            notes=(*differences, *disputes.values(), *self._notes(screen, situation)),
+            has_agreed=self.click is not None,
+            must_confirm=self.click is not None and is_open,
+            waiting_for=named(waiting_for),
+            disputed=named(disputed),
+            without=named(without),
+        )
+
+    def _screen(self, situation: Situation, *, is_due: bool) -> tuple[Screen, list[str]]:
+        """Return the screen, and how the draft on it differs from the click if it shows one."""
+        present, roster, draft = situation.present, situation.roster, self._draft
+        params = self._acceptable_params(draft, situation) if draft and is_due else None
+        if draft and params and (differences := self._differences(draft, params, situation)):
+            founders = [
+                Computer(member, votes=int(slot in draft.validators))
+                for slot, member in enumerate(draft.members)
+            ]
+            stacks = zip((member.identity for member in draft.members), draft.stacks, strict=True)
+            assert self.click is not None, "only a click has a draft"
+            return Screen(
+                terms=self.click.consent.terms, computers=_sorted(founders), phones=present.phones,
+                barred=_entries_among(roster, params.barred), stacks=tuple(stacks),
+                rebuys=params.rebuys_used, offered_by=present.offered_by,
+            ), differences  # fmt: skip
+        computers = {computer.identity: computer for computer in present.computers}
+        if self.click is not None and situation.host in {b"", self._identity}:
+            left_out = self.click.consent.left_out
+            computers = {} if situation.host else computers
+            computers = {key: c for key, c in computers.items() if key not in left_out}
+            computers |= self._listed
+        kept = [c for key, c in computers.items() if not roster.is_removed(key)]
+        peers = (situation.peers[c.identity] for c in kept if c.identity in situation.peers)
+        removed = {removed for peer in peers for removed in peer.removed}
+        barred = dict.fromkeys((*present.barred, *_entries_among(roster, removed)))
+        return replace(present, computers=_sorted(kept), barred=tuple(barred)), []
+
+    def _disputes(self, screen: Screen, situation: Situation) -> dict[tuple[bytes, bytes], str]:
+        """Return a sentence for each computer on the screen that another will not play with."""
+        names = {computer.identity: computer.member.nickname for computer in screen.computers}
+        disputes = {}
+        for by, peer in situation.peers.items():
+            for key, name in (names | {self._identity: "you"}).items():
+                if by not in names:
+                    continue
+                if key_id(key) in peer.removed:
+                    disputes[by, key] = f"{names[by]} has removed {name}."
+                elif any(key in consent.left_out for consent in peer.consent):
+                    disputes[by, key] = f"{names[by]} wants to play without {name}."
+        return disputes
+
+    def _waiting_for(self, situation: Situation, *, is_late: bool, differs: bool) -> list[bytes]:
+        """Return the computers that hold up the agreement, as far as this node can tell."""
+        if self.click is None or not self._listed:
+            return []
+        host = self._host(situation)
+        if situation.host and host != self._identity:  # A joiner hears only from the host.
+            is_refused = is_late and not (differs or self.click.consent.accept)
+            return [host] if is_refused else []
+        if (missing := self._missing(situation)) or not (is_late and situation.may_sign):
+            return missing
+        if host == self._identity:
+            if self._draft is None:
+                return [key for key in _clashing(self._listed.values()) if key != host]
+            return [] if differs else self._unsigned(self._draft, situation)
+        if self._draft is None or not self.click.consent.accept:
+            return [host]
+        # If a founder is not linked, or works on another draft, the host may be the cause.
+        consents = _consents(situation, self.click.consent.terms)
+        idle = (key for key in self._unsigned(self._draft, situation) if key in self._listed)
+        return [key for key in idle if not (consents[key].draft or consents[key].accept)] or [host]
+
+    def _notes(self, screen: Screen, situation: Situation) -> list[str]:
+        """Return what a click on the screen would approve, beyond what the player already has."""
+        roster, texts, strangers = situation.roster, [], []
+        shown = self.click.screen.computers if self.click else ()
+        for computer in screen.computers:
+            entry = Entry.of(computer.member)
+            if computer.identity == self._identity or computer in shown or roster.knows(entry):
+                continue
+            if note := stranger_note(entry, roster, situation.closing_stacks):
+                texts.append(f"Is this {entry.name}, {note}?")
+            else:
+                strangers.append(entry.name)
+        if strangers:
+            texts.append(f"New to you: {join_names(sorted(strangers))}.")
+        voters = [computer.member.nickname for computer in screen.computers if computer.votes]
+        if len(voters) == 1 < len(screen.computers):
+            texts.append(f"Only {voters[0]}'s computer votes, so {voters[0]} is the house.")
+        elif 0 < len(voters) < len(screen.computers):
+            texts.append(f"Only {join_names(sorted(voters))} vote.")
+        others = {entry.name for entry in screen.barred} - {
+            c.member.nickname for c in screen.computers
+        }
+        if others and not screen.shows_draft:
+            texts.append(f"Removed by another player: {join_names(sorted(others))}.")
+        return texts + stack_notes(screen, situation)
 
 
-def _ip_address(link: Link) -> str:
-    return link.remote.rpartition(":")[0]
+def hosting_situation(
+    own: Computer,
+    roster: Roster,
+    terms: Terms,
+    applicants: Sequence[Member],
+    heard: Mapping[bytes, Presence],
+    *,
+    closing_stacks: Mapping[str, int],
+) -> Situation:
+    """Return what the host of a new table knows. `applicants` are in order of arrival.
+
+    A presence counts only if its sender has asked for a seat as a computer, under the same name.
+    """
+    asked = [Entry.of(applicant) for applicant in applicants]
+    peers = {key: peer for key, peer in heard.items() if Entry.of(peer.sender.member) in asked}
+    present = Screen(
+        terms=terms,
+        computers=(own, *(peer.sender for peer in peers.values())),
+        phones=tuple(entry for entry in asked if entry.guest),
+    )
+    people = (own.member.nickname, *(entry.name for entry in asked))
+    return Situation(
+        own=own, roster=roster, peers=peers, present=present, host=own.identity,
+        closing_stacks=closing_stacks, people=people[:PEOPLE_MAX],
+    )  # fmt: skip
 
 
-async def _cancel_on_link_activity(link: Link, scope: trio.CancelScope) -> None:
-    """Cancel `scope` when the link closes or the waiting player sends an unexpected message."""
-    with contextlib.suppress(LinkClosed):
-        await link.receive()
-    scope.cancel()
+def room_of(screen: Screen, situation: Situation, terms: Terms, seats: int) -> Room:
+    """Return what the host of a new table tells the computers on its screen."""
+    names = [computer.member.nickname for computer in screen.computers]
+    people = {*names, *(phone.name for phone in screen.phones)}
+    peers = (situation.peers.get(computer.identity) for computer in screen.computers)
+    removed = {key for peer in peers if peer for key in peer.removed}
+    return Room(
+        terms, seats, screen.computers,
+        tuple(situation.expected_stack(terms, name) for name in names),
+        tuple(name for name in situation.people if name in people),
+        tuple(sorted(removed.union(situation.roster.removed_ids))),
+    )  # fmt: skip
+
+
+def joining_situation(
+    own: Computer,
+    roster: Roster,
+    host: bytes,
+    heard: Mapping[bytes, Presence],
+    *,
+    closing_stacks: Mapping[str, int],
+) -> Situation:
+    """Return what a node knows in the lobby of `host`. The caller has validated the terms."""
+    peers = {host: heard[host]} if host in heard else {}
+    present = Screen(computers=(own,))
+    for room in peers[host].room if peers else ():
+        identities = (computer.identity for computer in room.computers)
+        present = Screen(
+            terms=room.terms, computers=room.computers, barred=_entries_among(roster, room.barred),
+            stacks=tuple(zip(identities, room.stacks, strict=True)),
+        )  # fmt: skip
+    return Situation(
+        own=own, roster=roster, peers=peers, present=present, host=host,
+        closing_stacks=closing_stacks,
+    )  # fmt: skip
+
+
+def with_valid_terms(presence: Presence, continuing: Terms) -> Presence:
+    """Drop a consent to terms that cannot follow the table that has these `continuing_terms`."""
+    for terms in (consent.terms for consent in presence.consent):
+        is_new_game = terms.name == continuing.name and validate_terms(terms) is None
+        if not (is_new_game or terms == continuing):
+            return structs.replace(presence, consent=())
+    return presence
+
+
+def continuing_terms(descriptor: Descriptor, chain_id: bytes) -> Terms:
+    """Return the terms of Continue at a table: the same game, with its rules and its stacks."""
+    params = structs.replace(decode_params(descriptor.params), barred=(), rebuys_used=())
+    game = descriptor.continues or chain_id
+    return Terms(descriptor.name, encode_params(params), descriptor.keeps_stacks, game)
+
+
+def has_rules(descriptor: Descriptor, terms: Terms) -> bool:
+    """Return True if a table has the parameters of these terms, as founding completes them."""
+    try:
+        params = decode_params(descriptor.params)
+    except DecodeError:
+        return False
+    return params == _params_for(terms, descriptor.stacks, params.barred, params.rebuys_used)
+
+
+def rebuys_after(
+    descriptor: Descriptor, players: Iterable[PlayerResult]
+) -> tuple[tuple[bytes, int], ...]:
+    """Return `rebuys_used` for the table that continues one with this result."""
+    params = decode_params(descriptor.params)
+    counts = dict(params.rebuys_used)
+    for player in players:
+        counts[name_id(player.name)] = max(player.rebuys, counts.get(name_id(player.name), 0))
+    limited = ((key, min(count, params.rebuys_max)) for key, count in counts.items())
+    return tuple((key, count) for key, count in limited if count)[:PEOPLE_MAX]
+
+
+def people_after(descriptor: Descriptor, players: Iterable[PlayerResult]) -> list[str]:
+    """Return the names in the order of their colors, for the table after one with this result."""
+    # The result can come from a state that a sole founder has forged, with any names in it.
+    names = (player.name for player in players if validate_name("name", player.name) is None)
+    return list(color_order(descriptor, names).values())
+
+
+@lru_cache(maxsize=2 * MEMBERS_MAX)
+def validate_terms(terms: Terms) -> str | None:
+    """Return why a new game cannot have these terms, or None. House edges are not checked."""
+    try:
+        params = decode_params(terms.params)
+    except DecodeError as error:
+        return f"they cannot be decoded: {error}"
+    if terms.continues or params.rebuys_used or params.barred:
+        return "they continue another game"
+    if params.buy_in < 1:
+        return "the buy-in must be at least 1, or nobody could bet"
+    rules = rules_of_table(params.rules)
+    return rules if isinstance(rules, str) else validate_params(params, 1)
+
+
+def stack_notes(screen: Screen, situation: Situation) -> list[str]:
+    """Return a sentence if the stacks on a screen are not those in this node's results."""
+    if (terms := screen.terms) is None or not screen.stacks:
+        return []
+    stacks = dict(screen.stacks)
+    expected = {
+        computer.member.nickname: situation.expected_stack(terms, computer.member.nickname)
+        for computer in screen.computers
+    }
+    wrong = [
+        f"{name} {expected[name]:,} instead of {stacks[computer.identity]:,}"
+        for computer in screen.computers
+        if expected[name := computer.member.nickname]
+        != stacks.get(computer.identity, expected[name])
+    ]
+    if wrong and terms.keeps_stacks and not situation.closing_stacks:
+        return ["You have no results of this group, so you cannot check the stacks."]
+    return [f"By your own results, the stacks should be {', '.join(wrong)}."] if wrong else []
+
+
+def _sorted(computers: Iterable[Computer]) -> tuple[Computer, ...]:
+    """Return the first `MEMBERS_MAX` computers by identity key, without their addresses."""
+    ordered = sorted(computers, key=lambda computer: computer.identity)[:MEMBERS_MAX]
+    return tuple(structs.replace(computer, addresses=()) for computer in ordered)
+
+
+def _consents(situation: Situation, terms: Terms) -> dict[bytes, Consent]:
+    peers = situation.peers.items()
+    return {key: c for key, peer in peers for c in peer.consent if c.terms == terms}
+
+
+def _draft_of(host: bytes, consents: Mapping[bytes, Consent], nonce: bytes) -> Descriptor | None:
+    """Return the host's draft if it is for the click with this nonce, and the host is a founder."""
+    for draft in consents[host].draft if host in consents else ():
+        if nonce in draft.nonces and any(member.identity == host for member in draft.members):
+            return draft
+    return None
+
+
+def _all_must_vote(draft: Descriptor, computers: Iterable[Computer]) -> bool:
+    """Return True if every founder votes in `draft`, and none of `computers` wants to."""
+    return len(draft.validators) == len(draft.members) and not any(c.votes for c in computers)
+
+
+def _entries_among(roster: Roster, key_ids: Collection[bytes]) -> tuple[Entry, ...]:
+    return tuple(entry for entry in roster.entries if key_id(entry.identity) in key_ids)
+
+
+def _clashing(computers: Collection[Computer]) -> list[bytes]:
+    """Return the computers that share a name or a key with another one (PROTOCOL 15)."""
+    values = {
+        c.identity: (
+            name_key(m.nickname),
+            key_id(m.identity),
+            key_id(m.consensus_key),
+            m.dealing_key,
+        )
+        for c in computers
+        for m in (c.member,)
+    }
+    uses = Counter(value for own in values.values() for value in own)
+    return [key for key, own in values.items() if any(uses[value] > 1 for value in own)]
+
+
+def _params_for(
+    terms: Terms,
+    stacks: Collection[int],
+    barred: tuple[bytes, ...],
+    rebuys: tuple[tuple[bytes, int], ...],
+) -> GameParams | None:
+    """Return the parameters of a table on these terms, or None if its chips exceed the limits."""
+    params = decode_params(terms.params)
+    bank = min(params.bank, CHIPS_MAX - sum(stacks))
+    params = structs.replace(params, bank=bank, barred=barred, rebuys_used=rebuys)
+    return None if bank < 0 or validate_params(params, len(stacks)) else params
+
+
+def _with_known_addresses(table: Table, situation: Situation) -> Table:
+    """Prefer the addresses that founders have sent themselves, because none are signed."""
+    computers = (*(peer.sender for peer in situation.peers.values()), situation.own)
+    known = {computer.identity: computer.addresses for computer in computers}
+    addresses = tuple(
+        known.get(member.identity, received)
+        for member, received in zip(table.descriptor.members, table.addresses, strict=True)
+    )
+    return Table(table.descriptor, table.accepts, addresses)
+
+
+# Every step checks the same keys and signatures again.
+_has_signed = lru_cache(maxsize=4 * MEMBERS_MAX)(is_accepted_by)
+_validate_descriptor = lru_cache(maxsize=MEMBERS_MAX)(validate_descriptor)

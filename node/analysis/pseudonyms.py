@@ -29,8 +29,8 @@ from node.recording.ring_buffer import Gap, RingSegment
 from node.recording.run_summary import RunReport, decode_reports
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
-# CBOR prefixes of a 32-byte key, a short text, a long text and an array.
-_KEY, _TEXT, _LONG_TEXT, _ARRAY = b"\x58\x20", 0x60, 0x78, 0x80
+# CBOR prefixes of a 32-byte key, a short text and a long text.
+_KEY, _TEXT, _LONG_TEXT = b"\x58\x20", 0x60, 0x78
 _KEY_SIZE = len(_KEY) + 32
 _PATH_OR_ADDRESS = re.compile(r"\S*[/.:@\\]\w(?:.*[/.:@\\]\w)?\S*")
 """Matches from the first to the last word that looks like a path or address, because a path may
@@ -57,7 +57,7 @@ class Pseudonyms:
     names: Mapping[str, str]
 
     def apply(self, content: bytes) -> bytes:
-        """Return `content` with the players' names, identities and addresses replaced."""
+        """Return `content` with the players' names and identities replaced."""
         for original, replacement in self.replacements:
             content = content.replace(original, replacement)
         return content
@@ -207,11 +207,7 @@ def generate_pseudonyms(contents: Iterable[bytes], report_names: Iterable[str] =
         replacement = names[player.name] = _pseudonym(number, len(player.name.encode()))
         # A join request stores the name after a different key than a member record does.
         for key in (player.identity, player.key):
-            replacements[_key_followed_by(key, player.name)] = _key_followed_by(key, replacement)
-        if player.addresses:
-            blank_addresses = ["0" * len(address) for address in player.addresses]
-            original = _key_followed_by(player.key, player.name, player.addresses)
-            replacements[original] = _key_followed_by(player.key, replacement, blank_addresses)
+            replacements[key + encode_value(player.name)] = key + encode_value(replacement)
         replacements[player.identity] = SigningKey(_sha256(player.identity)).public_key
     # Players whose member records are in an unreadable part of the recording.
     for name in sorted({*report_names} - names.keys()):
@@ -219,10 +215,6 @@ def generate_pseudonyms(contents: Iterable[bytes], report_names: Iterable[str] =
     # Names are matched together with the preceding key, so replace bare keys last.
     longest_first = sorted(replacements.items(), key=lambda pair: -len(pair[0]))
     return Pseudonyms(tuple(longest_first), names)
-
-
-def _key_followed_by(key: bytes, *values: object) -> bytes:
-    return key + b"".join(map(encode_value, values))
 
 
 def _pseudonym(number: int, size: int) -> str:
@@ -245,43 +237,32 @@ class _Player(NamedTuple):
     key: bytes
     """The key that directly precedes the name in the encoding."""
     name: str
-    addresses: tuple[str, ...]
 
 
 def _players_in(content: bytes) -> Iterator[_Player]:
     offset = -1
     while (offset := content.find(_KEY, offset + 1)) >= 0:
         key = content[offset + len(_KEY) : offset + _KEY_SIZE]
-        names, end = _texts_at(content, offset + _KEY_SIZE, 1)
-        if not names or validate_name("nickname", names[0]):
+        name, end = _text_at(content, offset + _KEY_SIZE)
+        if not name or validate_name("nickname", name):
             continue
         if content.startswith(_KEY, end):  # A `Member`, which starts with its identity key.
-            yield _Player(key, key, names[0], ())
+            yield _Player(key, key, name)
         # A `Join` request.
         elif offset >= 2 * _KEY_SIZE and content.startswith(_KEY, offset - 2 * _KEY_SIZE):
             identity = content[offset - 2 * _KEY_SIZE + len(_KEY) : offset - _KEY_SIZE]
-            addresses, _ = _texts_at(
-                content, end + 1, int.from_bytes(content[end : end + 1]) - _ARRAY
-            )
-            yield _Player(identity, key, names[0], addresses)
+            yield _Player(identity, key, name)
 
 
-def _texts_at(content: bytes, offset: int, count: int) -> tuple[tuple[str, ...], int]:
-    """Decode `count` CBOR texts at `offset`; return them and the offset after them.
-
-    Returns an empty tuple if the data there is not `count` texts.
-    """
-    texts = []
-    for _ in range(count):
-        head = content[offset : offset + 2]
-        if len(head) < 2 or not _TEXT < head[0] <= _LONG_TEXT:
-            return (), offset
-        is_long = head[0] == _LONG_TEXT
-        size = head[1] if is_long else head[0] - _TEXT
-        offset += 1 + is_long
-        try:
-            texts.append(content[offset : offset + size].decode())
-        except UnicodeDecodeError:
-            return (), offset
-        offset += size
-    return tuple(texts), offset
+def _text_at(content: bytes, offset: int) -> tuple[str, int]:
+    """Return the CBOR text at `offset`, or "" if there is none, and the offset after it."""
+    head = content[offset : offset + 2]
+    if len(head) < 2 or not _TEXT < head[0] <= _LONG_TEXT:
+        return "", offset
+    is_long = head[0] == _LONG_TEXT
+    size = head[1] if is_long else head[0] - _TEXT
+    offset += 1 + is_long
+    try:
+        return content[offset : offset + size].decode(), offset + size
+    except UnicodeDecodeError:
+        return "", offset

@@ -22,7 +22,7 @@ import trio
 from node.bots.strategies import STRATEGIES
 from node.control.api import Caller
 from node.control.control_socket import open_control, serve_control
-from node.control.requests import ROUTES, CreateInvite, GetStatus
+from node.control.requests import ROUTES, GetInvite, GetStatus
 from node.errors import OperatorError
 from node.game.params import encode_params
 from node.game.registry import NUMBERS
@@ -309,7 +309,7 @@ async def _add_validators(nodes: Sequence[NodeProcess], newcomers: Sequence[Node
     for newcomer in newcomers:
         with trio.move_on_after(START_TIMEOUT_SECONDS):
             async with await open_control(nodes[0].data_dir.root) as client:
-                invite = (await client.call(CreateInvite())).invite
+                invite = (await client.call(GetInvite())).invite
             newcomer.arguments = ("join", "-", *newcomer.arguments)
             await newcomer.start(f"{invite}\n")
             await _wait_until_seated([newcomer])

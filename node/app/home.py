@@ -14,7 +14,6 @@ from typing import TypeAlias
 import msgspec
 import trio
 
-from node.admission.join import report_version
 from node.app.demo_table import DemoPlan, demo_directory, practice_plan, practice_table
 from node.app.nearby import NearbyTables
 from node.app.page import NodePages, OwnerPage
@@ -30,16 +29,15 @@ from node.errors import (
 from node.group.result_store import ResultStore
 from node.group.standings import standings
 from node.lifecycle.node import AtHome, AtTable, Node
-from node.lifecycle.seating import NewTable, invited_table, last_entries
+from node.lifecycle.seating import NewTable, report_version
 from node.network.invite import Invite, OtherRulesError, parse_invite
 from node.network.site_link import internet_notice
-from node.offline.stored_games import StoredGame, find_group
-from node.settings.new_table import TableForm, TableRequest, table_form, table_settings
+from node.offline.stored_games import StoredGame, find_group, previous_params
+from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
 from node.storage.internet import InternetOptions, choose_internet
 from node.storage.player import parse_nickname, player_config
-from node.storage.table_file import Table
 from node.terminal.console import tell
 from node.terminal.status_text import as_sentence
 from node.web.app_state import EarlierGame, HomeGroup
@@ -128,7 +126,8 @@ class Home(OwnerPage):
         with suppress(OperatorError):
             update_app_settings(self._data_dir, is_playing=True, used_ms=wall_clock_ms())
             await guests.address.wait_for(bool)  # The player may let phones in at any time.
-            update_app_settings(self._data_dir, guest_group=group)
+            if not guests.feed.backs_up:
+                update_app_settings(self._data_dir, guest_group=group)
 
     @property
     def _is_lobby_ready(self) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
@@ -177,9 +176,14 @@ class Home(OwnerPage):
             stage="joining", progress=progress, error="", groups=(), nearby=(), internet_notice=""
         )
 
-    def table_form(self) -> TableForm:
-        """Return the New table form, with this player's settings for internet play."""
+    def table_form(self, group: str) -> TableForm:
+        """Return the New table form, with this player's settings for internet play.
+
+        With the id of a `group`, it is filled in with the rules of that group's last game.
+        """
         form, is_on = table_form(), False
+        if group and (last := previous_params(find_group(self._games, group), self._node.results)):
+            form = replace(form, defaults=request_for(last))
         try:
             saved = self._node.options.internet.over(self._config().internet)
             is_on = bool(saved.enabled)
@@ -205,15 +209,11 @@ class Home(OwnerPage):
         self._require_home()
         config = self._config(request.nickname)
         last = find_group(self._games, request.group) if request.group else None
-        stacks = None
-        if last is not None and request.keep_stacks:
-            entries = last_entries(self._node.results, last.group)
-            stacks = {identity: entry.stack for identity, entry in entries.items()}
         plan = NewTable(
             name=name, params=params, advertises=True,
             internet=InternetOptions(enabled=request.internet),
             group=last.group if last else None, previous=last.chain_id if last else b"",
-            stacks=stacks,
+            keeps_stacks=last is not None and request.keep_stacks,
         )  # fmt: skip
         self._node.host(config, plan)
         self._leave_home(self._follow_node, "Opening the table…", opens_guests=True)
@@ -231,11 +231,10 @@ class Home(OwnerPage):
                 partial(_refuse_version, config.nickname, error, is_hidden=is_hidden), ""
             )
             return
-        if (stored := invited_table(self._games, invite)) is None:
-            self._node.join(config, invite)
-            self._leave_home(self._follow_node, "Looking for the table…")
-        else:
-            self._return_to(config, stored, invite)
+        self._node.join(config, invite)
+        self._leave_home(
+            self._follow_node, "Looking for the table…", opens_guests=self._had_guests(invite.group)
+        )
         self._update(internet_notice=internet_notice(invite.internet, is_host=False))
         self._remember(config.nickname)
 
@@ -247,12 +246,13 @@ class Home(OwnerPage):
             raise OperatorError(
                 "that game has ended or was deleted: open a new table instead", ErrorCode.NOT_FOUND
             )
-        self._return_to(self._config(), table)
-
-    def _return_to(self, config: Config, table: Table, invite: Invite | None = None) -> None:
-        self._node.resume(config, table, invite)
-        had_guests = load_app_settings(self._data_dir).guest_group == table.descriptor.group
+        self._node.resume(self._config(), table)
+        had_guests = self._had_guests(table.descriptor.group)
         self._leave_home(self._follow_node, "Returning to the table…", opens_guests=had_guests)
+
+    def _had_guests(self, group: bytes) -> bool:
+        is_declined = self._node.group is not None and self._node.group.roster.declines_phones
+        return load_app_settings(self._data_dir).guest_group == group and not is_declined
 
     def delete_game(self, game_id: str, *, force: bool) -> None:
         """Delete all tables of the game that has a table with this id. Its result stays."""

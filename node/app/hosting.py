@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from node.errors import OperatorError
 from node.group.report import ID_CHARS
 from node.group.result_store import ResultStore
-from node.lifecycle.seating import NewTable, last_entries
+from node.lifecycle.seating import NewTable
 from node.offline.stored_games import StoredGame, find_group, latest_game, previous_params
 from node.replica.names import name_key
 from node.settings.table_arguments import TableArguments
@@ -85,10 +85,7 @@ def plan_table(
     if previous is None:
         tell("The rules of the last game cannot be read, so the defaults apply.")
     tell(f"Rules: {describe_params(*arguments.parse())}.")
-    stacks = {
-        identity: entry.stack for identity, entry in last_entries(results, last.group).items()
-    }
     return NewTable(
         name=last.name, params=params, seats=seats, group=last.group, previous=last.chain_id,
-        stacks=stacks if keeps_stacks else None,
+        keeps_stacks=keeps_stacks,
     )  # fmt: skip

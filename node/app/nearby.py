@@ -6,7 +6,7 @@ import trio
 
 from consensus.encoding import digest, encode
 from node.errors import ErrorCode, OperatorError
-from node.network.invite import TABLE_INVITE, Invite
+from node.network.invite import Invite
 from node.network.mdns import DiscoveredTable, browse_tables
 from node.web.lobby import (
     NearbyTable,
@@ -53,7 +53,7 @@ class NearbyTables:
         entries = (
             NearbyTable(
                 key, table.name, table.member, parse_address(table.invite.addresses[0]).host,
-                started=table.invite.version == TABLE_INVITE,
+                started=table.has_started,
             )
             for key, table in self._tables.items()
         )  # fmt: skip

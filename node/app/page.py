@@ -1,6 +1,6 @@
 """The owner's page: which screen it shows, and the web servers behind it."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -9,13 +9,15 @@ import trio
 from node.control.api import Route, operation_rate
 from node.errors import NoTableError
 from node.lifecycle.node import AtTable, Hosting, Joining, Node
+from node.network.site_link import guest_link
 from node.runtime.events import StageChanged, WarningsChanged
-from node.runtime.watched import Watched
+from node.views.lobby import LobbyView
+from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.feed import TableFeed
 from node.web.guests import GuestServer
-from node.web.hosted_lobby import joined_lobby_state, joining_progress
-from node.web.routes import Visitor, guest_link
+from node.web.lobby import owners_lobby
+from node.web.routes import Visitor
 from node.web.server import OwnerServer, listen_again, page_link
 
 
@@ -27,16 +29,11 @@ class NodePages:
         guests: The guest server of the node's current activity, or None.
     """
 
-    def __init__(
-        self,
-        node: Node,
-        routes: Sequence[Route],
-        on_lobby_change: Callable[[], None] = lambda: None,
-    ) -> None:
-        """Create the feed. `on_lobby_change` is called when the guests in a lobby have changed."""
+    def __init__(self, node: Node, routes: Sequence[Route]) -> None:
+        """Create the feed."""
         self.feed = TableFeed(node)
         self.guests = Watched[GuestServer | None](None)
-        self._routes, self._on_lobby_change = routes, on_lobby_change
+        self._routes = routes
 
     async def run(self) -> None:
         """Run the feed, and a guest server for each activity, until cancelled."""
@@ -45,7 +42,9 @@ class NodePages:
             await self.feed.node.for_each_activity(self._serve_guests)
 
     async def _serve_guests(self) -> None:
-        server = GuestServer(self.feed, self._routes, self._on_lobby_change)
+        if (group := self.feed.node.group) is None:
+            return
+        server = GuestServer(self.feed, self._routes, group)
         self.guests.set(server)
         try:
             await server.run()
@@ -94,7 +93,7 @@ class OwnerPage:
         """Create the page of `node`. Its server starts in `nursery` when `link` is first called."""
         self._node, self._routes, self._nursery = node, routes, nursery
         self.state = Watched(AppState(stage="joining", has_home=node.options.has_home))
-        self.shown = self._own_pages = NodePages(node, routes, self._show_stage)
+        self.shown = self._own_pages = NodePages(node, routes)
         self._rate = operation_rate()
         self._link = ""
         self._listening = trio.Lock()
@@ -134,18 +133,15 @@ class OwnerPage:
     def _show_stage(self) -> None:
         """Show the node's stage. While a table is starting or closing, the screen stays."""
         self._update(warnings=self._node.notices.warnings)
+        group = self._node.group
         match self._node.stage.value:
-            case Hosting() if self._is_lobby_ready and (guests := self._own_pages.guests.value):
-                self._update(stage="lobby", lobby=guests.lobby.state(), progress="")
+            case Hosting(lobby) if self._is_lobby_ready and group is not None:
+                address = self._own_pages.feed.guest_address
+                self._update(stage="lobby", lobby=owners_lobby(lobby, group, address), progress="")
+            case Joining(LobbyView() as lobby, progress) if group is not None:
+                self._update(stage="lobby", lobby=owners_lobby(lobby, group, ""), progress=progress)
             case Joining(None, progress) if progress:
-                self._update(progress=progress)
-            case Joining(lobby, progress, nickname) if lobby is not None:
-                if (state := joined_lobby_state(lobby, nickname)) is None:
-                    self._update(
-                        stage="joining", lobby=None, progress=progress or joining_progress(lobby)
-                    )
-                else:
-                    self._update(stage="lobby", lobby=state, progress=progress)
+                self._update(stage="joining", lobby=None, progress=progress)
             case AtTable():
                 self._update(stage="table", lobby=None, progress="")
             case _:

@@ -1,7 +1,6 @@
 """The requests of the owner's page that open and close tables, and let players in."""
 
 from dataclasses import dataclass
-from typing import Literal
 
 import msgspec
 
@@ -26,10 +25,12 @@ def _home(caller: Owner) -> Home:
 
 @ROUTES.add("GET /app/rules")
 class GetTableForm(Request, frozen=True):
-    """Get the choices for a new table."""
+    """Get the choices for a new table, or for the next game of the `group` with this id."""
+
+    group: str = ""
 
     async def handle(self, caller: Owner) -> TableForm:
-        return _home(caller).table_form()
+        return _home(caller).table_form(self.group)
 
 
 @ROUTES.add("POST /app/tables", body="form")
@@ -111,21 +112,9 @@ class GoHome(Request, frozen=True):
         return caller.app.value
 
 
-@ROUTES.add("POST /app/requests/{id}/{decision}")
-class DecideSeatRequest(Request, frozen=True):
-    """Let a player into the hosted lobby, or keep them out."""
-
-    id: str
-    decision: Literal["approve", "decline"]
-
-    async def handle(self, caller: Owner) -> AppState:
-        caller.page.shown.require_guests().lobby.decide(self.id, approve=self.decision == "approve")
-        return caller.app.value
-
-
 @dataclass(frozen=True, slots=True)
 class GuestsReply:
-    """The `host:port` address that guests open in their browsers, and the guest invite."""
+    """The `host:port` address that guests open in their browsers, and the invite's secret."""
 
     guest_address: str
     guest_invite: str
@@ -133,10 +122,16 @@ class GuestsReply:
 
 @ROUTES.add("POST /guests")
 class HostGuests(Request, frozen=True):
-    """Start the guest server if necessary, and set its number of seats if one is given."""
+    """Start the guest server if necessary, and set its number of seats if one is given.
+
+    0 seats close the server, and keep it from opening by itself for this group.
+    """
 
     seats: control.GuestSeats | msgspec.UnsetType = msgspec.UNSET
 
     async def handle(self, caller: Owner) -> GuestsReply:
-        await caller.page.shown.require_guests().open(self.seats or None)
+        if self.seats == 0:
+            await control.SetGuestSeats(0).handle(caller)
+        else:
+            await caller.page.shown.require_guests().open(self.seats or None)
         return GuestsReply(caller.feed.guest_address, caller.feed.guest_invite)

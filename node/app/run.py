@@ -8,7 +8,7 @@ import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -56,7 +56,6 @@ class RunOptions:
     Attributes:
         node: How the node takes part in its tables.
         bot: The bot that plays, if any.
-        admits_all: Approve every request to join.
         exit_on_eof: Stop the node when standard input closes.
         page_port: Serve the page on this loopback port, or on any if it is 0.
         guests: The number of seats for players who have only a browser.
@@ -67,7 +66,6 @@ class RunOptions:
 
     node: NodeOptions = field(default_factory=NodeOptions)
     bot: BotOptions | None = None
-    admits_all: bool = False
     exit_on_eof: bool = False
     page_port: int | None = None
     guests: int | None = None
@@ -129,10 +127,8 @@ async def run_node(
     Raises:
         OperatorError: The node has failed. It may be in an exception group.
     """
-    node = Node(data_dir, options.node, keys)
-    console = LobbyConsole(
-        node, qr=options.qr, admits_all=options.admits_all, how_to_start=options.how_to_start
-    )
+    node = Node(data_dir, replace(options.node, confirms=not options.is_interactive), keys)
+    console = LobbyConsole(node, qr=options.qr, how_to_start=options.how_to_start)
     async with AsyncExitStack() as stack:
         read = await stack.enter_async_context(keyboard()) if has_terminal else None
         await stack.enter_async_context(_printing(node, console.show))
@@ -140,8 +136,9 @@ async def run_node(
         begin(node)
         servers = Servers(node, nursery)
         await servers.open_socket()
-        serve = partial(serve_table, node, bot=options.bot, admits_all=options.admits_all)
+        serve = partial(serve_table, node, bot=options.bot)
         nursery.start_soon(node.for_each_table, serve)
+        nursery.start_soon(node.for_each_table, servers.serve_phones)
         async with trio.open_nursery() as lobby:
             if read is not None and not isinstance(node.stage.value, Starting):
                 lobby.start_soon(console.read_commands, read)
@@ -189,7 +186,7 @@ async def _invite_guests(
     task_status.started()
     while True:
         await address.changed.wait()
-        if pages.guest_link != link:
+        if address.value and pages.guest_link != link:
             print_guest_link(link := pages.guest_link, seats)
 
 
@@ -242,6 +239,7 @@ async def run_app(
         assert isinstance(home, Home), "the node has a Home"
         await home.start(resumes=demo is None)
         nursery.start_soon(node.for_each_table, partial(serve_table, node))
+        nursery.start_soon(node.for_each_table, servers.serve_phones)
         link = await home.link(port, "--port")
         await servers.open_socket()
         if demo is None:

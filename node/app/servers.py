@@ -1,5 +1,6 @@
 """The servers of a process's node, which outlive its tables: the local socket and the page."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Annotated
@@ -7,11 +8,16 @@ from typing import TYPE_CHECKING, Annotated
 import trio
 from msgspec import Meta
 
-from node.admission.guest_admission import GUEST_SEATS_MAX
+from node.admission.desk import GUEST_SEATS_MAX
 from node.control import requests as control
 from node.control.api import Caller, Request, Routes
 from node.control.control_socket import serve_control
+from node.errors import OperatorError
 from node.lifecycle.node import Node
+from node.lifecycle.open_table import OpenTable
+from node.network.channel import PathRank
+from node.network.interfaces import ADDRESS_POLL_SECONDS, is_in_own_subnet, is_on_local_network
+from transport.base import parse_address
 
 if TYPE_CHECKING:
     from node.app.page import OwnerPage
@@ -48,6 +54,39 @@ class Servers:
         page = kind(self._node, requests.ROUTES, self._nursery)
         self._nursery.start_soon(page.run)
         return page
+
+    async def serve_phones(self, table: OpenTable) -> None:
+        """Open the guest server whenever another member serves phones on this network.
+
+        It also opens again when the player takes back a refusal. This runs until cancelled.
+        """
+        group, notices = table.place.group, self._node.notices
+        has_site = group.internet is not None and bool(group.internet.site)
+        while True:
+            if group.may_open_guest_port and not table.runtime.book.guest_address:
+                host = _neighboring_host(table)
+                if host or (group.desk.guest_seats and not has_site):
+                    try:
+                        await (await self.page.shown.wait_for_guests()).open_unasked(host)
+                    except OperatorError as error:
+                        notices.tell_once(f"This computer cannot serve phones: {error}.")
+            await trio.sleep(ADDRESS_POLL_SECONDS)
+
+
+def _neighboring_host(table: OpenTable) -> str:
+    """Return the name of a member whose guest server is on this computer's network, or "".
+
+    Most homes use the same few subnets, so the link to that member must be a local one too.
+    """
+    runtime = table.runtime
+    for peer in runtime.mesh.other_peers:
+        address, channel = runtime.book.guest_address_of(peer.identity), peer.channel
+        if address and channel and channel.rank is PathRank.DIRECT:
+            with suppress(ValueError):  # The link may have been dialed by a host name.
+                is_near = is_on_local_network(parse_address(channel.link.remote).host)
+                if is_near and is_in_own_subnet(parse_address(address).host):
+                    return peer.name
+    return ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

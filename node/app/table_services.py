@@ -1,11 +1,12 @@
-"""The tasks that act for a node's player at each table: a bot, approvals and advertising."""
+"""The tasks that act for a node's player at each table: a bot, or advertising."""
 
 import secrets
 from dataclasses import dataclass
+from functools import partial
 
 import trio
 
-from node.bots.player import AutoApprover, Bot, agree_to_offers
+from node.bots.player import Bot, agree_to_offers
 from node.bots.strategies import STRATEGIES, find_strategy, is_strategy_file
 from node.bots.strategies.moves import Strategy
 from node.bots.strategies.user_file import StrategyError
@@ -35,21 +36,14 @@ class BotOptions:
     pace_seconds: float = 0
 
 
-async def serve_table(
-    node: Node, table: OpenTable, *, bot: BotOptions | None = None, admits_all: bool = False
-) -> None:
-    """Run the tasks of one table until cancelled. A bot approves every request to join."""
+async def serve_table(node: Node, table: OpenTable, *, bot: BotOptions | None = None) -> None:
+    """Run the tasks of one table until cancelled."""
+    if bot is None:  # A bot's table is only for those who have its invite.
+        await _advertise(table)
+        return
     async with trio.open_nursery() as nursery:
-        if admits_all or bot is not None:
-            nursery.start_soon(AutoApprover(Control(node)).run)
-        elif node.options.has_home and node.lobby_guests:  # The terminal does not list guests.
-            nursery.start_soon(AutoApprover(Control(node), node.lobby_guests).run)
-        if bot is None:  # A bot's table is not advertised, because a bot admits everyone.
-            nursery.start_soon(_advertise, table)
-        else:
-            nursery.start_soon(agree_to_offers, Control(node))
-            nursery.start_soon(table.rejoining.accept_for_bot)
-            nursery.start_soon(_run_bot, node, table, bot)
+        nursery.start_soon(agree_to_offers, Control(node))
+        nursery.start_soon(_run_bot, node, table, bot)
 
 
 async def _run_bot(node: Node, table: OpenTable, options: BotOptions) -> None:
@@ -84,11 +78,9 @@ def _make_strategy(rules: GameRules, name: str) -> Strategy:
 
 async def _advertise(table: OpenTable) -> None:
     """Advertise the table on the LAN and over Bluetooth, until cancelled."""
-    runtime = table.runtime
-    advertisement = (
-        runtime.bound_addresses[0], runtime.nearby_invite, runtime.table.descriptor.name,
-        table.player.config.nickname,
-    )  # fmt: skip
+    runtime, table.place.is_advertised = table.runtime, True
+    advertise = partial(table.place.advertisement, runtime.table.descriptor.name)
+    advertisement = runtime.bound_addresses[0], advertise
     async with trio.open_nursery() as nursery:
         nursery.start_soon(advertise_table, *advertisement)
         while runtime.mesh.local_links is not None:

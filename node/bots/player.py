@@ -1,11 +1,11 @@
-"""Clients that act at a node without a person: a bot, and the approval of requests to join.
+"""Clients that act at a node without a person: a bot, and its agreement to the next game.
 
 A bot uses the same commands as a human player.
 """
 
 import logging
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 import trio
@@ -18,15 +18,16 @@ from node.control.requests import NextGame
 from node.errors import NoTableError, OperatorError
 from node.game.rules import GameRules
 from node.replica.effects import SubmissionResult
-from node.replica.membership import Admit
 from node.replica.mempool import AnyOperation
 from node.runtime.events import VIEW_EVENTS, EventSource
-from node.views.table import JoinRequestView, TableView
+from node.views.table import TableView
 
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1
 """Delay before a bot retries without a new event, because a rejection may be temporary."""
+REJOIN_DELAY_SECONDS = 2.0
+"""How long a bot waits before it leaves for another table. Its node may have just started."""
 OPEN_SESSION_DELAY_SECONDS = 0.3
 """Delay per player index before a bot opens a session, so that only one bot opens it.
 
@@ -34,46 +35,8 @@ The bot's pace is added, so that a human player at the table opens the session a
 """
 
 
-class AutoApprover:
-    """Client that approves requests to join the table, except those of uninvited guests."""
-
-    def __init__(self, node: NodeAccess, only_guests: Collection[str] | None = None) -> None:
-        """Create an approver that acts through `node`.
-
-        With `only_guests`, it approves only guests with these names, until each name is taken.
-        """
-        self._node = node
-        self._only_guests = None if only_guests is None else set(only_guests)
-
-    def _is_expected(self, request: JoinRequestView) -> bool:
-        return self._only_guests is None or (request.guest and request.name in self._only_guests)
-
-    async def run(self) -> None:
-        """Approve requests to join until cancelled or until the node stops."""
-        async with self._node.watch(*VIEW_EVENTS) as events:
-            while True:
-                view = await self._node.view()
-                if self._only_guests is not None:
-                    self._only_guests -= {player.name for player in view.players}
-                    if not self._only_guests:
-                        return
-                # Whatever stack another validator proposes, this client approves only the buy-in.
-                approved = {request.join for request in view.join_requests if request.approved}
-                approvals = [
-                    Admit(request.join, view.buy_in, ())
-                    for request in view.join_requests
-                    if not (request.join in approved or request.uninvited or request.replaces)
-                    and request.returning_stack is None
-                    and self._is_expected(request)
-                ]
-                if approvals and view.own.votes:
-                    await _try_submit(self._node, approvals)
-                with trio.move_on_after(RETRY_SECONDS if approvals else math.inf):
-                    await wait_for_change(events, view)
-
-
 async def agree_to_offers(node: NodeAccess) -> None:
-    """Agree to the next game that another player proposes, as a bot does. Never propose one.
+    """Agree to whatever next game another player proposes, and rejoin the group. Never propose.
 
     Raises:
         NoTableError: The node stopped, or moved to the next game.
@@ -81,18 +44,32 @@ async def agree_to_offers(node: NodeAccess) -> None:
     refused = ""
 
     def is_asked(view: TableView) -> bool:
-        return view.next_game.offer not in {"", refused} and not view.next_game.has_agreed
+        next_game = view.next_game
+        is_open = next_game.must_confirm or not next_game.has_agreed
+        return _is_left_behind(view) or (next_game.offer not in {"", refused} and is_open)
 
     while True:
-        offer = (await node.wait_for_view(is_asked)).next_game.offer
+        view = await node.wait_for_view(is_asked)
+        next_game = view.next_game
+        request = NextGame(offer=next_game.offer, shown=next_game.shown, without=next_game.without)
+        if _is_left_behind(view):
+            await trio.sleep(REJOIN_DELAY_SECONDS)
+            if not _is_left_behind(await node.view()):
+                continue
+            request = NextGame()
         try:
-            await node.call(NextGame(offer=offer))
+            await node.call(request)
         except NoTableError:
             raise
         except OperatorError as error:
             log.info("the bot does not agree to the next game reason=%s", error)
-            refused = offer
+            refused = request.offer
         await trio.sleep(RETRY_SECONDS)  # Checking a peer's rules is expensive.
+
+
+def _is_left_behind(view: TableView) -> bool:
+    is_offered = view.offer is not None and not view.offer.is_asking
+    return is_offered and (view.ended or view.quorum_shortfall > 0)
 
 
 class Bot:

@@ -1,7 +1,7 @@
 """`bitcraps host`, `join` and `start`: create or join a table, then run its node.
 
-`host` and `join` wait in the lobby until the game starts. If the data directory already has the
-table, they skip the lobby, so a player rejoins by repeating the original command.
+`host` and `join` wait in the lobby until the game starts. A player rejoins by repeating the
+original command.
 """
 
 from collections.abc import Callable, Sequence
@@ -11,7 +11,7 @@ from functools import partial
 import click
 import trio
 
-from node.admission.join import report_version
+from node.admission.desk import Approves
 from node.app.hosting import game_to_follow, plan_table
 from node.app.run import RunOptions, run_node
 from node.app.signals import run_until_ended
@@ -36,7 +36,7 @@ from node.game.params import decode_params
 from node.game.registry import valid_rules
 from node.group.result_store import ResultStore
 from node.lifecycle.node import Node, NodeOptions
-from node.lifecycle.seating import NewTable, invited_table
+from node.lifecycle.seating import NewTable, report_version
 from node.lifecycle.stored_tables import read_games
 from node.network.invite import Invite, OtherRulesError
 from node.offline.stored_games import StoredGame
@@ -140,8 +140,10 @@ def host(
         if isinstance(plan, Table):
             node.resume(config, plan)
         else:
-            # A bot admits everyone, so its lobby is only for those who have the invite.
-            is_open = options.is_interactive or (options.admits_all and not options.bot)
+            # A bot's lobby is only for those who have the invite.
+            is_open = options.is_interactive or (
+                options.node.approves == Approves.EVERYONE and not options.bot
+            )
             node.host(config, replace(plan, advertises=is_open))
 
     _run(data_dir, keys, options, begin)
@@ -178,7 +180,8 @@ def _run(
 
 @click.command()
 @data_option
-def start(data_dir: DataDir) -> None:
+@click.option("--without", default="", metavar="NAME", help="Leave out this computer.")
+def start(data_dir: DataDir, without: str) -> None:
     """Start the game with whoever is in the lobby that you host."""
 
     async def request() -> StartReply:
@@ -190,7 +193,7 @@ def start(data_dir: DataDir) -> None:
                 "`host` is waiting for players"
             ) from None
         async with client:
-            return await client.call(StartGame())
+            return await client.call(StartGame(without=(without,) if without else ()))
 
     click.echo(f"Starting with {', '.join(trio.run(request).players)}.")
 
@@ -223,8 +226,9 @@ def join(
     Use `-` to read the invite from standard input, because other users of this computer can see
     command-line arguments. Text around the invite is ignored.
 
-    The table becomes your current table, and earlier ones are kept. An INVITE for a table that you
-    already have only updates the address of the member who made it.
+    An INVITE leads to its sender's current game of that group, which becomes your current table. If
+    the sender is offline, it rejoins your unfinished game of the group. In a lobby, type `ready` to
+    agree to its rules and players. Without a terminal, the node agrees by itself.
     """
     with input_validation():
         config, keys = _load_player(data_dir, options, nickname, listen, public)
@@ -232,15 +236,12 @@ def join(
     with input_validation():
         current = next((game.unfinished_table for game in games if game.is_current), None)
         target = _choose_table(invite, None if new_game else current, config, options.node)
-        stored = None if isinstance(target, Table) else invited_table(games, target)
 
     def begin(node: Node) -> None:
         if isinstance(target, Table):
             node.resume(config, target)
-        elif stored is None:
-            node.join(config, target)
         else:
-            node.resume(config, stored, target)
+            node.join(config, target)
 
     _run(data_dir, keys, options, begin)
 

@@ -33,6 +33,7 @@ COMMAND_GROUPS = (
             "guests",
             "site",
             "remove",
+            "let-back",
             "lock",
             "unlock",
             "end",
@@ -53,7 +54,7 @@ COMMAND_GROUPS = (
 _MODULES = MappingProxyType({
     "demo": "demo", "init": "init", "host": "lobby", "join": "lobby", "play": "play",
     "status": "status", "run": "play", "limits": "limits", "invite": "members",
-    "restore": "members", "guests": "members", "site": "site",
+    "restore": "members", "let-back": "members", "guests": "members", "site": "site",
     "admit": "members", "remove": "members", "lock": "members", "unlock": "members",
     "end": "members", "leave": "members", "export": "seat_export",
     "import": "seat_export", "rules": "rules", "odds": "odds", "simulate": "simulate",

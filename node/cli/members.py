@@ -4,38 +4,52 @@ These commands use the control socket of the running node. Those that submit an 
 it is finalized.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from functools import wraps
 
 import click
 import trio
 
-from node.admission.guest_admission import GUEST_SEATS_MAX
+from node.admission.desk import GUEST_SEATS_MAX
 from node.app.signals import run_until_ended
 from node.cli.options import command_text, data_option, input_validation, qr_option, require_table
 from node.control.control_socket import ControlClient, open_control
-from node.control.requests import CreateInvite, LeaveTable, SetGuestSeats
+from node.control.requests import (
+    GetInvite,
+    LeaveTable,
+    LetBack,
+    RemovePlayer,
+    ResetInvite,
+    SetGuestSeats,
+)
 from node.errors import OperatorError
 from node.game.receipts import describe
 from node.network.invite import parse_invite
 from node.network.upnp import unreachable_warning
-from node.replica.membership import EndGame, Remove, SetLocked
+from node.replica.membership import EndGame, SetLocked
 from node.replica.mempool import AnyOperation
 from node.storage.config import DataDir
-from node.terminal.commands import (
-    Message,
-    Play,
-    find_request,
-    parse_admit,
-    parse_remove,
-    parse_restore,
-)
+from node.storage.files import read_status_file
+from node.terminal.commands import Message, parse_approval
 from node.terminal.console import print_invite, tell
-from node.terminal.status_text import guest_seats_text, leave_text, motion_text
+from node.terminal.status_text import (
+    INVITE_WAS_RESET,
+    guest_seats_text,
+    leave_text,
+    let_back_text,
+    motion_text,
+    removal_texts,
+    waiting_text,
+)
+from node.views.lobby import JoinRequestView
+from node.views.table import TableView
 from transport.base import parse_address
 
 FINALIZE_TIMEOUT_SECONDS = 60
 """How long a command waits for finalization. The operation stays pending after a timeout."""
+APPROVAL_SECONDS = 10
+"""How long `admit` waits to report the effect of an approval. The approval stands afterwards."""
 
 
 def table_command(body: Callable[..., Awaitable[None]]) -> Callable[..., None]:
@@ -49,30 +63,34 @@ def table_command(body: Callable[..., Awaitable[None]]) -> Callable[..., None]:
                 await body(client, **arguments)
 
         with input_validation():
-            require_table(data_dir)
+            if not read_status_file(data_dir.lobby):  # The node knows what works in a lobby.
+                require_table(data_dir)
         run_until_ended(run)
 
     return command
 
 
 @click.command()
+@click.option("--reset", is_flag=True, help="First replace the invite, so that the old one fails.")
 @qr_option
 @table_command
-async def invite(client: ControlClient, qr: bool) -> None:
-    """Print an invite to the running table, for one person.
+async def invite(client: ControlClient, *, reset: bool, qr: bool) -> None:
+    """Print the invite to your group.
 
-    The invite is valid for one day, as long as this node keeps running. The table's validators must
-    still approve the person who uses it.
+    It leads to whichever game of the group your node is at, now and later. It lets its holder ask
+    for a seat, and a majority of the table's validators must approve that.
     """
-    text = (await client.call(CreateInvite())).invite
+    text = (await client.call(ResetInvite() if reset else GetInvite())).invite
     print_invite(text, qr=qr)
+    if reset:
+        tell(INVITE_WAS_RESET)
     parsed = parse_invite(text)
     addresses = [parse_address(address) for address in parsed.addresses]
     if not parsed.relays:
         tell(unreachable_warning(addresses, "invite them"))
     tell(
-        "Send this invite to one person, who runs `bitcraps join` with it. Then let "
-        f"them in with {command_text(DataDir(client.data_dir), 'admit NAME')}."
+        "Send this invite to your friends, who run `bitcraps join` with it. At a running "
+        f"table, let them in with {command_text(DataDir(client.data_dir), 'admit NAME')}."
     )
 
 
@@ -82,7 +100,9 @@ async def invite(client: ControlClient, qr: bool) -> None:
 async def admit(client: ControlClient, name: str) -> None:
     """Approve the request of player NAME to join the table.
 
-    Depending on the table's join_rule, several validators may have to approve.
+    It takes a majority of the validators. Those who have approved the same device before do so
+    by themselves, and a phone needs only one player's approval. If several devices ask under one
+    name, the command lists a code for each, which you give instead of NAME.
     """
     await _approve_request(client, name, restores=False)
 
@@ -99,21 +119,46 @@ async def restore(client: ControlClient, name: str) -> None:
 
 
 async def _approve_request(client: ControlClient, name: str, *, restores: bool) -> None:
-    parse = parse_restore if restores else parse_admit
-    await _submit(client, _operation_of(parse(name, await client.view())))
-    if (request := find_request(name, await client.view(), restores=restores)) is None:
+    view = await client.view()
+    if isinstance(decision := parse_approval(name, view, restores=restores), Message):
+        raise OperatorError(decision.text)
+
+    def request_in(view: TableView) -> JoinRequestView | None:
+        return next((request for request in view.join_requests if request.id == decision.id), None)
+
+    def is_settled(view: TableView) -> bool:
+        """True once waiting can tell no more. The other validators approve a phone unasked."""
+        if (request := request_in(view)) is None or view.quorum_shortfall:
+            return True
+        others_decide = request.replaces or not request.guest
+        return bool(others_decide) and request.approvals > counted
+
+    before = request_in(view)
+    assert before is not None, "the decision is on one of the view's requests"
+    name, counted = before.name, 0 if before.approved else before.approvals
+    await client.call(decision)
+    with trio.move_on_after(APPROVAL_SECONDS):
+        await client.wait_for_view(is_settled)
+    view = await client.view()
+    if (request := request_in(view)) is not None:
+        progress = f"{request.approvals} of the {request.needed} approvals needed"
+        click.echo(f"you approved {name}, who so far has {progress}")
+        if view.quorum_shortfall:
+            tell(waiting_text(view.quorum_shortfall, view.offline))
+    elif before.key in view.member_keys:
         click.echo(f"{name}'s seat is restored" if restores else f"{name} has joined the table")
     else:
-        click.echo(f"{name} has {request.approvals} of the {request.needed} approvals needed")
+        raise OperatorError(f"{name} is no longer waiting to join")
 
 
 @click.command()
-@click.argument("seats", type=click.IntRange(1, GUEST_SEATS_MAX))
+@click.argument("seats", type=click.IntRange(0, GUEST_SEATS_MAX))
 @table_command
 async def guests(client: ControlClient, seats: int) -> None:
     """Let up to SEATS guests play, without a restart.
 
-    Your node must already host guests. Those who are at the table stay.
+    Your node must already host guests. Those who are at the table stay. With 0, this computer
+    stops serving phones, also at the group's later games.
     """
     click.echo(guest_seats_text(await client.call(SetGuestSeats(seats))))
 
@@ -122,15 +167,28 @@ async def guests(client: ControlClient, seats: int) -> None:
 @click.argument("name")
 @table_command
 async def remove(client: ControlClient, name: str) -> None:
-    """Vote to remove player NAME from the table permanently.
+    """Remove player NAME from this game and later ones.
 
-    It takes a majority of the validators within five minutes, or a quorum if the player is a
-    validator. The player's removable bets are taken down, and their result stays.
+    At this table it takes a majority of the validators within five minutes, or a quorum if the
+    player is a validator. If they are one of two or three, your node continues at a new table
+    without them instead. The player's removable bets are taken down, and their result stays.
+    They cannot join the games that you start until you run `let-back`.
     """
-    motion = _operation_of(parse_remove(name, await client.view()))
-    assert isinstance(motion, Remove), f"unexpected operation {motion}"
-    await _submit(client, motion)
-    await _print_progress(client, motion.slot, f"{name} was removed from the table")
+    with _until_final():
+        reply = await client.call(RemovePlayer(name))
+    click.echo(" ".join(filter(None, removal_texts(name, reply, await client.view()))))
+
+
+@click.command("let-back")
+@click.argument("name")
+@table_command
+async def let_back(client: ControlClient, name: str) -> None:
+    """Let the removed player NAME ask to join again.
+
+    A table that has removed them, or was started without them, admits them only with a new key.
+    """
+    await client.call(LetBack(name))
+    click.echo(let_back_text(name))
 
 
 @click.command()
@@ -141,13 +199,9 @@ async def end(client: ControlClient) -> None:
     It takes a majority of the validators within five minutes. A roll in progress is settled first.
     """
     await _submit(client, EndGame())
-    await _print_progress(client, -1, "the game is over")
-
-
-async def _print_progress(client: ControlClient, removes: int, passed_message: str) -> None:
     view = await client.view()
-    texts = [motion_text(motion, view) for motion in view.motions if motion.removes == removes]
-    click.echo(texts[0] if texts else passed_message)
+    motions = (motion_text(motion, view) for motion in view.motions if motion.removes < 0)
+    click.echo(next(motions, "the game is over"))
 
 
 @click.command()
@@ -181,26 +235,21 @@ async def leave(client: ControlClient, *, force: bool) -> None:
     click.echo(text)
 
 
-def _operation_of(command: Play | Message) -> AnyOperation:
-    """Return a command's only operation. Raises `OperatorError` if there is a message instead."""
-    if isinstance(command, Message):
-        raise OperatorError(command.text)
-    (operation,) = command.operations
-    return operation
+@contextmanager
+def _until_final() -> Iterator[None]:
+    """Raise `OperatorError` if the body takes longer than finalizing an operation should."""
+    with trio.move_on_after(FINALIZE_TIMEOUT_SECONDS) as timeout:
+        yield
+    if timeout.cancelled_caught:
+        raise OperatorError(
+            f"not finalized after {FINALIZE_TIMEOUT_SECONDS} s: too many validators are "
+            "offline; the request takes effect when they are back"
+        )
 
 
 async def _submit(client: ControlClient, operation: AnyOperation) -> None:
-    """Submit an operation and wait until it is finalized.
-
-    Raises:
-        OperatorError: The operation was rejected, or was not finalized in time.
-    """
-    with trio.move_on_after(FINALIZE_TIMEOUT_SECONDS):
+    """Submit an operation and wait until it is final. Raises `OperatorError` if it is refused."""
+    with _until_final():
         (answer,) = await client.submit((operation,))
-        if answer.receipt.code:
-            raise OperatorError(describe(answer.receipt))
-        return
-    raise OperatorError(
-        f"not finalized after {FINALIZE_TIMEOUT_SECONDS} s: too many validators are "
-        "offline; the request takes effect when they are back"
-    )
+    if answer.receipt.code:
+        raise OperatorError(describe(answer.receipt))

@@ -4,6 +4,7 @@ import math
 from contextlib import suppress
 
 import click
+import msgspec
 import trio
 
 from node.app.signals import run_until_ended
@@ -14,6 +15,7 @@ from node.control.requests import NextGame
 from node.errors import OperatorError
 from node.runtime.events import VIEW_EVENTS
 from node.storage.config import DataDir
+from node.views.next_game import NextGameView
 
 AGREEMENT_TIMEOUT_SECONDS = 60
 """How long a command waits for the next game. The consent stands after a timeout."""
@@ -35,7 +37,8 @@ def continue_(data_dir: DataDir, start_after: int | None) -> None:
     """Go on with the same stacks after a game has stopped.
 
     The game must have ended, or lost too many computers. The next one starts when every connected
-    computer has agreed. If the others already play it, your node joins them.
+    computer has agreed. If the others already play it, your node joins them. If another player
+    has removed or left out someone, this command agrees to that.
     """
     _request(data_dir, NextGame(), start_after)
 
@@ -74,21 +77,33 @@ def _request(data_dir: DataDir, request: NextGame, start_after: int | None) -> N
         async with await open_control(data_dir.root) as node:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_announce_check, node)
-                await node.call(request)
+                without = (await node.view()).next_game.without
+                await node.call(msgspec.structs.replace(request, without=without))
                 nursery.cancel_scope.cancel()
             with trio.move_on_after((start_after or 0) + AGREEMENT_TIMEOUT_SECONDS):
-                click.echo(await _wait_for_next_game(node, old_chain, start_after))
+                click.echo(await _wait_for_next_game(node, request, old_chain, start_after))
                 return
         raise OperatorError(NOT_STARTED)
 
     run_until_ended(consent)
 
 
-async def _wait_for_next_game(node: NodeAccess, old_chain: str, start_after: int | None) -> str:
+async def _confirm(node: NodeAccess, request: NextGame, view: NextGameView) -> None:
+    """Agree to leave out whom the others have left out. Raise `OperatorError` for other changes."""
+    notes = " ".join(view.notes)
+    if not view.without:
+        raise OperatorError(f"the next game has changed. {notes} To agree, repeat this command")
+    click.echo(notes, err=True)
+    await node.call(msgspec.structs.replace(request, shown=view.shown, without=view.without))
+
+
+async def _wait_for_next_game(
+    node: NodeAccess, request: NextGame, old_chain: str, start_after: int | None
+) -> str:
     """Print the progress of the agreement, and return the sentences on its outcome.
 
     Raises:
-        OperatorError: The node has withdrawn the consent, or has stopped.
+        OperatorError: The node has withdrawn the consent, needs a new one, or has stopped.
     """
     start_at = trio.current_time() + (math.inf if start_after is None else start_after)
     shown = ""
@@ -97,12 +112,18 @@ async def _wait_for_next_game(node: NodeAccess, old_chain: str, start_after: int
             next_game = view.next_game
             if not next_game.is_possible:
                 return "Enough players are back online. Play resumes."
-            if not next_game.offer:
+            if next_game.must_confirm:
+                await _confirm(node, request, next_game)
+                continue
+            text = view.offer_text if view.offer else next_game.text
+            if text not in {"", shown}:
+                click.echo(shown := text, err=True)
+            if view.offer and not (view.offer.is_asking or next_game.has_agreed):
+                await node.call(NextGame())  # The group's table has turned up since the request.
+            elif not (next_game.offer or view.offer):
                 raise OperatorError(view.offer_text or NOT_STARTED)
-            if next_game.text not in {"", shown}:
-                click.echo(shown := next_game.text, err=True)
             is_due = trio.current_time() >= start_at
-            if is_due and (next_game.waiting_for or next_game.is_left_alone):
+            if is_due and next_game.waiting_for:
                 with suppress(OperatorError):  # The next view shows what has changed.
                     await node.call(NextGame(action="start"))
             with trio.move_on_at(math.inf if is_due else start_at):

@@ -178,7 +178,7 @@ def discover_tables(listen: Address, *, bluetooth: bool) -> tuple[DiscoveredTabl
             click.echo(f"Cannot search this network for tables: {error}.", err=True)
             if not tables:
                 return ()
-    unique_tables = tuple({table.invite.lobby_id: table for table in tables}.values())
+    unique_tables = tuple({table.invite.group: table for table in tables}.values())
     if not unique_tables:
         click.echo(
             "No tables found. Some networks isolate their devices; if so, ask for an invite.",

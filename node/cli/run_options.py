@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import click
 
-from node.admission.guest_admission import GUEST_SEATS_MAX
+from node.admission.desk import GUEST_SEATS_MAX, Approves
 from node.app.run import RunOptions
 from node.app.table_services import BotOptions
 from node.bots.strategies import STRATEGIES, is_strategy_file
@@ -119,6 +119,13 @@ def _check_bot(_context: click.Context, _option: click.Parameter, bot: str | Non
     return bot
 
 
+_admit_all_option = click.option(
+    "--admit-all",
+    is_flag=True,
+    help="Approve every request to join. A bot approves those who have an invite.",
+)
+
+
 _bot_option = click.option(
     "--bot",
     callback=_check_bot,
@@ -152,15 +159,16 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
             raise click.UsageError("--pace nan is not in the range 0<=x<=3600")
         if bot is None and (rolls is not None or pace):
             raise click.UsageError("--rolls and --pace need a bot: choose one with --bot")
+        approves = Approves.NOBODY if bot is None else Approves.INVITED
         options = RunOptions(
             node=NodeOptions(
                 votes=not no_vote,
+                approves=Approves.EVERYONE if admit_all else approves,
                 bluetooth=bluetooth,
                 internet=internet,
                 json_log=log_format == "json",
             ),
             bot=None if bot is None else BotOptions(bot, rolls, pace),
-            admits_all=admit_all,
             exit_on_eof=exit_on_eof,
             page_port=page_port,
             guests=guests,
@@ -173,11 +181,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         bluetooth_option,
         no_vote_option,
         *_MONITORING_OPTIONS,
-        click.option(
-            "--admit-all",
-            is_flag=True,
-            help="Approve every request to join. A bot always does.",
-        ),
+        _admit_all_option,
         click.option(
             "--exit-on-eof",
             is_flag=True,

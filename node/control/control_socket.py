@@ -22,7 +22,7 @@ from node.control.local_socket import connect_local, serve_local
 from node.control.requests import NextGame, Submit
 from node.errors import ErrorCode, NodeEndedError, NoTableError, OperatorError
 from node.runtime.events import EVENTS, Event, EventsDropped, EventSource
-from node.runtime.watched import Watched
+from node.watched import Watched
 
 log = logging.getLogger(__name__)
 

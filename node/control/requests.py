@@ -7,13 +7,13 @@ from typing import Annotated, Any, Literal
 import trio
 from msgspec import Meta
 
-from node.admission.guest_admission import GUEST_SEATS_MAX
+from node.admission.desk import GUEST_SEATS_MAX
 from node.control.api import ALL_FIELDS, Caller, Request, Routes
-from node.errors import ErrorCode, OperatorError
+from node.errors import OperatorError
 from node.game.receipts import Receipt
 from node.group.report import StandingsReport
-from node.lifecycle.node import Hosting
-from node.replica.membership import JOIN_BYTES_MAX
+from node.lifecycle.node import Hosting, Joining
+from node.replica.genesis import MEMBERS_MAX
 from node.replica.mempool import AnyOperation
 from node.views.diagnosis import diagnosis_to_dict
 from node.views.next_game import NextGameView
@@ -28,7 +28,10 @@ GAME_OVER_NOTICE_SECONDS = 2
 RULES_MAX = 128
 """Maximum changes to the rules in one request; more than any game has rules."""
 
-GuestSeats = Annotated[int, Meta(ge=1, le=GUEST_SEATS_MAX)]
+Name = Annotated[str, Meta(max_length=96)]
+Names = Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)]
+Shown = Annotated[str, Meta(max_length=64)]
+GuestSeats = Annotated[int, Meta(ge=0, le=GUEST_SEATS_MAX)]
 
 
 @ROUTES.add()
@@ -150,29 +153,51 @@ class Submit(Request, frozen=True):
         return tuple((answer.height, answer.receipt) for answer in answers)
 
 
+@ROUTES.add("POST /requests/{id}/{decision}")
+class DecideRequest(Request, frozen=True):
+    """Approve or decline a request to join the lobby or the table (PROTOCOL 15.3).
+
+    `id` is that of an entry in the view's `join_requests` or in the lobby. It covers the
+    applicant's keys, name and role, the opening stack, and the seat that would be replaced. The
+    reply comes at once, and the view then shows the approvals.
+    """
+
+    id: str
+    decision: Literal["approve", "decline"]
+
+    async def handle(self, caller: Caller) -> None:
+        (await caller.node.place()).decide(self.id, approves=self.decision == "approve")
+
+
 @dataclass(frozen=True, slots=True)
-class DeclineReply:
-    """The name in the declined request."""
+class RemoveReply:
+    """`continues` is true if no vote could remove the player, so the node leaves them behind."""
 
-    declined: str
+    continues: bool
 
 
-@ROUTES.add("POST /decline", body=ALL_FIELDS)
-class Decline(Request, frozen=True):
-    """Decline a join request, given as the `join` of an entry in the view's `join_requests`."""
+@ROUTES.add("POST /remove", body=ALL_FIELDS)
+class RemovePlayer(Request, frozen=True):
+    """Remove all devices of a person from the group, and from the table (PROTOCOL 15.6).
 
-    join: Annotated[bytes, Meta(max_length=JOIN_BYTES_MAX)]
+    This node votes to remove them. If they are one of two or three validators, it stops voting
+    instead, and proposes to continue at a new table without them.
+    """
 
-    async def handle(self, caller: Caller) -> DeclineReply:
-        table = await caller.node.at_table()
-        for request in table.view().join_requests:
-            if request.join == self.join:
-                table.runtime.admission.decline(self.join, table.runtime.replica.final.membership)
-                return DeclineReply(request.name)
-        raise OperatorError(
-            "that player is no longer waiting to join: check the list of players",
-            ErrorCode.NOT_FOUND,
-        )
+    name: Name
+
+    async def handle(self, caller: Caller) -> RemoveReply:
+        return RemoveReply(await (await caller.node.at_table()).place.remove(self.name))
+
+
+@ROUTES.add("POST /let-back", body=ALL_FIELDS)
+class LetBack(Request, frozen=True):
+    """Let one of the view's `removed_names` ask again, at a table that does not bar their key."""
+
+    name: Name
+
+    async def handle(self, caller: Caller) -> None:
+        (await caller.node.place()).group.let_back(self.name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,53 +210,96 @@ class GuestSeatsReply:
 
 @ROUTES.add()
 class SetGuestSeats(Request, frozen=True):
-    """Set the number of guests at the table up to which this node's guest server admits more."""
+    """Set the number of guests at the table up to which this node's guest server admits more.
+
+    0 closes the guest server, and keeps it from opening by itself for this group.
+    """
 
     seats: int
 
     async def handle(self, caller: Caller) -> GuestSeatsReply:
-        runtime = (await caller.node.at_table()).runtime
-        if not runtime.guest_admission.seats:
+        table = await caller.node.at_table()
+        group = table.place.group
+        if self.seats and not (group.desk.guest_seats or group.roster.declines_phones):
             raise OperatorError(
                 "this computer does not host guests: start it with --guests N, or press Invite "
                 "and then Let phones join on your page"
             )
-        runtime.guest_admission.set_seats(self.seats)
-        return GuestSeatsReply(self.seats, runtime.replica.final.membership.guest_count)
+        group.set_guest_seats(self.seats)
+        return GuestSeatsReply(self.seats, table.runtime.replica.final.membership.guest_count)
 
 
 @dataclass(frozen=True, slots=True)
 class InviteReply:
-    """The text of a single-use invite."""
+    """This node's invite to the group, inside a link if the group has a site."""
 
     invite: str
 
 
-@ROUTES.add("POST /invite")
-class CreateInvite(Request, frozen=True):
-    """Create a single-use invite to the table."""
+@ROUTES.add("GET /invite")
+class GetInvite(Request, frozen=True):
+    """Get the invite that leads to this node's current game of the group, now and later."""
 
     async def handle(self, caller: Caller) -> InviteReply:
-        return InviteReply((await caller.node.at_table()).runtime.invite())
+        return InviteReply((await caller.node.place()).link)
+
+
+@ROUTES.add("POST /invite/reset")
+class ResetInvite(Request, frozen=True):
+    """Replace the invite and the QR code. Players whom this node knows do not need the new ones."""
+
+    async def handle(self, caller: Caller) -> InviteReply:
+        place = await caller.node.place()
+        place.group.reset_invite()
+        return InviteReply(place.link)
 
 
 @dataclass(frozen=True, slots=True)
 class StartReply:
-    """The players in the lobby. The game starts unless one leaves before all have signed."""
+    """The computers that the game starts with, once each has agreed."""
 
     players: tuple[str, ...]
 
 
-@ROUTES.add("POST /app/start")
+@ROUTES.add("POST /app/start", body=ALL_FIELDS)
 class StartGame(Request, frozen=True):
-    """Start the game with the players who are in the lobby that this node hosts."""
+    """Approve the players in the lobby that this node hosts, and start the game with them.
+
+    Attributes:
+        shown: The `shown` of the lobby that the player saw, or "" for the current one.
+        without: The names of the computers to leave out.
+    """
+
+    shown: Shown = ""
+    without: Names = ()
 
     async def handle(self, caller: Caller) -> StartReply:
-        stage = caller.node.stage.value
-        if not isinstance(stage, Hosting):
+        if not isinstance(caller.node.stage.value, Hosting):
             raise OperatorError("you are not hosting a lobby: only its host can start a game")
-        stage.controls.start()
-        return StartReply(stage.lobby.nicknames)
+        place = await caller.node.place()
+        await place.press(self.shown, without=self.without)
+        return StartReply(place.agreement.computers)
+
+
+@ROUTES.add("POST /app/ready", body=ALL_FIELDS)
+class AgreeToLobby(Request, frozen=True):
+    """Agree to play in another host's lobby, as `shown` describes it, or as it is now for ""."""
+
+    shown: Shown = ""
+
+    async def handle(self, caller: Caller) -> None:
+        stage = caller.node.stage.value
+        if not isinstance(stage, Joining) or stage.lobby is None:
+            raise OperatorError("you are not waiting in a lobby")
+        await (await caller.node.place()).press(self.shown)
+
+
+@ROUTES.add("POST /app/cancel")
+class CancelClick(Request, frozen=True):
+    """Withdraw the player's Start or Ready. They stay in the lobby."""
+
+    async def handle(self, caller: Caller) -> None:
+        (await caller.node.place()).cancel()
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,14 +328,15 @@ class LeaveTable(Request, frozen=True):
     force: bool = False
 
     async def handle(self, caller: Caller) -> LeaveReply:
-        runtime = (await caller.node.at_table()).runtime
+        table = await caller.node.at_table()
+        runtime = table.runtime
         if not self.force and (names := runtime.departure.would_stall_on()):
             return LeaveReply(stalls_on=names)
         handed_over = await runtime.departure.leave()
         log.info("the local player has left handed_over=%s", handed_over)
         ended = runtime.replica.final.membership.has_ended
         try:
-            if ended and runtime.guest_admission.seats:
+            if ended and table.place.group.desk.guest_seats:
                 await trio.sleep(GAME_OVER_NOTICE_SECONDS)
         finally:
             runtime.stop()
@@ -276,34 +345,42 @@ class LeaveTable(Request, frozen=True):
 
 @ROUTES.add("POST /next-game", body=ALL_FIELDS)
 class NextGame(Request, frozen=True):
-    """Consent to the next game, at a table that has ended or is stalled (PROTOCOL 17).
+    """Consent to the next game, at a table that has ended or is stalled (PROTOCOL 15.4).
 
     The reply is the state of the agreement, and comes at once. When the next game starts, the
     view's `chain` changes.
 
     Attributes:
-        action: `continue` with the same rules and stacks, propose a `new` game, or `start` without
-            the players who have not agreed.
+        action: `continue` with the same rules and stacks, propose a `new` game, `start` without
+            the players who have not agreed, or `cancel` the consent or else the view's `offer`.
+            If the view has an `offer`, `continue` asks for a seat at that table.
+        shown: The `next_game.shown` that the player saw, or "" for the current one.
+        without: The names of the computers to leave out.
         offer: With `continue`: agree to these terms instead, from the view's `next_game.offer`.
         keep_stacks: With `new`: players keep their stacks instead of getting the buy-in.
         rules: With `new`: the changes to the rules, as `NAME=VALUE`. The names include `game`,
             `buy_in` and `bank`.
     """
 
-    action: Literal["continue", "new", "start"] = "continue"
+    action: Literal["continue", "new", "start", "cancel"] = "continue"
+    shown: Shown = ""
+    without: Names = ()
     offer: Annotated[str, Meta(max_length=64)] = ""
     keep_stacks: bool = False
     rules: Annotated[tuple[str, ...], Meta(max_length=RULES_MAX)] = ()
 
     async def handle(self, caller: Caller) -> NextGameView:
         table = await caller.node.at_table()
+        place, shown, without = table.place, self.shown, self.without
         match self.action:
             case "continue":
-                await table.next_game.continue_game(self.offer)
+                await place.continue_game(self.offer, shown, without)
             case "new":
-                await table.next_game.new_game(self.rules, keeps_stacks=self.keep_stacks)
+                await place.new_game(self.rules, shown, without, keeps_stacks=self.keep_stacks)
             case "start":
-                table.next_game.start()
+                await place.start(shown, without)
+            case "cancel":
+                place.cancel()
         return table.next_game_view()
 
 

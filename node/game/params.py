@@ -1,4 +1,4 @@
-"""The table parameters that the game enforces: chips, limits and timers (PROTOCOL 15).
+"""The table parameters that the game enforces: chips, limits and timers (PROTOCOL 12.8).
 
 They are part of the table descriptor, which every genesis member signs before the first block. They
 never change afterwards.
@@ -24,7 +24,7 @@ REBUYS_MAX = 1_000
 SESSIONS_MAX = 1_024
 """Upper bound of `GameParams.max_sessions`. A session number in an operation has ten bits."""
 RULES_BYTES_MAX = 2_048
-"""Size limit of the encoded house options. The descriptor allows 4,096 bytes for all parameters."""
+"""Size limit of the encoded house options."""
 BASIS = 10_000
 """The number of basis points in 100%."""
 RESERVE_BP_MAX = 100 * BASIS
@@ -38,6 +38,9 @@ Timer = Annotated[int, msgspec.Meta(ge=0, le=TIMER_MS_MAX)]
 PEOPLE_MAX = 64
 """The number of people whose colors and rebuys a table passes on to the next one."""
 NAME_ID_BYTES = 8
+BARRED_MAX = 512
+"""Each of 16 founders remembers 32 removed keys."""
+BarredId = Annotated[bytes, msgspec.Meta(min_length=8, max_length=8)]
 _NameId = Annotated[bytes, msgspec.Meta(min_length=NAME_ID_BYTES, max_length=NAME_ID_BYTES)]
 
 
@@ -45,8 +48,7 @@ class JoinRule(enum.IntEnum):
     """The approval that a new player needs to join a running table."""
 
     CLOSED = 0
-    ANY_VOTER = 1
-    MAJORITY = 2
+    MAJORITY = 1
     """More than half of the validators must approve."""
 
 
@@ -111,12 +113,12 @@ class GameParams(Record, frozen=True):
     ] = 180_000
     join_rule: Annotated[
         int,
-        msgspec.Meta(ge=0, le=2),
+        msgspec.Meta(ge=0, le=1),
         RuleHelp(
             "Late arrivals",
             "choice",
             "Who must approve a player who joins after the start.",
-            {0: "No late arrivals", 1: "Any computer", 2: "Most computers"},
+            {0: "No late arrivals", 1: "Most computers"},
         ),
     ] = JoinRule.MAJORITY
     rules: Annotated[bytes, msgspec.Meta(max_length=RULES_BYTES_MAX)] = b""
@@ -131,6 +133,8 @@ class GameParams(Record, frozen=True):
         msgspec.Meta(max_length=PEOPLE_MAX),
     ] = ()
     """At a table that continues a game: each `name_id` with its rebuys at the earlier tables."""
+    barred: Annotated[tuple[BarredId, ...], msgspec.Meta(max_length=BARRED_MAX)] = ()
+    """The key ids that the table never admits, because a founder has removed them."""
 
 
 def encode_params(params: GameParams) -> bytes:

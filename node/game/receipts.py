@@ -284,7 +284,7 @@ _MESSAGES: Mapping[int, str] = {
         "you have already approved this player: more approvals are needed"
     ),
     ReceiptCode.CLOSED_TABLE: "this table is closed to new players: start a new table",
-    ReceiptCode.JOIN_INVALID: "the join request is not valid for this table: ask for a new invite",
+    ReceiptCode.JOIN_INVALID: "the join request is not valid for this table: ask to join again",
     ReceiptCode.REMOVED: "the other players have removed this seat: play at another table",
     ReceiptCode.GUEST: (
         "guests can't vote or open additional sessions: join with your own node to do that"
@@ -296,8 +296,8 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.LOCKED: "this table is locked: ask a voting player to unlock it",
     ReceiptCode.NO_SUCH_PLAYER: "player {} is not at this table: check the list of players",
     ReceiptCode.VOTE_IS_NEEDED: (
-        "with fewer than four voting players, none of them can be removed: end the game and start "
-        "a new one without that player"
+        "with fewer than four voting players, no vote can remove one of them: continue at a new "
+        "table without that player"
     ),
     ReceiptCode.DICE_ARE_OUT: (
         "that player is waiting for the dice: try again after the roll, or pause the table first"

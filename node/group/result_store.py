@@ -29,7 +29,7 @@ from node.group.standings import (
     standings,
     table_order,
 )
-from node.group.summary import EVIDENCE_BYTES_MAX, PlayerResult, Result, summary_id
+from node.group.summary import EVIDENCE_BYTES_MAX, Result, summary_id
 from node.replica.genesis import Descriptor
 from node.replica.names import name_key, normalize_name, validate_name
 from node.storage.files import read_checksummed, write_atomic
@@ -46,6 +46,8 @@ RESULT_BYTES_MIN = 64 << 10
 PLAYER_BYTES = 512
 """The space charged for each player of a summary, which covers its longest encoding."""
 FILE_BYTES_MAX = EVIDENCE_BYTES_MAX + (1 << 20)
+STACKS_CACHED = 8
+"""The number of `closing_stacks` that are kept. A peer's offers can name any number of tables."""
 SUFFIX = ".result"
 _TAG = "result-file"
 LABELS_FILE = "labels.bin"
@@ -92,6 +94,7 @@ class ResultStore:
                 self._tables.setdefault(held.summary.chain_id, []).append(held)
         self._tables = {chain_id: merge(held) for chain_id, held in self._tables.items()}
         self._carried: dict[bytes, Carried] = {}
+        self._stacks: dict[tuple[bytes, bytes, bytes], dict[str, int]] = {}
         self.labels = Labels()
         if (path := directory / LABELS_FILE).exists():
             try:
@@ -122,6 +125,15 @@ class ResultStore:
     def held(self, group: bytes) -> list[HeldResult]:
         """Return all results of a group, including those that wait or were rejected."""
         return [held for held in self.all() if held.summary.group == group]
+
+    def count_waiting(self, group: bytes, current: bytes) -> int:
+        """Return how many results of a group need confirmation, except at the table `current`."""
+        counting = {held.id for held in self._counts(group)}
+        return sum(
+            held.source != Source.OWN and not held.decision and held.id not in counting
+            for held in self.held(group)
+            if held.summary.chain_id != current
+        )
 
     def best(self, chain_id: bytes) -> HeldResult | None:
         """Return the best result of a table with its source, whether or not it counts, or None."""
@@ -165,21 +177,20 @@ class ResultStore:
                 return held.result
         return None
 
-    def last_entry(
-        self, group: bytes, identity: bytes, *, before: bytes | None = None
-    ) -> PlayerResult | None:
-        """Return a player's entry in the latest counted result that has one, or None.
+    def closing_stacks(
+        self, group: bytes, *, before: bytes = b"", game: bytes = b""
+    ) -> dict[str, int]:
+        """Return each person's last closing stack by `name_key`, except at the table `before`.
 
-        A removal in the player's last game with this node stands, whatever other tables report.
-        The table with the chain id `before` is ignored. Pass the table that the player is joining.
+        With `game`, only the tables of that game count.
         """
-        latest = None
-        for held in reversed(self._counts(group)):
-            if held.summary.chain_id != before and (entry := held.summary.player(identity)):
-                latest = latest or entry
-                if self.own(held.summary.chain_id):
-                    return entry if entry.removed else latest
-        return latest
+        if (key := (group, before, game)) not in self._stacks:
+            if len(self._stacks) >= STACKS_CACHED:
+                self._stacks.clear()
+            summaries = (h.summary for h in self._counts(group) if game in {b"", h.summary.game})
+            players = (p for s in summaries if s.chain_id != before for p in s.players)
+            self._stacks[key] = {name_key(p.name): p.stack for p in players}
+        return self._stacks[key]
 
     def add(self, result: Result, source: Source, sender: bytes = b"", *, floor: int = 0) -> bool:
         """Merge a result into the store, and return True if that changed anything.
@@ -346,6 +357,7 @@ class ResultStore:
         self._tables[chain_id] = new
         self._counted.clear()
         self._carried.clear()
+        self._stacks.clear()
         kept = {held.id for held in new}
         for held in old:
             if held.id not in kept:

@@ -12,6 +12,7 @@ The life cycle has these stages:
 """
 
 import logging
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -21,8 +22,8 @@ from typing import TypeAlias
 import trio
 
 from node import system
-from node.admission.lobby import OpenLobby
-from node.admission.lobby_messages import LobbyView
+from node.admission.desk import Approves
+from node.admission.roster import clear_roster
 from node.clock import wall_clock_ms
 from node.errors import (
     ErrorCode,
@@ -32,10 +33,11 @@ from node.errors import (
     unwrap_operator_error,
 )
 from node.group.result_store import ResultStore
+from node.lifecycle.group import LocalPlayer, OpenGroup, Place
+from node.lifecycle.handover import Handover
 from node.lifecycle.notices import Notices
 from node.lifecycle.open_table import OpenTable, open_table
 from node.lifecycle.seating import (
-    LocalPlayer,
     NewTable,
     host_table,
     join_table,
@@ -43,21 +45,22 @@ from node.lifecycle.seating import (
     make_current,
 )
 from node.lifecycle.stored_tables import recover_results
-from node.lifecycle.succession import Handover
 from node.network.adapter import open_bluetooth
 from node.network.invite import Invite
 from node.offline.inspection import read_lowest_net
 from node.offline.stored_games import StoredGame, delete_empty_games, delete_files, list_games
 from node.offline.stored_reports import StoredReports
+from node.replica.genesis import NONCE_BYTES
 from node.runtime.events import EventDispatcher, StageChanged
 from node.runtime.personal_limits import PersonalLimits
-from node.runtime.watched import Watched
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
 from node.storage.files import LOCK_FILE, lock_data_dir
 from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
 from node.storage.player import create_player, created_text, is_new_player, unlock_keys
 from node.storage.table_file import Table
+from node.views.lobby import LobbyView
+from node.watched import Watched
 
 log = logging.getLogger(__name__)
 
@@ -91,7 +94,6 @@ class Hosting:
     """Stage: the node hosts a lobby."""
 
     lobby: LobbyView
-    controls: OpenLobby = field(compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +123,8 @@ class NodeOptions:
     Attributes:
         has_home: Return to `AtHome` after an activity, instead of stopping.
         votes: Ask for a vote, so that this node is a validator.
+        approves: Whose join requests count as clicked.
+        confirms: Agree to the lobby of a new table without a click, as a script must.
         bluetooth: Also connect to nearby peers over Bluetooth.
         internet: Overrides the stored settings for internet play.
         json_log: Write `node.log` as JSON lines.
@@ -128,6 +132,8 @@ class NodeOptions:
 
     has_home: bool = False
     votes: bool = True
+    approves: Approves = Approves.NOBODY
+    confirms: bool = False
     bluetooth: bool = False
     internet: InternetOptions = NO_OPTIONS
     json_log: bool = False
@@ -135,8 +141,8 @@ class NodeOptions:
 
 @dataclass(frozen=True, slots=True)
 class _Activity:
-    config: Config
-    find_table: Callable[[LocalPlayer], Awaitable[Table]]
+    group: OpenGroup
+    find_table: Callable[[OpenGroup], Awaitable[Table]]
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     ended: trio.Event = field(default_factory=trio.Event)
     failures: list[Exception] = field(default_factory=list)  # Those of its services.
@@ -153,7 +159,6 @@ class Node:
         stage: Where the node is in its life cycle. Only the node sets it.
         events: The events of the node and of all of its tables.
         notices: What the node has to tell its player.
-        lobby_guests: The names of the guests that another host's lobby listed for this table.
         decisions: How often the player has confirmed or rejected a result, or renamed a device.
     """
 
@@ -164,7 +169,6 @@ class Node:
         self.stage = Watched[Stage](AtHome())
         self.events = EventDispatcher()
         self.notices = Notices(self.events)
-        self.lobby_guests: tuple[str, ...] = ()
         self.decisions = Watched(0)
         self._keys = keys
         self._results: ResultStore | None = None
@@ -195,45 +199,36 @@ class Node:
     def host(self, config: Config, plan: NewTable) -> None:
         """Open a lobby, and play at its table."""
 
-        async def find_table(player: LocalPlayer) -> Table:
-            table = await host_table(
-                player,
-                plan,
-                self.notices,
-                lambda controls, view: self._enter(Hosting(view, controls)),
-            )
-            self.results.mark_hosted(table.descriptor.group)
+        def show(lobby: LobbyView | None, _progress: str) -> None:
+            self._enter(Joining() if lobby is None else Hosting(lobby))
+
+        async def find_table(group: OpenGroup) -> Table:
+            table = await host_table(group, plan, show)
+            self.results.mark_hosted(group.id)
             return table
 
-        self._begin(config, find_table, Joining())
+        self._begin(config, plan.group or os.urandom(NONCE_BYTES), find_table, Joining())
 
     def join(self, config: Config, invite: Invite) -> None:
-        """Ask for a seat at a table that the player does not have yet, and play there."""
+        """Follow an invite to the current game of its group, and play there."""
 
-        def show_progress(text: str) -> None:
-            assert isinstance(self.stage.value, Joining), "the table has not been stored yet"
-            self._enter(replace(self.stage.value, progress=text))
-
-        def show_lobby(view: LobbyView) -> None:
-            self.lobby_guests = view.guests
-            self._enter(Joining(view, nickname=config.nickname))
-
-        async def find_table(player: LocalPlayer) -> Table:
+        async def find_table(group: OpenGroup) -> Table:
             return await join_table(
-                player, invite, self.results, self.notices,
-                on_change=show_lobby, on_wait=show_progress,
-            )  # fmt: skip
+                group,
+                invite,
+                lambda lobby, text: self._enter(Joining(lobby, text, config.nickname)),
+            )
 
-        self._begin(config, find_table, Joining())
+        self._begin(config, invite.group, find_table, Joining())
 
-    def resume(self, config: Config, table: Table, invite: Invite | None = None) -> None:
-        """Play at a stored table. Another member's `invite` updates that member's address."""
+    def resume(self, config: Config, table: Table) -> None:
+        """Play at a stored table."""
 
-        async def find_table(player: LocalPlayer) -> Table:
-            make_current(player, table, invite)
+        async def find_table(_group: OpenGroup) -> Table:
+            make_current(self.data_dir, table)
             return table
 
-        self._begin(config, find_table, Starting())
+        self._begin(config, table.descriptor.group, find_table, Starting())
 
     def go_home(self) -> None:
         """Close the lobby or the table, if there is one. The player keeps their seat."""
@@ -246,7 +241,11 @@ class Node:
             raise OperatorError("you already have a table open: go to Home first")
 
     def _begin(
-        self, config: Config, find_table: Callable[[LocalPlayer], Awaitable[Table]], stage: Stage
+        self,
+        config: Config,
+        group_id: bytes,
+        find_table: Callable[[OpenGroup], Awaitable[Table]],
+        stage: Stage,
     ) -> None:
         self.require_home()
         if self._keys is None and is_new_player(self.data_dir):
@@ -255,9 +254,15 @@ class Node:
         self._keys = self.keys
         require_no_links(self.data_dir)
         require_not_exported(self.data_dir)
+        options = self.options
+        player = LocalPlayer(
+            data_dir=self.data_dir, keys=self.keys, config=config, votes=options.votes,
+            approves=options.approves, confirms=options.confirms, internet=options.internet,
+            json_log=options.json_log,
+        )  # fmt: skip
+        group = OpenGroup(player, group_id, self.results, self.events, self.notices)
         self.notices.clear()
-        self.lobby_guests = ()
-        self._activity.set(_Activity(config, find_table))
+        self._activity.set(_Activity(group, find_table))
         self._enter(stage)
 
     def _enter(self, stage: Stage) -> None:
@@ -306,36 +311,29 @@ class Node:
 
     async def _play(self, activity: _Activity) -> str:
         """Find a table, and play there and at its successors. Return the last one's name."""
-        options = self.options
-        async with open_bluetooth(self.keys, enabled=options.bluetooth) as bluetooth:
-            player = LocalPlayer(
-                data_dir=self.data_dir, keys=self.keys, config=activity.config,
-                votes=options.votes, internet=options.internet, bluetooth=bluetooth,
-                json_log=options.json_log,
-            )  # fmt: skip
-            table: Table | None = await activity.find_table(player)
+        group = activity.group
+        async with open_bluetooth(self.keys, enabled=self.options.bluetooth) as bluetooth:
+            group.player = replace(group.player, bluetooth=bluetooth)
+            table: Table | None = await activity.find_table(group)
             name, handover = "", None
             while table is not None:
                 name = table.descriptor.name
-                table, handover = await self._play_at(player, table, handover)
+                table, handover = await self._play_at(group, table, handover)
         return name
 
     async def _play_at(
-        self, player: LocalPlayer, table: Table, handover: Handover | None
+        self, group: OpenGroup, table: Table, handover: Handover | None
     ) -> tuple[Table | None, Handover | None]:
         """Run one table until it closes. Return its successor, if the node moves to one."""
         self._enter(Starting())
         limits = PersonalLimits(self.data_dir.root, cache(self._closing_net))
-        async with open_table(
-            player, table, self.results, self.events, limits=limits, handover=handover
-        ) as opened:
+        async with open_table(group, table, limits=limits, handover=handover) as opened:
             if (internet := opened.runtime.mesh.internet) is not None:
                 self.notices.tell_once(internet.notice)
             self.notices.tell(f"{table.descriptor.name}: at the table")
             self._enter(AtTable(opened))
             await opened.runtime.ended.wait()
-        self.lobby_guests = ()  # At the next table, anyone can take these names.
-        successor = opened.succession.table
+        successor = opened.place.next_table
         return successor, None if successor is None else Handover.of(opened.runtime)
 
     # What the node owns.
@@ -392,7 +390,7 @@ class Node:
             delete_files(self.data_dir, table.chain_id)
 
     def delete_group(self, tables: Sequence[StoredGame], *, force: bool) -> None:
-        """Delete all tables of one group as `delete` does, and then its results and labels.
+        """Delete all tables of one group as `delete` does, and then its results, labels and roster.
 
         Raises:
             OperatorError: As for `delete`, or the player's loss limit still needs a result.
@@ -401,6 +399,7 @@ class Node:
         if any(limits.needs_result(table.chain_id, wall_clock_ms()) for table in tables):
             raise OperatorError("this group counts toward today's loss limit: delete it tomorrow")
         self.delete(tables, force=force)
+        clear_roster(self.data_dir.roster(tables[0].group))
         self.results.delete_group(tables[0].group)
 
     @property
@@ -425,6 +424,17 @@ class Node:
     # Following the life cycle.
 
     @property
+    def group(self) -> OpenGroup | None:
+        """The group of the current activity, or None."""
+        return None if self._activity.value is None else self._activity.value.group
+
+    async def place(self) -> Place:
+        """Return the lobby or the table. Without either, it raises as `at_table` does."""
+        is_in_lobby = isinstance(self.stage.value, Hosting | Joining)
+        place = self.group.place if is_in_lobby and self.group else None
+        return place or (await self.at_table()).place
+
+    @property
     def table(self) -> OpenTable | None:
         """The table that is running at this moment, or None."""
         stage = self.stage.value
@@ -444,9 +454,9 @@ class Node:
                     raise NoTableError(
                         "you are not at a table: open, join or resume one in the app"
                     )
-                case Joining(None):
-                    raise NoTableError("the table has not started", ErrorCode.UNAVAILABLE)
-                case Joining(LobbyView() as lobby) | Hosting(lobby):
+                case Joining(lobby, progress):
+                    raise NoTableError(lobby_status(lobby, progress), ErrorCode.UNAVAILABLE)
+                case Hosting(lobby):
                     raise NoTableError(lobby_status(lobby), ErrorCode.UNAVAILABLE)
                 case Stopped():
                     raise NodeEndedError

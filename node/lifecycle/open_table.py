@@ -16,36 +16,30 @@ from node.errors import NoTableError, OperatorError, RemovedError
 from node.game.operations import Sit
 from node.group.game_report import GameReport, build_game_report
 from node.group.report import StandingsReport, build_report
-from node.group.result_store import ResultStore
 from node.group.summary import summarize
-from node.lifecycle.group_sessions import GroupSessions
+from node.lifecycle.group import OpenGroup
+from node.lifecycle.handover import Handover
 from node.lifecycle.log_setup import logging_to
-from node.lifecycle.next_game import NextGameService
-from node.lifecycle.rejoining import Rejoining
 from node.lifecycle.result_exchange import ResultExchange
 from node.lifecycle.result_keeper import ResultKeeper
-from node.lifecycle.seating import LocalPlayer
 from node.lifecycle.status_log import CLEAN_SHUTDOWN, is_blocked, log_start, run_status_log
 from node.lifecycle.stored_tables import (
     own_shares,
     recover_results,
-    store_admitted,
-    store_new_table,
 )
-from node.lifecycle.succession import Handover, Succession
+from node.lifecycle.table_place import TablePlace
 from node.network.address_book import AddressBook, load_address_book
 from node.network.upnp import maintain_port_mapping
 from node.recording.entries import InputKind, describe_error
 from node.recording.recorder import RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RecordingRing
 from node.replica.replica import Replica
-from node.runtime.events import VIEW_EVENTS, EventDispatcher, NextGameChanged
+from node.runtime.events import VIEW_EVENTS, GroupChanged
 from node.runtime.personal_limits import PersonalLimits
 from node.runtime.reporting import (
     diagnose_table,
     node_status,
     table_view,
-    version_text,
     welcome_text,
 )
 from node.runtime.runtime import ProtocolRuntime, replica_setup
@@ -69,8 +63,9 @@ from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, rules_of
 from node.storage.watermark import SigningWatermark
 from node.views.diagnosis import Diagnosis
-from node.views.next_game import NextGameView
+from node.views.next_game import NextGameView, next_game_text
 from node.views.table import TableView
+from node.views.versions import versions_text
 from transport.base import Address, parse_address
 
 log = logging.getLogger(__name__)
@@ -83,47 +78,31 @@ class OpenTable:
         player: The player of this computer.
         runtime: The table's event loop.
         rules: The rules of the table's game.
-        succession: Holds the next table, once the node has one.
-        rejoining: Holds the offers of the group's other tables.
-        next_game: Serves `continue` and `new game`.
+        place: Admits and removes players, and leads to the next table.
     """
 
     def __init__(
-        self,
-        player: LocalPlayer,
-        runtime: ProtocolRuntime,
-        results: ResultStore,
-        inherited: InternetSettings | None,
-        handover: Handover | None,
+        self, runtime: ProtocolRuntime, place: TablePlace, handover: Handover | None
     ) -> None:
-        """Create the services of a table. Its successor gets the internet settings `inherited`."""
-        data_dir, keys = player.data_dir, player.keys
-        self.player, self.runtime, self.rules = player, runtime, rules_of(runtime.table)
-        self._results, self._handover = results, handover
+        """Combine a table's event loop with its place in the group."""
+        self.player, self.runtime, self.rules = place.group.player, runtime, rules_of(runtime.table)
+        self.place = place
+        self._results, self._handover = place.group.results, handover
         self._is_seating = handover is not None and handover.was_seated
-        self.succession = Succession(runtime.events)
-        store_joined = partial(
-            store_admitted, data_dir, keys.identity.public_key, internet=inherited
-        )
-        self.rejoining = Rejoining(
-            runtime, data_dir, keys, store_joined, player.bluetooth, succession=self.succession
-        )
-        store_founded = partial(store_new_table, data_dir, internet=inherited)
-        self.next_game = NextGameService(
-            runtime, keys, store_founded, self.succession, self.rejoining
-        )
-        if handover is not None and handover.guest_seats:
-            runtime.guest_admission.set_seats(handover.guest_seats)
 
     async def run(self) -> None:
-        """Take the player's vote and seat, and follow the group to its next table."""
+        """Take the player's vote and seat, and follow the group to its next table.
+
+        Beside someone whom the player has removed, the node takes neither by itself.
+        """
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.rejoining.run)
-            nursery.start_soon(self.next_game.run)
+            nursery.start_soon(self.place.serve)
             if self._is_seating:
                 nursery.start_soon(self._take_seat)
             with suppress(NoTableError):
-                await self.runtime.departure.request_vote(votes=self.player.votes)
+                await self.runtime.departure.request_vote(
+                    votes=self.player.votes, may_ask=lambda: not self.place.unwelcome()
+                )
 
     async def _take_seat(self) -> None:
         runtime = self.runtime
@@ -131,21 +110,28 @@ class OpenTable:
             with runtime.events.subscribe(*VIEW_EVENTS) as events:
                 while runtime.replica.player is None:
                     await events.receive()
-            await runtime.submit((Sit(max(0, table_view(runtime).session)),))
+            if not self.place.unwelcome():
+                await runtime.submit((Sit(max(0, table_view(runtime).session)),))
         self._is_seating = False
-        runtime.events.publish(NextGameChanged())
+        runtime.events.publish(GroupChanged())
 
     def view(
         self, session: int | None = None, since: int | None = None, member: bytes = b""
     ) -> TableView:
         """Return `table_view`, with the ways to the next table."""
         view = table_view(self.runtime, session, since, member)
+        place, requests = self.place, self.place.join_requests()
+        view = replace(
+            view, guest_seats=place.group.desk.guest_seats, next_game=self.next_game_view(member),
+            version_text=view.version_text or place.version_text,
+        )  # fmt: skip
         if member:
-            return replace(view, next_game=self.next_game_view(member))
-        offer = next(iter(self.rejoining.offers), None)
+            own = (replace(r, note="") for r in requests if r.key == member.hex())
+            return replace(view, join_requests=tuple(own))
         return replace(
-            view, next_game=self.next_game_view(), offer=offer, offer_text=self.rejoining.text
-        )
+            view, join_requests=requests, offer=place.offer, offer_text=place.offer_text,
+            removed_names=place.group.roster.removed_names,
+        )  # fmt: skip
 
     def view_as(self, view: TableView, member: bytes) -> TableView | None:
         """Return a member's view as a cheap copy of the owner's, or None if it differs too much."""
@@ -154,13 +140,17 @@ class OpenTable:
         slot = view.member_keys.index(member.hex())
         return replace(
             view, me=slot, seq=view.players[slot].seq, join_requests=(), pending=(), offer=None,
-            offer_text="", welcome_text=welcome_text(self.runtime, slot),
+            offer_text="", removed_names=(), welcome_text=welcome_text(self.runtime, slot),
             next_game=self.next_game_view(member),
         )  # fmt: skip
 
     def next_game_view(self, member: bytes = b"") -> NextGameView:
         """Return the state of the agreement, with the cashed-out bets of `member` or the owner."""
-        view, handover = self.next_game.view(), self._handover
+        view, handover = self.place.next_game, self._handover
+        if member:  # The notes tell whom the owner knows.
+            view = replace(
+                view, notes=(), text=view.text and next_game_text(replace(view, notes=()))
+            )
         if handover is None or view.is_checking or self.runtime.rolls:
             return view
         return replace(
@@ -174,16 +164,16 @@ class OpenTable:
     def status(self) -> dict[str, object]:
         """Return the node's full status as a JSON-serializable dict, as in `status --json`."""
         next_game = asdict(self.next_game_view())
-        return node_status(self.runtime) | {"next_game": next_game, "offer": self.rejoining.text}
+        return node_status(self.runtime) | {"next_game": next_game, "offer": self.place.offer_text}
 
     def diagnose(self) -> Diagnosis:
         """Return `diagnose_table`, with advice on other versions and on the next table."""
         diagnosis = diagnose_table(self.runtime)
-        if offer := self.rejoining.text:
+        if offer := self.place.offer_text:
             return replace(diagnosis, player=offer.removesuffix("."))
-        if notice := version_text(self.runtime):
+        if notice := versions_text(self.runtime.mesh.versions()) or self.place.version_text:
             diagnosis = replace(diagnosis, player=f"{diagnosis.player}; {notice}")
-        if advice := self.next_game.view().text:
+        if advice := self.place.next_game.text:
             diagnosis = replace(diagnosis, player=f"{diagnosis.player}. {advice.removesuffix('.')}")
         return diagnosis
 
@@ -220,13 +210,7 @@ class OpenTable:
 
 @asynccontextmanager
 async def open_table(
-    player: LocalPlayer,
-    table: Table,
-    results: ResultStore,
-    events: EventDispatcher,
-    *,
-    limits: PersonalLimits,
-    handover: Handover | None,
+    group: OpenGroup, table: Table, *, limits: PersonalLimits, handover: Handover | None
 ) -> AsyncIterator[OpenTable]:
     """Run a stored table until the context exits. The caller holds the data directory's lock.
 
@@ -237,6 +221,7 @@ async def open_table(
         OperatorError: A file is invalid, or listening or a disk write failed.
         RemovedError: The other players have removed this one.
     """
+    player, results = group.player, group.results
     data_dir, keys, config = player.data_dir, player.keys, player.config
     identity, table_dir = keys.identity.public_key, data_dir.table_dir(table.chain_id)
     book = load_address_book(table_dir.address_book, table)
@@ -261,14 +246,14 @@ async def open_table(
         bluetooth = player.bluetooth and player.bluetooth(table.descriptor.group, table.chain_id)
         runtime = ProtocolRuntime(
             replica, journal, table, credentials_of(keys),
-            events=events, results=results, book=book, limits=limits, resume=resume,
+            events=group.events, results=results, book=book, limits=limits, resume=resume,
             is_restart_due=ring.is_run_too_long, on_sync=tape.record_sync,
             counters=restored.counters, rolls=restored.rolls, internet=internet,
-            local_links=bluetooth,
+            local_links=bluetooth, group_links=group.peers,
         )  # fmt: skip
         runtime.sync_members()
-        opened = OpenTable(player, runtime, results, inherited, handover)
-        keeper, exchange = _keep_results(opened, results, store)
+        keeper, exchange = _keep_results(group, runtime, store)
+        opened = OpenTable(runtime, TablePlace(group, runtime, exchange, inherited), handover)
         if table.slot_of(identity) is None:
             # So far only the inviting member has this newcomer's address.
             book.announce(keys.identity, book.addresses_of(identity), wall_clock_ms())
@@ -326,10 +311,10 @@ def _load_replica(
 
 
 def _keep_results(
-    opened: OpenTable, results: ResultStore, store: NodeJournal
+    group: OpenGroup, runtime: ProtocolRuntime, store: NodeJournal
 ) -> tuple[ResultKeeper, ResultExchange]:
     """Bring the player's results up to date, and exchange them on all links of the table."""
-    runtime, data_dir, keys = opened.runtime, opened.player.data_dir, opened.player.keys
+    results, data_dir, keys = group.results, group.player.data_dir, group.player.keys
     table, load = runtime.table, partial(own_shares, data_dir, keys)
     recover_results(results, data_dir, keys, running=table.chain_id)
     keeper = ResultKeeper(
@@ -337,10 +322,9 @@ def _keep_results(
         newest_block=lambda: runtime.newest_block,
     )  # fmt: skip
     keeper.write_now()
-    exchange = ResultExchange(results, table.descriptor.group, keys.identity.public_key, load)
+    exchange = ResultExchange(results, group.id, group.identity, load, group.is_removed)
     exchange.live_table = table.chain_id
     exchange.register(runtime.mesh)
-    runtime.mesh.group_links.register(GroupSessions(opened.rejoining, opened.next_game, exchange))
     return keeper, exchange
 
 

@@ -49,8 +49,6 @@ WORK_PAUSE_FACTOR = 10
 """After the burst, a peer waits this many times as long as its results took to process."""
 RESCAN_SECONDS = 5
 """Interval at which a session looks for results that count because the player confirmed them."""
-BUSY_QUEUE_SECONDS = 0.05
-"""How long a frame waits before it checks a member's busy send queue again."""
 
 SendFrame: TypeAlias = Callable[[bytes], Awaitable[None]]
 
@@ -90,14 +88,6 @@ def result_frame(message: ResultMessage) -> bytes:
     return bytes((ServiceFrame.RESULT,)) + encode(message)
 
 
-async def _send_when_free(channel: Channel, frame: bytes) -> None:
-    """Send a frame once the send queue is short. It is never dropped."""
-    while channel.queued_bytes > CHUNK_BYTES:  # noqa: ASYNC110  (the queue has no such event)
-        await trio.sleep(BUSY_QUEUE_SECONDS)
-    channel.queue(frame)
-    channel.flush()
-
-
 @dataclass(slots=True)
 class _Work:
     """Seconds of processing that a peer has caused. Each field is written by only one thread."""
@@ -126,6 +116,7 @@ class ResultExchange:
         group: bytes,
         identity: bytes,
         load_own_shares: Callable[[bytes], Recovered],
+        is_removed: Callable[[bytes], bool] = lambda _: False,
     ) -> None:
         """Create the exchange. It does nothing until a session runs.
 
@@ -135,7 +126,10 @@ class ResultExchange:
             identity: This node's identity key.
             load_own_shares: Returns the seals and shares in this node's journal of the table with
                 the given chain id. It is called in a worker thread.
+            is_removed: Returns True for a key that the player has removed. It exchanges only the
+                results that list it, which can settle a roll that it has withheld.
         """
+        self._is_removed = is_removed
         self.live_table = b""
         self.changed = trio.Event()
         self.work: dict[bytes, _Work] = defaultdict(_Work)
@@ -153,7 +147,7 @@ class ResultExchange:
 
         async def run(channel: Channel) -> None:
             try:
-                await sessions[channel.link].run(partial(_send_when_free, channel))
+                await sessions[channel.link].run(channel.send_when_free)
             finally:
                 del sessions[channel.link]
 
@@ -172,13 +166,16 @@ class ResultExchange:
         changed, self.changed = self.changed, trio.Event()
         changed.set()
 
-    def supplied(self) -> list[Result]:
+    def supplied(self, peer: bytes) -> list[Result]:
         """Return the results that this node supplies: those of the group that count for it."""
-        return self._store.results(self._group)
+        results = self._store.results(self._group)
+        return [r for r in results if not self._is_removed(peer) or r.summary.player(peer)]
 
-    def wants(self, offer: ResultOffer) -> bool:
+    def wants(self, peer: bytes, offer: ResultOffer) -> bool:
         """Return True if an offered result may add something to the stored one."""
         best = self._store.best(offer.chain_id)
+        if self._is_removed(peer) and (best is None or best.summary.player(peer) is None):
+            return False
         if best is None:
             return offer.chain_id not in self._store.labels.empty
         summary = best.summary
@@ -301,7 +298,7 @@ class ResultSession:
             skipped = exchange.live_table if self._is_at_table else b""
             new = [
                 result
-                for result in exchange.supplied()
+                for result in exchange.supplied(self._peer)
                 if (chain_id := result.summary.chain_id) != skipped
                 if offered.get(chain_id) != result
             ]
@@ -318,7 +315,7 @@ class ResultSession:
         async for request in self._requests:
             cost_bytes = CHUNK_BYTES
             if request.offset == 0:
-                results = self._exchange.supplied()
+                results = self._exchange.supplied(self._peer)
                 found = (r for r in results if r.summary.chain_id == request.chain_id)
                 data = next(map(encode, found), b"")
                 cost_bytes += len(data) // ENCODING_SPEEDUP
@@ -334,7 +331,7 @@ class ResultSession:
             self._offered = trio.Event()
             while self._offers:
                 offer = self._offers.pop(next(iter(self._offers)))
-                if self._exchange.wants(offer):
+                if self._exchange.wants(self._peer, offer):
                     data = await self._fetch(send, offer.chain_id)
                     await self._exchange.accept(self._peer, offer.chain_id, data)
 

@@ -1,9 +1,12 @@
-"""Getting a seat: host a lobby, or join a lobby or a running table.
+"""Getting a seat: host a lobby, or follow an invite to a lobby or a running table.
 
 The previous table stays current until the new one is stored.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+import math
+import os
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -11,32 +14,35 @@ import msgspec
 import trio
 
 from consensus.protocol.validators import faults_tolerated
-from node.admission.join import join as join_lobby, join_running_table
-from node.admission.lobby import OpenLobby, host as host_lobby
-from node.admission.lobby_messages import AwaitingApproval, LobbyView
-from node.clock import wall_clock_ms
-from node.errors import OperatorError
-from node.game.params import decode_params
-from node.game.registry import validate_offered_params
-from node.group.result_store import ResultStore
-from node.group.summary import PlayerResult
-from node.lifecycle.notices import Notices
-from node.lifecycle.stored_tables import store_admitted, store_new_table
-from node.network.address_book import load_address_book
-from node.network.broker_links import open_rendezvous
-from node.network.interfaces import announced_addresses
-from node.network.invite import TABLE_INVITE, Invite, format_invite
-from node.network.mesh import LocalLinkFactory
-from node.network.upnp import add_port_mapping, unreachable_warning
-from node.offline.stored_games import StoredGame
-from node.replica.genesis import MEMBERS_MAX, Descriptor, lobby_id_of
-from node.storage.app_settings import load_app_settings, update_app_settings
-from node.storage.config import (
-    Config,
-    DataDir,
-    load_internet,
-    reserve_port,
+from node.admission.desk import Request, Standing, Venue
+from node.admission.lobby import (
+    Situation,
+    has_rules,
+    hosting_situation,
+    joining_situation,
+    room_of,
+    stack_notes,
+    validate_terms,
 )
+from node.admission.peers import Peer
+from node.admission.presence import Computer, Presence, Room, SignedRequest, Terms, presence_frame
+from node.errors import OperatorError, trying_to
+from node.game.params import decode_params
+from node.lifecycle.group import LocalPlayer, OpenGroup, Place
+from node.lifecycle.notices import Notices
+from node.network.address_book import AddressEntry, load_address_book
+from node.network.broker_links import open_rendezvous, relay_outage
+from node.network.interfaces import announced_addresses
+from node.network.invite import Invite
+from node.network.invite_dialing import dial_inviter
+from node.network.mdns import advertise_table, browse_tables, lan_address
+from node.network.upnp import add_port_mapping, unreachable_warning
+from node.offline.stored_games import latest_game, list_games
+from node.replica.genesis import MEMBERS_MAX, RULES_VERSION, Descriptor, chain_id_of, lobby_id_of
+from node.replica.membership import Membership, new_member
+from node.replica.names import validate_name
+from node.storage.app_settings import load_app_settings, update_app_settings
+from node.storage.config import Config, DataDir, load_internet, reserve_port
 from node.storage.files import status_file
 from node.storage.internet import (
     NO_OPTIONS,
@@ -46,34 +52,37 @@ from node.storage.internet import (
     public_hosts,
     write_internet,
 )
-from node.storage.keystore import Keys, credentials_of
-from node.storage.table_file import Table
+from node.storage.keystore import VERSION, Keys, credentials_of
+from node.storage.table_file import Table, member_of
+from node.views.lobby import LobbyPlayer, LobbyView
+from node.views.versions import versions_text
 from node.views.wording import fault_tolerance_text
-from transport.base import Address
+from transport.base import Address, Counters, LinkClosed, LinkFault
+from transport.broker.rendezvous import Rendezvous
+from transport.endpoint import LinkListener
+from transport.link import NO_CHAIN, Link
 
 UPNP_TIMEOUT_SECONDS = 2.5
 """How long `host` waits for a UPnP port mapping before it opens the lobby."""
+RELAY_CHECK_SECONDS = 5
+"""Interval between checks that a relay is connected. A slow connection takes a few seconds."""
+REDIAL_SECONDS = 0.5
+ANSWER_SECONDS = 10
+"""How long a joiner waits for the host's first presence, however often the link closes."""
+ASLEEP_SECONDS = 600.0
+"""How long a joiner redials a computer that has stopped responding, and may be asleep."""
+MOVING_SECONDS = 60.0
+"""How long a joiner redials a computer that has a table. It may be restarting, or moving on."""
+REPORT_SECONDS = 3
+"""How long a joiner with other rules tries to tell the inviter, before it shows its own error."""
 
+_UNKNOWN_HOST = (
+    "Warning: this game counts toward the standings of one of your groups, but you have not played "
+    "in that group with the computer that this link leads to."
+)
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocalPlayer:
-    """The player of this computer, and how they take part in a table.
-
-    Attributes:
-        config: The settings to use.
-        votes: Whether the player wants their node to be a validator.
-        internet: Overrides the table's and the player's settings for internet play.
-        bluetooth: Creates Bluetooth links, or is None without Bluetooth.
-        json_log: Whether `node.log` is written as JSON lines.
-    """
-
-    data_dir: DataDir
-    keys: Keys
-    config: Config
-    votes: bool = True
-    internet: InternetOptions = NO_OPTIONS
-    bluetooth: LocalLinkFactory | None = None
-    json_log: bool = False
+Show = Callable[[LobbyView | None, str], None]
+"""Receives the lobby if the player is in one, and a sentence on what the node waits for or ""."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,7 +96,7 @@ class NewTable:
         internet: Overrides the node's options for internet play.
         group: The id of the group whose next game this is, or None for a new group.
         previous: The chain id of the group's last game, whose internet settings are inherited.
-        stacks: The opening stacks by identity, or None if everyone starts with the buy-in.
+        keeps_stacks: Whether players start with their last closing stacks.
     """
 
     name: str
@@ -97,179 +106,480 @@ class NewTable:
     internet: InternetOptions = NO_OPTIONS
     group: bytes | None = None
     previous: bytes = b""
-    stacks: Mapping[bytes, int] | None = None
+    keeps_stacks: bool = False
 
 
-def last_entries(results: ResultStore, group: bytes) -> dict[bytes, PlayerResult]:
-    """Return each player's entry in the last game of the group that they played, by identity."""
-    return {
-        player.identity: player
-        for result in results.results(group)
-        for player in result.summary.players
-    }
+class HostedLobby(Place):
+    """The lobby of a new table, at its host. Start approves those who are shown in it."""
+
+    def __init__(
+        self,
+        group: OpenGroup,
+        plan: NewTable,
+        own: Computer,
+        internet: InternetSettings | None,
+        show: Show,
+    ) -> None:
+        """Create the lobby. `serve` lets computers reach it."""
+        super().__init__(group, NO_CHAIN, internet, internet)
+        self._plan, self._own, self._show = plan, own, show
+        self._terms = Terms(plan.name, plan.params, int(plan.keeps_stacks))
+        self._checked_params.add(plan.params)
+        keys = own.member.consensus_key, own.member.dealing_key
+        host = new_member(own.identity, own.member.nickname, *keys, votes=True)
+        self._membership = Membership.genesis([host], [0])
+        self._room: Room | None = None
+        self._relay_warning = ""
+
+    @property
+    def own(self) -> Computer:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """The host."""
+        return self._own
+
+    def venue(self) -> Venue:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Return the lobby as a table whose only member is the host."""
+        group = self.group
+        return Venue(
+            chain_id=lobby_id_of(group.id), membership=self._membership, me=0,
+            params=decode_params(self._plan.params), roster=group.roster,
+            closing_stacks=group.results.closing_stacks(group.id),
+            keeps_stacks=self._plan.keeps_stacks, seats=self._plan.seats,
+        )  # fmt: skip
+
+    async def serve(self, listen: Address, task_status: "trio.TaskStatus[None]") -> None:
+        """Accept links on every path until cancelled. Raises `OperatorError` if listening fails."""
+        group, internet, player = self.group, self.internet, self.group.player
+        is_hidden = internet is not None and bool(internet.relay_only)
+        self.is_advertised = self._plan.advertises and not is_hidden
+        advertise = partial(self.advertisement, self._plan.name)
+
+        async def serve_link(link: Link) -> None:
+            await group.peers.serve(link)
+
+        listener = LinkListener(
+            credentials_of(player.keys), group.id, lambda _: True, Counters(), serve_link,
+            is_member=self.knows,
+        )  # fmt: skip
+        async with trio.open_nursery() as nursery:
+            if not is_hidden:
+                with trying_to(f"listen on {listen}"):
+                    await nursery.start(listener.serve, listen)
+            if internet is not None:
+                nursery.start_soon(self._accept_brokered, internet, listener)
+            if player.bluetooth is not None:
+                local_links = player.bluetooth(group.id, NO_CHAIN)
+                if self.is_advertised:
+                    local_links.advertise(listen, advertise)
+                nursery.start_soon(local_links.receive, listener)
+            if self.is_advertised:
+                nursery.start_soon(advertise_table, listen, advertise)
+            task_status.started()
+
+    async def _accept_brokered(self, internet: InternetSettings, listener: LinkListener) -> None:
+        credentials = credentials_of(self.group.player.keys)
+        rendezvous = Rendezvous(
+            internet.brokers, internet.secret, credentials, is_member=self.knows
+        )
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(rendezvous.run, listener.accept_brokered)
+            while True:
+                await trio.sleep(RELAY_CHECK_SECONDS)
+                if bool(warning := relay_outage(rendezvous)) != bool(self._relay_warning):
+                    self._relay_warning = warning
+
+    def _arrivals(self) -> list[Request]:
+        """Return the requests that Start approves, in order of arrival."""
+        group = self.group
+        requests = {request.id for request in group.desk.requests(self.venue())}
+        return [
+            request
+            for request in group.desk.waiting
+            if request.id in requests and request.standing(group.roster) != Standing.UNINVITED
+        ]
+
+    def _situation(self) -> Situation:  # type: ignore[explicit-override]  # typing.override is 3.12
+        group = self.group
+        return hosting_situation(
+            self._own, group.roster, self._terms, [r.applicant for r in self._arrivals()],
+            group.peers.presences(), closing_stacks=group.results.closing_stacks(group.id),
+        )  # fmt: skip
+
+    def _update(self, situation: Situation) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        group, venue, screen = self.group, self.venue(), self._screen()
+        # A player who has named no number of seats has not agreed to whoever fills the lobby.
+        is_unattended = self._plan.seats < MEMBERS_MAX or group.player.confirms
+        is_full = self._lobby.click is None and len(screen.computers) >= self._plan.seats
+        if (is_full and is_unattended) or (group.player.confirms and self.agreement.must_confirm):
+            computers = screen.computers
+            without = [c.identity for c in computers if c.member.nickname in self.agreement.without]
+            self._press(screen, self._terms, without, is_proposal=True)
+        self._room = room_of(screen, situation, self._terms, self._plan.seats)
+        arrivals = [group.desk.view(venue, request) for request in self._arrivals()]
+        players = (
+            LobbyPlayer(view.name, "phone" if view.guest else "computer", view.id, view.note)
+            for view in arrivals
+        )
+        lobby = LobbyView(
+            table=self._plan.name, params=self._plan.params, seats=self._plan.seats,
+            keeps_stacks=self._plan.keeps_stacks,
+            players=(LobbyPlayer(self._own.member.nickname, "computer"), *players),
+            agreement=self.agreement, invite=self.link, removed_names=group.roster.removed_names,
+            requests=tuple(view for view in self.join_requests() if view.uninvited),
+            warning=self._relay_warning or self.version_text,
+        )  # fmt: skip
+        self._show(lobby, "")
+
+    def _presence_for(self, peer: Peer, presence: Presence) -> Presence:  # type: ignore[explicit-override]  # typing.override is 3.12
+        room = self._room
+        if room is None or all(computer.identity != peer.link.peer for computer in room.computers):
+            return msgspec.structs.replace(presence, consent=())
+        return msgspec.structs.replace(presence, room=(room,))
 
 
-def invited_table(games: Sequence[StoredGame], invite: Invite) -> Table | None:
-    """Return the stored table that an invite is for, or None.
+class Joiner(Place):
+    """The way along an invite: it leads to the lobby or the table at which its sender is now."""
 
-    Raises:
-        OperatorError: The invite is for a new table, and has expired.
-    """
-    for table in (game.table for game in games if game.table is not None):
-        if invite.lobby_id in {table.chain_id, lobby_id_of(invite.host, table.descriptor)}:
-            return table
-    if invite.version == TABLE_INVITE and 1000 * invite.expires_s < wall_clock_ms():
-        raise OperatorError("the invite has expired: ask for a new one")
-    return None
+    def __init__(
+        self,
+        group: OpenGroup,
+        invite: Invite,
+        own: Computer,
+        internet: InternetSettings | None,
+        show: Show,
+    ) -> None:
+        """Create the joiner. `follow` starts it."""
+        super().__init__(group, NO_CHAIN, internet, internet)
+        self._invite, self._own, self._show = invite, own, show
+        self._host: Presence | None = None  # The latest, even if its link has closed.
+        self._shown_terms: Terms | None = None  # Those of the last lobby.
+
+    @property
+    def own(self) -> Computer:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """This computer."""
+        return self._own
+
+    async def follow(self, rendezvous: Rendezvous | None) -> Table:
+        """Return the next table. If the inviter is offline, that is the group's unfinished one.
+
+        Raises:
+            OperatorError: The inviter is unreachable, refuses, or sends invalid data.
+        """
+        group = self.group
+        if group.roster.is_removed(self._invite.host):
+            raise OperatorError("you have removed the player who sent this link from the group")
+
+        async def dial() -> Link:
+            player = group.player
+            return await dial_inviter(player.keys, self._invite, player.bluetooth, rendezvous)
+
+        try:
+            link = await self._dial_here_or_nearby(dial)
+        except OperatorError:
+            if (table := self._unfinished_table()) is None:
+                raise
+            return self._return_to(table)
+        host = self._invite.host
+        if group.results.results(group.id) and not self.knows(host):
+            group.notices.warn(_UNKNOWN_HOST)
+        self._asking = host, self._invite.secret
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._ask)
+            nursery.start_soon(self._keep_linked, link, dial)
+            nursery.start_soon(self._require_answer)
+            if group.player.confirms:
+                nursery.start_soon(self._confirm)
+            table = await self.run()
+            nursery.cancel_scope.cancel()
+        if self._lobby.click is not None and not group.player.confirms:
+            group.notices.withdraw(_UNKNOWN_HOST)  # The player has read it, and pressed Ready.
+        return table
+
+    async def _dial_here_or_nearby(self, dial: Callable[[], Awaitable[Link]]) -> Link:
+        """Dial the inviter. If that fails, look for it or a known computer of the group on the LAN.
+
+        The addresses in an invite from last week may be outdated, and another player may host.
+        """
+        try:
+            return await dial()
+        except OperatorError:
+            original = self._invite
+            for found in await self._nearby_invites():
+                secret = original.secret if found.host == original.host else b""
+                self._invite = msgspec.structs.replace(
+                    original, host=found.host, addresses=found.addresses, secret=secret
+                )
+                with suppress(OperatorError):
+                    return await dial()
+            self._invite = original
+            raise
+
+    async def _nearby_invites(self) -> list[Invite]:
+        is_hidden = self.internet is not None and self.internet.relay_only
+        if not is_hidden and lan_address(self.group.player.config.listen) is not None:
+            with suppress(OperatorError):
+                return [
+                    invite
+                    for invite in (found.invite for found in await browse_tables())
+                    if invite.group == self.group.id
+                    and (invite.host == self._invite.host or self.knows(invite.host))
+                ]
+        return []
+
+    async def _keep_linked(self, link: Link, dial: Callable[[], Awaitable[Link]]) -> None:
+        """Serve the link to the inviter, and dial again for as long as that may succeed."""
+        while True:
+            async with aclosing(link):
+                fault = await self.group.peers.serve(link)
+            click, host = self._lobby.click, self._host
+            has_table = host is not None and host.chain_id != NO_CHAIN
+            seconds = MOVING_SECONDS if has_table or (click and click.consent.accept) else 0
+            deadline = trio.current_time() + (
+                ASLEEP_SECONDS if fault is LinkFault.IDLE_TIMEOUT else seconds
+            )
+            while True:
+                await trio.sleep(REDIAL_SECONDS if self.next_table is None else math.inf)
+                try:
+                    link = await dial()
+                    break
+                except OperatorError:
+                    if trio.current_time() >= deadline and self.next_table is None:
+                        raise OperatorError("the host left before you had a seat") from None
+
+    async def _require_answer(self) -> None:
+        await trio.sleep(ANSWER_SECONDS)
+        if self._host is None and self.next_table is None:
+            raise OperatorError("the host did not respond to the join request")
+
+    async def _confirm(self) -> None:
+        """Agree to whatever the lobby shows, as a bot or a script does."""
+        while True:
+            await self.stepped.changed.wait()
+            agreement, screen = self.agreement, self._screen()
+            is_asked = not agreement.has_agreed or (agreement.must_confirm and screen.shows_draft)
+            if is_asked and screen.terms is not None and self.next_table is None:
+                for note in stack_notes(screen, self._situation()):
+                    self.group.notices.warn(f"Warning: {note[0].lower()}{note[1:]}")
+                await self.press(screen.id)
+
+    def _situation(self) -> Situation:  # type: ignore[explicit-override]  # typing.override is 3.12
+        group, heard = self.group, self.group.peers.heard().get(self._invite.host)
+        if heard is not None:
+            self._host = heard[1]
+        for room in heard[1].room if heard else ():
+            if problem := validate_terms(room.terms):
+                raise OperatorError(f"cannot play with these rules: {problem}")
+            self._shown_terms = room.terms
+        return joining_situation(
+            self._own, group.roster, self._invite.host, group.peers.presences(),
+            closing_stacks=group.results.closing_stacks(group.id),
+        )  # fmt: skip
+
+    def _update(self, situation: Situation) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        heard = self.group.peers.heard().get(self._invite.host)
+        if heard is None:
+            self._show(None, "Reconnecting to the host…" if self._host else "")
+            return
+        peer, host = heard
+        if not host.room:
+            self._show(None, self.progress or _waiting_text(host))
+            return
+        (room,) = host.room
+        computers = [computer.member.nickname for computer in room.computers]
+        removed = [
+            c.member.nickname for c in room.computers if situation.roster.is_removed(c.identity)
+        ]
+        notes = (*self.agreement.notes, *(f"You have removed {name}." for name in removed))
+        versions = {"the host": peer.link.peer_version, self._own.member.nickname: VERSION}
+        lobby = LobbyView(
+            table=room.terms.name, params=room.terms.params, seats=room.seats,
+            keeps_stacks=bool(room.terms.keeps_stacks),
+            players=tuple(
+                LobbyPlayer(name, "computer" if name in computers else "phone")
+                for name in dict.fromkeys((*room.people, *computers))  # The host can hide nobody.
+            ),
+            agreement=replace(self.agreement, notes=notes), warning=versions_text(versions),
+            removed_names=situation.roster.removed_names,
+        )  # fmt: skip
+        self._show(lobby, self.progress)
+
+    async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Return to a stored table. If that was continued, and is not live, go to its successor."""
+        games = list_games(self.group.player.data_dir, self.group.results)
+        chain_ids = {chain_id_of(signed.descriptor) for signed in presence.table}
+        stored = next(
+            (g for g in games if g.chain_id in chain_ids and g.group == self.group.id), None
+        )
+        if stored is None or stored.table is None:
+            if self._shown_terms and not all(
+                has_rules(signed.descriptor, self._shown_terms) for signed in presence.table
+            ):
+                raise OperatorError(
+                    "the host has started a game with other rules than its lobby showed: open the "
+                    "link again if you still want to join"
+                )
+            await super()._take_seat(presence, members)
+        elif self.next_table is None:
+            later = (
+                None if presence.online or not stored.is_superseded else self._unfinished_table()
+            )
+            self._adopt_relays(table := later or stored.table)
+            self._return_to(table)
+
+    def _unfinished_table(self) -> Table | None:
+        games = list_games(self.group.player.data_dir, self.group.results)
+        last = latest_game(game for game in games if game.group == self.group.id)
+        return None if last is None else last.unfinished_table
+
+    def _return_to(self, table: Table) -> Table:
+        """Make a stored table current, and try the addresses in the invite first."""
+        table_dir, invite = self.group.player.data_dir.table_dir(table.chain_id), self._invite
+        if invite.host != self.group.identity:
+            book = load_address_book(table_dir.address_book, table)
+            book.prefer_addresses(invite.host, invite.addresses)
+        make_current(self.group.player.data_dir, table)
+        self._move_to(table)
+        return table
+
+    def _adopt_relays(self, table: Table) -> None:
+        """Store the servers in a known computer's invite, and keep the player's own choices."""
+        table_dir = self.group.player.data_dir.table_dir(table.chain_id)
+        if (internet := self._invite.internet) is None or not self.knows(self._invite.host):
+            return
+        if (own := load_internet(table_dir)) is not None:
+            internet = msgspec.structs.replace(internet, site=own.site, relay_only=own.relay_only)
+        write_internet(table_dir.internet, internet)
 
 
-def make_current(player: LocalPlayer, table: Table, invite: Invite | None) -> None:
-    """Make a stored table current, and use the addresses and relays of another member's invite.
+def _waiting_text(host: Presence) -> str:
+    """Return the sentence for a joiner who is in no lobby, or "" unless their request waits."""
+    if (answer := next((answer for answer in host.answer if answer.needed), None)) is None:
+        return ""
+    if host.chain_id == NO_CHAIN:
+        return "Waiting for the host to let you in…"
+    progress = f": {answer.approvals} of {answer.needed} approvals" if answer.needed > 1 else ""
+    return f"Waiting to be admitted{progress}."
 
-    Raises:
-        OperatorError: The table has been deleted since it was loaded, or a file cannot be used.
-    """
-    data_dir = player.data_dir
+
+def make_current(data_dir: DataDir, table: Table) -> None:
+    """Make a stored table current. Raises `OperatorError` if it has been deleted meanwhile."""
     if not data_dir.table_dir(table.chain_id).table.exists():
         raise OperatorError(f"{table.descriptor.name!r} was deleted: open a new table instead")
-    if invite is not None and invite.host != player.keys.identity.public_key:
-        book = load_address_book(data_dir.table_dir(table.chain_id).address_book, table)
-        book.prefer_addresses(invite.host, invite.addresses)
-        _adopt_relays(data_dir, table, invite)
     if data_dir.current() != data_dir.table_dir(table.chain_id):
         data_dir.make_current(table.chain_id)
 
 
-def _adopt_relays(data_dir: DataDir, table: Table, invite: Invite) -> None:
-    """Store the servers and the secret of an invite, and keep the player's own choices."""
-    table_dir = data_dir.table_dir(table.chain_id)
-    if (internet := invite.internet) is None:
-        return
-    if (own := load_internet(table_dir)) is not None:
-        internet = msgspec.structs.replace(internet, site=own.site, relay_only=own.relay_only)
-    write_internet(table_dir.internet, internet)
+@contextmanager
+def _with_status(data_dir: DataDir, show: Show) -> Iterator[Show]:
+    """Extend `show` so that other commands can explain why there is no table yet."""
+    with status_file(data_dir.lobby) as set_status:
+        shown = ""
+
+        def show_and_store(lobby: LobbyView | None, progress: str) -> None:
+            nonlocal shown
+            show(lobby, progress)
+            if (status := lobby_status(lobby, progress)) != shown:
+                set_status(shown := status)
+
+        yield show_and_store
 
 
-async def host_table(
-    player: LocalPlayer,
-    plan: NewTable,
-    notices: Notices,
-    on_change: Callable[[OpenLobby, LobbyView], None],
-) -> Table:
+async def host_table(group: OpenGroup, plan: NewTable, show: Show) -> Table:
     """Host a lobby until the game starts, and return the table, which is stored and current.
 
     Raises:
-        OperatorError: Listening fails, or a file cannot be written.
+        OperatorError: A setting is invalid, listening fails, or a file cannot be written.
     """
+    player, notices = group.player, group.notices
     data_dir, config = player.data_dir, player.config
+    if problem := validate_name("table name", plan.name):
+        raise OperatorError(problem)
+    if not 1 <= plan.seats <= MEMBERS_MAX:
+        raise OperatorError(f"a table needs 1 to {MEMBERS_MAX} seats, not {plan.seats}")
     known = load_internet(data_dir.table_dir(plan.previous)) if plan.previous else None
     options = plan.internet.over(player.internet)
     internet = choose_internet(options, config.internet, known, is_new_table=True)
-    opened: list[OpenLobby] = []
-
-    def show(view: LobbyView) -> None:
-        on_change(opened[0], view)
-        set_status(lobby_status(view))
-
-    with status_file(data_dir.lobby) as set_status:
-        with reserve_port(config.listen, load_app_settings(data_dir).table_port) as address:
-            pass
-        if internet is None:
-            hosts = await _invite_hosts(address, config.public, plan.seats, notices)
-        else:
-            notices.tell_once(internet.notice)
-            public = public_hosts(config.public, internet)
-            hosts = [own.host for own in announced_addresses(address, public)]
-        table = await host_lobby(
-            player.keys, config.nickname, plan.name, plan.params, plan.seats, address,
-            on_open=opened.append, on_change=show, advertises=plan.advertises,
-            save=partial(store_new_table, data_dir, internet=internet),
-            public_hosts=hosts, internet=internet, group=plan.group, stacks=plan.stacks,
-            bluetooth=player.bluetooth, votes=player.votes,
-        )  # fmt: skip
+    with reserve_port(config.listen, load_app_settings(data_dir).table_port) as address:
+        pass
+    if internet is None:
+        hosts = await _invite_hosts(address, config.public, plan.seats, notices)
+    else:
+        notices.tell_once(internet.notice)
+        public = public_hosts(config.public, internet)
+        hosts = [own.host for own in announced_addresses(address, public)]
+    own = _own_computer(player, [Address(host, address.port) for host in hosts])
+    with _with_status(data_dir, show) as show_lobby:
+        lobby = HostedLobby(group, plan, own, internet, show_lobby)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(lobby.serve, address)
+            table = await lobby.run()
+            nursery.cancel_scope.cancel()
     _save_port(data_dir, config, address)
-    if plan.stacks is not None:
-        notices.tell(_stacks_text(table.descriptor))
-    notices.tell(_fault_tolerance_text(table))
+    _describe(table.descriptor, notices)
     return table
 
 
-async def join_table(
-    player: LocalPlayer,
-    invite: Invite,
-    results: ResultStore,
-    notices: Notices,
-    *,
-    on_change: Callable[[LobbyView], None],
-    on_wait: Callable[[str], None],
-) -> Table:
-    """Join a lobby or a running table, and return the table, which is stored and current.
-
-    Args:
-        player: The joiner.
-        invite: The invite for a table that the player does not have yet.
-        results: The player's results, with which the opening stacks are compared.
-        notices: Receives the result of that comparison.
-        on_change: Called with each state of a lobby.
-        on_wait: Receives a progress message: the approvals that a running table has given so far,
-            or that unusual rules are being checked. It receives "" when that check ends.
+async def join_table(group: OpenGroup, invite: Invite, show: Show) -> Table:
+    """Follow an invite, and return the table that it leads to, which is stored and current.
 
     Raises:
-        OperatorError: The table is unreachable or refuses.
+        OperatorError: The inviter is unreachable or refuses. It may be in an exception group.
     """
-    data_dir, keys, config = player.data_dir, player.keys, player.config
-    identity, internet = keys.identity.public_key, _joiner_internet(invite, player)
-    if internet is not None:
-        notices.tell_once(internet.notice)
+    player = group.player
+    data_dir, config = player.data_dir, player.config
+    stored = data_dir.table_ids()
+    if (internet := _joiner_internet(invite, group)) is not None:
+        group.notices.tell_once(internet.notice)
     meeting = internet if invite.relays else None
-    invite = invite.with_internet(meeting)
-
-    def show(view: LobbyView) -> None:
-        on_change(replace(view, internet=internet))
-        set_status(lobby_status(view))
-
-    def show_approvals(waiting: AwaitingApproval) -> None:
-        approvals = f"{waiting.approvals} of {waiting.needed} approvals"
-        on_wait(f"Waiting to be admitted: {approvals}.")
-        set_status(f"this node is still waiting to be admitted to the table: it has {approvals}")
-
-    def validate_params(params: bytes) -> str | None:
-        return validate_offered_params(
-            params, lambda text: trio.from_thread.run_sync(on_wait, text)
-        )
-
-    def show_stacks(descriptor: Descriptor) -> None:
-        check_stacks(descriptor, invite.host, last_entries(results, descriptor.group), notices)
-
     with (
-        status_file(data_dir.lobby) as set_status,
+        _with_status(data_dir, show) as show_lobby,
         reserve_port(config.listen, load_app_settings(data_dir).table_port) as address,
     ):
         addresses = announced_addresses(address, public_hosts(config.public, internet))
-        async with open_rendezvous(meeting, credentials_of(keys)) as rendezvous:
-            if invite.version == TABLE_INVITE:
-                admitted = await join_running_table(
-                    keys, config.nickname, invite, tuple(map(str, addresses)),
-                    on_wait=show_approvals, rendezvous=rendezvous,
-                    save=partial(store_admitted, data_dir, identity, internet=internet),
-                    validate_params=validate_params, bluetooth=player.bluetooth,
-                )  # fmt: skip
-                table = admitted.table
-            else:
-                table = await join_lobby(
-                    keys, config.nickname, format_invite(invite), addresses,
-                    on_change=show, on_descriptor=show_stacks, rendezvous=rendezvous,
-                    save=partial(store_new_table, data_dir, internet=internet), votes=player.votes,
-                    validate_params=validate_params, bluetooth=player.bluetooth,
-                )  # fmt: skip
-                notices.tell(_fault_tolerance_text(table))
-    _save_port(data_dir, config, address)
+        own = _own_computer(player, addresses)
+        joiner = Joiner(group, invite.with_internet(meeting), own, internet, show_lobby)
+        async with open_rendezvous(meeting, credentials_of(player.keys)) as rendezvous:
+            table = await joiner.follow(rendezvous)
+    if table.chain_id not in stored:
+        _save_port(data_dir, config, address)
+        if table.slot_of(group.identity) is not None:
+            _describe(table.descriptor, group.notices)
     return table
 
 
-def _joiner_internet(invite: Invite, player: LocalPlayer) -> InternetSettings | None:
-    """Return a joiner's settings. Raises `OperatorError` if they rule out reaching the host."""
-    options = player.internet.over(player.config.internet)
+async def report_version(nickname: str, invite: Invite) -> None:
+    """Try to tell the sender of an invite for other rules why this player does not arrive.
+
+    The request is certain to be refused, so it uses temporary keys, which need no passphrase. It is
+    sent directly, so a relay-only player must not call this.
+    """
+    keys = Keys(os.urandom(32))
+    own = Computer(member_of(keys, nickname))
+    presence = Presence(own, requests=(SignedRequest(b""),), secret=invite.secret)
+    with trio.move_on_after(REPORT_SECONDS), suppress(OperatorError, LinkClosed):
+        async with aclosing(await dial_inviter(keys, invite, None, None)) as link:
+            if link.peer_version[0] != RULES_VERSION:
+                await link.send([presence_frame(presence)])
+                while True:  # The inviter closes the link once it has answered.
+                    await link.receive()
+
+
+def _own_computer(player: LocalPlayer, addresses: Sequence[Address]) -> Computer:
+    member = member_of(player.keys, player.config.nickname)
+    return Computer(member, tuple(map(str, addresses)), int(player.votes))
+
+
+def _joiner_internet(invite: Invite, group: OpenGroup) -> InternetSettings | None:
+    """Return a joiner's settings. Raises `OperatorError` if they rule out reaching the host.
+
+    A player who hid their address at the group's last table keeps hiding it.
+    """
+    player, saved = group.player, group.player.config.internet
+    games = list_games(player.data_dir, group.results)
+    last = latest_game(game for game in games if game.group == group.id)
+    known = None if last is None else load_internet(player.data_dir.table_dir(last.chain_id))
+    if known is not None and known.relay_only:
+        saved = msgspec.structs.replace(saved, relay_only=True)
+    options = player.internet.over(saved)
     if options.relay_only and not invite.relays:
         raise OperatorError(
             "this invite names no relay, so joining would reveal your IP address: ask for an "
@@ -277,78 +587,34 @@ def _joiner_internet(invite: Invite, player: LocalPlayer) -> InternetSettings | 
         )
     if options.enabled is False and not invite.addresses:
         raise OperatorError("this host can be reached only through a relay: add --internet")
-    return choose_internet(player.internet, player.config.internet, invite.internet)
+    return choose_internet(player.internet, saved, invite.internet)
 
 
-def lobby_status(lobby: LobbyView) -> str:
+def lobby_status(lobby: LobbyView | None, progress: str = "") -> str:
     """Return the message with which other commands explain that there is no table yet."""
-    if lobby.awaiting_approval and not lobby.invite:
-        return "the table has not started, and the host has not admitted this node yet"
-    if not lobby.seats:
-        return "the table has not started, and the host is not responding"
-    joined = f"joined so far: {', '.join(lobby.nicknames)}"
-    missing = lobby.seats - len(lobby.nicknames)
+    if lobby is None:
+        waiting = f": {progress[0].lower()}{progress[1:].rstrip('.…')}" if progress else ""
+        return f"this node has no seat yet{waiting}"
+    names = lobby.agreement.computers
+    joined, missing = f"joined so far: {', '.join(names)}", lobby.seats - len(names)
     if not missing:
-        status = (
-            "the table is about to start: all seats are filled and the players are signing its "
-            "rules"
-        )
+        status = "the table is about to start: all seats are filled and the players are agreeing"
     elif lobby.seats == MEMBERS_MAX:
         status = f"the table has not started: the host must `start` it; {joined}"
     else:
         needed = "1 more player needs" if missing == 1 else f"{missing} more players need"
         status = f"the table has not started: {needed} to `join` with the invite; {joined}"
-    return f"{status}; {lobby.version_text}" if lobby.version_text else status
+    return f"{status}; {lobby.warning}" if lobby.warning else status
 
 
-def check_stacks(
-    descriptor: Descriptor,
-    host_identity: bytes,
-    known: Mapping[bytes, PlayerResult],
-    notices: Notices,
-) -> None:
-    """Report the opening stacks of a next game, and how they differ from this node's results.
-
-    A difference is not refused, because either side may have missed a game or its last blocks. An
-    opening stack counts as a buy-in, so a wrong one changes nobody's net result.
-
-    Args:
-        descriptor: The table that the host offers.
-        host_identity: The host's identity key.
-        known: Each player's last entry in this node's results of the descriptor's group.
-        notices: Receives the report.
-    """
-    if known and host_identity not in known:
-        notices.warn(
-            "Warning: this game counts toward the standings of one of your groups, but your "
-            "results show no game of that group with this host."
-        )
-    if not descriptor.keeps_stacks:
-        return
-    notices.tell(_stacks_text(descriptor))
-    buy_in = decode_params(descriptor.params).buy_in
-    differences = [
-        f"{member.nickname} {expected:,}"
-        for member, stack in zip(descriptor.members, descriptor.stacks, strict=True)
-        if stack
-        != (expected := known[member.identity].stack if member.identity in known else buy_in)
-    ]
-    if not known:
-        notices.tell("You have no results of this group, so you cannot check these stacks.")
-    elif differences:
-        notices.warn(
-            f"Warning: by your own results, the stacks should be {', '.join(differences)}. You or "
-            "the host may have missed some play. Opening stacks do not change the standings."
-        )
-    else:
-        notices.tell("These stacks match your own results.")
-
-
-def _stacks_text(descriptor: Descriptor) -> str:
-    stacks = zip(descriptor.members, descriptor.stacks, strict=True)
-    return (
-        f"Stacks: {', '.join(sorted(f'{member.nickname} {stack:,}' for member, stack in stacks))}."
-    )
+def _describe(descriptor: Descriptor, notices: Notices) -> None:
+    """Tell the player of a new table about its kept stacks, and how many may go offline."""
+    if descriptor.keeps_stacks:
+        stacks = zip(descriptor.members, descriptor.stacks, strict=True)
+        texts = sorted(f"{member.nickname} {stack:,}" for member, stack in stacks)
+        notices.tell(f"Stacks: {', '.join(texts)}.")
+    members, validators = len(descriptor.members), len(descriptor.validators)
+    notices.tell(fault_tolerance_text(members, faults_tolerated(validators), validators))
 
 
 def _save_port(data_dir: DataDir, config: Config, address: Address) -> None:
@@ -373,8 +639,3 @@ async def _invite_hosts(
             return [*hosts, external.host]
     notices.tell(warning)
     return hosts
-
-
-def _fault_tolerance_text(table: Table) -> str:
-    members, validators = len(table.descriptor.members), len(table.descriptor.validators)
-    return fault_tolerance_text(members, faults_tolerated(validators), validators)

@@ -1,16 +1,22 @@
 """The tables in a data directory: storing a new one, and recovering the results of old ones."""
 
 import logging
+from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
 
 from consensus.encoding import DecodeError
 from consensus.protocol.effects import NOTHING_RECOVERED, Recovered
-from node.admission.join import Admitted
+from node.admission.presence import Computer
 from node.errors import OperatorError
 from node.group.result_store import ResultStore
 from node.lifecycle.result_keeper import ResultKeeper, is_stored
-from node.network.address_book import AddressBook
+from node.network.address_book import (
+    AddressBook,
+    AddressEntry,
+    genesis_entries,
+    validate_address_entry,
+)
 from node.offline.stored_games import StoredGame, list_games
 from node.replica.replica import Replica
 from node.runtime.runtime import replica_setup
@@ -123,19 +129,36 @@ def own_shares(data_dir: DataDir, keys: Keys, chain_id: bytes) -> Recovered:
 
 def store_admitted(
     data_dir: DataDir,
-    identity: bytes,
-    admitted: Admitted,
+    table: Table,
+    members: Sequence[AddressEntry],
+    own: Computer,
     *,
     internet: InternetSettings | None = None,
 ) -> None:
-    """Store the address book of a table that this node has joined, and then the table.
+    """Store the member list that a peer has sent for a running table, and then the table.
 
-    A directory without any table counts as new, unless its player is a founder.
+    A directory without any table counts as new, unless its player is a founder or has announced an
+    address at that table.
+
+    Raises:
+        OperatorError: The list is invalid, or a file cannot be written.
     """
-    table = admitted.table
-    table_dir = data_dir.table_dir(table.chain_id)
-    AddressBook(table.chain_id, admitted.entries, table_dir.address_book).save()
-    has_played = table.slot_of(identity) is not None or data_dir.last_used() is not None
+    listed = [(entry.identity, entry.nickname) for entry in members]
+    founders = [(entry.identity, entry.nickname) for entry in genesis_entries(table)]
+    entry = next((entry for entry in members if entry.identity == own.identity), None)
+    problems = (validate_address_entry(table.chain_id, entry) for entry in members)
+    if problem := next(filter(None, problems), None):
+        raise OperatorError(f"the other computer sent an invalid member list: {problem}")
+    if entry is None or listed[: len(founders)] != founders or len(dict(listed)) < len(listed):
+        raise OperatorError(
+            "the other computer sent a member list that omits you or a founder, or repeats someone"
+        )
+    # This node will listen on the port of its own address, and cannot start without one.
+    own_entry = AddressEntry(own.identity, entry.nickname, own.addresses)
+    entries = [own_entry if other is entry else other for other in members]
+    AddressBook(table.chain_id, entries, data_dir.table_dir(table.chain_id).address_book).save()
+    is_founder = table.slot_of(own.identity) is not None
+    has_played = is_founder or bool(entry.announcement) or data_dir.last_used() is not None
     store_new_table(data_dir, table, may_have_voted=has_played, internet=internet)
 
 

@@ -3,7 +3,7 @@
 import logging
 import math
 import operator
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -14,8 +14,8 @@ from consensus.encoding import digest
 from node.network.backoff import BLUETOOTH
 from node.network.channel import PathRank
 from node.network.interfaces import announced_addresses
-from node.network.invite import Invite, format_invite
-from node.network.mdns import DiscoveredTable, parse_advertisement
+from node.network.invite import format_invite
+from node.network.mdns import Advertise, DiscoveredTable, parse_advertisement
 from node.network.mesh import Mesh
 from transport.base import Address, Counters, LinkFault, LinkRefused
 from transport.ble.adapter import (
@@ -42,7 +42,7 @@ Without a reserve, two groups of members within range of each other could stay d
 def advertised_name(prologue: bytes, identity: bytes) -> str:
     """Return the Bluetooth name that a member or lobby host advertises.
 
-    The name is a hash of the group id or lobby ID and the identity key, so only nodes that have
+    The name is a hash of the group id and the identity key, so only nodes that have
     both can recognize it.
     """
     name_hash = digest("bluetooth", prologue + identity).hex()
@@ -56,7 +56,7 @@ async def scan_tables(bluetooth: Bluetooth) -> tuple[DiscoveredTable, ...]:
         with suppress(UnicodeDecodeError, ValueError):
             invite, name, member = advertisement.decode().split("\n")
             for table in parse_advertisement(invite, name, member):
-                tables[table.invite.lobby_id] = table
+                tables[table.invite.group] = table
     return tuple(tables.values())
 
 
@@ -127,16 +127,12 @@ class BleLinks:
         self._bluetooth, self._prologue = bluetooth, prologue
         self._credentials = replace(credentials, chain_id=chain_id)
 
-    def advertise(
-        self, listen: Address, invite: Callable[[str], Invite | None], name: str, member: str
-    ) -> None:
-        """Advertise a table and its open invite over Bluetooth, or stop if `invite` has none."""
-        self._bluetooth.table_info = b""
-        if open_invite := invite(str(announced_addresses(listen, ())[0])):
-            advertisement = "\n".join((format_invite(open_invite), name, member)).encode()
-            self._bluetooth.table_info = (
-                advertisement if len(advertisement) <= TABLE_INFO_BYTES_MAX else b""
-            )
+    def advertise(self, listen: Address, advertise: Advertise) -> None:
+        """Advertise a table over Bluetooth, or stop if `advertise` returns None."""
+        info = b""
+        if table := advertise(str(announced_addresses(listen, ())[0])):
+            info = "\n".join((format_invite(table.invite), table.name, table.member)).encode()
+        self._bluetooth.table_info = info if len(info) <= TABLE_INFO_BYTES_MAX else b""
 
     async def receive(self, listener: LinkListener) -> None:
         """Pass incoming Bluetooth connections to `listener` until cancelled."""

@@ -34,6 +34,8 @@ SLOW_INLINE_BYTES_MAX = 4 << 10
 
 The limit is low because votes cannot overtake data that has already been written.
 """
+SHORT_QUEUE_BYTES, BUSY_QUEUE_SECONDS = 16 << 10, 0.05
+"""A frame that can wait is sent when the queue is this short, which it checks at this interval."""
 PRIORITY_FRAME_BYTES_MAX = 1 << 10
 """Frames up to this size are sent before larger ones on a Bluetooth or forwarded link.
 
@@ -164,6 +166,13 @@ class Channel:
                 return
             self.unfinished_bytes = self.queued_bytes
         self.send_needed.set()
+
+    async def send_when_free(self, frame: bytes) -> None:
+        """Send a frame once the send queue is short. It is never dropped."""
+        while self.queued_bytes > SHORT_QUEUE_BYTES:  # noqa: ASYNC110  (the queue has no such event)
+            await trio.sleep(BUSY_QUEUE_SECONDS)
+        self.queue(frame)
+        self.flush()
 
     def _take_next_batch(self) -> list[bytes]:
         """Remove and return the frames for the next write.

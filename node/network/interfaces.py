@@ -108,14 +108,18 @@ def is_on_local_network(host: str) -> bool:
     The devices on an IPv6 LAN usually have public addresses, so only the subnet tells them apart
     from the internet.
     """
-    import psutil
-
     ip = ipaddress.ip_address(host)
     if ip.version == 4 and not ip.is_global:
         return True
     # `is_global` is false for some IPv6 addresses on the internet, such as those of Teredo.
-    if ip.is_loopback or ip.is_link_local or ip in _UNIQUE_LOCAL:
-        return True
+    return ip.is_loopback or ip.is_link_local or ip in _UNIQUE_LOCAL or is_in_own_subnet(host)
+
+
+def is_in_own_subnet(host: str) -> bool:
+    """Return True if the IP address `host` is in a subnet of one of the interfaces."""
+    import psutil
+
+    ip = ipaddress.ip_address(host)
     family = socket.AF_INET if ip.version == 4 else socket.AF_INET6
     for entry in chain.from_iterable(psutil.net_if_addrs().values()):
         if entry.family == family:

@@ -1,4 +1,4 @@
-"""Format and parse invites: one-line codes for joining a lobby or a table (PROTOCOL 15)."""
+"""Format and parse invites: one-line codes that lead to a group's current game (PROTOCOL 15.2)."""
 
 import base64
 import re
@@ -13,14 +13,10 @@ from node.replica.genesis import ADDRESSES_MAX, RULES_VERSION, SECRET_BYTES, Add
 from node.storage.internet import InternetSettings, Servers, validate_servers
 from node.storage.table_file import validate_addresses
 
-LOBBY_INVITE, TABLE_INVITE = 1, 2
-"""Values of `Invite.version`: an invite to a lobby, and an invite to a running table."""
 INVITE_PREFIX = f"bitcraps{RULES_VERSION}:"
 INVITE_CHARS_MAX = 2048
-INVITE_BYTES_MIN = 80
-"""Minimum size of an encoded invite: its lobby ID, host key and secret alone take this much."""
-EXPIRES_S_MAX = 2**40
-"""The latest allowed expiry time. Used for invites that are valid until the node exits."""
+INVITE_BYTES_MIN = 48
+"""Minimum size of an encoded invite: its group id and host key alone take this much."""
 _CHECKSUM_BYTES = 4
 _ANY_PREFIX = re.compile(r"bitcraps([1-9][0-9]{0,3}):", re.IGNORECASE)
 _BASE64URL = re.compile(r"[A-Za-z0-9_-]*")
@@ -29,23 +25,18 @@ _QUOTE_MARKERS = re.compile(r"^[\s>|]+", re.MULTILINE)
 
 
 class Invite(Record, frozen=True):
-    """An invitation issued by a lobby host or by a member of a running table.
+    """Leads to the lobby or table of one node of a group, now and at later games.
 
-    Version 1 is for a lobby and is valid while the lobby is open; `expires_s` is 0. Version 2 is
-    for a running table: `lobby_id` is the chain ID, `host` is the identity key of the member to
-    dial, `expires_s` is a Unix time, and `group` is the table's group id.
-
-    An invite for internet play also has `relays`, `stun` servers and the group's `rendezvous`
-    secret. Only such an invite may lack addresses.
+    It lets its holder ask for a seat, and admits nobody. `host` is that node's identity key, and
+    `secret` is empty in an advertisement to nearby players. An invite for internet play also has
+    `relays`, `stun` servers and the group's `rendezvous` secret. Only such an invite may lack
+    addresses.
     """
 
-    version: Annotated[int, msgspec.Meta(ge=LOBBY_INVITE, le=TABLE_INVITE)]
-    lobby_id: Bytes32
+    group: Bytes16
     host: Bytes32
-    secret: Bytes16
+    secret: Annotated[bytes, msgspec.Meta(max_length=SECRET_BYTES)]
     addresses: Annotated[tuple[AddressText, ...], msgspec.Meta(max_length=ADDRESSES_MAX)]
-    expires_s: Annotated[int, msgspec.Meta(ge=0, le=EXPIRES_S_MAX)]
-    group: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
     relays: Servers = ()
     stun: Servers = ()
     rendezvous: Annotated[bytes, msgspec.Meta(max_length=SECRET_BYTES)] = b""
@@ -65,11 +56,6 @@ class Invite(Record, frozen=True):
             self, addresses=() if internet.relay_only else self.addresses,
             relays=internet.relays, stun=internet.stun, rendezvous=internet.secret,
         )  # fmt: skip
-
-    @property
-    def prologue(self) -> bytes:
-        """The Noise prologue of a link to the host: the group id, or else the lobby ID."""
-        return self.group or self.lobby_id
 
 
 class OtherRulesError(OperatorError):
@@ -143,10 +129,6 @@ def _decode_fields(text: str) -> Invite:
         invite = convert_as(decode(body), Invite)
     except DecodeError as error:
         raise OperatorError(f"the invite has an unsupported format: {error}") from None
-    if (invite.version == LOBBY_INVITE) != (invite.expires_s == 0):
-        raise OperatorError("the invite is invalid: its expiry time does not match its type")
-    if len(invite.group) != (0 if invite.version == LOBBY_INVITE else 16):
-        raise OperatorError("the invite is invalid: its group id does not match its type")
     if not (invite.addresses or invite.relays):
         raise OperatorError("the invite is invalid: it has neither an address nor a relay")
     if len(invite.rendezvous) != (SECRET_BYTES if invite.relays else 0):

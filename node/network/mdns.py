@@ -1,6 +1,6 @@
-"""Advertise and discover tables on the LAN with mDNS (RFC 6762, 6763; PROTOCOL 15).
+"""Advertise and discover tables on the LAN with mDNS (RFC 6762, 6763; PROTOCOL 15.2).
 
-An advertisement contains an open invite. A player who uses it always needs approval before joining.
+An advertisement contains an invite without a secret, so its user counts as uninvited.
 Advertisements from other nodes are unauthenticated, so they are treated as untrusted input.
 """
 
@@ -12,9 +12,9 @@ import struct
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
 import trio
 
@@ -51,35 +51,29 @@ class DiscoveredTable:
     name: str
     member: str
     invite: Invite
+    has_started: bool = False
 
 
-async def advertise_table(
-    listen: Address, invite: Callable[[str], Invite | None], name: str, member: str
-) -> None:
+Advertise: TypeAlias = Callable[[str], DiscoveredTable | None]
+"""Returns what a node with this address advertises, or None if its table accepts no players."""
+
+
+async def advertise_table(listen: Address, advertise: Advertise) -> None:
     """Advertise a table by mDNS until cancelled, following changes of LAN address and invite.
 
     Nothing is advertised while the node listens on loopback only.
-
-    Args:
-        listen: The address on which this node listens.
-        invite: Returns the open invite for an address of this node, or None if the table accepts no
-            new players.
-        name: The table's name.
-        member: The nickname of the local player.
     """
 
-    def current() -> tuple[Address | None, Invite | None]:
+    def current() -> tuple[Address | None, DiscoveredTable | None]:
         address = lan_address(listen)
-        return address, None if address is None else invite(str(address))
+        return address, None if address is None else advertise(str(address))
 
     while True:
-        address, open_invite = current()
+        address, table = current()
         async with trio.open_nursery() as nursery:
-            if address is not None and open_invite is not None:
-                nursery.start_soon(
-                    _register_service, address, DiscoveredTable(name, member, open_invite)
-                )
-            while current() == (address, open_invite):  # noqa: ASYNC110  (no change notification)
+            if address is not None and table is not None:
+                nursery.start_soon(_register_service, address, table)
+            while current() == (address, table):  # noqa: ASYNC110  (no change notification)
                 await trio.sleep(LAN_POLL_SECONDS)
             nursery.cancel_scope.cancel()
 
@@ -119,6 +113,7 @@ async def _register_service(address: Address, table: DiscoveredTable) -> None:
             port=address.port,
             properties={
                 "invite": format_invite(table.invite), "table": table.name, "member": table.member,
+                "started": "yes" if table.has_started else "",
             },
             parsed_addresses=[address.host],
             server=f"{label}.local.",
@@ -142,7 +137,7 @@ async def _register_service(address: Address, table: DiscoveredTable) -> None:
 async def browse_tables() -> tuple[DiscoveredTable, ...]:
     """Search the LAN by mDNS and return each advertisement once.
 
-    Every member of a running table advertises it, so several can have the same table id.
+    Every member of a running table advertises it, so several can have the same group id.
 
     Raises:
         OperatorError: There is no network, or a firewall blocks multicast.
@@ -185,7 +180,7 @@ def _browse() -> tuple[DiscoveredTable, ...]:
                 )
     finally:
         client.close()
-    # Anyone can copy a table's id, so an advertisement must not replace one that leads elsewhere.
+    # Anyone can copy a group's id, so an advertisement must not replace one that leads elsewhere.
     tables = {table.invite: table for info in infos if info for table in _parse_service(info)}
     if not tables and not multicast_works():
         raise OperatorError(
@@ -196,11 +191,12 @@ def _browse() -> tuple[DiscoveredTable, ...]:
 
 def _parse_service(info: "ServiceInfo") -> Iterator[DiscoveredTable]:
     """Yield the table described by an mDNS service record, or nothing if it is invalid."""
-    invite, name, member = (
+    invite, name, member, started = (
         (info.properties.get(key) or b"").decode(errors="replace")
-        for key in (b"invite", b"table", b"member")
+        for key in (b"invite", b"table", b"member", b"started")
     )
-    yield from parse_advertisement(invite, name, member)
+    for table in parse_advertisement(invite, name, member):
+        yield replace(table, has_started=bool(started))
 
 
 def parse_advertisement(invite: str, name: str, member: str) -> Iterator[DiscoveredTable]:

@@ -11,6 +11,7 @@ import contextlib
 import logging
 import math
 import operator
+import time
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -26,8 +27,8 @@ from node.network.broker_links import BrokerLinks
 from node.network.channel import FRAME_COST_BYTES, PROBE_TIMEOUT_SECONDS, Channel, PathRank
 from node.network.forwarding import BYTES_PER_SECOND, QUEUE_BYTES_MAX
 from node.network.frames import ServiceFrame
-from node.network.group_links import GroupLinks
-from node.network.invite import Invite
+from node.network.group_links import NO_GROUP_LINKS, GroupLinks
+from node.network.mdns import Advertise
 from node.network.nat_traversal import NatTraversal, Task
 from node.network.peer import INBOX_BYTES_MAX, INBOX_FRAMES_MAX, PeerState, PeerStatus
 from node.replica.effects import PeerId
@@ -67,6 +68,8 @@ Socket buffers hold many minutes of requests, and only closing the link empties 
 """
 FRAME_COST_SECONDS = 0.001
 """The usual cost of a service's frame; several times what it takes to process an announcement."""
+PAUSE_FACTOR = 10
+"""The pause after work that a peer has caused is this many times as long as the work."""
 DEPARTED_LINK_SECONDS = 60.0
 """How long a removed member's link stays open, so that it sees its removal. It gets no new link."""
 
@@ -93,18 +96,6 @@ class Contact:
     is_follower: bool = False
 
 
-class VisitorHandler(Protocol):
-    """Serves links that name this table, from nodes that are not running at it yet."""
-
-    def expects(self, identity: bytes) -> bool:
-        """Return True if the node with this identity key may connect as a visitor."""
-        ...
-
-    async def receive(self, link: Link) -> list[bytes]:
-        """Serve a visitor's link until it closes, or return its first frames if it is a member."""
-        ...
-
-
 class LocalLinkProvider(Protocol):
     """Provides links to nearby members without a network address, such as over Bluetooth."""
 
@@ -112,9 +103,7 @@ class LocalLinkProvider(Protocol):
         """Maintain links to nearby members until cancelled; `listener` accepts incoming ones."""
         ...
 
-    def advertise(
-        self, listen: Address, invite: Callable[[str], Invite | None], name: str, member: str
-    ) -> None:
+    def advertise(self, listen: Address, advertise: Advertise) -> None:
         """Advertise a table to nearby devices, as `advertise_table` does on the LAN."""
         ...
 
@@ -146,6 +135,7 @@ class Mesh:
         local_links: LocalLinkProvider | None = None,
         internet: InternetSettings | None = None,
         connect_broker: ConnectBroker = mqtt.connect_broker,
+        group_links: GroupLinks = NO_GROUP_LINKS,
     ) -> None:
         """Create the mesh. It opens no links until `run` is called.
 
@@ -159,6 +149,7 @@ class Mesh:
             local_links: Also reaches the members nearby, such as over Bluetooth.
             internet: Also reaches the members through these brokers.
             connect_broker: Opens a connection to a broker.
+            group_links: Serves the nodes of the same group that are not at this table.
         """
         self.counters = Counters()
         self.changes: list[tuple[PeerId, bool]] = []
@@ -166,15 +157,13 @@ class Mesh:
         self.local_links, self.internet = local_links, internet
         self.is_relay_only = internet is not None and bool(internet.relay_only)
         """True if this node hides its address, and so neither listens nor dials directly."""
-        self.group_links = GroupLinks()
-        """Runs the links to nodes of the same group that are at another table."""
+        self._group_links = group_links
         self._chain_id, self._group = table.chain_id, table.descriptor.group
         self._book = book
         self._credentials = credentials = replace(credentials, chain_id=table.chain_id)
         self._wake, self._wakeup = wake, wakeup
         self._handlers: dict[int, tuple[FrameHandler, float]] = {}
         self._link_hooks: list[Callable[[trio.Nursery, Channel], None]] = []
-        self._visitor_handlers: list[VisitorHandler] = []
         self._peers: dict[int, PeerState] = {}
         self.other_peers: list[PeerState] = []
         self.peers_by_identity: dict[bytes, PeerState] = {}
@@ -189,7 +178,7 @@ class Mesh:
         self._spawned, self._to_start = trio.open_memory_channel[Task](math.inf)
         self._listener = LinkListener(
             credentials, self._group, self._may_connect, self.counters, self._accept,
-            is_member=self.peers_by_identity.__contains__,
+            is_member=self._is_known,
         )  # fmt: skip
         stun_servers = () if internet is None else internet.stun_servers
         self.nat = NatTraversal(self, self._listener, credentials, self._group, stun_servers)
@@ -200,10 +189,10 @@ class Mesh:
                 internet.secret,
                 credentials,
                 connect_broker,
-                self.peers_by_identity.__contains__,
+                self._is_known,
             )
             self.broker_links = BrokerLinks(
-                rendezvous, self, self.nat, self.group_links, credentials, self._group
+                rendezvous, self, self.nat, group_links, credentials, self._group
             )
         self.register(FrameType.PEER_ADDRS, self._receive_announcement)
         self.register(ServiceFrame.OBSERVED_ADDRESSES, self.nat.receive_addresses)
@@ -218,24 +207,21 @@ class Mesh:
         cost_seconds: float = FRAME_COST_SECONDS,
         *,
         on_link: Callable[[trio.Nursery, Channel], None] | None = None,
-        visitors: VisitorHandler | None = None,
     ) -> None:
         """Give the frames of one type to a service instead of the replica. Call this before `run`.
 
         Args:
             frame_type: The first byte of the frames. Each type has one service.
             handler: Handles a frame. The replica counts those that it rejects as faults.
-            cost_seconds: How long each frame pauses reading from its sender.
+            cost_seconds: How long each frame pauses reading from its sender, unless `PAUSE_FACTOR`
+                gives more. With 0, the service charges for its frames itself.
             on_link: Called for each new link to a member, before its first frame is handled. The
                 nursery is cancelled when the link closes.
-            visitors: Serves the nodes that connect for this service before they are members.
         """
         assert frame_type not in self._handlers, f"frame type {frame_type} already has a service"
         self._handlers[frame_type] = handler, cost_seconds
         if on_link is not None:
             self._link_hooks.append(on_link)
-        if visitors is not None:
-            self._visitor_handlers.append(visitors)
 
     def update(self, contacts: Sequence[Contact]) -> None:
         """Set the member list, and close the link to any peer that no longer has its slot."""
@@ -453,22 +439,18 @@ class Mesh:
 
     # Accepting, dialing and running links.
 
+    def _is_known(self, identity: bytes) -> bool:
+        return identity in self.peers_by_identity or self._group_links.knows(identity)
+
     def _may_connect(self, identity: bytes) -> bool:
-        is_visitor = any(handler.expects(identity) for handler in self._visitor_handlers)
-        return is_visitor or identity in self.peers_by_identity or self.group_links.knows(identity)
+        """Anyone who has the group id may ask for a seat, if something serves such requests."""
+        return self._group_links is not NO_GROUP_LINKS or identity in self.peers_by_identity
 
     async def _accept(self, link: Link) -> None:
         if link.peer_chain_id != self._chain_id:
-            await self.group_links.run(link)
-            return
-        first_frames: list[bytes] = []
-        for handler in self._visitor_handlers:
-            if not first_frames and handler.expects(link.peer):
-                first_frames = await handler.receive(link)
-                if not first_frames:
-                    return
-        if (peer := self.peers_by_identity.get(link.peer)) is not None:
-            await self._run_link(peer, link, dialed=False, first_frames=first_frames)
+            await self._group_links.serve(link)
+        elif (peer := self.peers_by_identity.get(link.peer)) is not None:
+            await self._run_link(peer, link, dialed=False)
 
     async def _keep_linked(self, peer: PeerState) -> None:
         """Dial a peer, with backoff, whenever there is no direct link to it.
@@ -495,7 +477,7 @@ class Mesh:
                 await peer.let_dial_first(head_start)
                 if peer.is_direct:
                     continue
-            if await self.group_links.wait_closed(peer.identity):
+            if await self._group_links.wait_closed(peer.identity):
                 continue
             peer.unreachable_since = min(peer.unreachable_since, trio.current_time())
             peer.should_dial, links_at_last_dial = trio.Event(), peer.counters.links
@@ -573,7 +555,7 @@ class Mesh:
             )  # fmt: skip
             async with contextlib.aclosing(link):
                 if link.peer_chain_id != self._chain_id:
-                    await self.group_links.run(link)
+                    await self._group_links.serve(link)
                 elif peer is not None:
                     await self._run_link(peer, link, dialed=True)
 
@@ -612,20 +594,10 @@ class Mesh:
                 await self._run_link(peer, link, dialed=dialed)
         return max(0.0, trio.current_time() - opened_at)
 
-    async def _run_link(
-        self,
-        peer: PeerState,
-        link: Link,
-        *,
-        dialed: bool,
-        first_frames: Sequence[bytes] = (),
-    ) -> None:
-        """Run a link until it closes, unless the peer is banned or already has a better link.
-
-        `first_frames` are frames that were already received on the link.
-        """
+    async def _run_link(self, peer: PeerState, link: Link, *, dialed: bool) -> None:
+        """Run a link until it closes, unless the peer is banned or already has a better link."""
         if link.peer_chain_id != self._chain_id:
-            await self.group_links.run(link)
+            await self._group_links.serve(link)
             return
         dialed_by_smaller = dialed == (self._credentials.identity < peer.identity)
         channel = Channel(link, peer.counters, dialed_by_smaller=dialed_by_smaller)
@@ -671,7 +643,7 @@ class Mesh:
                         nursery.start_soon(self.broker_links.watch_link, peer, channel)
                     for on_link in self._link_hooks:
                         on_link(nursery, channel)
-                    await self._read_link(peer, link, first_frames)
+                    await self._read_link(peer, link)
                     nursery.cancel_scope.cancel()
         finally:
             is_disconnected = peer.channel is channel
@@ -681,14 +653,13 @@ class Mesh:
                 self._record_link_change(peer, up=False)
             self.nat.forwarding.on_link_closed(link, is_disconnected=is_disconnected)
 
-    async def _read_link(self, peer: PeerState, link: Link, first_frames: Sequence[bytes]) -> None:
+    async def _read_link(self, peer: PeerState, link: Link) -> None:
         """Move frames from a link into the peer's inbox until it closes, applying backpressure."""
         fast_path = partial(self._receive_fast_path, peer)
         direct_reader = DirectReader(self._wakeup, fast_path) if self._wakeup else None
         try:
             while True:
-                received = first_frames or await link.receive(direct_reader)
-                first_frames = ()
+                received = await link.receive(direct_reader)
                 frames, cost_seconds = self._dispatch(peer, link, received)
                 peer.add_to_inbox(frames, sum(map(len, frames)))
                 self._wake()
@@ -731,9 +702,11 @@ class Mesh:
         remaining, total_seconds = [], 0.0
         for frame in frames:
             handler, cost_seconds = self._handlers.get(frame[0], (None, 0.0))
-            total_seconds += cost_seconds
+            started = time.thread_time() if cost_seconds else 0.0
             if handler is None or not handler(peer, link, frame):
                 remaining.append(frame)
+            if cost_seconds:
+                total_seconds += max(cost_seconds, PAUSE_FACTOR * (time.thread_time() - started))
         return remaining, total_seconds
 
     def _receive_announcement(self, peer: PeerState, _link: Link, frame: bytes) -> bool:
@@ -749,16 +722,6 @@ class Mesh:
             self.flush()
             self.dial_soon(result)
         return True
-
-    def public_peers(self) -> list[tuple[bytes, str]]:
-        """Return the identity key and address of each peer dialed at a public address."""
-        channels = [(peer.identity, peer.channel) for peer in self.other_peers]
-        return [
-            (identity, channel.link.remote)
-            for identity, channel in channels
-            if channel is not None and channel.is_listen_address and not channel.is_punched
-            if parse_address(channel.link.remote).is_routable
-        ]
 
     def dial_soon(self, identity: bytes) -> None:
         """Wake the dial task of a member, because a new address for it has arrived."""

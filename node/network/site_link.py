@@ -1,4 +1,4 @@
-"""The https link that invites phones and computers to a table with a static site (PROTOCOL 15)."""
+"""The https link that invites phones and computers to a group with a site (PROTOCOL 15.2)."""
 
 from urllib.parse import urlencode
 
@@ -18,11 +18,13 @@ def guest_secret(rendezvous_secret: bytes) -> bytes:
     return digest("guest-link", rendezvous_secret)[:16]
 
 
-def site_link(internet: InternetSettings | None, identity: bytes, invite: str = "") -> str:
+def site_link(
+    internet: InternetSettings | None, identity: bytes, secret: bytes, invite: str = ""
+) -> str:
     """Return the link to the node with this identity key, or just `invite` if there is no site.
 
-    Everything but the site is in the fragment, which a browser never sends. A phone ignores
-    `invite`, and a computer uses nothing else.
+    Everything but the site is in the fragment, which a browser never sends. A phone presents
+    the invite's `secret`, and a computer uses only `invite`.
     """
     if internet is None or not internet.site:
         return invite
@@ -30,10 +32,23 @@ def site_link(internet: InternetSettings | None, identity: bytes, invite: str = 
         "node": identity.hex(),
         "secret": guest_secret(internet.secret).hex(),
         "relay": internet.relays,
+        "invite": secret.hex(),
         "table": [invite] if invite else [],
     }
     fragment = urlencode(fields, doseq=True, safe=":/")
     return f"{internet.site.rstrip('/')}/{API_VERSION}/#{fragment}"
+
+
+def guest_link(address: str, invite: str, table_invite: str = "") -> str:
+    """Return the URL of the guest server at `address`, with the values that are not empty.
+
+    A phone opens the link and presents `invite`, the secret. A computer's player pastes it, and the
+    node uses `table_invite`. Both are URL parameters in the fragment, which a browser never sends.
+    Readers ignore the parameters that they do not know.
+    """
+    parameters = {"invite": invite, "table": table_invite}
+    fragment = "&".join(f"{name}={value}" for name, value in parameters.items() if value)
+    return f"http://{address}/#{fragment}".removesuffix("#")
 
 
 def internet_notice(internet: InternetSettings | None, *, is_host: bool) -> str:

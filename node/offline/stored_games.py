@@ -39,8 +39,8 @@ class StoredGame:
         table: The table, or None if it was deleted or cannot be read.
         error: The reason why the table file cannot be read, or None.
         summary: The stored result, or None.
-        is_superseded: The game has not ended, but its group has gone on to another table. Playing
-            here again would use the same chips twice.
+        is_superseded: The game has not ended, but it was continued at another table. Playing here
+            again would use the same chips twice.
     """
 
     chain_id: bytes
@@ -108,10 +108,10 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
             )
         )  # fmt: skip
     games.sort(key=lambda game: (game.time_ms, game.chain_id))
-    latest = {game.group: game for game in sorted(games, key=lambda game: game.is_current)}
+    latest = {game.game: game for game in sorted(games, key=lambda game: game.is_current)}
     return [
         replace(game, is_superseded=not game.has_ended)
-        if game.group and game is not latest[game.group]
+        if game.group and game is not latest[game.game]
         else game
         for game in games
     ]
@@ -207,8 +207,7 @@ def delete_empty_games(data_dir: DataDir, results: ResultStore) -> None:
 def _is_empty(data_dir: DataDir, tables: Sequence[StoredGame], results: ResultStore) -> bool:
     """Return True if these tables are a whole game that has ended, and nothing came of it.
 
-    A node that has caught up by state sync lacks rolls, so the nets are checked too. A result that
-    records a removal is needed to keep that player out.
+    A node that has caught up by state sync lacks rolls, so the nets are checked too.
     """
     summaries = [held.summary for held in results.all() if held.summary.game == tables[0].game]
     if (
@@ -216,7 +215,7 @@ def _is_empty(data_dir: DataDir, tables: Sequence[StoredGame], results: ResultSt
         or not all(table.table and table.summary for table in tables)
         or max(summaries, key=table_order).status != Status.ENDED
         or any(table.has_unsettled_roll or table.unfinished_table for table in tables)
-        or any(player.net or player.removed for summary in summaries for player in summary.players)
+        or any(player.net for summary in summaries for player in summary.players)
     ):
         return False
     try:

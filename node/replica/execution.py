@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from consensus.beacon.state import BeaconState, SettledRoll
+from consensus.crypto.signing import key_id
 from consensus.encoding import DIGEST_BYTES, Digest
 from consensus.evidence import ITEM_EVIDENCE, OffenceKind, epoch_of, verify_evidence
 from consensus.protocol.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Body, Header
@@ -26,7 +27,7 @@ from node.game.operations import (
     TakeDown,
     weight,
 )
-from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
+from node.game.params import OPENING_STACK_MAX, JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
 from node.replica.batch_wait import BatchWait
 from node.replica.genesis import rebuys_used
@@ -43,7 +44,6 @@ from node.replica.membership import (
     SetLocked,
     SetVote,
     has_valid_proof,
-    majority,
     verify_join_request,
 )
 from node.replica.mempool import (
@@ -501,7 +501,7 @@ class _Transition:
 
     def _admit(self, player: int, operation: Admit) -> Receipt:
         join, stack = operation.join, operation.stack
-        params, validator_count = self._chain_context.params, len(self.membership.validator_slots)
+        params = self._chain_context.params
         if params.join_rule == JoinRule.CLOSED:
             return Receipt(ReceiptCode.CLOSED_TABLE)
         if not self.membership.may_approve(player):
@@ -514,6 +514,8 @@ class _Transition:
             )
         if applicant is None:
             return Receipt(ReceiptCode.JOIN_INVALID)
+        if key_id(applicant.identity) in params.barred:
+            return Receipt(ReceiptCode.REMOVED)
         applicant = replace(applicant, opening_stack=0, replaces=operation.replaces)
         if applicant.replaces:
             return self._restore_seat(player, applicant)
@@ -521,8 +523,7 @@ class _Transition:
             return Receipt(ReceiptCode.STACK_TOO_LARGE, (stack, stack_max))
         if not self.game.has_room(stack):
             return Receipt(ReceiptCode.TABLE_FULL, (len(self.game.accounts),))
-        needed = approvals_needed(params, validator_count, stack)
-        slot = self.membership.approve(player, replace(applicant, opening_stack=stack), needed)
+        slot = self.membership.approve(player, replace(applicant, opening_stack=stack))
         if isinstance(slot, Receipt):
             return slot
         admitted = self.game.admit(stack)
@@ -539,7 +540,7 @@ class _Transition:
         if not self.game.has_room(stack):
             return Receipt(ReceiptCode.TABLE_FULL, (len(self.game.accounts),))
         membership = self.membership.fork()
-        slot = membership.approve(player, applicant, majority(len(membership.validator_slots)))
+        slot = membership.approve(player, applicant)
         if isinstance(slot, Receipt):
             self.membership = membership
             return slot
@@ -613,16 +614,6 @@ def find_offender(
     key = epoch_validators.keys[offence.offender]
     [slot] = [i for i, member in enumerate(membership.members) if member.previous_key == key]
     return slot, offence.kind
-
-
-def approvals_needed(params: GameParams, validator_count: int, stack: int) -> int:
-    """Return the number of validators that must approve a join request with this opening stack.
-
-    A stack other than the buy-in always needs a majority. Otherwise one validator could give an
-    accomplice enough chips to break the bank, or admit a rival with none.
-    """
-    is_one_enough = params.join_rule == JoinRule.ANY_VOTER and stack == params.buy_in
-    return 1 if is_one_enough else majority(validator_count)
 
 
 def item_kind(item: bytes) -> int:

@@ -1,4 +1,4 @@
-"""The descriptor that creates a table, and the join request for its lobby (PROTOCOL 15).
+"""The descriptor that creates a table, and the request to join one (PROTOCOL 15).
 
 The chain id is the hash of the descriptor, so a signature that covers the chain id also covers
 every table parameter. This module only defines and validates the data. `node/admission/lobby.py`
@@ -16,7 +16,7 @@ from node.game.options import Bit
 from node.game.params import CHIPS_MAX, NAME_ID_BYTES, PEOPLE_MAX, Chips, GameParams, decode_params
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
-RULES_VERSION = 7
+RULES_VERSION = 8
 """Version of all rules that determine a table's state. Descriptors and invites contain it, so nodes
 with different versions report the mismatch instead of diverging.
 """
@@ -25,8 +25,6 @@ ADDRESSES_MAX = 8
 ADDRESS_CHARS_MAX = 80
 NONCE_BYTES = 16
 SECRET_BYTES = 16
-NO_INVITE = bytes(SECRET_BYTES)
-"""Invite secret in the join request of a guest, who plays without a node."""
 ACCEPT_BYTES_MAX = 128
 """Maximum size of a signed acceptance. The envelope for its 35-byte payload takes 119 bytes."""
 
@@ -40,7 +38,7 @@ Indices = Annotated[
 ]
 
 
-ParamsBytes = Annotated[bytes, msgspec.Meta(max_length=4096)]
+ParamsBytes = Annotated[bytes, msgspec.Meta(max_length=8192)]
 """An encoded `GameParams`. The lobby treats it as opaque bytes, and the game decodes it."""
 
 
@@ -57,18 +55,20 @@ class Descriptor(Record, frozen=True):
     """The genesis record of a table: its name, members and table parameters.
 
     Attributes:
-        members: The genesis members, sorted by consensus key.
+        nonces: The random number that each member drew for this table.
+        members: The founders, sorted by consensus key.
         validators: The validators of the first epoch, as indices into `members`.
         stacks: Each member's opening stack, which counts as a buy-in.
         group: The id that all games of the same group of players share.
-        keeps_stacks: 1 if a player who returns gets their last closing stack, 0 for the buy-in.
+        keeps_stacks: 1 if a player enters the game with their last closing stack, 0 with the
+            buy-in. A table that continues a game has that game's value.
         continues: The chain id of the first table of the game that this table continues, or b"".
         people: Nicknames in the order of their colors. It may list guests and absent players.
     """
 
     version: Annotated[int, msgspec.Meta(ge=RULES_VERSION, le=RULES_VERSION)]
     name: Text
-    nonce: Bytes16
+    nonces: Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MEMBERS_MAX)]
     members: Annotated[tuple[MemberKeys, ...], msgspec.Meta(min_length=1, max_length=MEMBERS_MAX)]
     validators: Indices
     stacks: Annotated[tuple[Chips, ...], msgspec.Meta(min_length=1, max_length=MEMBERS_MAX)]
@@ -80,16 +80,13 @@ class Descriptor(Record, frozen=True):
 
 
 class Join(Record, frozen=True):
-    """A join request: the invite secret, and the applicant's keys and listening addresses.
+    """A join request, which the applicant signs for one table or for a group's lobby.
 
-    The applicant signs it. A guest's request has the secret `NO_INVITE` and no addresses.
-    `votes` is 1 to be a validator of a new table. A running table ignores it.
+    `guest` is 1 for a phone, which has no node and never votes.
     """
 
-    secret: Bytes16
     member: MemberKeys
-    addresses: Addresses
-    votes: Bit = 1
+    guest: Bit = 0
 
 
 def build_descriptor(
@@ -104,20 +101,23 @@ def build_descriptor(
     keeps_stacks: bool = False,
     continues: bytes = b"",
     people: Sequence[str] = (),
+    nonces: Mapping[bytes, bytes] | None = None,
 ) -> Descriptor:
     """Return the descriptor for a new table at which all `members` play.
 
     The first `validator_count` members become validators. By default, all of them do. Without a
     `group`, the table starts a new group, whose id is the nonce. `stacks` maps identity keys to
-    opening stacks, and a member who is not in it gets the buy-in.
+    opening stacks, and a member who is not in it gets the buy-in. Likewise, a member who is not in
+    `nonces` gets `nonce`.
     """
     validators = members[: len(members) if validator_count is None else validator_count]
     ordered = tuple(sorted(members, key=lambda member: member.consensus_key))
     validator_slots = tuple(slot for slot, member in enumerate(ordered) if member in validators)
     buy_in = _read_params(params).buy_in
     opening = tuple((stacks or {}).get(member.identity, buy_in) for member in ordered)
+    drawn = tuple((nonces or {}).get(member.identity, nonce) for member in ordered)
     return Descriptor(
-        RULES_VERSION, name, nonce, ordered, validator_slots, opening, params, group or nonce,
+        RULES_VERSION, name, drawn, ordered, validator_slots, opening, params, group or nonce,
         int(keeps_stacks), continues, tuple(people[:PEOPLE_MAX]),
     )  # fmt: skip
 
@@ -144,12 +144,6 @@ def colors_of(descriptor: Descriptor, nicknames: Sequence[str]) -> list[int]:
     """Return the number of each member's color, given their nicknames in slot order."""
     numbers = {key: number for number, key in enumerate(color_order(descriptor, nicknames))}
     return [numbers[name_key(name)] for name in nicknames]
-
-
-def has_fresh_stacks(descriptor: Descriptor) -> bool:
-    """Return True if every member starts with the buy-in."""
-    buy_in = _read_params(descriptor.params).buy_in
-    return all(stack == buy_in for stack in descriptor.stacks)
 
 
 def _read_params(params: ParamsBytes) -> GameParams:
@@ -202,6 +196,11 @@ def validate_descriptor(descriptor: Descriptor) -> str | None:
         return "the members are not sorted by consensus key"
     if len(descriptor.stacks) != len(members):
         return f"{len(descriptor.stacks)} opening stacks for {len(members)} members"
+    if len(descriptor.nonces) != len(members):
+        return f"{len(descriptor.nonces)} nonces for {len(members)} members"
+    barred = _read_params(descriptor.params).barred
+    if founder := next((member for member in members if key_id(member.identity) in barred), None):
+        return f"{founder.nickname} is barred from the table"
     if (total := _read_params(descriptor.params).bank + sum(descriptor.stacks)) > CHIPS_MAX:
         return f"{total} chips in total; a table can have at most {CHIPS_MAX}"
     validators = descriptor.validators
@@ -215,10 +214,6 @@ def chain_id_of(descriptor: Descriptor) -> Digest:
     return digest("table", encode(descriptor))
 
 
-def lobby_id_of(host: bytes, descriptor: Descriptor) -> Digest:
-    """Return the lobby id, a hash that stops the host from changing settings after inviting.
-
-    It covers the fields of the descriptor that do not depend on who joins.
-    """
-    settings = descriptor.name, descriptor.nonce, descriptor.params, descriptor.group
-    return digest("lobby", encode((host, *settings, descriptor.keeps_stacks)))
+def lobby_id_of(group: bytes) -> Digest:
+    """Return the id for which a join request is signed while its group has a lobby and no table."""
+    return digest("lobby", group)

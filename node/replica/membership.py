@@ -24,12 +24,12 @@ from consensus.crypto.signing import (
     signed_bytes,
     verify_envelope,
 )
-from consensus.encoding import Bytes32, DecodeError, Digest, Record, Uint, decode_as, encode
+from consensus.encoding import Bytes32, DecodeError, Digest, Record, Uint, decode_as, digest, encode
 from consensus.evidence import OffenceKind
 from consensus.protocol.validators import Validators, faults_tolerated, quorum
 from node.game.params import PLAYERS_MAX, Chips
 from node.game.receipts import DONE, Receipt, ReceiptCode
-from node.replica.genesis import NO_INVITE, Descriptor, Join
+from node.replica.genesis import Descriptor, Join
 from node.replica.names import name_key, validate_name
 
 TABLE_VALIDATORS_MAX = 64
@@ -96,12 +96,12 @@ ValidatorSlots = Annotated[tuple[Slot, ...], msgspec.Meta(max_length=TABLE_VALID
 class Admit(Record, frozen=True, tag=20):
     """Operation that submits or approves a request to join the table.
 
-    `join` is a `Join` signed for this chain. To approve a pending request, the applicant's 32-byte
-    identity key is enough. `stack` is the applicant's opening stack, which counts as a buy-in. Only
+    `join` is a `Join` signed for this chain. To approve a pending request, its `request_id` is
+    enough. `stack` is the applicant's opening stack, which counts as a buy-in. Only
     approvals with the same stack count together.
 
-    `replaces` names a guest whose seat a new guest key takes over. That always needs a majority,
-    and works at a locked table. The old key is removed as by `Remove`. `stack` is then ignored: the
+    `replaces` names a guest whose seat a new guest key takes over. That works even at a
+    locked table. The old key is removed as by `Remove`. `stack` is then ignored: the
     opening stack equals the old key's chips, which stay with the old key and its result.
     """
 
@@ -249,6 +249,14 @@ def new_member(
     """Return the record of a new member, whose next keys are the same as its current keys."""
     keys = consensus_key, dealing_key
     return Member(identity, nickname, *keys, *keys, wants_vote=int(votes), opening_stack=stack)
+
+
+def request_id(applicant: Member) -> Digest:
+    """Return the hash of all that a join request asks for: the keys, the name and the role."""
+    # As in a `Member`, the name follows the identity key. Pseudonyms in recordings rely on that.
+    person = applicant.identity, applicant.nickname
+    keys = applicant.consensus_key, applicant.dealing_key
+    return digest("join-request", encode((*person, *keys, applicant.guest)))
 
 
 def genesis_members(descriptor: Descriptor) -> tuple[Member, ...]:
@@ -555,13 +563,12 @@ class Membership:
                 return False
         return True
 
-    def approve(self, slot: int, applicant: Member, needed: int) -> int | Receipt:
-        """Record a validator's approval of a verified join request.
+    def approve(self, slot: int, applicant: Member) -> int | Receipt:
+        """Record a validator's approval of a verified join request. Admission takes a majority.
 
         Args:
             slot: The slot of the approving validator.
             applicant: The member record that the request would create.
-            needed: The number of approvals required for admission.
 
         Returns:
             The new member's slot if this approval admits it. Otherwise a receipt: `DONE` if more
@@ -577,9 +584,8 @@ class Membership:
         approvers = tuple(dict.fromkeys((*request.approvers, slot)))
         self._root = None
         # Even a repeated approval can suffice, if validators have left since the first one.
-        if sum(map(self.may_approve, approvers)) >= needed:
-            # Requests with the same name or key can no longer be approved. If one were kept, its
-            # applicant could not ask again: an approval by identity key would always refer to it.
+        if sum(map(self.may_approve, approvers)) >= majority(len(self.validator_slots)):
+            # Requests with the same name or key can no longer be approved.
             self.join_requests = tuple(
                 other
                 for other in pending.values()
@@ -648,10 +654,10 @@ class Membership:
             return Receipt(ReceiptCode.DUPLICATE_MEMBER)
         return None
 
-    def find_applicant(self, identity: bytes) -> Member | None:
-        """Return the applicant with this identity key from the pending join requests, or None."""
+    def find_applicant(self, request_hash: bytes) -> Member | None:
+        """Return the applicant of the pending join request with this `request_id`, or None."""
         for request in self.join_requests:
-            if request.member.identity == identity:
+            if request_id(request.member) == request_hash:
                 return request.member
         return None
 
@@ -934,15 +940,6 @@ def member_to_dict(membership: Membership, slot: int) -> dict[str, object]:
     }
 
 
-def validate_join_nickname(envelope: bytes) -> str | None:
-    """Return why the nickname in a well-formed join request is invalid, otherwise None."""
-    try:
-        join = decode_as(parse_envelope(envelope).payload, Join)
-    except DecodeError:
-        return None
-    return validate_name("your name", join.member.nickname)
-
-
 def verify_join_request(envelope: bytes, chain_id: bytes, verify: Verify) -> Member | None:
     """Verify a join request signed for this chain, and return the applicant's member record.
 
@@ -964,4 +961,4 @@ def verify_join_request(envelope: bytes, chain_id: bytes, verify: Verify) -> Mem
         return None
     keys = member_keys.consensus_key, member_keys.dealing_key
     applicant = new_member(key, member_keys.nickname, *keys, votes=False)
-    return msgspec.structs.replace(applicant, guest=int(join.secret == NO_INVITE))
+    return msgspec.structs.replace(applicant, guest=join.guest)

@@ -5,6 +5,7 @@ therefore use only the Unicode 3.2 tables, which every Python includes, and the 
 """
 
 import re
+from functools import lru_cache
 from itertools import groupby
 from typing import Literal
 from unicodedata import ucd_3_2_0 as frozen
@@ -102,6 +103,7 @@ def _normalize(form: Literal["NFC", "NFKD"], text: str) -> str:
     )
 
 
+@lru_cache(maxsize=4_096)  # Each step of a lobby or a queue of requests compares all names again.
 def name_key(name: str) -> str:
     """Return a comparison key that is equal for names that are easily mistaken for each other.
 

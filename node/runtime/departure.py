@@ -55,8 +55,10 @@ class Departure:
     def _membership(self) -> Membership:
         return self._replica().final.membership
 
-    async def request_vote(self, *, votes: bool) -> None:
-        """Once the node has caught up, ask for a vote, or give it up if `votes` is False.
+    async def request_vote(
+        self, *, votes: bool, may_ask: Callable[[], bool] = lambda: True
+    ) -> None:
+        """Once the node has caught up and `may_ask`, ask for a vote or give it up.
 
         A vote is not given up if that would end or stall the game. Returns when nothing is left to
         do or a later call asks for the opposite. Raises `NoTableError` if the node stops during a
@@ -66,7 +68,8 @@ class Departure:
         while self.wants_vote == votes and not (self.is_leaving or self._membership.has_ended):
             replica = self._replica()
             me = replica.player
-            if me is None or SetVote in map(type, replica.pending) or not replica.is_caught_up:
+            is_ready = replica.is_caught_up and may_ask()
+            if me is None or SetVote in map(type, replica.pending) or not is_ready:
                 await trio.sleep(POLL_SECONDS)
                 continue
             member = self._membership.members[me]

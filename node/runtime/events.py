@@ -13,9 +13,9 @@ from typing import Protocol, TypeAlias, get_args
 import msgspec
 import trio
 
-from node.admission.lobby_messages import LobbyView
 from node.errors import ErrorCode, NodeEndedError, OperatorError
 from node.replica.effects import BlockExecuted, DiceRevealed, PeerId
+from node.views.lobby import LobbyView
 
 EVENTS_MAX = 256
 """Queue limit per subscriber, which holds a few seconds of events at a busy table."""
@@ -65,13 +65,6 @@ class StateSynced:
 
 
 @dataclass(frozen=True, slots=True)
-class JoinRequestsChanged:
-    """Event: a join request arrived or was withdrawn. `names` lists all waiting players."""
-
-    names: tuple[str, ...]
-
-
-@dataclass(frozen=True, slots=True)
 class VotingChanged:
     """Event: this node stopped voting because of `reason`, or resumed if `reason` is empty."""
 
@@ -86,15 +79,8 @@ class ClockChanged:
 
 
 @dataclass(frozen=True, slots=True)
-class OfferChanged:
-    """Event: this node was offered a seat at another table, or no longer is if `text` is empty."""
-
-    text: str
-
-
-@dataclass(frozen=True, slots=True)
-class NextGameChanged:
-    """Event: `TableView.next_game` has changed."""
+class GroupChanged:
+    """Event: the view's join requests, next game, offer or removed names have changed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,11 +125,9 @@ Event: TypeAlias = (
     | PeerBanned
     | Halted
     | StateSynced
-    | JoinRequestsChanged
     | VotingChanged
     | ClockChanged
-    | OfferChanged
-    | NextGameChanged
+    | GroupChanged
     | StageChanged
     | Notice
     | WarningsChanged
@@ -157,11 +141,9 @@ VIEW_EVENTS = (
     LinkChanged,
     Halted,
     StateSynced,
-    JoinRequestsChanged,
     VotingChanged,
     ClockChanged,
-    OfferChanged,
-    NextGameChanged,
+    GroupChanged,
     StageChanged,
 )
 """Events that change the table view. `BlockExecuted` adds nothing to its `BlockFinalized`."""

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from dataclasses import asdict, replace
 
 from consensus.crypto.signing import key_id
-from node.admission.readmission import known_entry
 from node.network.channel import PathRank
 from node.replica.membership import member_to_dict
+from node.replica.names import name_key
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import RuntimeStatistics
 from node.views.diagnosis import Diagnosis, explain
@@ -40,16 +40,12 @@ def table_view(
         runtime: The running node.
         session: The session to show, if it is open.
         since: Also include that session's rolls after this roll number.
-        member: The identity key of a different viewer, who need not be admitted yet. Such a viewer
-            sees only their own join request.
+        member: The identity key of a different viewer, who need not be admitted yet.
     """
     final, me = runtime.replica.final, runtime.replica.player
     waits_for, away = absent_validators(runtime)
-    join_requests = runtime.admission.pending_requests(me)
     if member:
         me = final.membership.slot_of(key_id(member))
-        join_requests = tuple(request for request in join_requests if request.join == member)
-    join_requests += runtime.guest_admission.pending_requests(member)
     view = build_view(
         final.game,
         runtime.rolls,
@@ -65,23 +61,19 @@ def table_view(
         clock_ms=runtime.replica.engine.timing.table_clock(runtime.now()),
         player_views=runtime.player_views,
     )
-    returning_name = _returning_name(runtime, member) if member and me is None else ""
     early = runtime.replica.early_dice.by_session.get(view.session)
     return replace(
         view,
         early_roll=RollView(serial=early.serial, number=early.number, dice=early.dice)
         if early is not None and early.dice
         else None,
-        join_requests=join_requests,
         quorum_shortfall=waits_for,
         offline=away,
         no_vote_text=runtime.health.no_vote_text,
         clock_text=runtime.health.clock_text,
-        version_text=version_text(runtime),
+        version_text=versions_text(runtime.mesh.versions()),
         welcome_text="" if me is None else welcome_text(runtime, me),
         guest_servers=tuple(guest_servers(runtime)),
-        guest_seats=runtime.guest_admission.seats,
-        returning_name=returning_name,
         connections=_connections(runtime),
     )
 
@@ -93,11 +85,6 @@ def _connections(runtime: ProtocolRuntime) -> tuple[str, ...]:
     return tuple(_CONNECTIONS[ranks.get(member.identity, PathRank.NONE)] for member in members)
 
 
-def version_text(runtime: ProtocolRuntime) -> str:
-    """Return a notice if a member or an invited newcomer uses another version, otherwise ""."""
-    return versions_text(runtime.admission.refused_version() | runtime.mesh.versions())
-
-
 def welcome_text(runtime: ProtocolRuntime, slot: int) -> str:
     """Return a greeting for a player who has returned and still has their opening stack, or ""."""
     final = runtime.replica.final
@@ -106,15 +93,14 @@ def welcome_text(runtime: ProtocolRuntime, slot: int) -> str:
         final.membership.has_ended
         or slot < len(runtime.table.descriptor.members)
         or final.game.accounts[slot].chips != member.opening_stack
-        or known_entry(runtime.results, runtime.table, member.identity) is None
+        or runtime.results is None
     ):
         return ""
+    table = runtime.table
+    known = runtime.results.closing_stacks(table.descriptor.group, before=table.chain_id)
+    if name_key(member.nickname) not in known:
+        return ""
     return f"Welcome back. Your stack is {member.opening_stack:,}."
-
-
-def _returning_name(runtime: ProtocolRuntime, identity: bytes) -> str:
-    entry = known_entry(runtime.results, runtime.table, identity)
-    return entry.name if entry is not None and entry.guest else ""
 
 
 def guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:

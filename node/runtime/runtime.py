@@ -28,18 +28,14 @@ from consensus.protocol.effects import (
     Send,
 )
 from consensus.vss.keys import BoxKey
-from node.admission.desk import AdmissionServer
-from node.admission.guest_admission import GuestAdmission
-from node.admission.readmission import Readmission, returning_stack
 from node.clock import monotonic_ms, wall_clock_ms
 from node.errors import ErrorCode, OperatorError, RemovedError, TableClosedError
 from node.game.receipts import Receipt, ReceiptCode, RollResult
 from node.group.result_store import ResultStore
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.announcer import AddressAnnouncer
-from node.network.invite import Invite, parse_invite
+from node.network.group_links import NO_GROUP_LINKS, GroupLinks
 from node.network.mesh import Contact, LocalLinkProvider, Mesh
-from node.network.site_link import site_link
 from node.replica.effects import (
     BlockExecuted,
     DiceRevealed,
@@ -60,7 +56,6 @@ from node.runtime.events import (
     BlockFinalized,
     EventDispatcher,
     Halted,
-    JoinRequestsChanged,
     LinkChanged,
     StateSynced,
 )
@@ -74,6 +69,7 @@ from node.storage.internet import InternetSettings
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of
 from node.views.table import PlayerViews
+from node.watched import Watched
 from transport.base import Address
 from transport.broker import mqtt
 from transport.broker.session import ConnectBroker
@@ -158,6 +154,7 @@ class ProtocolRuntime:
         local_links: LocalLinkProvider | None = None,
         internet: InternetSettings | None = None,
         connect_broker: ConnectBroker = mqtt.connect_broker,
+        group_links: GroupLinks = NO_GROUP_LINKS,
     ) -> None:
         """Take ownership of a replica. From now on only the runtime passes inputs to it.
 
@@ -167,7 +164,7 @@ class ProtocolRuntime:
             table: The table file's contents.
             credentials: This node's keys for link handshakes.
             events: Receives the table's events.
-            results: The results of the player's games, by which returning players are known.
+            results: The results of the player's games, which give the totals of a continued game.
             book: The members' addresses. Defaults to those in the table file.
             wall_ms: Returns the wall-clock time in milliseconds.
             limits: The local player's personal limits.
@@ -180,6 +177,7 @@ class ProtocolRuntime:
             local_links: See `Mesh`.
             internet: See `Mesh`.
             connect_broker: See `Mesh`.
+            group_links: See `Mesh`.
         """
         self.table = table
         self._wakeup = Wakeup()
@@ -188,14 +186,14 @@ class ProtocolRuntime:
         self.mesh = Mesh(
             table, contacts, self.book, credentials, self._wakeup.wake, wakeup=self._wakeup,
             local_links=local_links, internet=internet, connect_broker=connect_broker,
+            group_links=group_links,
         )  # fmt: skip
         self.events = EventDispatcher() if events is None else events
         self.results = results
-        self.admission = AdmissionServer(
-            table, credentials.identity, self.book, self._publish_join_requests,
-            self.mesh.send_now, self.mesh.public_peers,
-        )  # fmt: skip
-        self.admission.register(self.mesh)
+        self.members_changed = Watched(0)
+        """Counts the changes of the members, their join requests and the table's lock and end."""
+        self.is_suspended = False
+        """While True, frames from peers are discarded, so this node helps to finalize nothing."""
         self.halted: str | None = None
         """The reason why this node halted, or None if it has not."""
         self.bound_addresses: tuple[Address, ...] = ()
@@ -219,15 +217,6 @@ class ProtocolRuntime:
         self._written = trio.Event()
         self.submissions = PendingSubmissions(self._wakeup.wake, self.counters)
         self._guest_actions = GuestActions(self._wakeup.wake)
-        self.guest_admission = GuestAdmission(
-            table, lambda: self.replica, self.admission, self.submit, self._publish_join_requests
-        )
-        self.admission.returning_stack = lambda applicant: returning_stack(
-            self.results, table, self.replica.final.membership, applicant
-        )
-        self._readmission = Readmission(
-            lambda: self.replica, self.admission.pending_requests, self.submit
-        )
         self.departure = Departure(lambda: self.replica, self.mesh.is_up, self.submit)
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         carried = partial(results.carried, table.descriptor, table.chain_id) if results else dict
@@ -256,7 +245,6 @@ class ProtocolRuntime:
                     task_status.started(bound_addresses)
                     nursery.start_soon(self._wakeup.run_timer)
                     nursery.start_soon(self._checkpoint_periodically)
-                    nursery.start_soon(self._readmission.run)
                     await self._event_loop()
                     self._journal.checkpoint()
                     nursery.cancel_scope.cancel()  # A halted node closes all of its links.
@@ -324,20 +312,8 @@ class ProtocolRuntime:
         """
         return self.submissions.submit_nowait(operation, callback)
 
-    def invite(self) -> str:
-        """Return a single-use invite, as a link if there is a site. Raises `OperatorError`."""
-        membership, player = self.replica.final.membership, self.replica.player
-        invite = self.admission.invite(membership, player, self._wall_ms(), self.mesh.internet)
-        return site_link(self.mesh.internet, parse_invite(invite).host, invite)
-
-    def nearby_invite(self, address: str) -> Invite | None:
-        """Return the open invite for nearby players, or None if the table accepts no one."""
-        return self.admission.nearby_invite(
-            self.replica.final.membership, self.replica.player, address
-        )
-
     def sync_members(self) -> None:
-        """Update the address book, admission server and mesh from the finalized membership."""
+        """Update the address book and the mesh from the finalized membership."""
         membership = self.replica.final.membership
         current = (
             membership.members, membership.join_requests, membership.validator_slots,
@@ -367,8 +343,7 @@ class ProtocolRuntime:
             Contact(slot, identity, nickname, guest=not self.book.addresses_of(identity))
             for slot, (identity, nickname) in enumerate(hints, len(contacts))
         ]
-        self.admission.update_membership(membership)
-        self._readmission.wake()
+        self.members_changed.set(self.members_changed.value + 1)
         self.mesh.update(contacts)
 
     @property
@@ -438,7 +413,7 @@ class ProtocolRuntime:
         effects: list[ReplicaEffect] = []
         if self.mesh.changes:
             effects += self._handle_link_changes(now)
-        if frames := self.mesh.take(BATCH_FRAMES_MAX):
+        if (frames := self.mesh.take(BATCH_FRAMES_MAX)) and not self.is_suspended:
             effects += replica.receive(frames, now)
         if self.submissions.queued:
             effects += self._submit(self.submissions.take(), now)
@@ -584,12 +559,6 @@ class ProtocolRuntime:
         if self.replica.final.membership.has_ended:
             self._guest_actions.fail_all()
         self.events.publish(executed)
-
-    def _publish_join_requests(self) -> None:
-        self._readmission.wake()
-        requests = self.admission.pending_requests(self.replica.player)
-        requests += self.guest_admission.pending_requests()
-        self.events.publish(JoinRequestsChanged(tuple(request.name for request in requests)))
 
     @property
     def _is_alarmed(self) -> bool:

@@ -22,6 +22,7 @@ from node.game.registry import (
     OnProgress,
     Preset,
     game_title,
+    valid_rules,
     validate_edges,
 )
 from node.game.rules import GameRules
@@ -138,6 +139,33 @@ def _fields(game: str) -> tuple[RuleField, ...]:
     return tuple(fields)
 
 
+def request_for(params: GameParams) -> TableRequest:
+    """Return the form that repeats a table's valid rules, as far as it has fields for them.
+
+    The pace is the one closest to the table's time to bet.
+    """
+    rules = valid_rules(params.rules)
+    formats = OPTION_FORMATS[NUMBERS[rules.name]]
+    main = next(iter(stake_limits(rules.options).values()))
+    values = msgspec.structs.asdict(params) | msgspec.structs.asdict(rules.options)
+    usual = {field.name: field.default for field in _fields(rules.name)}
+    usual |= _limit_rules(rules.name, main.minimum, main.maximum)
+    texts = {name: format_rule_value(name, values[name], formats) for name in usual}
+    changed = texts.items() - usual.items()
+    fitting = (p for p in PRESETS if p.game == rules.name and p.rules.items() <= changed)
+    preset = max(fitting, key=lambda preset: len(preset.rules))
+    pace = min(PACES, key=lambda pace: abs(pace.betting_min_ms - params.betting_min_ms))
+    return TableRequest(
+        "", preset=preset.id, buy_in=params.buy_in, min_bet=main.minimum, max_bet=main.maximum,
+        pace=pace.id, rules=dict(sorted(changed - preset.rules.items())),
+    )  # fmt: skip
+
+
+def _limit_rules(game: str, min_bet: int, max_bet: int) -> dict[str, str]:
+    limits = bet_limits(game, min_bet, max_bet)
+    return {rule: format_rule_value(rule, value, {}) for rule, value in limits.items()}
+
+
 def default_table_name(nickname: str) -> str:
     """Return the name of a table whose host has not chosen one."""
     return f"{nickname[: NAME_CHARS_MAX - len(TABLE_SUFFIX)]}{TABLE_SUFFIX}"
@@ -162,10 +190,7 @@ def table_settings(
         unknown, known = (request.pace, PACES) if preset else (request.preset, PRESETS)
         raise OperatorError(f"{unknown[:40]!r} is not one of {', '.join(c.id for c in known)}")
     timers = {"betting_min_ms": pace.betting_min_ms, "betting_max_ms": pace.betting_max_ms}
-    limits = {
-        rule: format_rule_value(rule, value, {})
-        for rule, value in bet_limits(preset.game, request.min_bet, request.max_bet).items()
-    }
+    limits = _limit_rules(preset.game, request.min_bet, request.max_bet)
     values = {**preset.rules, **limits, **timers, **request.rules}
     try:
         params, rules = parse_params(

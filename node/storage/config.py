@@ -48,7 +48,7 @@ SEAT_FILES = ("identity.key", "bitcraps.toml", "current.txt", "limits.json", "da
 SEAT_DIRS = ("tables", "results")
 """The subdirectories that move with a seat."""
 LOCAL_FILES = (
-    "lobby.txt", "guests.invite", "moved.txt", "node.log", "node.log.1", "node.log.2", "node.log.3",
+    "lobby.txt", "moved.txt", "node.log", "node.log.1", "node.log.2", "node.log.3",
     "bitcraps-import",
 )  # fmt: skip
 """The other names that a node writes or deletes in its data directory, apart from the lock."""
@@ -143,10 +143,9 @@ class DataDir:
         """The path of the directory in which `import` unpacks and verifies a seat."""
         return self.root / "bitcraps-import"
 
-    @property
-    def guest_invite(self) -> Path:
-        """The path of the file with the secret in the guests' QR code, which is private."""
-        return self.root / "guests.invite"
+    def roster(self, group: bytes) -> Path:
+        """Return the path of the people whom the player has approved or removed in a group."""
+        return self.results / f"{group.hex()}.roster"
 
     @property
     def app_settings(self) -> Path:

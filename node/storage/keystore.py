@@ -88,6 +88,10 @@ class Keys:
     def _derive(self, purpose: bytes, size: int = 32) -> bytes:
         return HKDF(SHA256(), size, PROTOCOL_NAME, purpose).derive(self.master)
 
+    def invite_secret(self, group: bytes, salt: bytes) -> bytes:
+        """Return the 16-byte secret in this node's invite to a group. A new salt replaces it."""
+        return self._derive(b"invite" + group + salt, 16)
+
     def sign_link(self, handshake_hash: bytes) -> bytes:
         """Sign a handshake hash to prove that this identity owns the link (PROTOCOL 14)."""
         return self.identity.sign(_link_message(handshake_hash))

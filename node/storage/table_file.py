@@ -10,7 +10,6 @@ import msgspec
 from consensus.crypto.signing import (
     Domain,
     PublicKey,
-    is_acceptable_key,
     parse_envelope,
     sign_envelope,
     verify,
@@ -53,7 +52,9 @@ class Accept(Record, frozen=True):
     chain_id: Bytes32
 
 
-class _TableFile(Record, frozen=True):
+class SignedTable(Record, frozen=True):
+    """A `Table` as it is stored and sent."""
+
     version: Annotated[int, msgspec.Meta(ge=1, le=1)]
     descriptor: Descriptor
     accepts: Annotated[
@@ -76,21 +77,9 @@ def member_of(keys: Keys, nickname: str) -> MemberKeys:
     )
 
 
-def sign_join(keys: Keys, lobby_id: bytes, join: Join) -> bytes:
-    """Sign a join request. The signature is valid only for the given lobby."""
-    return sign_envelope(keys.identity, Domain.JOIN, lobby_id, encode(join))
-
-
-def verify_join(lobby_id: bytes, envelope: bytes) -> Join:
-    """Verify and decode a signed join request. Raises `DecodeError` if it is invalid."""
-    parsed = parse_envelope(envelope)
-    join = decode_as(parsed.payload, Join)
-    key = PublicKey(join.member.identity)
-    if not is_acceptable_key(key) or not verify_envelope(
-        verify, key, Domain.JOIN, lobby_id, parsed
-    ):
-        raise DecodeError("the join request has an invalid signature")
-    return join
+def sign_join(keys: Keys, chain_id: bytes, join: Join) -> bytes:
+    """Sign a join request for the table with this chain id, or for the result of `lobby_id_of`."""
+    return sign_envelope(keys.identity, Domain.JOIN, chain_id, encode(join))
 
 
 def sign_accept(keys: Keys, descriptor: Descriptor) -> bytes:
@@ -126,6 +115,11 @@ class Table:
     def __post_init__(self) -> None:
         """Compute the chain id from the descriptor."""
         object.__setattr__(self, "chain_id", chain_id_of(self.descriptor))
+
+    @property
+    def record(self) -> SignedTable:
+        """The table in the form that is stored and sent."""
+        return SignedTable(1, self.descriptor, self.accepts, self.addresses)
 
     def validate(self) -> str | None:
         """Check the descriptor, acceptances and addresses. Return an error message, or None."""
@@ -165,8 +159,7 @@ def validate_addresses(addresses: Sequence[str]) -> str | None:
 
 def save_table(path: Path, table: Table) -> None:
     """Write the table file atomically. Raises `OperatorError` if the write fails."""
-    record = _TableFile(1, table.descriptor, table.accepts, table.addresses)
-    write_atomic(path, TABLE_TAG, encode(record), replace=True)
+    write_atomic(path, TABLE_TAG, encode(table.record), replace=True)
 
 
 def load_table(path: Path) -> Table:
@@ -180,7 +173,7 @@ def load_table(path: Path) -> Table:
     try:
         if (version := _rules_version(data)) != RULES_VERSION:
             raise OtherVersionError(_version_mismatch_message(path.parent, version))
-        record = decode_as(data, _TableFile)
+        record = decode_as(data, SignedTable)
     except DecodeError as error:
         raise OperatorError(f"{path} is not a table file: {error}") from None
     table = Table(record.descriptor, record.accepts, record.addresses)

@@ -10,7 +10,17 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from node.control.requests import CreateInvite, NextGame, SetGuestSeats
+from msgspec.structs import replace
+
+from node.control.requests import (
+    DecideRequest,
+    GetInvite,
+    LetBack,
+    NextGame,
+    RemovePlayer,
+    ResetInvite,
+    SetGuestSeats,
+)
 from node.game.operations import (
     CreateSession,
     Finish,
@@ -29,15 +39,18 @@ from node.game.operations import (
 from node.game.parsing import example_command, parse_amount, tokenize
 from node.game.registry import NUMBERS
 from node.game.rules import Bet, BetKey, GameRules
-from node.replica.membership import Admit, EndGame, Remove, SetLocked
+from node.replica.membership import EndGame, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
 from node.terminal.status_text import sessions_text
 from node.terminal.table_text import COMMAND_HELP, DETAILED_HELP, join_request_text
-from node.views.table import JoinRequestView, PayoutView, TableView
+from node.views.lobby import JoinRequestView
+from node.views.table import PayoutView, TableView
 from node.views.wording import join_names
 
 LINE_CHARS_MAX = 200
+ID_CHARS = 6
+"""How much of a request's id tells it from another of the same name."""
 SUGGESTION_CUTOFF = 0.7
 """Minimum `difflib` similarity for a "did you mean" hint: allows one typo, but not two."""
 _COMMAND_NAMES = (
@@ -109,9 +122,13 @@ class Help:
     topic: str = ""
 
 
+GroupCommand: TypeAlias = (
+    NextGame | SetGuestSeats | GetInvite | ResetInvite | DecideRequest | RemovePlayer | LetBack
+)
+"""A command that is one request to the node."""
 Command: TypeAlias = (
-    Play | NextGame | SetGuestSeats | Message | Redraw | WatchSession | ListPlayers | ShowStandings
-    | CreateInvite | Help | Quit
+    Play | GroupCommand | Message | Redraw | WatchSession | ListPlayers | ShowStandings | Help
+    | Quit
 )  # fmt: skip
 
 Complete: TypeAlias = Callable[[str], Sequence[str]]
@@ -133,6 +150,7 @@ def complete_line(typed: str, view: TableView, rules: GameRules) -> list[str]:
         "help": [*words, "bets"],
         "admit": [request.name for request in view.join_requests if not request.replaces],
         "restore": [request.name for request in view.join_requests if request.replaces],
+        "let back": list(view.removed_names),
         "remove": [
             player.name for player in view.players if not player.removed and player != view.own
         ],
@@ -150,9 +168,9 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
     if len(line) > LINE_CHARS_MAX:
         return Message(f"that line has {len(line)} characters; the limit is {LINE_CHARS_MAX}")
     words = line.lower().split()
-    if request := _parse_next_game(words, view) or _parse_guest_command(words, view):
+    if request := _parse_next_game(words, view) or _parse_group_command(words, view):
         return request
-    if words[:1] not in (["admit"], ["remove"], ["help"], ["?"]):
+    if words[:1] not in (["help"], ["?"]):
         words = _verb_first(tokenize(line))
     match words:
         case [] | ["table"]:
@@ -167,16 +185,10 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
             return ListPlayers()
         case ["standings"]:
             return ShowStandings()
-        case ["invite", *_]:
-            return CreateInvite()
         case ["open"]:
             return Play((CreateSession(NUMBERS[rules.name]),))
         case ["sit" | "game" | "finish" as word, number]:
             return _parse_session_command(word, number, view)
-        case ["admit", *name]:
-            return parse_admit(" ".join(name), view)
-        case ["remove", *name]:
-            return parse_remove(" ".join(name), view)
         case ["lock" | "unlock" as word]:
             return Play((SetLocked(int(word == "lock")),))
         case ["end", "game"] | ["end", "the", "game"]:
@@ -216,12 +228,22 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
 
 
 def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Message | None:
-    """Parse `continue`, `start` and `new game`. Return None for any other command."""
+    """Parse `continue`, `start`, `cancel` and `new game`. Return None for any other command."""
+    shown, without = view.next_game.shown, view.next_game.without
     match words:
         case ["continue"]:
-            return NextGame(offer=view.next_game.offer)
+            return NextGame(offer=view.next_game.offer, shown=shown, without=without)
+        case ["cancel"]:
+            return NextGame(action="cancel")
         case ["start"]:
-            return NextGame(action="start")
+            return NextGame(action="start", shown=shown, without=view.next_game.waiting_for)
+        case ["start", "without", *name] if name:
+            gone = {*view.next_game.absent} - {*view.next_game.computers}
+            is_gone = name_key(normalize_name(" ".join(name))) in map(name_key, gone)
+            start = NextGame("start", shown, without=() if is_gone else (" ".join(name),))
+            if view.next_game.has_agreed:
+                return start
+            return replace(start, action="continue", offer=view.next_game.offer)
         case ["new", "game", *options]:
             choices = {word for word in options if "=" not in word} - {"stacks"}
             if choices not in (set(), {"keep"}, {"fresh"}):
@@ -230,22 +252,32 @@ def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Messag
                     "to change, such as buy_in=500"
                 )
             rules = tuple(word for word in options if "=" in word)
-            return NextGame(action="new", keep_stacks="keep" in choices, rules=rules)
+            return NextGame(action="new", shown=shown, keep_stacks="keep" in choices, rules=rules)
         case _:
             return None
 
 
-def _parse_guest_command(
-    words: Sequence[str], view: TableView
-) -> Play | SetGuestSeats | Message | None:
-    """Parse `guests N` and `restore NAME`. Return None for any other command."""
+def _parse_group_command(words: Sequence[str], view: TableView) -> GroupCommand | Message | None:
+    """Parse a command that invites, admits or removes players. Return None for any other."""
     match words:
         case ["guests", number] if number.isascii() and number.isdigit():
             return SetGuestSeats(seats=int(number[:9]))
         case ["guests", *_]:
             return Message("type `guests N` to let up to N guests play at the table")
+        case ["invite", "reset"]:
+            return ResetInvite()
+        case ["invite", *_]:
+            return GetInvite()
+        case ["admit", *name]:
+            return parse_approval(" ".join(name), view)
+        case ["remove"] | ["let"] | ["let", "back"]:
+            return Message("add a player's name, as in `remove NAME` or `let back NAME`")
+        case ["remove", *name]:
+            return RemovePlayer(" ".join(name))
+        case ["let", "back", *name]:
+            return LetBack(" ".join(name))
         case ["restore", *name]:
-            return parse_restore(" ".join(name), view)
+            return parse_approval(" ".join(name), view, restores=True)
         case _:
             return None
 
@@ -286,54 +318,58 @@ def _verb_first(words: list[str]) -> list[str]:
             return words
 
 
-def find_request(name: str, view: TableView, *, restores: bool) -> JoinRequestView | None:
-    """Return the oldest request under `name` to restore a seat, or else to join, if any."""
+def parse_approval(
+    name: str, view: TableView, *, restores: bool = False
+) -> DecideRequest | Message:
+    """Like `parse_admit`, for the requests at a table."""
+    if view.ended:
+        return Message("the game is over: whoever is waiting can join the next one")
     key = name_key(normalize_name(name))
-    for request in view.join_requests:
-        if name_key(request.name) == key and bool(request.replaces) == restores:
-            return request
-    return None
+    is_asking = any(name_key(request.name) == key for request in view.join_requests)
+    if not (is_asking or restores):
+        for player in view.players:
+            if name_key(player.name) == key and not player.removed:
+                return Message(f"{player.name} is already at the table")
+    return parse_admit(name, view.join_requests, restores=restores)
 
 
-def parse_restore(name: str, view: TableView) -> Play | Message:
-    """Return the command that gives guest `name`'s seat to a new key, or an error message."""
-    if request := find_request(name, view, restores=True):
-        return Play((Admit(request.join, 0, request.replaces),))
-    return Message(
-        f"nobody is asking for the seat of {name!r}: the guest asks on the page under that name, "
-        "and the owner of that computer approves first"
-    )
+def parse_admit(
+    name: str, requests: Sequence[JoinRequestView], *, restores: bool = False
+) -> DecideRequest | Message:
+    """Return the approval of a request to join or to restore a seat, or an error message.
 
-
-def parse_admit(name: str, view: TableView) -> Play | Message:
-    """Return the command that approves `name`'s request to join, or an error message."""
-    if request := find_request(name, view, restores=False):
-        return Play((Admit(request.join, request.stack, ()),))
-    if request := find_request(name, view, restores=True):
-        return Message(join_request_text(request, view.buy_in))
-    if any(name_key(person.name) == name_key(normalize_name(name)) for person in view.players):
-        return Message(f"{name} is already at the table")
-    if not view.join_requests:
+    `name` is the applicant's, or the start of the request's id if several ask under one name.
+    """
+    key = name_key(normalize_name(name))
+    named = [request for request in requests if request.id[:ID_CHARS] == name.lower()]
+    named = named or [request for request in requests if name_key(request.name) == key]
+    matches = [request for request in named if bool(request.replaces) == restores]
+    if len(matches) > 1:
+        command = "restore" if restores else "admit"
+        choices = (f"`{command} {r.id[:ID_CHARS]}` for {_applicant_text(r)}" for r in matches)
+        return Message(f"{len(matches)} devices ask as {name}: type {', or '.join(choices)}")
+    if matches:
+        return DecideRequest(matches[0].id, "approve")
+    if restores:
         return Message(
-            "nobody is waiting to join; the player who sent the invite has to admit them first"
+            f"nobody is asking for the seat of {name!r}: the guest asks on the page under that name"
         )
-    return Message(
-        f"{name!r} has not asked to join; waiting: "
-        f"{join_names([person.name for person in view.join_requests])}"
-    )
+    if named:
+        return Message(join_request_text(named[0], named[0].stack))
+    if not requests:
+        return Message("nobody is waiting to join: send them the invite")
+    waiting = join_names([request.name for request in requests])
+    return Message(f"{name!r} has not asked to join; waiting: {waiting}")
 
 
-def parse_remove(name: str, view: TableView) -> Play | Message:
-    """Return the command that approves the removal of player `name`, or an error message."""
-    for slot, player in enumerate(view.players):
-        if not player.removed and name_key(player.name) == name_key(normalize_name(name)):
-            if slot == view.me:
-                return Message("you can't remove yourself: type `quit` to leave")
-            return Play((Remove(slot),))
-    return Message(
-        f"nobody at the table is named {name!r}: `players` lists the names, and `down` takes down "
-        "a bet"
+def _applicant_text(request: JoinRequestView) -> str:
+    """Return what tells a request from another of the same name."""
+    facts = (
+        f"the {'phone' if request.guest else 'computer'} with {request.stack:,} chips",
+        "without an invite" * request.uninvited,
+        "that you have approved" * request.approved,
     )
+    return " ".join(filter(None, facts))
 
 
 def _parse_bet(words: Sequence[str], view: TableView, rules: GameRules) -> Command:

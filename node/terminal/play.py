@@ -12,20 +12,25 @@ import trio
 
 from node.control.control import NodeAccess, wait_for_change
 from node.control.requests import (
-    CreateInvite,
+    DecideRequest,
     GetDiagnosis,
+    GetInvite,
     GetStandings,
     GetStatus,
     LeaveTable,
+    LetBack,
     NextGame,
+    RemovePlayer,
+    ResetInvite,
     SetGuestSeats,
 )
-from node.errors import NoTableError, OperatorError, TableClosedError
+from node.errors import ErrorCode, NoTableError, OperatorError, TableClosedError
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.rules import GameRules
 from node.runtime.events import VIEW_EVENTS, EventSource
 from node.terminal.commands import (
     Command,
+    GroupCommand,
     Help,
     ListPlayers,
     Message,
@@ -39,11 +44,14 @@ from node.terminal.commands import (
 )
 from node.terminal.standings_text import standings_text
 from node.terminal.status_text import (
+    INVITE_WAS_RESET,
     QuitTexts,
     as_sentence,
     guest_seats_text,
     leave_text,
+    let_back_text,
     quit_messages,
+    removal_texts,
 )
 from node.terminal.table_text import WIDTH, describe_changes, help_text, render_table, wrap_lines
 from node.views.players import PlayerSession, players_text
@@ -58,9 +66,7 @@ WAIT_NOTICE_SECONDS = 2
 
 A node that has just started has no links yet, and most commands finish sooner than this.
 """
-_RemoteCommand: TypeAlias = (
-    Play | WatchSession | ListPlayers | ShowStandings | NextGame | SetGuestSeats | CreateInvite
-)
+_RemoteCommand: TypeAlias = Play | WatchSession | ListPlayers | ShowStandings | GroupCommand
 """A command that waits for a reply from the node."""
 
 
@@ -183,13 +189,13 @@ class Terminal:
                 self._pending[command] = line
                 nursery.start_soon(self._execute, line, command)
                 nursery.start_soon(self._report_delay, line, command)
-            case NextGame() | SetGuestSeats() | CreateInvite() if command in self._pending:
-                pass
-            case NextGame() | SetGuestSeats() | CreateInvite():
-                self._pending[command] = line
-                nursery.start_soon(self._execute, line, command)
             case Quit():
                 raise AssertionError("`run` handles Quit before dispatching")
+            case _ if command in self._pending:
+                pass
+            case _:
+                self._pending[command] = line
+                nursery.start_soon(self._execute, line, command)
 
     async def _execute(
         self,
@@ -201,20 +207,26 @@ class Terminal:
             match command:
                 case Play():
                     await self._submit(line, command)
-                case NextGame():
+                case NextGame() | DecideRequest():
                     await self._node.call(command)
                     await self._refresh()
+                case RemovePlayer(name=name):
+                    outcome = await self._node.call(command)
+                    await self._refresh()  # This prints what has changed at the table.
+                    self._show(f"  {removal_texts(name, outcome, self._view)[1]}\n")
+                case LetBack(name=name):
+                    await self._node.call(command)
+                    self._show(f"  {let_back_text(name)}\n")
                 case SetGuestSeats(seats=seats):
                     self._show(
                         f"  {guest_seats_text(await self._node.call(SetGuestSeats(seats)))}\n"
                     )
-                case CreateInvite():
-                    self._print(
-                        f"{(await self._node.call(CreateInvite())).invite}\n"
-                    )  # Wrapping would break it.
-                    self._show(
-                        "  Send this invite to one person, who runs `bitcraps join` with it.\n"
-                    )
+                case GetInvite() | ResetInvite():
+                    reply = await self._node.call(command)
+                    self._print(f"{reply.invite}\n")  # Wrapping would break it.
+                    self._show("  Send this invite to your friends, for `bitcraps join`.\n")
+                    if isinstance(command, ResetInvite):
+                        self._show(f"  {INVITE_WAS_RESET}\n")
                 case WatchSession(session):
                     await self._show_session(session)
                 case ShowStandings():
@@ -225,6 +237,8 @@ class Terminal:
         except OperatorError as error:
             moved = isinstance(error, NoTableError) and self._view.next_game.has_agreed
             reason = "not confirmed before this game stopped" if moved else error
+            if isinstance(command, RemovePlayer) and error.code == ErrorCode.NOT_FOUND:
+                reason = f"{error}: `players` lists the names, and `down` takes down a bet"
             self._show(f"  {line}: {reason}\n")
         finally:
             del self._pending[command]
@@ -319,5 +333,5 @@ class Terminal:
 def _is_busy(view: TableView) -> bool:
     next_game = view.next_game
     if next_game.is_possible and next_game.has_agreed:
-        return not next_game.is_left_alone
+        return not (next_game.must_confirm or next_game.disputed)
     return not (view.session < 0 or view.betting or view.ended)

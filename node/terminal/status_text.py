@@ -3,11 +3,14 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from node.control.requests import GuestSeatsReply, LeaveReply
+from node.control.requests import GuestSeatsReply, LeaveReply, RemoveReply
+from node.replica.names import name_key, normalize_name
 from node.views.table import MotionView, SessionView, TableView
 from node.views.wording import join_names, plural
 
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
+
+INVITE_WAS_RESET = "The old invite now works only for those who have played with you."
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +63,32 @@ def quit_messages(view: TableView, pending: Sequence[str], quit_texts: QuitTexts
 
 def guest_seats_text(reply: GuestSeatsReply) -> str:
     """Return the confirmation of `guests N`."""
+    if not reply.seats:
+        return "This computer no longer serves this group's phones. `guests N` undoes that."
     return f"Guest seats: {reply.seats}, of which {min(reply.guests, reply.seats)} taken."
+
+
+def removal_texts(name: str, reply: RemoveReply, view: TableView) -> tuple[str, str]:
+    """Return what `remove NAME` has done at the table in `view`, and what else, or "" for none."""
+    key = name_key(normalize_name(name))
+    slots = [slot for slot, player in enumerate(view.players) if name_key(player.name) == key]
+    name = view.players[slots[-1]].name if slots else name
+    later = f"{name} cannot join the games that you start."
+    if reply.continues:
+        return "", f"The game will continue at a new table without {name}."
+    if view.ended or not slots:
+        return "", later
+    if all(view.players[slot].removed for slot in slots):
+        return f"{name} was removed from the table.", later
+    if not view.own.votes:
+        return "", f"{later} Only the players who vote can remove someone from this table."
+    motions = (motion_text(motion, view) for motion in view.motions if motion.removes in slots)
+    return next(motions, ""), later
+
+
+def let_back_text(name: str) -> str:
+    """Return the confirmation of `let back NAME`."""
+    return f"{name} may ask to join again, except at a table that has already excluded them."
 
 
 def leave_text(reply: LeaveReply, *, override: str) -> str:

@@ -20,7 +20,8 @@ from node.terminal.status_text import (
     waiting_text,
 )
 from node.views.diagnosis import pause_text
-from node.views.table import BetView, JoinRequestView, PayoutView, PlayerView, RollView, TableView
+from node.views.lobby import JoinRequestView
+from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
 from node.views.wording import fault_tolerance_text, join_names
 
 WIDTH = 78
@@ -47,8 +48,8 @@ COMMAND_HELP = (
     ("standings", "show who is winning, in this game and in all games"),
     ("open, finish N", "open another session, or end an empty one"),
     ("sit N, game N", "take a seat in session N, or just watch it"),
-    ("invite, admit NAME", "print an invite, or let in a player who asked to join"),
-    ("remove NAME", "vote to remove a player permanently"),
+    ("invite, admit NAME", "print the invite, or let in a player who asked to join"),
+    ("remove NAME", "remove a player from this game and from later ones"),
     ("guests N", "let up to N guests play"),
     ("lock, unlock", "stop letting new players in, or start again"),
     ("end game", "vote to end the game for everyone"),
@@ -56,6 +57,10 @@ COMMAND_HELP = (
     ("table", "show the table again (or just press Enter)"),
 )
 DETAILED_HELP = (
+    ("let back NAME", "let a player whom you removed ask to join again"),
+    ("invite reset", "replace the invite and the QR code"),
+    ("start without NAME", "start the next game without waiting for a player"),
+    ("cancel", "take back your `continue`, or decline to rejoin the others"),
     ("restore NAME", "give a guest's seat to their new browser"),
     ("new game keep", "keep everyone's stack instead of starting with the buy-in"),
     ("new game NAME=VALUE", "also change game, buy_in, bank or any table rule"),
@@ -79,7 +84,7 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
         *_players(view, width),
         *_rolls(view, width),
         *(_wrap_labeled("  pending  ", " · ".join(pending), width) if pending else ()),
-        *(() if view.ended else _wrap_labeled("  ", tolerance, width)),
+        *(() if view.ended or view.me < 0 else _wrap_labeled("  ", tolerance, width)),
         *(line for text in member_notices(view) for line in _wrap_labeled("  ", text, width)),
         *(
             line
@@ -134,11 +139,13 @@ def join_request_text(request: JoinRequestView, buy_in: int) -> str:
         progress = f" with {request.stack:,} chips{progress}"
     if request.approved:
         return f"{request.name} wants to join{progress}: you approved."
-    if request.returning_stack is not None and request.stack <= request.returning_stack:
-        return f"{request.name} is returning to the table{progress}."
     if request.uninvited:
-        progress = " without the QR code"
-    return f"{request.name} wants to join{progress}: type `admit {request.name}`."
+        progress += " without an invite"
+    note = f", {request.note}," if request.note else ""
+    device = "phone" if request.guest else "computer"
+    return (
+        f"{request.name}{note} wants to join on a {device}{progress}: type `admit {request.name}`."
+    )
 
 
 def _no_seat_text(view: TableView) -> str:
@@ -374,12 +381,13 @@ def _membership_changes(before: TableView, after: TableView) -> list[str]:
     if before.locked and not after.locked:
         texts.append("The table is unlocked.")
     texts += [text for text in table_notices(after) if text not in table_notices(before)]
-    previous = {(request.name, request.replaces) for request in before.join_requests}
-    return texts + [
-        join_request_text(entry, after.buy_in)
-        for entry in after.join_requests
-        if (entry.name, entry.replaces) not in previous
-    ]
+    approved = {request.id: request.approved for request in before.join_requests}
+    for request in after.join_requests:
+        if request.id not in approved and not request.approved:
+            texts.append(join_request_text(request, after.buy_in))
+        elif request.approved > approved.get(request.id, True) and request.needed > 1:
+            texts.append(f"You approved {request.name}. It takes {request.needed} approvals.")
+    return texts
 
 
 def _bet_changes(old: PlayerView, new: PlayerView) -> list[tuple[str, str]]:

@@ -1,21 +1,39 @@
-"""What a player sees of `continue` and `new game` (PROTOCOL 17)."""
+"""What a player sees of `continue` and `new game` (PROTOCOL 15.4)."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
+from node.views.lobby import Agreement
 from node.views.wording import join_names
 
 
 @dataclass(frozen=True, slots=True)
 class OfferView:
-    """Another table of the group: its computers, the viewer's stack there, and its house or ""."""
+    """Another table of the group: its computers, the viewer's stack there, and its house or "".
+
+    `is_asking` is True while this node waits to be admitted there.
+    """
 
     names: tuple[str, ...]
     stack: int
     house: str
+    is_asking: bool = False
+
+    @property
+    def text(self) -> str:
+        """The sentences that tell a terminal's user about the table."""
+        names = join_names(self.names)
+        if self.is_asking:
+            return f"Waiting for {names} to let you in."
+        house = f" Only {self.house}'s computer votes there, so {self.house} is the house."
+        return (
+            f"{names} continued without you. Type `continue` to rejoin with your stack of "
+            f"{self.stack:,}.{house if self.house else ''}"
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class NextGameView:
+class NextGameView(Agreement):
     """The way from a table that has stopped to the next one. Players are given by name.
 
     Attributes:
@@ -25,9 +43,6 @@ class NextGameView:
         offer: The id of the terms with the most support, or "" if nobody has proposed any.
         terms: A description of these terms, or "" if rules and stacks stay the same.
         supporters: The players who have consented to the offer, proposers first.
-        has_agreed: The local player is one of them.
-        waiting_for: The players that `start` would leave out.
-        is_left_alone: The others have gone, so only `start` begins the next game.
         is_checking: The node is computing the house edges of unusual rules, and `text` says so.
         text: What the node's owner should know or type now, as sentences, or "".
         has_moved: The node has moved to this table, and no roll has been settled since.
@@ -43,9 +58,6 @@ class NextGameView:
     offer: str = ""
     terms: str = ""
     supporters: tuple[str, ...] = ()
-    has_agreed: bool = False
-    waiting_for: tuple[str, ...] = ()
-    is_left_alone: bool = False
     is_checking: bool = False
     text: str = ""
     has_moved: bool = False
@@ -60,21 +72,35 @@ class NextGameView:
         return (*self.cashed_out, unlocked) if self.was_locked else self.cashed_out
 
 
+def start_without_text(names: Sequence[str]) -> str:
+    """Return the sentence that tells a terminal's user how to leave out one of these players."""
+    if len(names) == 1:
+        return f"To leave {names[0]} out, type `start without {names[0]}`."
+    return "To leave one of them out, type `start without NAME`."
+
+
 def next_game_text(view: NextGameView) -> str:
     """Return the sentences that suggest `continue`, show an offer, or list the awaited players."""
-    absent = join_names(view.absent)
+    absent, notes = join_names(view.absent), "".join(f"{note} " for note in view.notes)
+    if view.must_confirm:
+        awaited = join_names(view.waiting_for) if view.waiting_for != view.without else ""
+        refusal = f", or `start` to go on without {awaited}" if awaited else ""
+        return f"{notes}Type `continue` to agree{refusal}."
+    if view.disputed and (view.has_agreed or not view.without):
+        return f"{notes}{start_without_text(view.disputed)}"
     if view.has_agreed:
         if awaited := join_names(view.waiting_for):
             return f"Waiting for {awaited} to agree. Type `start` to go on without {awaited}."
-        if view.is_left_alone:
-            return "The others have gone. Wait for them, or type `start` to go on alone."
         return "Starting the next game."
     if view.offer:
         wish = f"a new game ({view.terms})" if view.terms else "to continue"
-        without = f" without {absent}" if absent else ""
+        left_out = join_names(sorted({*view.absent, *view.without}))
+        without = f" without {left_out}" if left_out else ""
         verb = "wants" if len(view.supporters) == 1 else "want"
-        return f"{join_names(view.supporters)} {verb} {wish}{without}. Type `continue` to agree."
+        proposal = f"{join_names(view.supporters)} {verb} {wish}{without}"
+        return f"{proposal}. {notes}Type `continue` to agree."
     if absent:
         verb = "is" if len(view.absent) == 1 else "are"
-        return f"{absent} {verb} disconnected. Wait, or type `continue` to go on without {absent}."
-    return "The game is stuck. Wait, or type `continue` to go on at a new table."
+        advice = f"Wait, or type `continue` to go on without {absent}."
+        return f"{absent} {verb} disconnected. {notes}{advice}"
+    return f"The game is stuck. {notes}Wait, or type `continue` to go on at a new table."

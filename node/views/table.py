@@ -25,6 +25,7 @@ from node.replica.genesis import Descriptor, colors_of
 from node.replica.membership import Membership, Remove, offence_text
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key
+from node.views.lobby import JoinRequestView
 from node.views.next_game import NextGameView, OfferView
 
 ROLLS_SHOWN = 6
@@ -85,28 +86,6 @@ class PlayerView:
     net: int = 0
     rebuy: int = 0
     reserved: int = 0
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JoinRequestView:
-    """A pending request to join the table.
-
-    `join`, `stack` and `replaces` are the fields of the `Admit` operation. `approved` is true if
-    this node has approved it.
-    `uninvited` marks a guest without the guest invite, whom only a person may approve.
-    `returning_stack` is set if this node approves the player by itself, with that opening stack.
-    """
-
-    name: str
-    approvals: int
-    needed: int
-    approved: bool
-    join: bytes
-    stack: int
-    uninvited: bool = False
-    guest: bool = False
-    returning_stack: int | None = None
-    replaces: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -218,8 +197,7 @@ class TableView:
             needs it to reach that member's node.
         guest_servers: The name and address of each member that admits browser guests.
         guest_seats: The number of guests up to which this node admits more, or 0 if it hosts none.
-        returning_name: The name of a viewer who is not a member yet, but was a guest in an earlier
-            game of the group. A join request under this name is approved automatically.
+        removed_names: For the owner, the people whom they have removed from the group.
         roll_allowed_ms: From this time, the shooter may roll even if other players are not ready.
         due_ms: At this time, the dice are rolled automatically.
         paused: The timers are stopped (PROTOCOL 12.4).
@@ -275,7 +253,7 @@ class TableView:
     guest_servers: tuple[tuple[str, str], ...] = ()
     member_keys: tuple[str, ...] = ()
     guest_seats: int = 0
-    returning_name: str = ""
+    removed_names: tuple[str, ...] = ()
     roll_allowed_ms: int = 0
     due_ms: int = 0
     paused: bool = False

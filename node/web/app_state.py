@@ -8,7 +8,7 @@ import msgspec
 import trio
 
 from node.group.standings import PlayerStanding
-from node.runtime.watched import Watched
+from node.watched import Watched
 from node.web.feed import HEARTBEAT_SECONDS
 from node.web.lobby import LobbyState, NearbyTable
 

@@ -69,6 +69,7 @@ class PageState:
         has_shooter_bet: True if the viewer's bets would allow them to roll.
         guest_address: The address of this node's guest server, or "" if it is not running.
         guest_invite: The secret in the guests' QR code. It is "" for every viewer but the owner.
+        backs_up: For the owner, the member for whose phones that server has opened unasked, or "".
         site_link: The https link for phones, or "" without a site. Only the owner gets it.
         internet_notice: For the owner, which servers internet play uses, or "" if it is off.
         warnings: For the owner, the node's warnings as complete sentences.
@@ -94,6 +95,7 @@ class PageState:
     has_shooter_bet: bool = False
     guest_address: str = ""
     guest_invite: str = ""
+    backs_up: str = ""
     site_link: str = ""
     internet_notice: str = ""
     warnings: tuple[str, ...] = ()
@@ -203,13 +205,13 @@ class TableFeed:
     Attributes:
         node: The node.
         guest_address: The address of the node's guest server, or "" if it is not running.
-        guest_invite: The secret in the guests' QR code, or "" if the node hosts no guests.
+        backs_up: The member for whose phones that server has opened unasked, or "".
     """
 
     def __init__(self, node: Node) -> None:
         """Create the feed. Its subscribers get updates while `run` is running."""
         self.node = node
-        self.guest_address = self.guest_invite = ""
+        self.guest_address = self.backs_up = ""
         self._proofs: TableProofs | None = None
         self._updated = trio.Event()
         self._update_timer = trio.CancelScope()
@@ -217,15 +219,22 @@ class TableFeed:
         self._fields = FieldEncoder()
 
     @property
+    def guest_invite(self) -> str:
+        """The secret in the guests' QR code, or "" if the node hosts no guests."""
+        group = self.node.group
+        return group.secret.hex() if group is not None and group.desk.guest_seats else ""
+
+    @property
     def site_link(self) -> str:
         """The https link with which phones reach this node, or "" if its table has no site."""
         if (table := self.node.table) is None:
             return ""
-        return site_link(table.runtime.mesh.internet, self.node.keys.identity.public_key)
+        group = table.place.group
+        return site_link(table.place.internet, group.identity, group.secret)
 
-    def set_guest_link(self, address: str, invite: str) -> None:
-        """Show the guest server's address to all viewers, and the guest invite to the owner."""
-        self.guest_address, self.guest_invite = address, invite
+    def set_guest_address(self, address: str) -> None:
+        """Show the guest server's address to all viewers."""
+        self.guest_address = address
         self._schedule_update()
 
     def proofs(self, table: OpenTable) -> TableProofs:
@@ -315,6 +324,7 @@ class TableFeed:
         return replace(
             state,
             guest_invite=self.guest_invite,
+            backs_up=self.backs_up,
             site_link=self.site_link,
             internet_notice=internet_notice(runtime.mesh.internet, is_host=True),
             warnings=self.node.notices.warnings,

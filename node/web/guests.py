@@ -2,8 +2,8 @@
 
 A guest's key is generated in the browser and is never sent to a node. The guest signs every action,
 so the node can only forward or drop it (PROTOCOL 11.8). The only thing that the node signs for a
-guest is the approval of the join request (PROTOCOL 13.3). The guest server is a separate listener
-for the local network, and runs only after the owner enables it.
+guest is the approval of the join request (PROTOCOL 15.3). The guest server is a separate listener
+for the local network. It runs after the owner enables it, or another member on that network has.
 
 Members exchange their guest server addresses (PROTOCOL 14). If the node that served a page goes
 down, the page stays loaded and sends its requests to another guest server. No other node's scripts
@@ -13,9 +13,7 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 2.48 accept IPv4 addresses.
 """
 
-import secrets
-from collections import defaultdict, deque
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from weakref import WeakValueDictionary
@@ -27,26 +25,22 @@ from node.clock import monotonic_ms
 from node.control.api import Callers, Route, operation_rate
 from node.errors import ErrorCode, OperatorError
 from node.group.game_report import GameReport
-from node.lifecycle.node import AtTable, Hosting, Joining, Stage
+from node.lifecycle.group import OpenGroup
+from node.lifecycle.node import AtTable, Hosting, Joining
 from node.lifecycle.open_table import OpenTable
 from node.network.interfaces import ADDRESS_POLL_SECONDS, is_on_local_network, local_addresses
-from node.replica.membership import Member
-from node.replica.names import name_key
 from node.runtime.events import BlockFinalized
-from node.runtime.reporting import guest_servers
-from node.runtime.watched import Watched
 from node.storage.app_settings import load_app_settings, update_app_settings
-from node.storage.guest_invite import load_guest_invite
-from node.storage.internet import InternetSettings
 from node.storage.keystore import credentials_of
+from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.feed import TableFeed
 from node.web.guest_gateway import Gateway
-from node.web.hosted_lobby import HostedLobby
 from node.web.http import HttpServer, Request
-from node.web.lobby import LobbyVisit, LobbyVisitReply
+from node.web.lobby import public_lobby
 from node.web.routes import API, BaseServer, Visitor
 from node.web.static_files import is_static_path
+from transport.base import parse_address
 
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
@@ -54,10 +48,6 @@ because browser storage is tied to the origin and open pages reconnect to that p
 """
 RETRY_SECONDS = 1
 """Delay between attempts to bind the saved port while it is in use."""
-KNOWN_ADDRESSES_MAX = 4
-"""How many guest addresses of one member are remembered. An open page keeps its origin when its
-host's address changes, and that is just when it needs to fail over.
-"""
 REPORT_LIFETIME_SECONDS = 10
 """How long the guests' report is reused without a new block. Other games' results can change."""
 DEFAULT_GUEST_SEATS = 16
@@ -95,32 +85,23 @@ class GuestServer(BaseServer):
     """Admits guests, shows them the table and forwards their actions, during one activity.
 
     Attributes:
-        lobby: The guests who wait in the node's lobby.
-        address: The `host:port` that guests open, or "" until `open` has succeeded.
+        address: The `host:port` that guests open, or "" while the server is closed.
     """
 
-    def __init__(
-        self, feed: TableFeed, routes: Sequence[Route], on_lobby_change: Callable[[], None]
-    ) -> None:
+    def __init__(self, feed: TableFeed, routes: Sequence[Route], group: OpenGroup) -> None:
         """Create the server for the feed's node, without listening yet."""
         super().__init__(routes, Callers.GUESTS)
-        self._feed, self._node = feed, feed.node
-        self.lobby = HostedLobby(feed, on_lobby_change)
+        self._feed, self._node, self._group = feed, feed.node, group
         self.address = Watched("")
         has_lobby = isinstance(self._node.stage.value, Joining | Hosting)
         self._app = Watched(AppState(stage="lobby" if has_lobby else "table"))
         self._rate = operation_rate()
-        self._seats = self._port = 0
+        self._port = 0
         self._opening = trio.Lock()
         self._listeners: list[trio.SocketListener] = []
-        self._remote_invites: dict[str, str] = {}  # By `name_key`, for each approval in the lobby.
-        self._remote_keys: dict[str, bytes] = {}  # The first identity key that used each of those.
         self._report: tuple[object, float, GameReport] | None = None  # With its block and expiry.
         self._slow_request_lock = trio.Lock()
         self._address_locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
-        self._known_addresses: defaultdict[str, deque[str]] = defaultdict(
-            lambda: deque(maxlen=KNOWN_ADDRESSES_MAX)
-        )
 
     @property
     def feed(self) -> TableFeed:  # type: ignore[explicit-override]  # typing.override is 3.12
@@ -131,35 +112,60 @@ class GuestServer(BaseServer):
         """Serve remote guests if the group has internet play, and local ones after `open`."""
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self.lobby.run)
+                nursery.start_soon(self._show_lobby)
                 nursery.start_soon(self._node.for_each_table, self._start_table)
                 nursery.start_soon(self._serve_remote_guests)
-                await self.address.wait_for(bool)
-                nursery.start_soon(self._serve_local_guests)
-                await self._follow_address()
+                while True:
+                    await self.address.wait_for(bool)
+                    async with trio.open_nursery() as local:
+                        local.start_soon(self._serve_local_guests)
+                        await self._follow_address()
+                        local.cancel_scope.cancel()
+                    self._close()
         finally:
-            for listener in self._listeners:
-                listener.socket.close()
-            self._feed.set_guest_link("", "")
+            self._close()
+
+    def _close(self) -> None:
+        for listener in self._listeners:
+            listener.socket.close()
+        self._listeners, self._port, self._feed.backs_up = [], 0, ""
+        self._announce("")
 
     async def open(self, seats: int | None = None) -> None:
         """Listen for guests on the local network, unless the server already does.
+
+        A computer that hides its address opens no port, and serves phones only through a site.
 
         Args:
             seats: The number of guests at the table up to which more are admitted. By default, the
                 node keeps its number, or else has `DEFAULT_GUEST_SEATS`.
 
         Raises:
-            OperatorError: This computer has no network address, no port is available, or a file
-                cannot be written.
+            OperatorError: This computer has no network address or hides it without a site, no port
+                is available, or a file cannot be written.
         """
-        async with self._opening:
-            invite, host = load_guest_invite(self._node.data_dir), _lan_host()
-            self._port = self._port or await self._bind()
-        self._seats = seats or self._seats or DEFAULT_GUEST_SEATS
-        if seats and (table := self._node.table) is not None:
-            table.runtime.guest_admission.set_seats(seats)
-        self._announce(f"{host}:{self._port}", invite)
+        group = self._group
+        await self._node.stage.wait_for(lambda _: group.place)  # It has the internet settings.
+        if group.internet is None or not group.internet.relay_only:
+            async with self._opening:
+                host = _lan_host()
+                self._port = self._port or await self._bind()
+            self._announce(f"{host}:{self._port}")
+        elif not group.internet.site:
+            raise OperatorError("with --relay-only, phones can join only through a site (--site)")
+        group.set_guest_seats(seats or group.desk.guest_seats or DEFAULT_GUEST_SEATS)
+
+    async def open_unasked(self, host: str) -> None:
+        """Like `open`, for the phones of the member `host` if there is one. Tell the player."""
+        if self.address.value:
+            return
+        await self.open()
+        self._feed.backs_up = host
+        reason = f", so that they can play on without {host}'s computer" if host else ""
+        self._node.notices.tell(
+            f"This computer now serves phones at {self.address.value}{reason}. To decline, type "
+            "`guests 0`."
+        )
 
     async def _bind(self) -> int:
         """Return the saved port, even if it is in use, or else a free one, which is saved."""
@@ -174,27 +180,24 @@ class GuestServer(BaseServer):
             update_app_settings(self._node.data_dir, guest_port=port)
         return port
 
-    def _announce(self, address: str, invite: str) -> None:
+    def _announce(self, address: str) -> None:
         """Publish the server's address to the pages and to the other members."""
         self.address.set(address)
-        self._feed.set_guest_link(address, invite)
+        self._feed.set_guest_address(address)
         if (table := self._node.table) is not None:
-            self._offer_seats(table)
             table.runtime.announcer.set_guest_address(address)
 
-    def _offer_seats(self, table: OpenTable) -> None:
-        if self._seats and not table.runtime.guest_admission.seats:
-            table.runtime.guest_admission.set_seats(self._seats)
-
-    async def _start_table(self, _table: OpenTable) -> None:
-        if self._seats:
-            self._announce(self.address.value, self._feed.guest_invite)
+    async def _start_table(self, table: OpenTable) -> None:
+        if self.address.value:
+            table.runtime.announcer.set_guest_address(self.address.value)
         self._app.set(AppState())
 
-    async def table(self) -> OpenTable:
-        """Return the node's table, which is ready to seat guests. Raises `NoTableError`."""
-        self._offer_seats(table := await self._node.at_table())
-        return table
+    async def _show_lobby(self) -> None:
+        """Show phones the lobby that the node hosts, until its first table starts."""
+        while self._app.value.stage == "lobby":
+            if isinstance(stage := self._node.stage.value, Hosting):
+                self._app.set(AppState(stage="lobby", lobby=public_lobby(stage.lobby, self._group)))
+            await self._node.stage.changed.wait()
 
     async def _serve_local_guests(self) -> None:
         """Serve guests on the local network. If the saved port is in use, wait until it is free."""
@@ -218,18 +221,16 @@ class GuestServer(BaseServer):
         await trio.serve_listeners(server.handle, self._listeners)
 
     async def _follow_address(self) -> None:
-        """Announce changes of this computer's address, and note those of the other members."""
-        while True:
-            await trio.sleep(ADDRESS_POLL_SECONDS)
-            if (table := self._node.table) is not None:
-                self.note_addresses(table)
+        """Announce changes of this computer's address, until the server must close."""
+        while self._group.may_open_guest_port:
             with suppress(OperatorError):  # The network is down.
                 if (address := f"{_lan_host()}:{self._port}") != self.address.value:
                     if not self._feed.site_link:
                         self._node.notices.warn(
                             "This computer's address has changed, so guests need the new QR code."
                         )
-                    self._announce(address, self._feed.guest_invite)
+                    self._announce(address)
+            await trio.sleep(ADDRESS_POLL_SECONDS)
 
     async def _serve_remote_guests(self) -> None:
         """Run the gateway of a group with internet play, starting when a guest may need it.
@@ -237,12 +238,14 @@ class GuestServer(BaseServer):
         That is at once if there is a site, and otherwise once the table has a guest, whose page may
         switch to this node.
         """
-        node = self._node
-        internet = _internet_of(await node.stage.wait_for(_internet_of))
+        node, group = self._node, self._group
+        await node.stage.wait_for(
+            lambda stage: isinstance(stage, Hosting | AtTable) and group.internet
+        )
+        internet = group.internet
         assert internet is not None, "it was awaited"
-        if internet.site:  # The invite is then a link that phones can open.
-            self._seats = self._seats or DEFAULT_GUEST_SEATS
-            self._announce(self.address.value, load_guest_invite(node.data_dir))
+        if internet.site and not group.roster.declines_phones:  # Phones can open the invite.
+            group.set_guest_seats(group.desk.guest_seats or DEFAULT_GUEST_SEATS)
         else:
             with node.events.subscribe(BlockFinalized) as blocks:
                 while not (node.table and node.table.runtime.replica.final.membership.guest_count):
@@ -263,7 +266,7 @@ class GuestServer(BaseServer):
 
     def visitor(self, request: Request) -> Guest:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Return the guest who makes a request. Before the game starts, only the lobby is open."""
-        if self._app.value.stage == "lobby" and request.path not in {f"{API}/app", f"{API}/lobby"}:
+        if self._app.value.stage == "lobby" and request.path not in {f"{API}/app", f"{API}/join"}:
             raise OperatorError(
                 "the game has not started: wait for the host", ErrorCode.UNAVAILABLE
             )
@@ -273,22 +276,14 @@ class GuestServer(BaseServer):
         )  # fmt: skip
 
     def allows_origin(self, origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Accept pages from any member's guest server, so that their guests can fail over."""
-        if (table := self._node.table) is not None:
-            self.note_addresses(table)
-        return any(
-            origin == f"http://{address}"
-            for addresses in self._known_addresses.values()
-            for address in addresses
-        )
+        """Accept pages from an IP address on the local network, so that guests can fail over.
 
-    def note_addresses(self, table: OpenTable) -> list[str]:
-        """Return the addresses of the table's guest servers, and add them to the known ones."""
-        servers = list(guest_servers(table.runtime))
-        for name, address in servers:
-            if address not in self._known_addresses[name]:
-                self._known_addresses[name].append(address)
-        return [address for _, address in servers]
+        Such a page may come from a computer that is gone, or that has moved. Whoever serves it
+        could also call this server directly.
+        """
+        with suppress(ValueError):
+            return is_on_local_network(parse_address(origin.removeprefix("http://")).host)
+        return False
 
     @asynccontextmanager
     async def slow_request_turn(self, address: str) -> AsyncIterator[None]:
@@ -305,34 +300,6 @@ class GuestServer(BaseServer):
             finally:
                 with trio.CancelScope(shield=True):  # Being evicted must not skip the pause.
                     await trio.sleep(trio.current_time() - started)
-
-    def visit_lobby(self, visit: LobbyVisit, invite: str, guest: Guest) -> LobbyVisitReply | None:
-        """Answer a guest who waits in the lobby, or return None if none is open."""
-        if not self.lobby.is_open:
-            return None
-        is_invited = not guest.is_remote and self.is_guest_invite(invite)
-        reply = self.lobby.visit(visit, guest.address, is_invited=is_invited)
-        if guest.is_remote and reply.invite:
-            name = next(name_key(player.name) for player in reply.lobby.players if player.is_you)
-            return replace(
-                reply, invite=self._remote_invites.setdefault(name, secrets.token_urlsafe())
-            )
-        return reply
-
-    def is_invited(self, newcomer: Member, invite: str, guest: Guest) -> bool:
-        """Return True if a join request with `invite` needs no further approval by the owner.
-
-        The guest invite admits any number of guests to all of the owner's tables, so it counts only
-        on the local network. A remote guest's invite is for the approved name and for one key.
-        """
-        if not guest.is_remote:
-            return self.is_guest_invite(invite)
-        name = name_key(newcomer.nickname)
-        return (
-            name in self._remote_invites
-            and secrets.compare_digest(invite.encode(), self._remote_invites[name].encode())
-            and self._remote_keys.setdefault(name, newcomer.identity) == newcomer.identity
-        )
 
     async def game_report(self, address: str) -> GameReport:
         """Return the current game's report. All guests share one computation."""
@@ -357,17 +324,6 @@ class GuestServer(BaseServer):
 
 def _newest_block(table: OpenTable) -> tuple[bytes, int]:
     return table.runtime.table.chain_id, table.runtime.replica.final.height
-
-
-def _internet_of(stage: Stage) -> InternetSettings | None:
-    """Return the settings for internet play of a hosted lobby or a table, if it has any."""
-    match stage:
-        case Hosting(lobby):
-            return lobby.internet
-        case AtTable(table):
-            return table.runtime.mesh.internet
-        case _:
-            return None
 
 
 def _lan_host() -> str:

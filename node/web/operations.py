@@ -114,20 +114,6 @@ class RebuyOperation(_Named, frozen=True, tag="rebuy"):
     """Top the player's chips up to the buy-in."""
 
 
-class AdmitOperation(_Named, frozen=True, tag="admit"):
-    """Approve a request to join. Copy the fields from its entry in the view's `join_requests`."""
-
-    join: Annotated[bytes, Meta(max_length=membership.JOIN_BYTES_MAX)]
-    stack: Chips
-    replaces: membership.OptionalSlot = ()
-
-
-class RemoveOperation(_Named, frozen=True, tag="remove"):
-    """Vote to remove a player permanently. `player` is an index into the view's `players`."""
-
-    player: membership.Slot
-
-
 class EndGameOperation(_Named, frozen=True, tag="end_game"):
     """Vote to end play at the whole table. It takes a majority of the validators."""
 
@@ -153,9 +139,8 @@ _SessionOperation: TypeAlias = (
     | CallOperation | ReadyOperation | RollOperation | PassDiceOperation | FinishSessionOperation
 )  # fmt: skip
 _TableOperation: TypeAlias = (
-    OpenSessionOperation | RebuyOperation | AdmitOperation
-    | RemoveOperation | EndGameOperation | LockOperation | UnlockOperation | PauseOperation
-    | ResumeOperation
+    OpenSessionOperation | RebuyOperation | EndGameOperation | LockOperation | UnlockOperation
+    | PauseOperation | ResumeOperation
 )  # fmt: skip
 NamedOperation: TypeAlias = _SessionOperation | _TableOperation
 OperationsRequest: TypeAlias = (
@@ -217,10 +202,6 @@ def _table_operation(operation: _TableOperation, rules: GameRules) -> AnyOperati
             return game.CreateSession(NUMBERS[rules.name])
         case RebuyOperation():
             return game.Rebuy()
-        case AdmitOperation(join=join, stack=stack, replaces=replaces):
-            return membership.Admit(join, stack, replaces)
-        case RemoveOperation(player=player):
-            return membership.Remove(player)
         case EndGameOperation():
             return membership.EndGame()
         case LockOperation() | UnlockOperation():

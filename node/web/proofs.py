@@ -12,7 +12,7 @@ from node.offline.inspection import find_roll
 from node.proofs.block_proof import prove_block
 from node.replica.replica import DEFER_MS_MAX
 from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
-from node.runtime.watched import Watched
+from node.watched import Watched
 
 RESULTS_KEPT = 64
 """Number of recent final blocks for which a browser can request a proof."""

@@ -1,16 +1,17 @@
 """The requests with which a page shows a table and plays at it, for the owner and for guests."""
 
 from collections.abc import AsyncGenerator, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import lru_cache
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 import trio
 from msgspec import Meta
 
-from consensus.crypto.signing import verify
+from node.admission.desk import Standing
 from node.control.api import Caller, Callers, Request, Routes
 from node.control.requests import Submit
 from node.errors import ErrorCode, OperatorError
@@ -18,14 +19,13 @@ from node.game.odds import entry_statistics
 from node.game.receipts import Receipt, describe
 from node.game.rules import CatalogEntry, GameRules
 from node.group.game_report import GameReport
-from node.replica.membership import JOIN_BYTES_MAX, validate_join_nickname, verify_join_request
 from node.runtime.guest_actions import FORWARDED_BYTES_MAX
+from node.runtime.reporting import guest_servers
 from node.terminal.standings_text import standings_csv
 from node.web.app_state import AppState, app_events
 from node.web.feed import PageState
 from node.web.guests import Guest
 from node.web.http import Response
-from node.web.lobby import LobbyVisit, LobbyVisitReply
 from node.web.operations import OperationsRequest, needs_default_session, to_protocol
 from node.web.proofs import BlockReply, RollReply
 from node.web.routes import Visitor
@@ -200,46 +200,52 @@ class SubmitOperations(Request, frozen=True):
         return _results(await Submit(operations).handle(caller), table.rules)
 
 
-@ROUTES.add("POST /lobby", callers=Callers.GUESTS, body="visit")
-class VisitLobby(Request, frozen=True):
-    """Wait in the lobby. The reply is null if none is open, and a page then keeps asking."""
+@dataclass(frozen=True, slots=True)
+class JoinReply:
+    """The state of a phone's join request.
 
-    visit: LobbyVisit
-    invite: str = ""
+    Attributes:
+        status: `seated` in the lobby, `waiting` for an approval, `refused`, or `done` if the phone
+            is a member or has withdrawn. After `moved`, the page signs again for its next state.
+        refused: The reason for a refusal, or "".
+    """
 
-    async def handle(self, caller: Guest) -> LobbyVisitReply | None:
-        return caller.server.visit_lobby(self.visit, self.invite, caller)
+    status: Literal["seated", "waiting", "refused", "done", "moved"]
+    refused: str = ""
 
 
 @ROUTES.add("POST /join", callers=Callers.GUESTS, body="envelope")
 class JoinAsGuest(Request, frozen=True):
-    """Pass on a signed join request (PROTOCOL 13.3). A guest repeats it until they are a member.
+    """Pass on a signed join request (PROTOCOL 15.3). A guest repeats it until they are a member.
 
-    Without the guest invite in `invite`, the owner must approve. With `restore`, the guest asks for
-    the seat of the guest who has the same name.
+    A request under the name of a guest at the table asks for that guest's seat.
+
+    Attributes:
+        envelope: The request.
+        chain: The id for which it is signed: the `chain` of the lobby or of the table.
+        invite: The secret from the QR code, in hexadecimal, or "".
+        withdraw: Withdraw the request instead.
     """
 
     envelope: bytes
+    chain: str
     invite: str = ""
-    restore: bool = False
+    withdraw: bool = False
 
-    async def handle(self, caller: Guest) -> tuple[OperationResult, ...]:
-        if problem := validate_join_nickname(self.envelope):
-            return (OperationResult(0, problem),)
-        runtime = (await caller.server.table()).runtime
-        newcomer = verify_join_request(self.envelope, runtime.table.chain_id, verify)
-        # A member who is not a guest could vote, so that request needs a personal invite.
-        if newcomer is None or not newcomer.guest or len(self.envelope) > JOIN_BYTES_MAX:
-            raise OperatorError(
-                "the body is not a valid guest join request for this table", ErrorCode.INVALID
-            )
-        height, refusal = await runtime.guest_admission.receive(
-            self.envelope,
-            address=caller.address,
-            is_invited=caller.server.is_invited(newcomer, self.invite, caller),
-            restores=self.restore,
+    async def handle(self, caller: Guest) -> JoinReply:
+        place, secret = await caller.node.place(), b""
+        venue = place.venue() if place.next_table is None else None
+        if venue is None or venue.chain_id.hex() != self.chain:
+            return JoinReply("moved")
+        with suppress(ValueError):
+            secret = bytes.fromhex(self.invite)
+        outcome = place.receive_phone(
+            self.envelope, caller.address, secret, withdraws=self.withdraw
         )
-        return (OperationResult(height, refusal),)
+        if outcome is None or isinstance(outcome, str):
+            return JoinReply("refused", outcome) if outcome else JoinReply("done")
+        is_seated = venue.seats and outcome.standing(venue.roster) != Standing.UNINVITED
+        return JoinReply("seated" if is_seated else "waiting")
 
 
 @ROUTES.add("POST /actions", callers=Callers.GUESTS, body="envelope")
@@ -268,9 +274,8 @@ class GetFailoverFrame(Request, frozen=True):
     """Get an empty document whose policy allows requests to all of the table's guest servers."""
 
     async def handle(self, caller: Guest) -> Response:
-        sources = " ".join(
-            map(_csp_source, caller.server.note_addresses(await caller.node.at_table()))
-        )
+        servers = guest_servers((await caller.node.at_table()).runtime)
+        sources = " ".join(_csp_source(address) for _, address in servers)
         policy = f"default-src 'none'; connect-src {sources}; frame-ancestors 'self'"
         return Response(200, headers=(("Content-Security-Policy", policy),))
 

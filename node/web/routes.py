@@ -20,8 +20,8 @@ import segno
 from node.control.api import ALL_FIELDS, Caller, Callers, Route, decoding
 from node.errors import ErrorCode, OperatorError
 from node.group.game_report import GameReport
-from node.network.site_link import API_VERSION
-from node.runtime.watched import Watched
+from node.network.site_link import API_VERSION, guest_link
+from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.feed import TableFeed
 from node.web.http import (
@@ -153,7 +153,7 @@ class BaseServer(ABC):
         return static_response(request) or Response(404, b"not found\n")
 
     def is_guest_invite(self, invite: str) -> bool:
-        """Return True if `invite` is this node's guest invite."""
+        """Return True if `invite` is the secret of this node's invite."""
         return bool(invite) and secrets.compare_digest(
             invite.encode(), self.feed.guest_invite.encode()
         )
@@ -202,7 +202,7 @@ def _fields_of(route: Route, parameters: dict[str, str], body: bytes) -> dict[st
     with decoding():
         if route.body == ALL_FIELDS:
             return msgspec.json.decode(body or b"{}", type=dict[str, object])
-        if route.body:
+        if route.body and body:  # Without it, the required field is missing.
             fields[route.body] = body if body_type(route) is bytes else msgspec.json.decode(body)
     return fields
 
@@ -210,18 +210,6 @@ def _fields_of(route: Route, parameters: dict[str, str], body: bytes) -> dict[st
 def query_parameters(request: Request) -> dict[str, str]:
     """Return the parameters in a request's query. Of several with one name, the last counts."""
     return dict(parse_qsl(request.query, keep_blank_values=True))
-
-
-def guest_link(address: str, invite: str, table_invite: str = "") -> str:
-    """Return the URL of the guest server at `address`, with the invites that are not empty.
-
-    A phone opens the link and uses the guest invite. A computer's player pastes it, and the node
-    uses `table_invite`. Both are URL parameters in the fragment, which a browser never sends.
-    Readers ignore the parameters that they do not know.
-    """
-    parameters = {"invite": invite, "table": table_invite}
-    fragment = "&".join(f"{name}={value}" for name, value in parameters.items() if value)
-    return f"http://{address}/#{fragment}".removesuffix("#")
 
 
 @lru_cache(maxsize=2)  # One link with the invite and one without.

@@ -135,15 +135,17 @@ def open_two_apps(reader: Reader) -> None:
     ben.read("Keep this window open")  # A second app, and not Anna's.
 
 
-def join_and_start(reader: Reader, host: Terminal, *, is_new_player: bool) -> Terminal:
+def join_and_start(reader: Reader, host: Terminal, invite: str, *, is_new_player: bool) -> Terminal:
     """Let Ben join Anna's lobby, start the game, and return Ben's terminal."""
     ben = reader.start("ben", "bitcraps join")
     if is_new_player:
         ben.read("Your name")
         ben.type("ben")
     ben.read("Invite")
-    ben.type(host.read(r"bitcraps7:\S+(?=\s)"))
-    ben.read("In the lobby: anna, ben. The host will start when everyone is here.")
+    ben.type(invite)
+    ben.read("Rules of friday: craps, bank 1,000,000, buy-in 1,000")
+    ben.read("New to you: anna. Type `ready` to agree." if is_new_player else "Type `ready`")
+    ben.type("ready")
     host.read("In the lobby: anna, ben")
     host.type("start")
     for terminal in (host, ben):
@@ -157,7 +159,8 @@ def play_in_the_terminal(reader: Reader) -> None:
     anna = reader.start("anna", "bitcraps host --name friday")
     anna.read("Your name")
     anna.type("anna")
-    ben = join_and_start(reader, anna, is_new_player=True)
+    invite = anna.read(r"bitcraps8:\S+(?=\s)")
+    ben = join_and_start(reader, anna, invite, is_new_player=True)
 
     for terminal in (anna, ben):
         terminal.type("pass 10")
@@ -188,7 +191,8 @@ def play_in_the_terminal(reader: Reader) -> None:
         terminal.type("quit")
         assert terminal.process.wait(TIMEOUT_SECONDS) == 0
     anna = reader.start("anna", "bitcraps host --name friday --new-game")
-    join_and_start(reader, anna, is_new_player=False)
+    anna.read("In the lobby: anna")
+    join_and_start(reader, anna, invite, is_new_player=False)
     assert "friday" in reader.run("anna", "bitcraps tables")
 
 

@@ -41,7 +41,7 @@ from bench.internet import TABLE_NAME, Servers, host_lobby, open_table, start_se
 from bench.servers import Server
 from consensus.encoding import encode
 from node.control.control_socket import ControlClient
-from node.control.requests import GetStatus
+from node.control.requests import DecideRequest, GetStatus
 from node.network.invite import parse_invite
 from tests.node.processes import run_checked
 from transport.broker.mqtt import connect_broker
@@ -109,7 +109,7 @@ class Stranger:
 def secrets_of(players: Sequence[Player], invite_text: str) -> Iterator[bytes]:
     """Yield a table's names and bets, and the first 8 bytes of its keys, ids and secrets."""
     invite, view = parse_invite(invite_text), players[0].call(ControlClient.view)
-    keys = [invite.lobby_id, invite.secret, invite.rendezvous, bytes.fromhex(view.chain)]
+    keys = [invite.group, invite.secret, invite.rendezvous, bytes.fromhex(view.chain)]
     for player in players:
         keys += [player.keys.identity.public_key, player.keys.consensus.public_key]
     yield from (key[:8] for key in keys)
@@ -244,7 +244,8 @@ def play_with_a_phone(internet: Internet, servers: Servers) -> None:
         phone.locator("#name").fill("philippa")
         phone.get_by_role("button", name="Take a seat").click()
         annabel.wait_for_view(lambda view: bool(view.join_requests))
-        annabel.play("admit philippa")
+        (request,) = annabel.call(ControlClient.view).join_requests
+        annabel.call(lambda node: node.call(DecideRequest(request.id, "approve")))
         expect(phone.locator("#players .me")).to_contain_text("You")
         step("it bets, and verifies the roll")
         bet_and_verify_roll()

@@ -26,7 +26,8 @@ CLICKS_MAX = 3
 """The most clicks from opening the app to a QR code, or to a seat in somebody's lobby."""
 LAPTOP = ViewportSize(width=1280, height=800)
 PHONE = ViewportSize(width=390, height=844)
-COUNT_CLICKS = "window.clicks = 0; addEventListener('pointerdown', () => window.clicks++, true)"
+CLICKS = "Number(sessionStorage.clicks ?? 0)"  # The count outlasts a reload.
+COUNT_CLICKS = f"addEventListener('pointerdown', () => sessionStorage.clicks = {CLICKS} + 1, true)"
 
 
 @dataclass(frozen=True)
@@ -53,7 +54,7 @@ class Player:
         field.fill(text)
 
     def clicks(self) -> int:
-        return int(self.page.evaluate("window.clicks"))
+        return int(self.page.evaluate(CLICKS))
 
 
 class Room:
@@ -66,7 +67,7 @@ class Room:
 
     def computer(self, name: str) -> Player:
         self.apps[name] = self._stack.enter_context(running_app(self._root / name, has_key=False))
-        return self._open(name, self.apps[name].link, LAPTOP)
+        return self.open(name, self.apps[name].link, LAPTOP)
 
     def restore(self, name: str) -> Player:
         """Start a computer whose app is stopped, from a copy of its data directory."""
@@ -74,12 +75,12 @@ class Room:
         original = app.data_dir.rename(app.data_dir.with_suffix(".original"))
         shutil.copytree(original, app.data_dir, ignore=shutil.ignore_patterns("*.sock"))
         app.start()
-        return self._open(name, app.link, LAPTOP)
+        return self.open(name, app.link, LAPTOP)
 
     def phone(self, name: str, link: str) -> Player:
-        return self._open(name, re.sub(r"//[^:]+", "//127.0.0.1", link, count=1), PHONE)
+        return self.open(name, re.sub(r"//[^:]+", "//127.0.0.1", link, count=1), PHONE)
 
-    def _open(self, name: str, link: str, viewport: ViewportSize) -> Player:
+    def open(self, name: str, link: str, viewport: ViewportSize) -> Player:
         context = self._browser.new_context(viewport=viewport, reduced_motion="reduce")
         self._stack.enter_context(context)
         context.set_default_timeout(TIMEOUT_MS)
@@ -106,12 +107,18 @@ def create_table(host: Player) -> str:
     return host.page.locator("#lobby-link").text_content() or ""
 
 
-def join_from_computer(player: Player, link: str) -> None:
-    player.type_into("Your name", player.name)
-    player.type_into("Invite link", link)
-    player.page.get_by_role("button", name="Join", exact=True).click()
-    player.sees(f"You\N{RIGHT SINGLE QUOTATION MARK}re in, {player.name}.")
-    assert player.clicks() <= CLICKS_MAX
+def join_from_computers(players: Sequence[Player], link: str) -> None:
+    """Follow the link, and press Ready once all of these players are in the lobby."""
+    for player in players:
+        player.type_into("Your name", player.name)
+        player.type_into("Invite link", link)
+        player.page.get_by_role("button", name="Join", exact=True).click()
+        player.sees(f"Welcome, {player.name}.")
+        assert player.clicks() <= CLICKS_MAX
+    for player in players:
+        player.sees(f"{len(players) + 1} players are here")
+        player.press("Ready")
+        player.sees(f"You\N{RIGHT SINGLE QUOTATION MARK}re in, {player.name}.")
 
 
 def join_from_phone(player: Player) -> None:
@@ -168,8 +175,7 @@ def downloaded_csv(player: Player) -> bytes:
 def test_three_computers_and_three_phones_play_a_game_night(room: Room) -> None:
     anna, ben, carla = computers = [room.computer(name) for name in ("Anna", "Ben", "Carla")]
     link = create_table(anna)
-    for player in (ben, carla):
-        join_from_computer(player, link)
+    join_from_computers((ben, carla), link)
     dev, eve, finn = phones = [room.phone(name, link) for name in ("Dev", "Eve", "Finn")]
     for player in phones:
         join_from_phone(player)
@@ -224,8 +230,7 @@ def status_why(app: App) -> str:
 def start_game(room: Room, *names: str) -> list[Player]:
     host, *others = players = [room.computer(name) for name in names]
     link = create_table(host)
-    for player in others:
-        join_from_computer(player, link)
+    join_from_computers(others, link)
     host.sees(f"{len(names)} players are here")
     host.press("Start now")
     for player in players:
@@ -261,6 +266,8 @@ def test_table_with_two_restored_computers_says_why_and_continues_with_those_who
     for player in (anna, ben, carla):
         player.press("Continue at a new table")
     anna.press("Start without Dev")
+    for player in (ben, carla):
+        player.press("Confirm without Dev")
     for player in (anna, ben, carla):
         room.apps[player.name].wait_for_view(lambda view: view.get("chain", old_chain) != old_chain)
         bet(player, "pass")

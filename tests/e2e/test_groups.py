@@ -125,8 +125,11 @@ def device_of(app: App, name: str) -> str:
 def fill_lobby(room: Room, host: str, *others: str) -> None:  # noqa: F811
     link = room.apps[host].open_lobby(host, rules=UNTIMED_RULES)["lobby"]["link"]
     for name in others:
-        room.apps[name].call("app/join", {"nickname": name, "link": link})
-        room.apps[name].wait_for_stage("lobby")
+        room.apps[name].join_lobby(name, link)
+    for name in others:  # Each has to agree to those who came later.
+        app = room.apps[name]
+        app.wait_for(lambda state: len(state["lobby"]["players"]) > len(others))
+        app.call("app/ready", {})
 
 
 def start_table(room: Room, *names: str) -> None:  # noqa: F811

@@ -10,10 +10,10 @@ import pytest
 from bench.servers import Authority, Server, running_mosquitto
 from node.network.invite import Invite, format_invite, parse_invite
 from node.storage.config import DataDir, load_internet
+from node.storage.keystore import Keys
 from node.views.table import TableView
 from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
 from tests.e2e.test_next_game import read_until
-from tests.node.admission.lobbies import KEYS
 from tests.node.processes import TIMEOUT_SECONDS, read_files, run_checked, start
 from tests.node.web.apps import running_app
 
@@ -81,7 +81,7 @@ def test_app_joins_through_the_relay_of_an_invite(
 ) -> None:
     anna = nodes.start("anna", "host", "--seats", "2", "--relay", mosquitto.url, "--relay-only")
     with running_app(tmp_path / "Ben") as ben:
-        ben.call("app/join", {"nickname": "Ben", "link": read_until(anna.stdout, r"\S+")[0]})
+        ben.join_lobby("Ben", read_until(anna.stdout, r"\S+")[0])
         ben.wait_for_stage("table")
         ben.wait_for_view(lambda view: not view["quorum_shortfall"])
         nodes.wait_for("anna", lambda view: not view.quorum_shortfall)
@@ -90,6 +90,6 @@ def test_app_joins_through_the_relay_of_an_invite(
 def test_relay_only_player_does_not_dial_an_invite_without_a_relay(
     nodes: NodeProcesses,  # noqa: F811
 ) -> None:
-    invite = Invite(1, bytes(32), KEYS[0].identity.public_key, bytes(16), ("127.0.0.1:9",), 0)
+    invite = Invite(bytes(16), Keys(bytes(32)).identity.public_key, bytes(16), ("127.0.0.1:9",))
     refusal = nodes.cli("ben", "join", format_invite(invite), "--relay-only", code=1)
     assert "joining would reveal your IP address" in refusal

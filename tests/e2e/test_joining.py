@@ -1,6 +1,7 @@
 """Membership changes with node processes: invites, admission, refusals, removal and leaving."""
 
 import json
+import re
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -20,7 +21,14 @@ from node.storage.journal import NodeJournal
 from node.storage.keystore import load_keys
 from node.storage.table_file import load_table
 from node.views.table import TableView
-from tests.node.processes import TIMEOUT_SECONDS, Process, new_data_dir, run_checked, start
+from tests.node.processes import (
+    TIMEOUT_SECONDS,
+    Process,
+    new_data_dir,
+    run_checked,
+    start,
+    wait_until,
+)
 from tests.node.storage.test_encryption import files_with_plaintext, secrets_of
 
 pytestmark = pytest.mark.process
@@ -32,6 +40,7 @@ class NodeProcesses:
     def __init__(self, root: Path) -> None:
         self.root = root
         self.processes: dict[str, Process] = {}
+        self.commands: dict[str, tuple[str, ...]] = {}
 
     def data_dir(self, name: str) -> Path:
         path = self.root / name
@@ -39,7 +48,7 @@ class NodeProcesses:
 
     def start(self, name: str, *argv: str) -> Process:
         process = start(*argv, "--data", self.data_dir(name), "--exit-on-eof")
-        self.processes[name] = process
+        self.processes[name], self.commands[name] = process, argv
         return process
 
     def open_table(self, names: list[str], *argv: str, bot: tuple[str, ...]) -> None:
@@ -139,7 +148,7 @@ def test_validator_set_grows_from_four_to_six_and_shrinks_again_during_play(
     assert len({summary.roots[height] for summary in summaries}) == 1
     for summary in summaries:
         assert sum(summary.chips.values()) + summary.bank + summary.layout == summary.minted
-        assert summary.minted == 1_060_000
+        assert summary.minted == 1_006_000
 
 
 def test_new_player_joins_after_validators_approve_and_connects_to_other_members(
@@ -152,19 +161,80 @@ def test_new_player_joins_after_validators_approve_and_connects_to_other_members
     assert [(request.name, request.approvals, request.needed) for request in requests] == [
         ("carla", 0, 2)
     ]
-    # Only Ben's node has the join request so far.
-    assert "nobody is waiting to join" in nodes.cli("anna", "admit", "carla", code=1)
-    assert "1 of the 2 approvals" in nodes.cli("ben", "admit", "carla")
-    nodes.wait_for("anna", lambda view: view.join_requests)
-    assert "more approvals are needed" in nodes.cli("ben", "admit", "carla", code=1)
-    assert "Carla has joined the table" in nodes.cli("anna", "admit", "Carla")
+    for _ in range(2):  # A repeated approval counts once.
+        assert "has 1 of the 2 approvals" in nodes.cli("ben", "admit", "carla")
+    nodes.wait_for("anna", lambda view: view.join_requests and view.join_requests[0].approvals)
+    assert nodes.cli("anna", "admit", "Carla") == "carla has joined the table"
+    assert "carla is already at the table" in nodes.cli("anna", "admit", "carla", code=1)
     view = nodes.wait_for("carla", lambda view: view.me == 2)
     assert view.voters == tuple(player.name for player in view.players[:2])
     status = json.loads(nodes.cli("carla", "status", "--json"))
     assert [member["votes"] for member in status["members"]] == [True, True, False]
     assert status["me"] == "carla"
     nodes.wait_for("anna", lambda _: linked(nodes, "anna", "carla"))
-    assert "used" in join_error(nodes, "dora", invite)
+
+
+def test_admit_tells_two_devices_of_one_name_apart_and_returns_without_a_quorum(
+    nodes: NodeProcesses,
+) -> None:
+    nodes.open_table(["anna", "ben"], bot=())
+    for device, inviter in (("carla", "anna"), ("double", "ben")):
+        nodes.start(device, "join", nodes.cli(inviter, "invite"), "--nickname", "carla")
+    view = nodes.wait_for("anna", lambda view: len(view.join_requests) == 2)
+    codes = re.findall(r"`admit (\w+)`", nodes.cli("anna", "admit", "carla", code=1))
+    assert codes == [request.id[:6] for request in view.join_requests]
+    nodes.processes["ben"].kill()
+    nodes.wait_for("anna", lambda view: view.quorum_shortfall)
+    output, errors = run_checked("admit", codes[0], "--data", nodes.data_dir("anna"))
+    assert output == "you approved carla, who so far has 0 of the 2 approvals needed\n"
+    assert "ben is offline" in errors
+
+
+def test_start_leaves_out_a_computer_which_then_asks_at_the_table(nodes: NodeProcesses) -> None:
+    host = nodes.start("anna", "host")
+    assert host.stdout is not None
+    invite = host.stdout.readline().strip()
+    for name in ("ben", "carla"):
+        nodes.start(name, "join", invite)
+    wait_until(lambda: "anna, ben, carla" in DataDir(nodes.data_dir("anna")).lobby.read_text())
+    assert "named dora" in nodes.cli("anna", "start", "--without", "dora", code=1)
+    assert nodes.cli("anna", "start", "--without", "Carla") == "Starting with anna, ben."
+    view = nodes.wait_for("ben", lambda view: view.join_requests)
+    assert {player.name for player in view.players} == {"anna", "ben"}
+    assert [(request.name, request.approvals) for request in view.join_requests] == [("carla", 0)]
+
+
+@pytest.mark.long
+def test_bots_come_back_with_their_original_commands_in_any_order_and_keep_their_stacks(
+    nodes: NodeProcesses,
+) -> None:
+    bot = ("--bot", "pass", "--pace", "0.5")
+    nodes.open_table(["anna", "ben"], bot=bot)
+    nodes.start("carla", "join", nodes.cli("ben", "invite"), *bot)
+    view = nodes.wait_for("carla", lambda view: view.me >= 0 and view.own.votes)
+    for order in (("carla", "ben", "anna"), ("anna", "ben", "carla"), ("ben", "carla", "anna")):
+        for process in nodes.processes.values():
+            process.kill()
+            process.communicate()
+        for name in order:
+            nodes.start(name, *nodes.commands[name])
+            rolls = nodes.wait_for(name, lambda later: later.chain == view.chain).rolls
+        nodes.wait_for(name, lambda later, rolls=rolls: later.rolls > rolls + 1)
+
+    for name in ("anna", "ben"):
+        nodes.cli(name, "end")
+    for name in order:
+        nodes.wait_for(name, lambda view: view.ended)
+    players = json.loads(nodes.cli("anna", "standings", "--json"))["game"]["players"]
+    nodes.stop()
+    for name in ("anna", "ben"):
+        process = nodes.start(name, *nodes.commands[name], "--rolls", "0")
+        assert process.stdout is not None
+        assert name != "anna" or process.stdout.readline().strip() in nodes.commands["ben"]
+    nodes.wait_for("ben", lambda later: later.chain != view.chain)
+    nodes.start("carla", *nodes.commands["carla"], "--rolls", "0")
+    second = nodes.wait_for("carla", lambda later: later.chain != view.chain and later.me >= 0)
+    assert {p.name: p.stack for p in second.players} == {p["name"]: p["stack"] for p in players}
 
 
 def linked(nodes: NodeProcesses, name: str, other: str) -> bool:
@@ -180,7 +250,7 @@ def join_error(nodes: NodeProcesses, name: str, invite: str) -> str:
     return process.stderr.read().splitlines()[-1]
 
 
-def test_failed_join_reports_a_duplicate_name_an_offline_inviter_or_a_stale_invite(
+def test_failed_join_reports_a_duplicate_name_an_offline_inviter_or_a_reset_invite(
     nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(["anna"], bot=())
@@ -192,8 +262,11 @@ def test_failed_join_reports_a_duplicate_name_an_offline_inviter_or_a_stale_invi
     assert "is not responding" in join_error(nodes, "ben", first)
     nodes.start("anna", "run")
     nodes.wait_for("anna", lambda view: view.me == 0)
-    # Invites do not survive a restart of the node that issued them.
-    assert "ask for a new one" in join_error(nodes, "carla", first)
+    assert nodes.cli("anna", "invite") == first
+    second = nodes.cli("anna", "invite", "--reset")
+    assert "ask for the new one" in join_error(nodes, "carla", first)
+    nodes.start("dora", "join", second)
+    nodes.wait_for("anna", lambda view: view.join_requests)
 
 
 def test_data_directory_hosting_a_lobby_cannot_host_or_join_a_second_table(
@@ -202,7 +275,7 @@ def test_data_directory_hosting_a_lobby_cannot_host_or_join_a_second_table(
     """Two tables would share one data directory, and the seat at the first would be lost."""
     host = nodes.start("ben", "host", "--name", "bens", "--seats", "2")
     assert host.stdout is not None
-    assert host.stdout.readline().startswith("bitcraps7:")
+    assert host.stdout.readline().startswith("bitcraps8:")
     nodes.open_table(["anna"], bot=())
     invite = nodes.cli("anna", "invite")
     assert "another node is already running in" in nodes.cli("ben", "join", invite, code=1)
@@ -215,15 +288,20 @@ def test_data_directory_hosting_a_lobby_cannot_host_or_join_a_second_table(
     assert DataDir(nodes.data_dir("ben")).current() is None
 
 
-def test_table_closed_to_new_players_refuses_to_create_invites(nodes: NodeProcesses) -> None:
+def test_table_closed_to_new_players_refuses_the_holder_of_an_invite(nodes: NodeProcesses) -> None:
     nodes.open_table(["anna"], "--rule", "join_rule=0", bot=())
-    assert "closed to new players" in nodes.cli("anna", "invite", code=1)
+    assert "closed to new players" in join_error(nodes, "ben", nodes.cli("anna", "invite"))
 
 
-def test_founder_with_no_vote_is_not_a_validator(nodes: NodeProcesses) -> None:
-    nodes.open_table(["anna", "ben"], bot=("--no-vote",))
+@pytest.mark.parametrize(("options", "voters"), [((), {"anna"}), (("--no-vote",), {"anna", "ben"})])
+def test_founder_with_no_vote_is_a_validator_only_if_nobody_wants_to_be(
+    nodes: NodeProcesses, options: tuple[str, ...], voters: set[str]
+) -> None:
+    host = nodes.start("anna", "host", "--seats", "2", *options)
+    assert host.stdout is not None
+    nodes.start("ben", "join", host.stdout.readline().strip(), "--no-vote")
     view = nodes.wait_for("ben", lambda view: view.me >= 0)
-    assert (view.epoch, view.voters) == (0, ("anna",))  # The host votes if nobody else does.
+    assert (view.epoch, {*view.voters}) == (0, voters)
 
 
 def test_player_who_left_gets_the_vote_back_on_rejoining(nodes: NodeProcesses) -> None:
@@ -261,7 +339,7 @@ def test_leaving_warns_of_a_stall_and_simultaneous_departures_end_the_game(
     assert "dmitri is offline, so the table would stop" in nodes.cli("anna", "leave", code=1)
     assert "(1 of 3 approvals)" in nodes.cli("anna", "remove", "dmitri")
     nodes.cli("ben", "remove", "dmitri")
-    assert nodes.cli("carla", "remove", "dmitri") == "dmitri was removed from the table"
+    assert "dmitri was removed from the table" in nodes.cli("carla", "remove", "dmitri")
     commands = [start("leave", "--data", nodes.data_dir(name)) for name in ("anna", "ben")]
     for command in commands:
         _, stderr = command.communicate(timeout=TIMEOUT_SECONDS)
@@ -272,10 +350,25 @@ def test_leaving_warns_of_a_stall_and_simultaneous_departures_end_the_game(
     assert "the game is over" in nodes.cli("carla", "lock", code=1)
 
 
-def test_node_of_a_removed_player_exits_cleanly_with_an_explanation(nodes: NodeProcesses) -> None:
+def test_node_of_a_removed_player_exits_and_may_join_the_next_game_once_let_back(
+    nodes: NodeProcesses,
+) -> None:
     nodes.open_table(["anna"], "--admit-all", bot=())
     ben = nodes.start("ben", "join", nodes.cli("anna", "invite"), "--no-vote")
     nodes.wait_for("ben", lambda view: view.me >= 0)
-    assert nodes.cli("anna", "remove", "ben") == "ben was removed from the table"
-    assert ben.wait(timeout=TIMEOUT_SECONDS) == 0
+    assert "can't remove yourself" in nodes.cli("anna", "remove", "anna", code=1)
+    assert "nobody in this group is named 'zoe'" in nodes.cli("anna", "remove", "zoe", code=1)
+    assert "ben was removed from the table" in nodes.cli("anna", "remove", "ben")
+    assert nodes.processes.pop("ben").wait(timeout=TIMEOUT_SECONDS) == 0
     assert "the other players have removed you from 'friday'" in ben.communicate()[1]
+
+    nodes.stop()
+    host = nodes.start("anna", "host", "--name", "friday", "--new-game", "--seats", "2")
+    assert host.stdout is not None
+    invite = host.stdout.readline().strip()
+    assert "anna has removed you" in join_error(nodes, "ben", invite)
+    nodes.processes["ben"].communicate()
+    assert "not removed anyone named 'dora'" in nodes.cli("anna", "let-back", "dora", code=1)
+    assert "Ben may ask to join again" in nodes.cli("anna", "let-back", "Ben")
+    nodes.start("ben", "join", invite)
+    nodes.wait_for("ben", lambda view: view.me >= 0 and len(view.voters) == 2)

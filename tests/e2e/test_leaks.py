@@ -74,10 +74,10 @@ class Players:
 
     def start_table_of_two(self) -> tuple[CountedApp, CountedApp]:
         anna, ben = self.start("Anna"), self.start("Ben")
-        ben.call("app/join", {"nickname": "Ben", "link": anna.open_lobby()["lobby"]["link"]})
-        ben.wait_for_stage("lobby")
+        ben.join_lobby("Ben", anna.open_lobby()["lobby"]["link"])
         anna.start_game()
         ben.wait_for_stage("table")
+        ben.call("guests?seats=0", {})  # Otherwise his guest server may open after a count.
         return anna, ben
 
 

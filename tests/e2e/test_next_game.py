@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from node.game.registry import CHECKING_EDGES
-from node.lifecycle.next_game import GAME_IS_LIVE
+from node.lifecycle.table_place import GAME_IS_LIVE
 from node.network.interfaces import local_addresses
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
@@ -96,7 +96,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         read_until(terminal.stdout, "carla is offline")
         type_line(terminal, "continue")
         read_until(terminal.stdout, r"Your pass.* bet of 30 was cashed out for 30\.")
-        read_until(terminal.stdout, "you take a seat|the shooter needs")
+        read_until(terminal.stdout, "you take a seat|Place a bet, then|the shooter needs")
         type_line(terminal, "field 10\npass 10\nroll")
         second = nodes.wait_for("ben", lambda view: view.chain != old.chain and view.rolls > 0)
         assert stacks(second) == {"anna": 1_000, "ben": 1_000}
@@ -127,6 +127,23 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         read_until(anna.stderr, "is taking over")
     assert trio.run(fetch_view, data_dir.root).buy_in == 500
     assert len(data_dir.tables()) == 3
+
+
+def test_continue_command_agrees_to_leave_out_the_player_whom_another_has_left_out(
+    nodes: NodeProcesses,  # noqa: F811
+) -> None:
+    nodes.open_table(["anna", "ben", "carla"], bot=())
+    for name in ("anna", "ben"):
+        nodes.cli(name, "end")
+    for name in ("anna", "ben"):
+        old = nodes.wait_for(name, lambda view: len(view.next_game.computers) == 3)
+    with start("continue", "--data", nodes.data_dir("ben")) as waiting:
+        nodes.wait_for("anna", lambda view: view.next_game.offer)
+        nodes.cli("anna", "continue", "--start-after", "0")
+        output, errors = waiting.communicate(timeout=TIMEOUT_SECONDS)
+    assert "anna wants to play without carla." in errors
+    assert "The next game has started." in output
+    assert {*stacks(nodes.wait_for("ben", lambda view: view.chain != old.chain))} == {"anna", "ben"}
 
 
 def test_new_game_command_says_that_unusual_rules_are_being_checked(

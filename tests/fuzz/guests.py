@@ -9,6 +9,7 @@ import msgspec
 import trio
 
 from netsim.model.broker import SimulatedBrokers
+from node.admission.desk import Approves
 from node.app.page import NodePages
 from node.app.requests import ROUTES
 from node.game.craps.bets import CrapsBet
@@ -25,7 +26,8 @@ from node.game.operations import (
     TakeDown,
     Working,
 )
-from node.replica.genesis import NO_INVITE, Join
+from node.lifecycle.node import NodeOptions
+from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.config import Config, DataDir
 from node.storage.keystore import credentials_of
@@ -44,7 +46,7 @@ CHAIN_ID = table_of([NODE]).chain_id
 GUEST = Attacker(CHAIN_ID, STRANGER.identity)
 BODY_LENGTH = b"<length>"
 """In a request's head, this stands for the length of its body."""
-INVITE = "secret"
+INVITE = NODE.invite_secret(table_of([NODE]).descriptor.group, b"").hex()
 REQUEST_SECONDS = 0.4
 REQUESTS_MAX = 20
 
@@ -65,10 +67,10 @@ def _requests() -> Iterator[list[GuestRequest]]:
         envelope = sign_action(STRANGER.identity, CHAIN_ID, 1, seq, operations).envelope
         return request(FrameKind.POST, "actions", envelope)
 
-    join = sign_join(STRANGER, CHAIN_ID, Join(NO_INVITE, member_of(STRANGER, "Sam"), ()))
+    join = sign_join(STRANGER, CHAIN_ID, Join(member_of(STRANGER, "Sam"), guest=1))
     viewer, place = f"as={STRANGER.identity.public_key.hex()}", (0, CrapsBet.PLACE, 6)
     yield [
-        request(FrameKind.POST, f"join?invite={INVITE}&restore=0", join),
+        request(FrameKind.POST, f"join?chain={CHAIN_ID.hex()}&invite={INVITE}&withdraw=0", join),
         action(1, Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 10)),
         action(
             2,
@@ -81,7 +83,6 @@ def _requests() -> Iterator[list[GuestRequest]]:
     ]
     targets = ("app", f"table?{viewer}", "odds?bet=field", "report", "standings.csv")
     yield [
-        request(FrameKind.POST, "lobby", b'{"ticket": "0123456789abcdef", "name": "S\\u00e4m"}'),
         *(request(FrameKind.GET, target) for target in (*targets, "rolls/1?session=0", "blocks/1")),
         request(FrameKind.GET, "failover-frame"),
     ]
@@ -91,12 +92,16 @@ def _requests() -> Iterator[list[GuestRequest]]:
 async def _guest_server(sandbox: Sandbox) -> AsyncIterator[tuple[GuestServer, trio.Nursery]]:
     address, data_dir = sandbox.free_address(), DataDir(sandbox.directory)
     table, config = table_of([NODE], str(address)), Config(nickname="player 0", listen=address)
-    async with running_node(data_dir, table, NODE, config) as node, trio.open_nursery() as nursery:
+    options = NodeOptions(approves=Approves.INVITED)
+    async with (
+        running_node(data_dir, table, NODE, config, options) as node,
+        trio.open_nursery() as nursery,
+    ):
         pages = NodePages(node, ROUTES)
         nursery.start_soon(pages.run)
         server = await pages.wait_for_guests()
-        pages.feed.set_guest_link(f"{sandbox.host}:7777", INVITE)
-        (await node.at_table()).runtime.guest_admission.set_seats(4)
+        pages.feed.set_guest_address(f"{sandbox.host}:7777")
+        (await node.at_table()).place.group.set_guest_seats(4)
         yield server, nursery
         await pages.feed.page_state(STRANGER.identity.public_key)  # The node still responds.
         nursery.cancel_scope.cancel()

@@ -11,8 +11,6 @@ from node.errors import OperatorError
 from node.network import mdns
 from node.network.invite import (
     INVITE_PREFIX,
-    LOBBY_INVITE,
-    TABLE_INVITE,
     Invite,
     format_invite,
     parse_invite,
@@ -37,13 +35,13 @@ class PastedInvite(NamedTuple):
 
 def _invite_seeds() -> Iterator[PastedInvite]:
     host, addresses = A.identity.public_key, ("192.0.2.1:7", "[fe80::1%eth0]:7", "a.example:7")
-    lobby = Invite(LOBBY_INVITE, bytes(32), host, bytes(16), addresses, 0)
-    table = Invite(
-        TABLE_INVITE, bytes(32), host, bytes(16), addresses[:1], 1_800_000_000, bytes(16),
+    local = Invite(bytes(16), host, bytes(16), addresses)
+    remote = Invite(
+        bytes(16), host, bytes(16), addresses[:1],
         ("wss://al:p%40ss@relay.example:8884/mqtt", "ws://[::1]"), ("s.example:3478",), bytes(16),
     )  # fmt: skip
-    yield PastedInvite(INVITE_PREFIX + INVITE, encode(lobby))
-    yield PastedInvite(f"> Join: https://site.example/#{INVITE_PREFIX}{INVITE}.", encode(table))
+    yield PastedInvite(INVITE_PREFIX + INVITE, encode(local))
+    yield PastedInvite(f"> Join: https://site.example/#{INVITE_PREFIX}{INVITE}.", encode(remote))
 
 
 def _feed_invite(pasted: PastedInvite, _sandbox: Sandbox) -> bool:
@@ -69,7 +67,7 @@ class Advertisement(NamedTuple):
 
 
 def _discovery_seeds() -> Iterator[Advertisement]:
-    body = encode(Invite(LOBBY_INVITE, bytes(32), A.identity.public_key, bytes(16), ("a:7",), 0))
+    body = encode(Invite(bytes(16), A.identity.public_key, b"", ("a:7",)))
     yield Advertisement(PastedInvite(INVITE_PREFIX + INVITE, body), b"Friday", b"Ann", b"\3a=b")
 
 

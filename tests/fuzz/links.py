@@ -1,5 +1,6 @@
 """Targets: frames on an authenticated link to a running node, to a lobby and to a joiner."""
 
+import os
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import NamedTuple
@@ -7,25 +8,25 @@ from typing import NamedTuple
 import trio
 from msgspec.structs import replace
 
-from consensus.crypto.signing import Domain, sign_envelope
-from consensus.encoding import decode_as, encode
+from consensus.crypto.signing import Domain, key_id, sign_envelope
+from consensus.encoding import encode
 from consensus.protocol.messages import FrameType
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.model.host import WALL_MS_START
-from node.admission.join import join, join_running_table
-from node.admission.lobby_messages import (
-    AwaitingApproval,
-    Contacts,
-    LobbyFrameType,
-    RoomMessage,
-    Saved,
-    TableMessage,
+from node.admission.lobby import continuing_terms
+from node.admission.presence import (
+    Answer,
+    Computer,
+    Consent,
+    Presence,
+    Room,
+    SignedRequest,
+    Terms,
+    presence_frame,
 )
 from node.control.control_socket import open_control
-from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
-from node.game.registry import validate_offered_params
-from node.group.next_game import NEXT_GAME_FRAME, Consent, Founded, Founder, same_terms
+from node.lifecycle.node import AtHome, Hosting, Node, NodeOptions
 from node.lifecycle.result_exchange import (
     GetResult,
     ResultChunk,
@@ -33,29 +34,31 @@ from node.lifecycle.result_exchange import (
     ResultOffers,
     result_frame,
 )
+from node.lifecycle.seating import NewTable
 from node.network.address_book import AddressEntry, PeerAddrs, genesis_entries
 from node.network.forwarding import Direction, forwarding_frame
-from node.network.frames import ServiceFrame
 from node.network.hole_punching import ObservedAddresses
-from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, format_invite, parse_invite
-from node.replica.genesis import Descriptor, Join, chain_id_of, lobby_id_of
+from node.network.invite import Invite
+from node.replica.genesis import (
+    NONCE_BYTES,
+    Join,
+    build_descriptor,
+    lobby_id_of,
+)
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir
 from node.storage.keystore import Keys, credentials_of
-from node.storage.table_file import Accept, Table, member_of, sign_join
+from node.storage.table_file import Table, member_of, sign_accept, sign_join
 from tests.fuzz.structure import Attacker
 from tests.fuzz.target import Sandbox, Target
-from tests.node.admission.lobbies import Lobby, frame
 from tests.node.nodes import run_node
-from transport.base import Address, Counters, LinkClosed, LinkRefused, parse_address
-from transport.link import Link, open_link
+from transport.base import Address, Counters, LinkClosed, LinkRefused
+from transport.link import NO_CHAIN, Link, open_link
 from transport.stream_carrier import StreamCarrier
 
 MEMBERS = member_keys(bytes([number]) * 32 for number in (1, 2, 3))
 """The node under test, the attacker and an absent member."""
 STRANGER = Keys(b"s" * 32)
-SECRET, CHAIN_ID = b"<invite  secret>", b"<chain id>".ljust(32)
-"""In an input, these stand for values that differ in each run."""
 FRAME_SECONDS = 0.3
 FRAMES_MAX = 40
 
@@ -66,6 +69,11 @@ def table_of(members: Sequence[Keys], address: str = "127.0.0.1:1") -> Table:
 
 
 TABLE = table_of(MEMBERS)
+GROUP, NONCE = TABLE.descriptor.group, TABLE.descriptor.nonces[0]
+SECRET = MEMBERS[0].invite_secret(GROUP, b"")
+TERMS = Terms(TABLE.descriptor.name, TABLE.descriptor.params)
+COMPUTERS = tuple(Computer(member, ("192.0.2.2:7002",)) for member in TABLE.descriptor.members)
+SAM = Computer(member_of(STRANGER, "Sam"), ("192.0.2.1:7001", "sam.example:7"))
 
 
 @asynccontextmanager
@@ -82,12 +90,24 @@ async def running_node(
         nursery.cancel_scope.cancel()
 
 
+@asynccontextmanager
+async def _node_at_home(sandbox: Sandbox, keys: Keys) -> AsyncIterator[Node]:
+    """Yield a node that agrees to every lobby. It draws `NONCE`, so that a seed can contain it."""
+    urandom = os.urandom
+    sandbox.patch.setattr(
+        os, "urandom", lambda size: NONCE if size == NONCE_BYTES else urandom(size)
+    )
+    node = Node(DataDir(sandbox.directory), NodeOptions(has_home=True, confirms=True), keys)
+    async with node.running():
+        yield node
+
+
 async def _open_link(
-    stream: trio.SocketStream, keys: Keys, prologue: bytes, *, initiator: bool = True
+    stream: trio.SocketStream, keys: Keys, chain_id: bytes, *, initiator: bool = True
 ) -> Link:
-    carrier, credentials = StreamCarrier(stream, "node"), credentials_of(keys, TABLE.chain_id)
+    carrier, credentials = StreamCarrier(stream, "node"), credentials_of(keys, chain_id)
     return await open_link(
-        carrier, credentials, prologue, lambda _: True, Counters(), initiator=initiator
+        carrier, credentials, GROUP, lambda _: True, Counters(), initiator=initiator
     )
 
 
@@ -101,9 +121,8 @@ async def _send(link: Link, data: bytes) -> list[bytes]:
     return replies
 
 
-def _join_frame(keys: Keys, chain_id: bytes) -> bytes:
-    request = Join(SECRET, member_of(keys, "Sam"), ("192.0.2.1:7001", "sam.example:7"))
-    return frame(LobbyFrameType.JOIN, sign_join(keys, chain_id, request))
+def request_of(chain_id: bytes, guest: int = 0) -> SignedRequest:
+    return SignedRequest(sign_join(STRANGER, chain_id, Join(SAM.member, guest)), is_invited=1)
 
 
 class NodeAttack(NamedTuple):
@@ -115,26 +134,28 @@ def _node_seeds() -> Iterator[NodeAttack]:
     member, absent = MEMBERS[1].identity, MEMBERS[2].identity.public_key
     announcement = encode(PeerAddrs(WALL_MS_START, ("192.0.2.2:7002",), "192.0.2.2:7777"))
     signed = sign_envelope(member, Domain.PEER_ADDRS, TABLE.chain_id, announcement)
-    join_frame, delegated = (
-        _join_frame(STRANGER, TABLE.chain_id),
-        bytes((ServiceFrame.DELEGATED_INVITE,)),
+    terms, asking = (
+        continuing_terms(TABLE.descriptor, TABLE.chain_id),
+        (request_of(TABLE.chain_id),),
     )
-    founders = [Founder(keys, ("192.0.2.2:7002",), 1, b"") for keys in TABLE.descriptor.members]
-    consent = Consent(same_terms(TABLE), 1, founders[1], (founders[2],), (absent,))
-    founded = Founded(TABLE.descriptor, TABLE.accepts, TABLE.addresses)
+    consent = Consent(terms, NONCE, 1, (absent,), (TABLE.descriptor,), TABLE.accepts[1])
+    presence = Presence(
+        COMPUTERS[1], TABLE.chain_id, (TABLE.record,), ("player 1",), ("player 1",),
+        removed=(key_id(absent),), consent=(consent,), requests=asking, declined=(bytes(32),),
+    )  # fmt: skip
     frames = [
         bytes((FrameType.PEER_ADDRS,)) + signed,
         ObservedAddresses((Address("192.0.2.2", 7002),), is_request=True).to_frame(),
         *(forwarding_frame(direction, absent, bytes(32)) for direction in Direction),
-        *(delegated + payload for payload in (bytes(16), join_frame[1:], bytes(32), bytes(33))),
-        *(bytes((NEXT_GAME_FRAME,)) + encode(body) for body in (consent, founded)),
+        presence_frame(presence),
         result_frame(GetResult(TABLE.chain_id, 0)),
         result_frame(ResultOffers((ResultOffer(bytes(32), 9, bytes(32)),))),
         result_frame(ResultChunk(b"result")),
     ]
     attacker = Attacker(TABLE.chain_id, member, STRANGER.identity)
     yield NodeAttack(True, [*map(attacker.unsign, frames)])
-    yield NodeAttack(False, [attacker.unsign(join_frame)])
+    newcomer = Presence(SAM, requests=asking, secret=SECRET)
+    yield NodeAttack(False, [attacker.unsign(presence_frame(newcomer))])
 
 
 def _feed_node(attack: NodeAttack, sandbox: Sandbox) -> bool:
@@ -146,11 +167,10 @@ def _feed_node(attack: NodeAttack, sandbox: Sandbox) -> bool:
             await trio.open_tcp_stream(*address) as stream,
             await open_control(sandbox.directory) as control,
         ):
-            secret = parse_invite(runtime.invite()).secret
             keys = MEMBERS[1] if attack.is_member else STRANGER
-            link = await _open_link(stream, keys, TABLE.descriptor.group)
+            link = await _open_link(stream, keys, TABLE.chain_id if attack.is_member else NO_CHAIN)
             for data in attack.frames[:FRAMES_MAX]:
-                await _send(link, attacker.sign(data.replace(SECRET, secret)))
+                await _send(link, attacker.sign(data))
             view = await control.view()
             assert not runtime.ended.is_set()
         return bool(view.join_requests)
@@ -159,92 +179,86 @@ def _feed_node(attack: NodeAttack, sandbox: Sandbox) -> bool:
 
 
 def _lobby_seeds() -> Iterator[list[bytes]]:
-    accept = sign_envelope(STRANGER.identity, Domain.ACCEPT, CHAIN_ID, encode(Accept(CHAIN_ID)))
-    frames = (
-        _join_frame(STRANGER, CHAIN_ID),
-        frame(LobbyFrameType.ACCEPT, accept),
-        frame(LobbyFrameType.SAVED, Saved(CHAIN_ID)),
+    members = COMPUTERS[0].member, SAM.member
+    names = [member.nickname for member in members]
+    draft = build_descriptor(TERMS.name, NONCE, members, TERMS.params, people=names)
+    asking = Presence(SAM, requests=(request_of(lobby_id_of(GROUP)),), secret=SECRET)
+    clicked, signed = (
+        Consent(TERMS, NONCE),
+        Consent(TERMS, NONCE, accept=sign_accept(STRANGER, draft)),
     )
-    yield [*map(Attacker(CHAIN_ID, STRANGER.identity).unsign, frames)]
+    presences = (
+        replace(asking, consent=consent, serial=serial)
+        for serial, consent in enumerate(((), (clicked,), (signed,)))
+    )
+    yield [
+        *map(Attacker(lobby_id_of(GROUP), STRANGER.identity).unsign, map(presence_frame, presences))
+    ]
 
 
 def _feed_lobby(frames: list[bytes], sandbox: Sandbox) -> bool:
+    attacker = Attacker(lobby_id_of(GROUP), STRANGER.identity)
+
     async def main() -> bool:
-        lobby = Lobby(2)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(lobby.host)
-            await lobby.changed.wait()
-            invite = parse_invite(lobby.invite)
-            address, chain_id = parse_address(invite.addresses[0]), invite.lobby_id
-            sandbox.reachable.add(address)
+        async with _node_at_home(sandbox, MEMBERS[0]) as node:
+            address = sandbox.free_address()
+            plan = NewTable(name=TERMS.name, params=TERMS.params, seats=2, group=GROUP)
+            node.host(Config(nickname="player 0", listen=address), plan)
+            await node.stage.wait_for(lambda stage: isinstance(stage, Hosting))
             async with await trio.open_tcp_stream(*address) as stream:
-                link = await _open_link(stream, STRANGER, invite.prologue)
+                link = await _open_link(stream, STRANGER, NO_CHAIN)
                 for data in frames[:FRAMES_MAX]:
-                    filled = data.replace(SECRET, invite.secret).replace(CHAIN_ID, chain_id)
-                    signed = Attacker(chain_id, STRANGER.identity).sign(filled)
-                    for reply in await _send(link, signed):
-                        if reply[0] == LobbyFrameType.DESCRIPTOR:
-                            chain_id = chain_id_of(decode_as(reply[1:], Descriptor))
-            nursery.cancel_scope.cancel()
-        return bool(lobby.tables)
+                    await _send(link, attacker.sign(data))
+            assert not isinstance(node.stage.value, AtHome), "a stranger has closed the lobby"
+        return bool(node.data_dir.table_ids())
 
     return sandbox.run_async(main)
 
 
+def joiner_presences() -> Iterator[Presence]:
+    """Yield what the host of `TABLE` tells a founder, from the first lobby to the signed table."""
+    names = tuple(computer.member.nickname for computer in COMPUTERS)
+    room = Room(TERMS, 3, COMPUTERS, TABLE.descriptor.stacks, (*names, "Pia"), (bytes(8),))
+    lobby = Presence(COMPUTERS[0], room=(room,), answer=(Answer(0, 1),))
+    yield lobby
+    yield replace(lobby, consent=(Consent(TERMS, NONCE, 1, (), (TABLE.descriptor,)),), serial=1)
+    yield Presence(COMPUTERS[0], TABLE.chain_id, (TABLE.record,), serial=2)
+
+
 class JoinerAttack(NamedTuple):
-    is_running: bool
+    is_founder: bool
     frames: list[bytes]
 
 
 def _joiner_seeds() -> Iterator[JoinerAttack]:
-    descriptor = frame(LobbyFrameType.DESCRIPTOR, TABLE.descriptor)
-    table = frame(
-        LobbyFrameType.TABLE, TableMessage(TABLE.chain_id, TABLE.accepts, TABLE.addresses)
-    )
-    room = frame(LobbyFrameType.ROOM, RoomMessage(3, ("player 0", "player 1")))
-    yield JoinerAttack(False, [room, descriptor, table])
-    entries = (*genesis_entries(TABLE), AddressEntry(STRANGER.identity.public_key, "Sam", ()))
-    contacts = frame(LobbyFrameType.CONTACTS, Contacts(len(entries), 0, entries))
-    waiting = frame(LobbyFrameType.WAITING, AwaitingApproval(1, 2))
-    yield JoinerAttack(True, [waiting, descriptor, table, contacts])
+    yield JoinerAttack(True, [*map(presence_frame, joiner_presences())])
+    entries = (*genesis_entries(TABLE), AddressEntry(SAM.identity, "Sam", ()))
+    waiting = Presence(COMPUTERS[0], TABLE.chain_id, (TABLE.record,), answer=(Answer(1, 2),))
+    admitted = replace(waiting, answer=(Answer(members=entries),), serial=1)
+    yield JoinerAttack(False, [presence_frame(waiting), presence_frame(admitted)])
 
 
 def _feed_joiner(attack: JoinerAttack, sandbox: Sandbox) -> bool:
-    """The host chooses the invite, so it can make the invite match any descriptor."""
-    descriptor, host = TABLE.descriptor, MEMBERS[0].identity.public_key
-    for data in attack.frames:
-        if data[:1] == bytes((LobbyFrameType.DESCRIPTOR,)):
-            with suppress(ValueError):
-                descriptor = decode_as(data[1:], Descriptor)
-    invite = Invite(LOBBY_INVITE, lobby_id_of(host, descriptor), host, SECRET, (), 0)
-    if attack.is_running:
-        invite = Invite(TABLE_INVITE, TABLE.chain_id, host, SECRET, (), 1, TABLE.descriptor.group)
-    saved: list[object] = []
+    keys, name = (MEMBERS[1], "player 1") if attack.is_founder else (STRANGER, "Sam")
+    frames, is_done = attack.frames[:FRAMES_MAX], trio.Event()
 
     async def serve(stream: trio.SocketStream) -> None:
-        with suppress(LinkRefused):
-            link = await _open_link(stream, MEMBERS[0], invite.prologue, initiator=False)
-            for data in attack.frames[:FRAMES_MAX]:
-                await _send(link, data)
+        async with stream:
+            with suppress(LinkRefused):
+                chain_id = NO_CHAIN if attack.is_founder else TABLE.chain_id
+                link = await _open_link(stream, MEMBERS[0], chain_id, initiator=False)
+                while frames:
+                    await _send(link, frames.pop(0))
+        is_done.set()
 
     async def main() -> bool:
-        async with trio.open_nursery() as nursery:
+        async with trio.open_nursery() as nursery, _node_at_home(sandbox, keys) as node:
             address = await sandbox.serve(serve, nursery)
-            reachable = replace(invite, addresses=(str(address),))
-            with suppress(OperatorError), trio.move_on_after(3):
-                if attack.is_running:
-                    await join_running_table(
-                        STRANGER, "Sam", reachable, (), on_wait=lambda _: None,
-                        save=saved.append, validate_params=validate_offered_params,
-                    )  # fmt: skip
-                else:
-                    await join(
-                        MEMBERS[1], "player 1", format_invite(reachable), (),
-                        on_change=lambda _: None, save=saved.append,
-                        validate_params=validate_offered_params,
-                    )  # fmt: skip
+            invite = Invite(GROUP, COMPUTERS[0].identity, SECRET, (str(address),))
+            node.join(Config(nickname=name, listen=sandbox.free_address()), invite)
+            await is_done.wait()
             nursery.cancel_scope.cancel()
-        return bool(saved)
+        return bool(node.data_dir.table_ids())
 
     return sandbox.run_async(main)
 

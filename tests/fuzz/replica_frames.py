@@ -128,8 +128,9 @@ def _with_block_hashes(data: bytes, sender: int) -> bytes:
                 key, chain_id = played_game().keys_of(sender)[0], played_game().chain_id
                 name = block_hash(block.header)
                 payload = vote_payload(VoteKind.NOTARIZE, header.epoch, header.view, name)
-                vote = sign_envelope(key, Domain.VOTE, chain_id, payload)
-                block = msgspec.structs.replace(block, vote=vote)
+                if payload not in block.vote:  # A valid vote may be by a key of a later epoch.
+                    vote = sign_envelope(key, Domain.VOTE, chain_id, payload)
+                    block = msgspec.structs.replace(block, vote=vote)
             return frame(frame_type, block)
     return data
 

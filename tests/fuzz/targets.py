@@ -3,7 +3,17 @@
 from pathlib import Path
 from typing import Any
 
-from tests.fuzz import datagrams, files, framing, guests, invites, links, relays, replica_frames
+from tests.fuzz import (
+    datagrams,
+    files,
+    framing,
+    guests,
+    invites,
+    links,
+    presences,
+    relays,
+    replica_frames,
+)
 from tests.fuzz.target import Target
 
 FINDINGS = Path(__file__).parents[1] / "data" / "fuzz"
@@ -14,6 +24,7 @@ TARGETS: dict[str, Target[Any]] = {
     "node-frames": links.NODE_FRAMES,
     "lobby-frames": links.LOBBY_FRAMES,
     "joiner-frames": links.JOINER_FRAMES,
+    "presences": presences.PRESENCES,
     "link-records": framing.LINK_RECORDS,
     "ble-chunks": framing.BLE_CHUNKS,
     "udp-stream": datagrams.UDP_STREAM,

@@ -106,10 +106,8 @@ AREAS = {
         {
             "node/replica/membership.py": (),
             "node/replica/names.py": (),
-            "node/admission/declines.py": ("reopen", "receive", "refusal"),
         },
         (
-            "tests/node/admission/test_declines.py",
             "tests/node/replica/test_membership.py",
             "tests/node/replica/test_names.py",
             "tests/node/replica/test_execution.py",
@@ -133,18 +131,24 @@ AREAS = {
             "tests/node/game/test_cash_out.py",
         ),
     ),
-    "next-game": Area(
+    "admission": Area(
         {
-            "node/group/next_game.py": (),
+            "node/admission/desk.py": ("expire", "requests", "unattended", "due_approvals"),
+            "node/admission/lobby.py": (),
+            "node/admission/peers.py": (),
+            "node/admission/presence.py": (),
+            "node/admission/roster.py": ("approve",),
+            "node/lifecycle/group.py": (),
+            "node/lifecycle/table_place.py": (),
             "node/network/group_links.py": (),
-            "node/lifecycle/table_offer.py": (),
-            "node/lifecycle/next_game.py": (),
-            "node/admission/readmission.py": (),
-            "node/lifecycle/rejoining.py": (),
         },
         (
-            "tests/node/network/test_group_links.py",
-            "tests/node/group/test_next_game.py",
+            "tests/node/admission/test_desk.py",
+            "tests/node/admission/test_lobby.py",
+            "tests/node/admission/test_applicants.py",
+            "tests/node/admission/test_peers.py",
+            "tests/node/lifecycle/test_group.py",
+            "tests/node/lifecycle/test_trust.py",
             "tests/node/lifecycle/test_next_game.py",
             "tests/node/lifecycle/test_rejoining.py",
         ),
@@ -160,19 +164,16 @@ AREAS = {
                 "_address",
                 "_handle_frame",
             ),
-            "node/web/guests.py": ("viewer", "visitor", "visit_lobby", "is_invited"),
+            "node/web/guests.py": ("viewer", "visitor"),
             "node/web/requests.py": (),
-            "node/web/lobby.py": ("receive", "decide", "expire", "_seat"),
             "node/web/routes.py": ("handle_request", "_route"),
             "node/runtime/guest_actions.py": ("forward", "on_block_executed"),
-            "node/admission/guest_admission.py": ("receive", "_drop_finished", "_refusal"),
         },
         (
             "tests/node/web/test_gateway.py",
             "tests/node/web/test_guest_server.py",
             "tests/node/web/test_waiting_list.py",
             "tests/node/runtime/test_guest_actions.py",
-            "tests/node/admission/test_guest_admission.py",
         ),
     ),
     "relay": Area(
@@ -275,9 +276,6 @@ REASONS: Mapping[str, str] = {
     "node/game/state.py GameState._tick: due_ms is not None and due_ms > self.time_ms": (
         "an optimization: each timer repeats this check"
     ),
-    "node/group/next_game.py NextGameAgreement.receive: len(frame) > FRAME_BYTES_MAX": (
-        "it avoids decoding a large frame; every field of a message also has a size limit"
-    ),
     "node/lifecycle/result_exchange.py ResultSession.receive: len(frame) > CHUNK_BYTES + 16": (
         "it avoids decoding a large frame; every field of a message also has a size limit"
     ),
@@ -289,12 +287,6 @@ REASONS: Mapping[str, str] = {
     ),
     "node/web/guest_gateway.py Gateway._proven_key: signature": (
         "an optimization: an empty signature also fails verification"
-    ),
-    "node/admission/guest_admission.py GuestAdmission.receive: is_new": (
-        "an optimization: it avoids redrawing the owner's unchanged list of requests"
-    ),
-    "node/admission/guest_admission.py GuestAdmission._refusal: me is None": (
-        "it narrows the type; the next operand also refuses a node without a slot"
     ),
     "node/replica/execution.py Execution.has_work: bool(items)": (
         "an optimization: the next operand is also false for no items"

@@ -256,6 +256,7 @@ STEPS = (
     Step("long", "Tests marked `long`, and property tests", long_test_jobs(), summarize_long_tests,
          TEST_PROGRAMS),
     netsim_step("twins", "Twins", on_one_core(*STRESS, "twins")),
+    netsim_step("groups", "Group invariants", on_one_core(*STRESS, "groups")),
     netsim_step("planted-bugs", "Planted bugs", on_one_core(*NETSIM, "selftest")),
     netsim_step("stopping", "Stopping a game", on_one_core(*STRESS, "stopping"),
                 lambda _: "no strategy gains chips"),

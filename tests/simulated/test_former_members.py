@@ -12,7 +12,6 @@ from consensus.simplex.peers import SILENT_ROUNDS_MAX, Peers
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.event_loop import Network
 from netsim.model.host import Disk, SimulatedNode
-from node.game.params import GameParams, JoinRule
 
 
 @pytest.mark.slow
@@ -32,11 +31,12 @@ def test_certificates_are_forwarded_only_to_followers_that_are_present() -> None
 
         return Network(1, hosts, boot, observe=count_frame)
 
-    params = GameParams(join_rule=JoinRule.ANY_VOTER)
-    table = CrapsCluster(4, seed=1, params=params, newcomers=3, make_network=make_network)
+    table = CrapsCluster(4, seed=1, newcomers=3, make_network=make_network)
     table.join(online)
     table.join(gone)
-    table.submit_and_wait(0, table.admission_of(never_connected))
+    for validator in table.validator_slots:
+        table.submit_and_wait(validator, table.admission_of(never_connected))
+    assert len(table.replicas[0].final.membership.members) == 7
     table.network.crash(gone)
     table.network.run(table.network.now_ms + (SILENT_ROUNDS_MAX + 2) * STATUS_IDLE_MS)
     recipients.clear()

@@ -19,7 +19,7 @@ from consensus.beacon.block_items import (
     Settle,
     encode_settle,
 )
-from consensus.crypto.signing import Domain, PublicKey, parse_envelope, sign_envelope
+from consensus.crypto.signing import Domain, PublicKey, key_id, parse_envelope, sign_envelope
 from consensus.encoding import Digest, decode_as, digest, encode
 from consensus.evidence import Evidence, FalseShare, build_evidence, build_false_share
 from consensus.light_client import FinalHeader
@@ -52,15 +52,8 @@ from consensus.protocol.validators import Validators, bitmap
 from consensus.vss.dealing import AckPayload, Dealing, ack_payload
 from consensus.vss.reveal import RevealPayload, SecretId, secrets_digest
 from netsim.cluster.genesis import build_signed_table, member_keys
-from node.admission.lobby_messages import (
-    AwaitingApproval,
-    Contacts,
-    LobbyFrameType,
-    LobbyRefusal,
-    RoomMessage,
-    Saved,
-    TableMessage,
-)
+from node.admission.presence import Answer, Computer, Consent, Presence, Room, SignedRequest, Terms
+from node.admission.roster import Entry, Roster
 from node.game.operations import (
     CreateSession,
     Finish,
@@ -80,10 +73,9 @@ from node.game.operations import (
 )
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.group.evidence import ResultEvidence
-from node.group.next_game import Consent, Founded, Founder, Terms
 from node.lifecycle.result_exchange import GetResult, ResultChunk, ResultOffer, ResultOffers
-from node.lifecycle.table_offer import TableOffer
 from node.network.address_book import AddressEntry, PeerAddrs
+from node.network.frames import ServiceFrame
 from node.network.invite import Invite
 from node.proofs.receipt import OperationPart
 from node.proofs.verifier import Bundle, RollPart, SessionPart
@@ -114,6 +106,7 @@ ADDRESSES = (
 )
 QUORUM = (0, 1, 3)
 """Indices of the validators that sign certificates."""
+SECRET = bytes(range(100, 116))
 
 StructType: TypeAlias = type[msgspec.Struct]
 
@@ -129,7 +122,7 @@ class Golden:
     rule: str
     body: bytes
     schema: StructType | None
-    frame_type: FrameType | LobbyFrameType | None = None
+    frame_type: FrameType | ServiceFrame | None = None
 
     @property
     def frame(self) -> bytes:
@@ -155,8 +148,8 @@ class ExampleTable:
         )
         self.descriptor, self.chain_id = self.table.descriptor, self.table.chain_id
         self.members = self.descriptor.members
-        self.lobby_id = lobby_id_of(self.members[0].identity, self.descriptor)
-        self.join = Join(bytes(range(100, 116)), self.members[1], ADDRESSES[1])
+        self.lobby_id = lobby_id_of(self.descriptor.group)
+        self.join = Join(self.members[1], guest=1)
         self.announcement = PeerAddrs(1_800_000_000_456, ADDRESSES[1], "192.0.2.2:7777")
         self.signed_announcement = sign_envelope(
             self.keys[1].identity, Domain.PEER_ADDRS, self.chain_id, encode(self.announcement)
@@ -395,23 +388,39 @@ def frames() -> list[Golden]:
     return [_message(frame_type, message) for frame_type, message in messages.items()]
 
 
-def lobby_frames() -> list[Golden]:
-    """Return an example of each frame type used in the lobby."""
+def admission() -> list[Golden]:
+    """Return a presence with every optional field, each record in it, and a roster."""
     example = example_table()
-    messages: dict[LobbyFrameType, msgspec.Struct | bytes] = {
-        LobbyFrameType.JOIN: sign_join(example.keys[1], example.lobby_id, example.join),
-        LobbyFrameType.ACCEPT: example.table.accepts[1],
-        LobbyFrameType.DESCRIPTOR: example.descriptor,
-        LobbyFrameType.ROOM: RoomMessage(SEATS, (*NAMES[:2], NAMES[3])),
-        LobbyFrameType.REFUSED: LobbyRefusal("the table is full: 4 of 4 seats are taken"),
-        LobbyFrameType.TABLE: TableMessage(example.chain_id, example.table.accepts, ADDRESSES),
-        LobbyFrameType.SAVED: Saved(example.chain_id),
-        LobbyFrameType.WAITING: AwaitingApproval(1, 3),
-        LobbyFrameType.CONTACTS: Contacts(
-            2, 0, (example.contact, msgspec.structs.replace(example.contact, announcement=b""))
-        ),
+    members, accept = example.members, example.table.accepts[1]
+    join = sign_join(example.keys[1], example.lobby_id, example.join)
+    host, other = Computer(members[1], ADDRESSES[1]), Computer(members[3], votes=0)
+    terms = Terms("Friday", example.params, 1, digest("golden", b"first table"))
+    removed = (key_id(members[2].identity),)
+    room = Room(terms, SEATS, (host, other), (8_400, 77), (NAMES[1], "Pia", NAMES[3]), removed)
+    consent = Consent(terms, bytes(16), 1, (members[0].identity,), (example.descriptor,), accept)
+    request, answer = SignedRequest(join, 1), Answer(1, 3, "the table is full", (example.contact,))
+    presence = Presence(
+        host, example.chain_id, (example.table.record,), NAMES[:2], NAMES[3:], 1, removed, (room,),
+        (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9,
+    )  # fmt: skip
+    entries = Entry.of(members[0]), Entry(members[3].identity, "Pia", guest=1)
+    records: dict[str, msgspec.Struct] = {
+        "descriptor": example.descriptor,
+        "signed-table": example.table.record,
+        "computer": host,
+        "terms": terms,
+        "room": room,
+        "consent": consent,
+        "signed-request": request,
+        "answer": answer,
+        "roster": Roster(entries, (Entry.of(members[2]),), bytes(range(16)), 1),
     }
-    return [_message(frame_type, message) for frame_type, message in messages.items()]
+    return [
+        _message(ServiceFrame.PRESENCE, presence),
+        Golden("join", "envelope", join, None),
+        Golden("accept", "envelope", accept, None),
+        *(_record(name, record) for name, record in records.items()),
+    ]
 
 
 def payloads() -> list[Golden]:
@@ -447,9 +456,7 @@ def objects() -> list[Golden]:
         example.vote(3, VoteKind.FINALIZE, VIEW, example.block),
         example.vote(3, VoteKind.NULLIFY, VIEW, NO_DIGEST),
     )
-    invite = Invite(
-        1, example.lobby_id, example.members[0].identity, example.join.secret, ADDRESSES[1], 0
-    )
+    invite = Invite(example.descriptor.group, example.members[1].identity, SECRET, ADDRESSES[1])
     records: dict[str, msgspec.Struct] = {
         "header": example.header,
         "body": example.body,
@@ -468,18 +475,14 @@ def objects() -> list[Golden]:
             start=64,
             receipts=(DONE, Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (12, 7))),
         ),
-        "invite to a running table": Invite(
-            2,
-            example.chain_id,
-            example.members[1].identity,
-            example.join.secret,
-            ADDRESSES[1],
-            1_800_086_400,
-            example.descriptor.group,
+        "invite with relays": msgspec.structs.replace(
+            invite,
+            relays=("wss://relay.example",),
+            stun=("stun.example:3478",),
+            rendezvous=b"r" * 16,
         ),
     }
     encoded = [
-        *_next_game_goldens(example.descriptor),
         *_result_goldens(example.descriptor),
         Golden("settle", "settle", example.settle(), Settle),
         Golden("evidence", "evidence", evidence, Evidence),
@@ -489,25 +492,11 @@ def objects() -> list[Golden]:
     return [*(_record(name, record) for name, record in records.items()), *encoded]
 
 
-def _message(frame_type: FrameType | LobbyFrameType, message: msgspec.Struct | bytes) -> Golden:
+def _message(frame_type: FrameType | ServiceFrame, message: msgspec.Struct | bytes) -> Golden:
     name = frame_type.name.lower().replace("_", "-")
     if isinstance(message, bytes):
         return Golden(name, "envelope", message, None, frame_type)
     return Golden(name, name, encode(message), type(message), frame_type)
-
-
-def _next_game_goldens(descriptor: Descriptor) -> list[Golden]:
-    """Return the records of frame types 141 and 142."""
-    terms, founder = Terms(1, b"rules"), Founder(descriptor.members[0], ADDRESSES[1], 1, b"")
-    consent = Consent(terms, 1, founder, (), (descriptor.members[1].identity,))
-    founded = Founded(descriptor, (b"accept",), (ADDRESSES[1],))
-    return [
-        _record("terms", terms),
-        _record("founder", founder),
-        _record("consent", consent),
-        _record("founded", founded),
-        _record("table-offer", TableOffer(("anna", "ben"), "anna", 8_400, 1, ADDRESSES[1])),
-    ]
 
 
 def _result_goldens(descriptor: Descriptor) -> list[Golden]:
@@ -526,7 +515,7 @@ def _record(name: str, record: msgspec.Struct) -> Golden:
 
 GROUPS = {
     "frames": frames,
-    "lobby_frames": lobby_frames,
+    "admission": admission,
     "payloads": payloads,
     "objects": objects,
 }

@@ -46,36 +46,28 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from consensus.vss.dealing import DealHeader, decrypt_box, header_hash
-from node.admission.lobby_messages import LobbyFrameType, TableMessage
+from node.admission.presence import Presence, parse_presence, presence_frame
+from node.admission.roster import Roster, load_roster, save_roster
 from node.errors import OperatorError
 from node.network.invite import Invite, format_invite, parse_invite
 from node.replica.genesis import Descriptor, chain_id_of
+from node.replica.membership import verify_join_request
 from node.replica.mempool import ActionBody
 from node.storage.keystore import verify_link_signature
-from node.storage.table_file import is_accepted_by, verify_join
+from node.storage.table_file import SignedTable, is_accepted_by
 from tests.wire.goldens import EPOCH, GROUPS, ExampleTable, Golden, all_goldens, example_table
 
 ROOT = Path(__file__).parents[2]
 DATA = ROOT / "tests/data/wire"
 CDDL = (ROOT / "docs/bitcraps.cddl").read_text(encoding="utf-8")
-NON_REPLICA_FRAME_TYPES = {
-    FrameType.PEER_ADDRS,
-    FrameType.DESCRIPTOR,
-    FrameType.JOIN,
-    FrameType.ACCEPT,
-}
-"""Frame types that the lobby or the network layer handles, and that a replica must reject."""
+NON_REPLICA_FRAME_TYPES = {FrameType.PEER_ADDRS}
+"""Frame types that the network layer handles, and that a replica must reject."""
 ABBREVIATED_BYTES = 72
 """Longer byte strings are shown as a SHA-256 in a vector's `value`. Its `hex` is complete."""
 
 GOLDENS = {golden.name: golden for golden in all_goldens()}
 FRAMES = {
     name: golden for name, golden in GOLDENS.items() if isinstance(golden.frame_type, FrameType)
-}
-LOBBY = {
-    name: golden
-    for name, golden in GOLDENS.items()
-    if isinstance(golden.frame_type, LobbyFrameType)
 }
 
 
@@ -144,6 +136,23 @@ def test_golden_example_round_trips_through_decoding_and_encoding(name: str) -> 
         assert message == value
 
 
+def test_golden_presence_is_a_valid_frame_that_uses_every_field() -> None:
+    golden, sender = GOLDENS["presence"], example_table().members[1].identity
+    presence = parse_presence(golden.frame, sender)
+    assert presence_frame(presence) == golden.frame
+    assert all(getattr(presence, field) for field in Presence.__struct_fields__)
+
+
+def test_roster_file_matches_its_golden_file(tmp_path: Path, rewrite: bool) -> None:
+    roster, path = decode_as(GOLDENS["roster"].body, Roster), tmp_path / "group.roster"
+    save_roster(path, roster)
+    text = path.read_bytes().hex().encode() + b"\n"
+    if rewrite:
+        (DATA / "roster_file.hex").write_bytes(text)
+    assert (DATA / "roster_file.hex").read_bytes() == text
+    assert load_roster(path) == roster
+
+
 # Completeness.
 
 
@@ -151,7 +160,6 @@ def test_every_frame_type_has_a_golden_example() -> None:
     assert {golden.frame_type for golden in FRAMES.values()} == set(
         FrameType
     ) - NON_REPLICA_FRAME_TYPES
-    assert {golden.frame_type for golden in LOBBY.values()} == set(LobbyFrameType)
     assert {*RECORD_TYPES, *ENVELOPE_TYPES} == set(FrameType) - NON_REPLICA_FRAME_TYPES
 
 
@@ -169,10 +177,10 @@ def test_golden_action_contains_every_operation_type() -> None:
 
 
 @pytest.mark.parametrize("frame_type", sorted(NON_REPLICA_FRAME_TYPES))
-def test_lobby_and_network_frame_types_are_rejected_by_the_replica_frame_parser(
+def test_network_frame_types_are_rejected_by_the_replica_frame_parser(
     frame_type: FrameType,
 ) -> None:
-    for golden in (*FRAMES.values(), *LOBBY.values()):
+    for golden in FRAMES.values():
         with pytest.raises(DecodeError, match="is not allowed on a table link"):
             parse_frame(bytes((frame_type,)) + golden.body)
 
@@ -180,9 +188,7 @@ def test_lobby_and_network_frame_types_are_rejected_by_the_replica_frame_parser(
 def test_protocol_document_lists_every_frame_type_with_its_number() -> None:
     text = (ROOT / "docs/protocol.md").read_text(encoding="utf-8")
     listed = dict(re.findall(r"^\| (\d+) \| `([A-Z_]+)` \|", text, re.MULTILINE))
-    numbers = {
-        str(frame_type.value): frame_type.name for frame_type in (*FrameType, *LobbyFrameType)
-    }
+    numbers = {str(frame_type.value): frame_type.name for frame_type in FrameType}
     assert listed == numbers
 
 
@@ -360,7 +366,7 @@ def is_authentic(example: ExampleTable, golden: Golden, data: bytes) -> bool:
         case "vote" | "action" | "ack" | "reveal":
             return is_signed(example, Domain[golden.name.upper()], body)
         case "join":
-            return verify_join(example.lobby_id, body) == example.join
+            return verify_join_request(body, example.lobby_id, verify) is not None
         case "accept":
             return is_accepted_by(example.members[1], example.descriptor, body)
         case "deal":
@@ -429,11 +435,11 @@ def test_frame_with_a_flipped_bit_is_rejected_or_re_encodes_to_the_same_bytes() 
 
 def test_each_signature_accepting_a_table_verifies_only_for_its_own_member() -> None:
     example = example_table()
-    message = decode_as(GOLDENS["table"].body, TableMessage)
+    message = decode_as(GOLDENS["signed-table"].body, SignedTable)
     for index, (member, accept) in enumerate(zip(example.members, message.accepts, strict=True)):
         assert is_accepted_by(member, example.descriptor, accept)
         assert not is_accepted_by(example.members[index - 1], example.descriptor, accept)
-    assert message.chain_id == chain_id_of(example.descriptor)
+    assert chain_id_of(message.descriptor) == example.chain_id
 
 
 def test_share_proofs_message_contains_the_signed_share_reveal() -> None:

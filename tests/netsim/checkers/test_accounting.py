@@ -1,8 +1,9 @@
-"""The ledger counts the rebuys that a continued game brings along."""
+"""The ledger checks admissions, and counts the rebuys that a continued game brings along."""
 
 import pytest
 from msgspec.structs import replace
 
+from consensus.crypto.signing import key_id
 from netsim.cluster.players import PLAYER_PARAMS
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
@@ -29,3 +30,30 @@ def test_rebuy_beyond_the_limit_of_the_whole_game_is_a_violation(
         assert f"made rebuy {PLAYER_PARAMS.rebuys_max + 1}," in run.violation.text
     else:
         assert run.violation is None
+
+
+@pytest.mark.parametrize(
+    ("bug", "violation"), [("", None), ("bar", "approved a barred key"), ("majority", "has stacks")]
+)
+def test_admission_of_a_barred_key_or_without_a_majority_is_a_violation(
+    monkeypatch: pytest.MonkeyPatch, bug: str, violation: str | None
+) -> None:
+    text = 'name = "x"\nduration = "8s"\n[nodes]\ncount = 4\nnewcomers = 1\n'
+    scenario = resolve(parse_scenario(text + '[[fault]]\nkind = "join"\nat = "1s"\n'), 1)
+    if bug == "majority":
+        monkeypatch.setattr("node.replica.membership.majority", lambda _count: 1)
+    else:
+        barred = (key_id(CoreTierRun(scenario, 1).cluster.identity_of(4)),)
+        monkeypatch.setattr(
+            "netsim.tiers.core.PLAYER_PARAMS", replace(PLAYER_PARAMS, barred=barred)
+        )
+    if bug == "bar":
+        monkeypatch.setattr("node.replica.execution.key_id", lambda _key: b"")
+    run = CoreTierRun(scenario, 1)
+    run.advance(10**7)
+    if violation is None:
+        assert run.violation is None
+        assert len(run.cluster.replicas[0].final.membership.members) == 4
+    else:
+        assert run.violation is not None
+        assert violation in run.violation.text

@@ -1,498 +1,527 @@
-"""Admission to a running table, tested over real links in virtual time (PROTOCOL 13.3, 15)."""
+"""The queue of join requests and its approvals, without any I/O (PROTOCOL 15.3)."""
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from functools import partial
+from dataclasses import replace
+from functools import cache
+from typing import Any
 
-import msgspec
 import pytest
-import trio
+from msgspec import structs
 
-from consensus.encoding import decode_as
-from consensus.protocol.messages import FrameType
-from node.admission import desk
-from node.admission.desk import DELEGATED_INVITES_MAX, INVITE_SECONDS, INVITES_MAX, AdmissionServer
-from node.admission.join import Admitted, join_running_table
-from node.admission.lobby_messages import (
-    CONTACTS_PER_FRAME,
-    JOIN_TIMEOUT_SECONDS,
-    AwaitingApproval,
-    Contacts,
-    LobbyFrameType,
-    lobby_frame,
+from consensus.crypto.signing import key_id
+from consensus.encoding import DIGEST_BYTES, digest
+from node.admission.desk import (
+    DECLINES_PER_SOURCE,
+    GUEST_SEATS_MAX,
+    SECONDED_MAX,
+    WAITING_MAX,
+    Approves,
+    Desk,
+    Request,
+    Standing,
+    Venue,
+    verified_applicant,
 )
-from node.errors import OperatorError
-from node.game.params import GameParams, JoinRule, encode_params
-from node.network.address_book import AddressBook, genesis_entries
-from node.network.frames import ServiceFrame
-from node.network.invite import Invite, parse_invite
-from node.replica.genesis import SECRET_BYTES, Join, MemberKeys
-from node.replica.membership import JOIN_BYTES_MAX, Membership, Remove, genesis_members, new_member
-from node.storage.keystore import Keys, credentials_of
+from node.admission.presence import FORWARDED_MAX, Answer, Computer, Presence, SignedRequest
+from node.admission.roster import Entry, Roster
+from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
+from node.game.receipts import Receipt, ReceiptCode, describe
+from node.replica.genesis import Join, MemberKeys
+from node.replica.membership import REQUESTS_PER_VALIDATOR, Admit, Member, Membership, new_member
+from node.replica.names import name_key
+from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
-from tests.node.admission.lobbies import (
-    LOOPBACK,
-    listening,
-    receive_next,
-    receive_until_closed,
-    refusal_reason,
-    run_in_virtual_time,
-)
-from tests.node.tables import make_table
-from transport.base import HOST_CHARS_MAX, Counters, LinkClosed
-from transport.endpoint import dial
-from transport.link import Link
 
-pytestmark = pytest.mark.trio(run=run_in_virtual_time)
-SEATS = 4
-NEWCOMERS = [Keys(bytes([100 + i]) * 32) for i in range(INVITES_MAX + 1)]
+CHAIN = b"c" * 32
+PARAMS = GameParams(buy_in=1_000)
+LIFETIME_MS = 30_000
 
 
-class AdmissionHarness:
-    """The `AdmissionServer` of player 0 at a four-player table, with a record of its outputs."""
-
-    def __init__(self, rule: JoinRule = JoinRule.MAJORITY, first_port: int = 7001) -> None:
-        """Create the server. Members listen on ports from `first_port`, or nowhere if it is 0."""
-        params = encode_params(GameParams(join_rule=rule))
-        listen_ports = [first_port and first_port + i for i in range(SEATS)]
-        self.table, self.keys, _ = make_table(SEATS, listen_ports, params=params)
-        self.membership = Membership.genesis(genesis_members(self.table.descriptor), range(SEATS))
-        self.book = AddressBook(self.table.chain_id, genesis_entries(self.table))
-        self.pending_history: list[list[str]] = []
-        """The pending nicknames at each call of the server's `on_requests_changed` callback."""
-        self.server = AdmissionServer(
-            self.table,
-            self.keys[0].identity.public_key,
-            self.book,
-            lambda: self.pending_history.append(
-                [request.name for request in self.server.pending_requests(0)]
-            ),
-        )
-        self.mesh_frames: list[list[bytes]] = []
-        self.address = LOOPBACK
-        self.links: list[Link] = []
-
-    def invite(self, me: int | None = 0) -> Invite:
-        """Create an invite and return it parsed."""
-        return parse_invite(self.server.invite(self.membership, me, 0))
-
-    async def serve(self, link: Link) -> None:
-        """Pass a link to the server, and record the frames that it returns for the mesh."""
-        self.mesh_frames.append(await self.server.receive(link))
-
-    async def dial(self, keys: Keys) -> Link:
-        """Open a link to the server with these keys."""
-        link = await dial(
-            self.address,
-            credentials_of(keys, self.table.chain_id),
-            self.table.descriptor.group,
-            lambda _: True,
-            Counters(),
-        )
-        self.links.append(link)
-        return link
-
-    async def send_request(self, keys: Keys, request: bytes) -> Link:
-        """Open a link and send `request` in a JOIN frame."""
-        link = await self.dial(keys)
-        await link.send([lobby_frame(LobbyFrameType.JOIN, request)])
-        return link
-
-    async def expect_refusal(self, keys: Keys, request: bytes) -> str:
-        """Send a join request that is expected to be refused, and return the reason."""
-        return refusal_reason(await receive_until_closed(await self.send_request(keys, request)))
-
-    async def expect_waiting(self, keys: Keys, request: bytes) -> Link:
-        """Send a join request, and assert that it is waiting with 0 of 3 approvals."""
-        link = await self.send_request(keys, request)
-        assert decode_as(
-            await receive_next(link, LobbyFrameType.WAITING), AwaitingApproval
-        ) == AwaitingApproval(0, 3)
-        return link
-
-    def approve(self, keys: Keys, nickname: str, *validators: int, needed: int = 3) -> None:
-        """Simulate a finalized block in which `validators` approve a newcomer."""
-        member = member_of(keys, nickname)
-        newcomer = new_member(
-            member.identity, nickname, member.consensus_key, member.dealing_key, votes=False
-        )
-        self.membership = self.membership.fork()
-        for validator in validators:
-            self.membership.approve(validator, newcomer, needed)
-        self.book.set_members(
-            [
-                (member_entry.identity, member_entry.nickname)
-                for member_entry in self.membership.members
-            ]
-        )
-        self.server.update_membership(self.membership)
+@cache
+def keys_of(device: str) -> Keys:
+    return Keys(digest("test", device.encode()))
 
 
-def make_join_request(
-    harness: AdmissionHarness, keys: Keys, invite: Invite, nickname: str, *addresses: str
-) -> bytes:
-    join = Join(invite.secret, member_of(keys, nickname), addresses)
-    return sign_join(keys, harness.table.chain_id, join)
+def member_keys(device: str) -> MemberKeys:
+    """Return the keys of a device. "Gina" and "Gina#2" are two devices with one name."""
+    return member_of(keys_of(device), device.partition("#")[0])
 
 
-@asynccontextmanager
-async def serving(harness: AdmissionHarness) -> AsyncIterator[AdmissionHarness]:
-    """Run the admission server on loopback for the duration of the block."""
-    chain_id, expects = harness.table.chain_id, harness.server.expects
-    async with listening(
-        harness.keys[0], harness.table.descriptor.group, harness.serve, expects, chain_id=chain_id
-    ) as harness.address:
-        try:
-            yield harness
-        finally:
-            for link in harness.links:
-                await link.aclose()
+def entry(device: str, guest: int = 0) -> Entry:
+    return structs.replace(Entry.of(member_keys(device)), guest=guest)
 
 
-def pending_summary(harness: AdmissionHarness, me: int = 0) -> list[tuple[str, int, bool]]:
-    return [
-        (request.name, request.approvals, request.approved)
-        for request in harness.server.pending_requests(me)
-    ]
+def signed(device: str, guest: int = 0, **changes: object) -> bytes:
+    join = Join(structs.replace(member_keys(device), **changes), guest)
+    return sign_join(keys_of(device), CHAIN, join)
 
 
-async def test_invite_of_unreachable_member_is_served_by_a_member_with_a_public_address() -> None:
-    async with serving(AdmissionHarness()) as harness:
-        delegate, inviter_key = (keys.identity.public_key for keys in harness.keys[:2])
-        inviter = AdmissionServer(
-            harness.table, inviter_key, harness.book, lambda: None,
-            lambda member, frame: (
-                member == delegate and harness.server.receive_delegation(inviter_key, frame)
-            ),
-            lambda: [(delegate, "11.0.0.1:7001")],
+class Clerk:
+    """One member's desk and roster. `changes` replaces fields of its venue."""
+
+    def __init__(self, table: "Table", slot: int) -> None:
+        self.table, self.slot = table, slot
+        self.desk, self.roster = Desk(), Roster()
+        self.desk.guest_seats = GUEST_SEATS_MAX
+        self.changes: dict[str, Any] = {}
+
+    @property
+    def venue(self) -> Venue:
+        others = (clerk.presence for clerk in self.table.clerks if clerk is not self)
+        venue = Venue(
+            chain_id=CHAIN, membership=self.table.membership, me=self.slot, params=PARAMS,
+            roster=self.roster, members={other.sender.identity: other for other in others},
         )  # fmt: skip
-        harness.server.update_membership(harness.membership)
-        harness.server._send_now = lambda member, frame: (
-            member == inviter_key and inviter.receive_delegation(delegate, frame)
-        )
-        invites = [
-            parse_invite(inviter.invite(harness.membership, 1, 0))
-            for _ in range(DELEGATED_INVITES_MAX + 1)
+        return replace(venue, **self.changes)
+
+    @property
+    def presence(self) -> Presence:
+        own = Computer(member_keys(self.table.membership.members[self.slot].nickname))
+        return Presence(own, requests=self.desk.forwarded(self.roster), declined=self.desk.declined)
+
+    def receive(self, envelope: bytes, *, invited: bool = True, source: str = "") -> Answer | None:
+        request = SignedRequest(envelope, int(invited))
+        return self.desk.receive(self.venue, request, source, self.table.now_ms, LIFETIME_MS)
+
+    def ask(self, device: str, guest: int = 0, *, invited: bool = True, source: str = "") -> str:
+        """Pass on a request, and return the refusal, "" while it waits, or "seated"."""
+        answer = self.receive(signed(device, guest), invited=invited, source=source)
+        return "seated" if answer is None else answer.refusal
+
+    @property
+    def requests(self) -> list[Request]:
+        return self.desk.requests(self.venue)
+
+    @property
+    def listed(self) -> list[str]:
+        return [request.applicant.nickname for request in self.requests]
+
+    def know(self, *entries: Entry) -> None:
+        self.roster = self.roster.approve(entries)
+
+    def click(self, index: int = 0, *, approves: bool = True) -> None:
+        request = self.requests[index]
+        if approves:
+            self.know(Entry.of(request.applicant))
+        self.desk.decide(request, approves=approves)
+
+    def expect_stack(self, name: str, stack: int) -> None:
+        self.changes = {"keeps_stacks": True, "closing_stacks": {name_key(name): stack}}
+
+
+class Table:
+    """Validators who hear each other at once, and their replicated membership."""
+
+    def __init__(self, *names: str) -> None:
+        members = [
+            new_member(
+                keys.identity, keys.nickname, keys.consensus_key, keys.dealing_key, votes=True
+            )
+            for keys in map(member_keys, names)
         ]
-        assert {(item.host, item.addresses) for item in invites} == {(delegate, ("11.0.0.1:7001",))}
-        elena, farid = NEWCOMERS[:2]
-        reason = await harness.expect_refusal(
-            farid, make_join_request(harness, farid, invites[0], "farid")
+        self.membership = Membership.genesis(members, range(len(names)))
+        self.clerks = [Clerk(self, slot) for slot in range(len(names))]
+        self.now_ms = 0
+
+    def execute(self, slot: int, admit: Admit) -> None:
+        applicant = (
+            self.membership.find_applicant(admit.join)
+            if len(admit.join) == DIGEST_BYTES
+            else verified_applicant(admit.join, CHAIN)
         )
-        assert reason == "this invite is unknown or has expired; ask for a new one"
-        request = make_join_request(harness, elena, invites[1], "elena")
-        link = await harness.expect_waiting(elena, request)
-        assert pending_summary(harness) == [("elena", 0, False)]
-        assert [item.join for item in inviter.pending_requests(1)] == [request]
-        third_member = harness.keys[2].identity.public_key
-        inviter.receive_delegation(
-            third_member, bytes((ServiceFrame.DELEGATED_INVITE,)) + elena.identity.public_key
-        )
-        assert [item.join for item in inviter.pending_requests(1)] == [request], (
-            "only the member that the newcomer is connected to may report its disconnection"
-        )
-        await link.aclose()
-        while pending_summary(harness):
-            await trio.testing.wait_all_tasks_blocked(0.01)
-        assert inviter.pending_requests(1) == ()
-        assert not inviter.receive_delegation(
-            delegate, bytes((ServiceFrame.DELEGATED_INVITE,)) + request[:-1]
-        )
+        assert isinstance(applicant, Member)
+        applicant = structs.replace(applicant, opening_stack=admit.stack, replaces=admit.replaces)
+        outcome = self.membership.approve(slot, applicant)
+        assert not (isinstance(outcome, Receipt) and outcome.code), outcome
+
+    def settle(self) -> list[str]:
+        """Execute approvals until none is due, and return the names of those admitted so far."""
+        for _ in range(100):
+            is_quiet = True
+            for clerk in self.clerks:
+                clerk.desk.expire(clerk.venue, self.now_ms)
+                for admit in clerk.desk.due_approvals(clerk.venue):
+                    self.execute(clerk.slot, admit)
+                    is_quiet = False
+            if is_quiet:
+                return [m.nickname for m in self.newcomers if not m.removed]
+        raise AssertionError("the validators never stop approving")
+
+    @property
+    def newcomers(self) -> tuple[Member, ...]:
+        return self.membership.members[len(self.clerks) :]
+
+    def seat_phone(self, device: str) -> None:
+        for slot in range(len(self.clerks) // 2 + 1):
+            self.execute(slot, Admit(signed(device, 1), PARAMS.buy_in, ()))
 
 
-async def test_declined_newcomer_is_told_and_can_ask_again() -> None:
-    async with serving(AdmissionHarness()) as harness:
-        elena = NEWCOMERS[0]
-        request = make_join_request(harness, elena, harness.invite(), "elena")
-        link = await harness.expect_waiting(elena, request)
-        harness.server.decline(request, harness.membership)
-        assert not pending_summary(harness)
-        assert "declined your request" in refusal_reason(await link.receive())
-        await harness.expect_waiting(elena, request)
-        assert pending_summary(harness) == [("elena", 0, False)]
+@pytest.fixture
+def ann() -> Clerk:
+    """The only validator of a table."""
+    return Table("Ann").clerks[0]
 
 
-async def test_stored_join_requests_from_delegated_invites_are_bounded(
-    monkeypatch: pytest.MonkeyPatch,
+# Refusals and limits.
+
+
+def test_invalid_request_is_refused_and_never_listed() -> None:
+    ann, bob = Table("Ann", "Bob").clerks
+    invalid, join = describe(Receipt(ReceiptCode.JOIN_INVALID)), Join(member_keys("Cy"))
+    for envelope, reason in (
+        (b"junk", invalid),
+        (sign_join(keys_of("Cy"), bytes(32), join), invalid),
+        (sign_join(keys_of("Mal"), CHAIN, join), invalid),
+        (signed("Cy", consensus_key=bytes(32)), invalid),
+        (signed("Cy", nickname="Cy\u202e"), "unprintable character"),
+        (signed("Cy", nickname="BOB"), "already uses this name"),
+        (signed("Cy", 1, nickname="Bob"), "already uses this name"),
+        (signed("Cy", consensus_key=member_keys("Bob").consensus_key), "or these keys"),
+    ):
+        answer = ann.receive(envelope)
+        assert answer is not None
+        assert reason in answer.refusal
+        forwarded = structs.replace(ann.presence, requests=(SignedRequest(envelope, 1),))
+        bob.changes = {"members": {forwarded.sender.identity: forwarded}}
+        assert ann.listed == bob.listed == []
+
+
+@pytest.mark.parametrize("guest", [0, 1])
+@pytest.mark.parametrize("obstacle", ["closed", "locked", "removed this seat", "removed you"])
+def test_table_that_cannot_admit_a_key_refuses_it_even_if_it_waits_already(
+    ann: Clerk, obstacle: str, guest: int
 ) -> None:
-    monkeypatch.setattr(desk, "REQUESTS_MAX", 3)
-    async with serving(AdmissionHarness()) as harness:
-        harness.server.update_membership(harness.membership)
-        member = harness.keys[1].identity.public_key
-        for number, keys in enumerate(NEWCOMERS[:6]):
-            secret = bytes([number]) * SECRET_BYTES
-            assert harness.server.receive_delegation(
-                member, bytes((ServiceFrame.DELEGATED_INVITE,)) + secret
-            )
-            member_keys = member_of(keys, f"s{number}")
-            request = sign_join(keys, harness.table.chain_id, Join(secret, member_keys, ()))
-            assert harness.server.receive_delegation(
-                member, bytes((ServiceFrame.DELEGATED_INVITE,)) + request
-            )
-            assert pending_summary(harness) == [], (
-                "a newcomer with an invite delegated to this node must connect to this node"
-            )
-            await (await harness.expect_waiting(keys, request)).aclose()
-            while pending_summary(harness):
-                await trio.testing.wait_all_tasks_blocked(0.01)
-        assert len(harness.server._requests) == 3
+    assert ann.ask("Cy", guest) == ""
+    ann.click()
+    match obstacle:
+        case "closed":
+            ann.changes = {"params": structs.replace(PARAMS, join_rule=JoinRule.CLOSED)}
+        case "locked":
+            ann.table.membership.is_locked = True
+        case "removed you":
+            ann.roster = ann.roster.remove([entry("Cy")])
+        case _:
+            barred = (key_id(entry("Cy").identity),)
+            ann.changes = {"params": structs.replace(PARAMS, barred=barred)}
+    assert ann.listed == ann.table.settle() == []
+    assert obstacle in ann.ask("Cy", guest)
+    assert (ann.desk.waiting, ann.ask("Ann")) == ([], "seated")
 
 
-async def test_link_is_closed_if_waiting_newcomer_sends_another_frame() -> None:
-    async with serving(AdmissionHarness()) as harness:
-        keys = NEWCOMERS[0]
-        link = await harness.expect_waiting(
-            keys, make_join_request(harness, keys, harness.invite(), "elena")
-        )
-        await link.send([bytes((FrameType.STATUS,))])
-        with trio.fail_after(1), pytest.raises(LinkClosed):
-            await link.receive()
+def test_lobby_of_a_closed_table_takes_computers_up_to_its_seats_and_no_phones(ann: Clerk) -> None:
+    ann.changes = {"seats": 3, "params": structs.replace(PARAMS, join_rule=JoinRule.CLOSED)}
+    assert ann.ask("Nearby", invited=False) == ann.ask("Bob") == ann.ask("Cy") == ""
+    assert ann.ask("Dee") == "the table is full: it has 3 seats"
+    assert ann.ask("Cy") == ""
+    assert "closed" in ann.ask("Gina", 1)
 
 
-async def test_invite_is_bound_to_its_first_user_and_that_user_may_reconnect() -> None:
-    async with serving(AdmissionHarness()) as harness:
-        invite = harness.invite()
-        first, second = NEWCOMERS[:2]
-        link = await harness.expect_waiting(
-            first, make_join_request(harness, first, invite, "elena")
-        )
-        await link.aclose()
-        reason = await harness.expect_refusal(
-            second, make_join_request(harness, second, invite, "farid")
-        )
-        assert reason == "this invite has already been used; ask for a new one"
-        await harness.expect_waiting(first, make_join_request(harness, first, invite, "elena"))
+def test_request_waits_at_an_ended_table_and_is_dropped_at_the_next(ann: Clerk) -> None:
+    ann.table.membership.has_ended = True
+    ann.know(entry("Cy"))
+    assert (ann.ask("Cy"), ann.table.settle()) == ("", [])
+    ann.desk.clear()
+    assert ann.listed == []
 
 
-@pytest.mark.trio(run=partial(run_in_virtual_time, seconds_max=2 * INVITE_SECONDS))
-async def test_unknown_or_expired_invite_is_refused() -> None:
-    async with serving(AdmissionHarness()) as harness:
-        invite, (keys, other, *_) = harness.invite(), NEWCOMERS
-        request = make_join_request(harness, keys, invite, "elena")
-        unknown_invite = msgspec.structs.replace(invite, secret=bytes(16))
-        reason = await harness.expect_refusal(
-            other, make_join_request(harness, other, unknown_invite, "farid")
-        )
-        assert reason == "this invite is unknown or has expired; ask for a new one"
-        await (await harness.expect_waiting(keys, request)).aclose()
-        await trio.sleep(INVITE_SECONDS)
-        assert not harness.server.expects(other.identity.public_key)
-        # A newcomer that has sent a request may still connect, and then receives a refusal.
-        assert (await harness.expect_refusal(keys, request)).endswith("ask for a new one")
+@pytest.mark.parametrize("guest", [0, 1])
+@pytest.mark.parametrize("full", Standing)
+def test_each_standing_and_role_has_its_own_places(ann: Clerk, full: Standing, guest: int) -> None:
+    def ask(device: str, standing: Standing, role: int) -> str:
+        if standing == Standing.KNOWN:
+            ann.know(entry(device, role))
+        return ann.ask(device, role, invited=standing == Standing.INVITED)
+
+    limit = WAITING_MAX[full]
+    assert [ask(f"p{number}", full, guest) for number in range(limit)] == [""] * limit
+    assert f"{limit} others are already waiting" in ask("late", full, guest)
+    assert ask("p0", full, guest) == ask("other role", full, 1 - guest) == ""
+    for standing in set(Standing) - {full}:
+        assert ask(standing.name, standing, guest) == ""
 
 
-async def test_oldest_invite_is_dropped_when_the_invite_limit_is_exceeded() -> None:
-    async with serving(AdmissionHarness()) as harness:
-        first, second, *_ = [harness.invite() for _ in range(INVITES_MAX + 1)]
-        keys, other, *_ = NEWCOMERS
-        reason = await harness.expect_refusal(
-            keys, make_join_request(harness, keys, first, "elena")
-        )
-        assert reason.endswith("ask for a new one")
-        await harness.expect_waiting(other, make_join_request(harness, other, second, "farid"))
+def test_source_that_fills_the_places_loses_all_but_one_to_others(ann: Clerk) -> None:
+    limit = WAITING_MAX[Standing.UNINVITED]
+    others = [f"other {number}" for number in range(limit - 1)]
+    for number in range(limit):
+        assert ann.ask(f"p{number}", invited=False) == ""
+    for name in others:
+        assert ann.ask(name, invited=False, source=name) == ""
+        assert "ask for the link" in ann.ask(f"p{limit - 1}", invited=False)
+    assert "already waiting" in ann.ask("late", invited=False, source="late")
+    assert ann.listed == ["p0", *others]
 
 
-async def test_inviting_requires_an_open_table_an_address_and_current_membership() -> None:
-    closed = AdmissionHarness(JoinRule.CLOSED)
-    with pytest.raises(OperatorError, match="closed to new players"):
-        closed.invite()
-    without_address = AdmissionHarness(first_port=0)
-    with pytest.raises(OperatorError, match="has not announced an address"):
-        without_address.invite()
-    harness = AdmissionHarness()
-    with pytest.raises(OperatorError, match="only members can invite"):
-        harness.invite(None)
-    for slot in (1, 2, 3):
-        harness.membership.approve_motion(slot, Remove(0), 0)
-    with pytest.raises(OperatorError, match="only members can invite"):
-        harness.invite()
+def test_name_and_keys_are_held_only_by_an_applicant_who_is_invited(ann: Clerk) -> None:
+    assert ann.ask("Cy#2", invited=False) == ""
+    assert "another player is named CY" in ann.ask("CY#3", invited=False)
+    assert ann.ask("Cy") == ""
+    assert [request.is_invited for request in ann.requests] == [True, False]
+    assert "another player is named Cy" in ann.ask("Cy#4", 1)
+    copied = signed("Mal", consensus_key=member_keys("Cy").consensus_key)
+    assert ann.receive(copied) == Answer(refusal=describe(Receipt(ReceiptCode.KEYS_IN_USE)))
 
 
-async def test_invalid_join_requests_are_refused_with_a_reason() -> None:
-    async with serving(AdmissionHarness()) as harness:
-        invite, (keys, other, *_) = harness.invite(), NEWCOMERS
-        valid_request = make_join_request(harness, keys, invite, "elena")
-        existing = member_of(harness.keys[1], "player 1")
-        valid = member_of(keys, "elena")
-        invalid_key = msgspec.structs.replace(valid, consensus_key=bytes(32))
-        reused_consensus_key = msgspec.structs.replace(valid, consensus_key=existing.consensus_key)
-
-        def signed(member: MemberKeys) -> bytes:
-            join = Join(invite.secret, member, ())
-            return sign_join(keys, harness.table.chain_id, join)
-
-        requests = {
-            "is malformed": valid_request[:-1],
-            "join request has an invalid signature": sign_join(
-                keys, bytes(32), Join(invite.secret, valid, ())
-            ),
-            "trailing or repeated spaces": signed(
-                msgspec.structs.replace(valid, nickname="el  na")
-            ),
-            "contains the unprintable character": signed(
-                msgspec.structs.replace(valid, nickname="el\tna")
-            ),
-            "nowhere": make_join_request(harness, keys, invite, "elena", "nowhere"),
-            r"\U0010ffff": make_join_request(harness, keys, invite, "elena", "\U0010ffff" * 80),
-            "already uses this name": make_join_request(harness, keys, invite, "PLAYER 1"),
-            "or these keys": signed(reused_consensus_key),
-            "invalid or already in use": signed(invalid_key),
-        }
-        for reason, request in requests.items():
-            assert reason in await harness.expect_refusal(keys, request)
-        assert pending_summary(harness) == []
-        # A valid request is refused if it arrives on a link with a different identity.
-        assert "does not match the identity" in await harness.expect_refusal(other, valid_request)
-        link = await harness.dial(other)
-        await link.send([bytes((FrameType.STATUS,))])
-        assert "not a join request" in refusal_reason(await receive_until_closed(link))
-        # None of the refused requests has used up the invite.
-        await harness.expect_waiting(keys, valid_request)
+def test_new_phones_need_a_free_seat_and_those_who_stop_asking_give_it_up(ann: Clerk) -> None:
+    ann.desk.guest_seats = 2
+    ann.table.seat_phone("Gina")
+    assert ann.ask("Nearby", 1, invited=False) == ann.ask("Hal", 1) == ann.ask("Hal", 1) == ""
+    ann.table.now_ms = LIFETIME_MS - 1
+    assert "ask Ann to add a seat" in ann.ask("Ivy", 1)
+    ann.table.now_ms = LIFETIME_MS
+    assert (ann.ask("Ivy", 1), ann.listed) == ("", ["Ivy"])
+    ann.know(entry("Joe", 1))
+    assert ann.ask("Joe", 1) == ann.ask("Gina#2", 1) == ann.ask("Bob") == ""
 
 
-async def test_link_without_a_join_request_is_closed_after_the_timeout() -> None:
-    async with serving(AdmissionHarness()) as harness:
-        harness.invite()
-        link = await harness.dial(NEWCOMERS[0])
-        start = trio.current_time()
-        with pytest.raises(LinkClosed):
-            await link.receive()
-        assert JOIN_TIMEOUT_SECONDS <= trio.current_time() - start < JOIN_TIMEOUT_SECONDS + 1
-        assert harness.mesh_frames == [[]]
+def test_invited_phone_may_sleep_in_a_lobby_until_its_place_is_needed(ann: Clerk) -> None:
+    ann.changes = {"seats": 4}
+    phones = [f"p{number}" for number in range(WAITING_MAX[Standing.INVITED])]
+    assert ann.ask("Bob") == ann.ask("Nearby", 1, invited=False) == ""
+    for name in phones:
+        ann.table.now_ms += 1
+        assert ann.ask(name, 1) == ""
+    assert "already waiting" in ann.ask("late", 1)
+    ann.table.now_ms += LIFETIME_MS
+    assert (ann.ask("p0", 1), ann.listed) == ("", phones)
+    assert (ann.ask("late", 1), ann.listed) == ("", ["p0", *phones[2:], "late"])
 
 
-async def test_join_request_is_listed_while_newcomer_is_connected_and_shows_approvals() -> None:
-    async with serving(AdmissionHarness()) as harness:
-        invite, keys = harness.invite(), NEWCOMERS[0]
-        request = make_join_request(harness, keys, invite, "elena", "127.0.0.1:7777")
-        link = await harness.expect_waiting(keys, request)
-        assert pending_summary(harness) == [("elena", 0, False)]
-        assert [pending.join for pending in harness.server.pending_requests(0)] == [request]
-        await link.aclose()
-        await trio.sleep(1)
-        assert pending_summary(harness) == []
-        older, newer = (
-            await harness.expect_waiting(keys, request),
-            await harness.expect_waiting(keys, request),
-        )
-        await older.aclose()
-        await trio.sleep(1)
-        assert pending_summary(harness) == [("elena", 0, False)], "only the newest link counts"
-        assert harness.pending_history == [["elena"], [], ["elena"], ["elena"]]
-        harness.approve(keys, "elena", 1)
-        assert pending_summary(harness) == [("elena", 1, False)]
-        assert pending_summary(harness, me=1) == [("elena", 1, True)]
-        assert harness.book.addresses_of(keys.identity.public_key) == ()
-        progress = decode_as(await receive_next(newer, LobbyFrameType.WAITING), AwaitingApproval)
-        assert progress == AwaitingApproval(1, 3)
+# Approvals.
+
+GINA_PHONE = Roster((entry("Gina", 1),))
+UNASKED: dict[str, tuple[Roster, dict[str, Any], tuple[int, ...], bool]] = {
+    "known phone": (GINA_PHONE, {}, (), True),
+    "known computer": (Roster((entry("Gina"),)), {"guest": 0}, (), True),
+    "known phone as a computer": (GINA_PHONE, {"guest": 0}, (1,), False),
+    "known computer as a phone": (Roster((entry("Gina"),)), {}, (), False),
+    "known key with another name": (GINA_PHONE, {"nickname": "Eve"}, (), False),
+    "known name with another key": (Roster((entry("Gina#2", 1),)), {}, (), False),
+    "larger stack": (GINA_PHONE, {"opening_stack": 1_001}, (1,), False),
+    "smaller stack": (GINA_PHONE, {"opening_stack": 999}, (1,), False),
+    "replaced seat": (GINA_PHONE, {"replaces": (2,)}, (1,), False),
+    "new phone": (Roster(), {}, (), False),
+    "phone that another approved": (Roster(), {}, (1,), True),
+    "computer that another approved": (Roster(), {"guest": 0}, (1,), False),
+    "second phone of a person": (Roster((entry("Gina#2", 1),)), {}, (1,), True),
+    "phone named like a computer": (Roster((entry("GINA#2"),)), {}, (1,), False),
+    "phone named like a removed key": (Roster(removed=(entry("GINA#2", 1),)), {}, (1,), False),
+    "removed key": (Roster(removed=(entry("Gina", 1),)), {"nickname": "Eve"}, (1,), False),
+}
 
 
-@pytest.mark.trio(run=partial(run_in_virtual_time, seconds_max=2 * INVITE_SECONDS))
-async def test_admitted_newcomer_receives_the_table_even_after_its_invite_expired() -> None:
-    async with serving(AdmissionHarness()) as harness:
-        invite, keys = harness.invite(), NEWCOMERS[0]
-        request = make_join_request(harness, keys, invite, "elena", "127.0.0.1:7777")
-        link = await harness.expect_waiting(keys, request)
-        harness.approve(keys, "elena", 0, 1, 2)
-        contacts = decode_as(await receive_next(link, LobbyFrameType.CONTACTS), Contacts)
-        assert [entry.nickname for entry in contacts.entries] == [
-            entry.nickname for entry in harness.membership.members
-        ]
-        assert contacts.entries[-1].addresses == ("127.0.0.1:7777",)
-        assert pending_summary(harness) == []
-        await link.aclose()
-        await trio.sleep(INVITE_SECONDS)
-        second_link = await harness.send_request(keys, request)
-        assert (
-            decode_as(await receive_next(second_link, LobbyFrameType.CONTACTS), Contacts)
-            == contacts
-        )
-        assert harness.pending_history == [["elena"], []], (
-            "a member's request is not listed as pending"
-        )
-        start = trio.current_time()
-        await second_link.send([lobby_frame(LobbyFrameType.SAVED, b"\x80")])
-        await receive_until_closed(second_link)
-        assert trio.current_time() - start < 1, "the server closes the link after SAVED"
-        # The newcomer's node starts, and the server passes its frames on to the mesh.
-        node_link = await harness.dial(keys)
-        status_frame = bytes((FrameType.STATUS,)) + b"hello"
-        await node_link.send([status_frame])
-        await receive_until_closed(node_link)
-        assert harness.mesh_frames[-1] == [status_frame]
+@pytest.mark.parametrize("case", UNASKED)
+def test_approval_without_a_click(case: str) -> None:
+    ann = Table("Ann", "Bob").clerks[0]
+    ann.roster, changes, approvers, is_approved = UNASKED[case]
+    applicant = verified_applicant(signed("Gina", 1), CHAIN)
+    assert isinstance(applicant, Member)
+    applicant = structs.replace(applicant, **{"opening_stack": PARAMS.buy_in, **changes})
+    request = Request(applicant, is_invited=True, approvers=approvers)
+    assert ann.desk.approves_unasked(ann.venue, request) == is_approved
 
 
-@pytest.mark.slow
-async def test_newcomer_keeps_its_link_while_waiting_two_minutes_for_approval() -> None:
-    async with serving(AdmissionHarness()) as harness:
-        address = (str(harness.address),)
-        invite, keys = (
-            msgspec.structs.replace(harness.invite(), addresses=address),
-            NEWCOMERS[0],
-        )
-        progress, saved = list[AwaitingApproval](), list[Admitted]()
+def test_computer_needs_a_click_by_a_majority_and_is_told_the_count() -> None:
+    table = Table("Ann", "Bob", "Cy", "Dee")
+    ann = table.clerks[0]
+    for count, clerk in enumerate(table.clerks[1:]):
+        assert (table.settle(), ann.receive(signed("Eve"))) == ([], Answer(count, 3))
+        assert not clerk.desk.view(clerk.venue, clerk.requests[0]).approved
+        clerk.click()
+        assert clerk.desk.view(clerk.venue, clerk.requests[0]).approved
+    assert (table.settle(), ann.ask("Eve"), ann.listed) == (["Eve"], "seated", [])
 
-        async def run_joiner() -> None:
-            await join_running_table(
-                keys, "elena", invite, ("127.0.0.1:7777",),
-                on_wait=progress.append, save=saved.append, validate_params=lambda _params: None,
-            )  # fmt: skip
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(run_joiner)
-            await trio.sleep(120)
-            assert (progress, harness.mesh_frames) == ([AwaitingApproval(0, 3)], [])
-            harness.approve(keys, "elena", 0, 1, 2)
-        [admitted] = saved
-        assert admitted.table == harness.table
+def test_click_does_not_cover_another_request_of_the_same_key(ann: Clerk) -> None:
+    ann.ask("Gina", 1)
+    ann.click()
+    for envelope in (signed("Gina"), signed("Gina", 1, nickname="Eve")):
+        ann.receive(envelope)
+        assert ann.table.settle() == []
+
+
+@pytest.mark.parametrize("changes", [{"me": None}, {"me": 1}], ids=["catching up", "no vote"])
+def test_node_without_a_vote_approves_nothing(ann: Clerk, changes: dict[str, Any]) -> None:
+    ann.table.seat_phone("Gina")
+    ann.know(entry("Cy"))
+    ann.changes = changes
+    assert (ann.ask("Cy"), ann.desk.due_approvals(ann.venue)) == ("", [])
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 5])
+def test_all_phones_of_a_full_lobby_get_seats_although_only_its_host_knows_them(size: int) -> None:
+    table = Table(*("Ann", "Bob", "Cy", "Dee", "Eve")[:size])
+    ann, phones = table.clerks[0], [f"p{n}" for n in range(WAITING_MAX[Standing.INVITED])]
+    ann.know(*(entry(name, 1) for name in phones))
+    assert {ann.ask(name, 1, invited=False) for name in phones} == {""}
+    assert sorted(table.settle()) == sorted(phones)
+
+
+def test_one_validator_brings_only_so_many_phones_without_a_second_click() -> None:
+    table = Table("Mal", "Bob")
+    mal, bob = table.clerks
+    for number in range(SECONDED_MAX + 1):
+        mal.ask(f"p{number}", 1)
+        mal.click()
+        assert len(table.settle()) == min(number + 1, SECONDED_MAX)
+    bob.click()
+    assert len(table.settle()) == SECONDED_MAX + 1
+
+
+def test_phone_of_a_validator_whom_the_player_has_removed_needs_a_click() -> None:
+    table = Table("Mal", "Bob")
+    mal, bob = table.clerks
+    bob.roster = bob.roster.remove([entry("Mal")])
+    mal.ask("Gina", 1)
+    mal.click()
+    assert table.settle() == []
+    bob.click()
+    assert table.settle() == ["Gina"]
+
+
+def test_proposal_is_displaced_only_once_its_applicant_has_gone() -> None:
+    table = Table("Ann", "Bob")
+    ann, names = table.clerks[0], [f"p{n}" for n in range(REQUESTS_PER_VALIDATOR + 1)]
+
+    def proposed() -> list[str]:
+        table.settle()
+        return [request.member.nickname for request in table.membership.join_requests]
+
+    for name in names:
+        ann.know(entry(name))
+        ann.ask(name)
+    assert proposed() == names[:-1]
+    ann.desk.withdraw(entry(names[0]).identity)
+    assert proposed() == names[1:]
+
+
+def test_abandoned_proposals_behind_a_waiting_one_do_not_keep_others_out() -> None:
+    table = Table("Ann", "Bob")
+    ann, names = table.clerks[0], [f"p{n}" for n in range(REQUESTS_PER_VALIDATOR)]
+    ann.know(*map(entry, names), entry("Gina", 1))
+    for name in names:
+        ann.ask(name)
+    table.settle()
+    for name in names[1:]:
+        ann.desk.withdraw(entry(name).identity)
+    ann.ask("Gina", 1)
+    assert table.settle() == ["Gina"]
+    assert names[0] in [request.member.nickname for request in table.membership.join_requests]
+
+
+def test_known_applicants_are_forwarded_first_and_the_rest_follow() -> None:
+    ann, bob = Table("Ann", "Bob").clerks
+    ann.ask("Nearby", invited=False)
+    for number in range(FORWARDED_MAX - 1):
+        ann.ask(f"p{number}")
+    ann.know(entry("Cy"))
+    ann.ask("Cy", invited=False)
+    assert (len(bob.listed), bob.listed[0], "Nearby" in bob.listed) == (FORWARDED_MAX, "Cy", False)
+    ann.desk.withdraw(entry("Cy").identity)
+    assert [request.is_invited for request in bob.requests] == [True] * (FORWARDED_MAX - 1) + [
+        False
+    ]
 
 
 @pytest.mark.parametrize(
-    "address",
-    ["a" * HOST_CHARS_MAX + ":60000"]
-    + ["[fe80::1%" + zone * 64 + "]:60000" for zone in ("a", "\U00010348")],
-    ids=["name", "zone", "non-ASCII zone"],
+    ("stacks", "admitted"),
+    [((900, 840), None), ((900, 840, 840), 840), ((OPENING_STACK_MAX + 1,) * 2, OPENING_STACK_MAX)],
 )
-async def test_largest_accepted_join_request_fits_in_an_admit_operation(
-    address: str,
+def test_validator_approves_only_the_stack_that_it_expects_until_its_player_clicks(
+    stacks: tuple[int, ...], admitted: int | None
 ) -> None:
-    """Otherwise the approving member would sign an operation that no node can decode.
-
-    The largest requests have nicknames made of four-byte UTF-8 characters.
-    """
-
-    async with serving(AdmissionHarness()) as harness:
-        invite, keys = harness.invite(), NEWCOMERS[0]
-        request = make_join_request(harness, keys, invite, "\U00010348" * 24, *[address] * 8)
-        if len(request) > JOIN_BYTES_MAX:
-            assert "no IPv6 address in its brackets" in await harness.expect_refusal(keys, request)
-        else:
-            await harness.expect_waiting(keys, request)
-
-
-async def test_long_member_list_is_sent_in_several_frames() -> None:
-    harness = AdmissionHarness()
-    members = [(bytes([i]) * 32, f"player {i}") for i in range(2 * CONTACTS_PER_FRAME + 1)]
-    harness.book.set_members(members)
-    *_, first, second, third = harness.server._handover_frames()
-    parts = [decode_as(part[1:], Contacts) for part in (first, second, third)]
-    assert [(part.count, part.first) for part in parts] == [(65, 0), (65, 32), (65, 64)]
-    assert [entry.nickname for part in parts for entry in part.entries] == [
-        name for _, name in members
-    ]
+    table = Table(*("Ann", "Bob", "Cy")[: len(stacks)])
+    for clerk, stack in zip(table.clerks, stacks, strict=True):
+        clerk.know(entry("Dee"))
+        clerk.expect_stack("Dee", stack)
+    ann, bob, *_ = table.clerks
+    ann.ask("Dee")
+    if admitted is None:
+        assert table.settle() == []
+        views = [bob.desk.view(bob.venue, request) for request in bob.requests]
+        assert [(view.stack, view.approved) for view in views] == [(900, False), (840, True)]
+        bob.click()
+    assert table.settle() == ["Dee"]
+    assert table.newcomers[0].opening_stack == (admitted or 900)
 
 
-async def test_server_expects_newcomers_from_first_invite_until_they_announce_an_address() -> None:
-    harness = AdmissionHarness()
-    expects, newcomer, genesis_member = harness.server.expects, NEWCOMERS[0], harness.keys[1]
-    identity = newcomer.identity.public_key
-    assert not expects(identity)
-    harness.invite()
-    assert expects(identity)
-    assert not expects(genesis_member.identity.public_key), (
-        "genesis members connect to the mesh directly"
-    )
-    harness.approve(newcomer, "elena", 0, 1, 2)
-    assert expects(identity), "the admitted newcomer still has to download the table"
-    harness.book.announce(newcomer.identity, ["127.0.0.1:7777"], 0)
-    assert not expects(identity)
+def test_phone_takes_over_a_seat_only_by_clicks_and_even_at_a_locked_table() -> None:
+    table = Table("Ann", "Bob")
+    ann, _ = table.clerks
+    table.seat_phone("Gina")
+    table.membership.is_locked = True
+    assert ann.ask("Gina#2", 1) == ""
+    assert "someone else is asking for Gina's seat" in ann.ask("Gina#3", 1)
+    for clerk in table.clerks:
+        clerk.desk.approves = Approves.EVERYONE
+        assert clerk.desk.unattended(clerk.venue) == []
+        clerk.know(entry("Gina#2", 1))
+        table.settle()
+        assert (len(table.newcomers), clerk.requests[0].applicant.replaces) == (1, (2,))
+        clerk.click()
+    assert table.settle() == ["Gina"]
+    assert [member.removed for member in table.newcomers] == [1, 0]
+    assert "removed" in ann.ask("Gina", 1)
+
+
+@pytest.mark.parametrize("approves", Approves)
+def test_unattended_node_clicks_for_nobody_or_the_invited_or_everyone(
+    ann: Clerk, approves: Approves
+) -> None:
+    ann.desk.approves = approves
+    ann.ask("Nearby", invited=False)
+    ann.ask("Bob")
+    ann.ask("Mal")
+    ann.roster = ann.roster.remove([entry("Mal")])
+    assert ann.desk.unattended(ann.venue) == [entry("Bob"), entry("Nearby")][:approves]
+
+
+def test_unknown_key_under_a_known_name_is_pointed_out(ann: Clerk) -> None:
+    ann.know(entry("Bob"), entry("Cy"))
+    ann.roster = ann.roster.remove([entry("Mal")])
+    ann.expect_stack("Gina", 5)
+    for device in ("Bob", "cy#2", "Gina", "Mal#2", "Dee"):
+        ann.ask(device)
+    notes = [ann.desk.view(ann.venue, request).note for request in ann.requests]
+    assert notes == ["", "on a new device", "on a new device", "whom you removed", ""]
+
+
+# Declines.
+
+
+def test_declined_applicant_is_told_once_and_can_ask_again(ann: Clerk) -> None:
+    ann.ask("Cy")
+    ann.click(approves=False)
+    assert ann.listed == []
+    assert "Ann declined your request" in ann.ask("Cy")
+    assert (ann.ask("Cy"), ann.listed, ann.desk.declined) == ("", ["Cy"], ())
+
+
+def test_declines_of_others_count_once_no_majority_is_left_and_end_with_the_request() -> None:
+    ann, bob, cy = clerks = Table("Ann", "Bob", "Cy").clerks
+    ann.ask("Dee")
+    bob.click(approves=False)
+    assert (ann.ask("Dee"), bob.listed, cy.listed) == ("", [], ["Dee"])
+    cy.click(approves=False)
+    assert "declined your request" in ann.ask("Dee")
+    ann.table.settle()
+    assert ann.ask("Dee") == ""
+    assert [clerk.listed for clerk in clerks] == [["Dee"]] * 3
+
+
+def test_declined_phone_is_not_seated_when_another_validator_approves_it() -> None:
+    table = Table("Ann", "Bob")
+    ann, bob = table.clerks
+    ann.ask("Gina", 1)
+    bob.click()
+    ann.click(approves=False)
+    assert table.settle() == []
+    assert "Ann declined" in ann.ask("Gina", 1)
+    assert table.settle() == []
+
+
+def test_source_whose_requests_keep_being_declined_needs_the_invite(ann: Clerk) -> None:
+    for number in range(DECLINES_PER_SOURCE):
+        assert ann.ask(f"p{number}", invited=False) == ""
+        ann.click(approves=False)
+    assert "ask for the table's link" in ann.ask("again", invited=False)
+    assert ann.ask("again") == ann.ask("Bob", invited=False, source="another") == ""

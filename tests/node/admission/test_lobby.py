@@ -1,387 +1,599 @@
-"""The lobby host: seating, refusals and misbehaving joiners (PROTOCOL 15).
+"""The lobby protocol (PROTOCOL 15.4), one case at a time. `netsim stress groups` mixes them.
 
-The sockets are real but time is virtual, so tests of 30-second timeouts are fast.
+Nodes are named in the order of their keys, so the first one hosts Play again.
 """
 
-from functools import partial
+from collections.abc import Callable, Sequence
+from dataclasses import replace as with_fields
+from random import Random
+from typing import Any
 
-import msgspec
 import pytest
-import trio
+from msgspec.structs import replace
 
-from consensus.encoding import decode_as
-from node.admission.join import join
-from node.admission.lobby import SIGN_TIMEOUT_SECONDS, host
-from node.admission.lobby_messages import (
-    HANDOVER_TIMEOUT_SECONDS,
-    JOIN_TIMEOUT_SECONDS,
-    LobbyFrameType,
-    Saved,
+from consensus.crypto.signing import key_id
+from consensus.encoding import DecodeError
+from netsim.cluster.group_cluster import FRESH_TERMS, GROUP, GroupCluster, GroupNode, signed_request
+from node.admission.lobby import (
+    SCREENS_KEPT,
+    Screen,
+    Situation,
+    continuing_terms,
+    people_after,
+    rebuys_after,
+    validate_terms,
+    with_valid_terms,
 )
-from node.errors import OperatorError
-from node.network.invite import Invite, format_invite, parse_invite
-from node.replica.genesis import Descriptor, Join, MemberKeys, chain_id_of
-from node.storage.keystore import Keys
-from node.storage.table_file import Table, member_of, sign_accept, sign_join
-from tests.node.admission.lobbies import (
-    KEYS,
-    LOOPBACK,
-    PARAMS,
-    Lobby,
-    frame,
-    lobby,
-    receive_next,
-    receive_until_closed,
-    refusal_reason,
-    run_in_virtual_time,
+from node.admission.presence import (
+    Computer,
+    Consent,
+    Presence,
+    Room,
+    Terms,
+    parse_presence,
+    presence_frame,
 )
-from transport.base import Address, LinkClosed
-from transport.link import IDLE_TIMEOUT_SECONDS
+from node.admission.roster import Entry, Roster
+from node.game.params import CHIPS_MAX, GameParams, encode_params
+from node.group.summary import PlayerResult
+from node.replica.genesis import MEMBERS_MAX, Descriptor, build_descriptor, lobby_id_of, name_id
+from node.replica.names import name_key
+from node.storage.table_file import Table, params_of, sign_accept
 
-pytestmark = pytest.mark.trio(run=run_in_virtual_time)
+pytestmark = pytest.mark.simulation
 
-# Honest joiners.
+KEPT_TERMS = replace(FRESH_TERMS, keeps_stacks=1)
 
 
-async def test_full_lobby_gives_every_player_the_same_table() -> None:
-    async with lobby(4) as harness, trio.open_nursery() as nursery:
-        for index in (1, 2, 3):
-            nursery.start_soon(harness.join_as, index)
-    assert len(harness.tables) == 4
-    assert trio.current_time() < 2  # The host finishes as soon as all have saved the table.
-    assert harness.views[-1].seats == 4
-    assert len(harness.views[-1].nicknames) == 4
-    addresses = {
-        member.nickname: texts
-        for member, texts in zip(
-            harness.tables[0].descriptor.members, harness.tables[0].addresses, strict=True
-        )
-    }
-    assert addresses["guest 2"] == ("127.0.0.1:7002",)
+def seated(*names: str, apart: int = 0) -> list[GroupNode]:
+    """Return linked nodes at a stopped table. The last `apart` are strangers without one."""
+    cluster = GroupCluster(Random(0), names, sorts_keys=True)
+    cluster.seat(cluster.nodes[: len(names) - apart])
+    cluster.settle(cluster.nodes)
+    return cluster.nodes
+
+
+def settle(*nodes: GroupNode) -> None:
+    nodes[0].cluster.settle(nodes)
+
+
+def press(
+    *nodes: GroupNode, terms: Terms | None = FRESH_TERMS, without: Sequence[str] = ()
+) -> None:
+    """Let these players click at the same time, and run their nodes."""
+    for node in nodes:
+        node.press(terms, without)
+    settle(*nodes)
+
+
+def founded(*nodes: GroupNode) -> Table:
+    """Return the new table at which these nodes are, and which has no other founder."""
+    table = nodes[0].table
+    assert table is not None
+    assert [(node.table, node.lobby.click) for node in nodes] == [(table, None)] * len(nodes)
+    assert {member.nickname for member in table.descriptor.members} == {n.name for n in nodes}
+    assert table.descriptor.nonces[0] != GROUP, "this is the table of `seated`"
+    return table
+
+
+def consent_of(node: GroupNode) -> Consent:
+    assert node.lobby.click is not None, "the node has no click, or has moved"
+    return node.lobby.click.consent
+
+
+def draft_for(
+    *nodes: GroupNode, voters: int | None = None, params: bytes = FRESH_TERMS.params, **fields: Any
+) -> Descriptor:
+    """Return a draft with the nonces of the nodes' clicks. `fields` are for `build_descriptor`."""
+    nonces = {node.identity: consent_of(node).nonce for node in nodes if node.lobby.click}
+    members = [node.own.member for node in nodes]
+    return build_descriptor("friday", GROUP, members, params, voters, **{"nonces": nonces} | fields)
+
+
+def lie(
+    liar: GroupNode, victims: Sequence[GroupNode], draft: Descriptor | None = None, **fields: Any
+) -> None:
+    """Tell the victims that `liar` has clicked, with this draft and these fields of a presence."""
+    consent = Consent(FRESH_TERMS, GROUP, draft=(draft,) if draft else ())
+    chain_id = liar.table.chain_id if liar.table else bytes(32)
+    for victim in victims:
+        presence = replace(Presence(liar.own, chain_id, consent=(consent,)), **fields)
+        liar.cluster.send(liar, victim, presence)
+    settle(*victims)
+
+
+def signed(draft: Descriptor, *nodes: GroupNode) -> Table:
+    keys = {node.identity: node.keys for node in nodes}
+    accepts = tuple(sign_accept(keys[member.identity], draft) for member in draft.members)
+    return Table(draft, accepts, (("192.0.2.66:1",),) * len(accepts))
+
+
+def barring(*nodes: GroupNode) -> bytes:
+    return encode_params(GameParams(barred=tuple(key_id(node.identity) for node in nodes)))
+
+
+# Honest players.
+
+
+def test_table_is_founded_with_the_last_click_and_not_before() -> None:
+    nodes = ann, bob, cy = seated("Ann", "Bob", "Cy")
+    assert ann.table is not None
+    terms = continuing_terms(ann.table.descriptor, old := ann.table.chain_id)
+    for node in nodes:
+        node.stacks = {name_key("Bob"): 9_000}
+    press(ann, bob, terms=terms)
+    assert ann.agreement.waiting_for == bob.agreement.waiting_for == ("Cy",)
+    cy.press(terms)
+    ann.cluster.settle(nodes, wait_ms=0)
+    descriptor = founded(*nodes).descriptor
+    assert (descriptor.continues, sorted(descriptor.stacks)) == (old, [9_000, 10_000, 10_000])
+    assert len(set(descriptor.nonces)) == 3
+
+
+@pytest.mark.parametrize("idle", [0, 2], ids=["host", "other"])
+def test_one_player_leaves_out_an_idle_one_and_the_other_confirms(idle: int) -> None:
+    nodes = list(seated("Ann", "Bob", "Cy"))
+    name = nodes.pop(idle).name
+    press(*nodes)
+    nodes[1].press(without=[name])
+    settle(*nodes)
+    assert (nodes[0].agreement.must_confirm, nodes[0].agreement.without) == (True, (name,))
+    nodes[0].press(without=nodes[0].agreement.without)
+    settle(*nodes)
+    founded(*nodes)
+
+
+def test_player_whose_friends_link_closes_is_not_left_alone_unasked() -> None:
+    ann, bob = seated("Ann", "Bob")
+    bob.press(FRESH_TERMS)
+    ann.cluster.partition([ann])
+    settle(bob)
+    assert bob.agreement.waiting_for == ("Ann",)
+    press(bob, without=["Ann"])
+    founded(bob)
+
+
+def test_founders_need_a_link_only_to_the_host() -> None:
+    nodes = ann, bob, cy = seated("Ann", "Bob", "Cy")
+    for node in nodes:
+        node.press(FRESH_TERMS)
+    for node in nodes * 4:
+        ann.cluster.close_links(bob, [cy])
+        ann.cluster.step(node)
+    founded(*nodes)
+
+
+def test_node_that_is_a_block_behind_signs_unasked_once_it_has_caught_up() -> None:
+    ann, bob = seated("Ann", "Bob")
+    ann.stacks = {name_key("Bob"): 9_000}
+    for node in (ann, bob):
+        node.press(KEPT_TERMS)
+    ann.cluster.settle([ann, bob], wait_ms=0)
+    assert (consent_of(bob).accept, bob.agreement.must_confirm) == (b"", False)
+    bob.stacks = ann.stacks
+    settle(ann, bob)
+    assert 9_000 in founded(ann, bob).descriptor.stacks
+
+
+@pytest.mark.parametrize(("votes", "voters"), [((0, 1), {"Bob"}), ((0, 0), {"Ann", "Bob"})])
+def test_founders_vote_if_they_want_to_or_if_nobody_does(
+    votes: tuple[int, int], voters: set[str]
+) -> None:
+    nodes = seated("Ann", "Bob")
+    for node, wish in zip(nodes, votes, strict=True):
+        node.own = replace(node.own, votes=wish)
+    settle(*nodes)
+    press(*nodes)
+    descriptor = founded(*nodes).descriptor
+    assert {descriptor.members[slot].nickname for slot in descriptor.validators} == voters
+
+
+def test_founder_who_gives_up_the_vote_after_the_hosts_click_takes_one_more_click() -> None:
+    ann, bob = seated("Ann", "Bob")
+    press(ann)
+    bob.own = replace(bob.own, votes=0)
+    bob.press(FRESH_TERMS)
+    settle(ann, bob)
+    house = "Only Ann's computer votes, so Ann is the house."
+    assert ann.agreement.notes == ("Bob's computer does not vote.", house)
+    ann.press()
+    settle(ann, bob)
+    assert len(founded(ann, bob).descriptor.validators) == 1
+
+
+def test_host_who_missed_a_removal_is_told_and_bars_the_key() -> None:
+    nodes = cy, ann, mal = seated("Cy", "Ann", "Mal")
+    ann.remove(Entry.of(mal.own.member))
+    settle(*nodes)
+    press(*nodes)
+    assert (cy.agreement.notes[0], cy.agreement.without) == ("Ann has removed Mal.", ("Mal",))
+    cy.press(without=["Mal"])
+    settle(*nodes)
+    assert params_of(founded(cy, ann)).barred == (key_id(mal.identity),)
+    assert (cy.roster.has_computer(mal.identity), cy.roster.removed) == (False, ())
+
+
+def test_click_on_a_screen_from_before_a_removal_does_not_wait_for_that_person() -> None:
+    ann, mal = seated("Ann", "Mal")
+    shown = ann.agreement.shown
+    ann.remove(Entry.of(mal.own.member))
+    ann.press(FRESH_TERMS, shown=shown)
+    settle(ann)
+    assert (ann.agreement.notes, ann.agreement.waiting_for) == (("Mal is left out.",), ())
 
 
 @pytest.mark.slow
-async def test_tables_start_with_the_minimum_and_maximum_number_of_seats() -> None:
-    async with lobby(1):
-        pass
-    async with lobby(16) as harness, trio.open_nursery() as nursery:
-        for index in range(1, 16):
-            nursery.start_soon(
-                join_with_keys, harness, Keys(bytes([100 + index]) * 32), f"g{index}"
-            )
-    assert len(harness.tables) == 16
+def test_more_computers_than_a_descriptor_holds_found_with_the_lowest_keys() -> None:
+    nodes = seated(*(f"player {n}" for n in range(2, MEMBERS_MAX + 4)), apart=2)
+    for node in nodes[MEMBERS_MAX:]:
+        node.enter(nodes[0].table)
+    for node in nodes:
+        node.approve([Entry.of(other.own.member) for other in nodes if other is not node])
+    press(*nodes)
+    founded(*nodes[:MEMBERS_MAX])
 
 
-async def join_with_keys(harness: Lobby, keys: Keys, nickname: str) -> None:
-    """Join with keys that are not in `KEYS`."""
-    await join(
-        keys, nickname, harness.invite, [], on_change=lambda _: None, save=harness.tables.append
+def test_forged_names_and_rebuys_in_a_result_do_not_spoil_the_next_descriptor() -> None:
+    """A sole founder can sign a later state, whose result counts if the player loses nothing."""
+    (ann,) = seated("Ann")
+    players = [
+        PlayerResult(ann.identity, "Ann", 0, 0, 10, 10, rebuys=10**6),
+        PlayerResult(bytes(32), "x" * 90, 1, 0, 10, 10),
+        PlayerResult(bytes([1] * 32), "two\nlines", 1, 0, 10, 10),
+    ]
+    assert people_after(draft_for(ann), players) == ["Ann"]
+    assert rebuys_after(draft_for(ann), players) == ((name_id("Ann"), GameParams().rebuys_max),)
+
+
+# Offers and screens.
+
+
+def offered(node: GroupNode) -> Terms | None:
+    situation = Situation(
+        own=node.own, roster=node.roster, peers=node.heard, present=Screen(computers=())
     )
+    offer = node.lobby.offer(situation)
+    return None if offer is None else offer[0]
 
 
-async def test_joiner_may_take_longer_than_the_idle_timeout_to_check_the_rules() -> None:
-    def validate_slowly(_params: bytes) -> None:
-        trio.from_thread.run(trio.sleep, 1.5 * IDLE_TIMEOUT_SECONDS)
-
-    async with lobby(2) as harness:
-        await harness.join_as(1, validate_params=validate_slowly)
-    assert len(harness.tables) == 2
-
-
-async def test_joiner_that_leaves_before_the_start_frees_its_seat() -> None:
-    async with lobby(3) as harness, trio.open_nursery() as nursery:
-        with trio.move_on_after(5):
-            await harness.join_as(1)
-        await harness.wait_for_players("host")
-        nursery.start_soon(harness.join_as, 2)
-        nursery.start_soon(harness.join_as, 3)
-    names = {member.nickname for member in harness.tables[0].descriptor.members}
-    assert names == {"host", "guest 2", "guest 3"}
-    assert len(harness.tables) == 3
+def test_tie_between_terms_shows_everyone_the_same_offer() -> None:
+    ann, bob = seated("Ann", "Bob")
+    ann.press(FRESH_TERMS)
+    bob.press(KEPT_TERMS)
+    settle(ann, bob)
+    assert offered(ann) == offered(bob) == FRESH_TERMS
+    bob.press(FRESH_TERMS)
+    settle(ann, bob)
+    founded(ann, bob)
 
 
-async def test_start_begins_with_the_seated_players_and_is_canceled_if_one_leaves() -> None:
-    async with lobby(16) as harness, trio.open_nursery() as nursery:
-        leaving = await harness.join_raw(1)
-        await harness.wait_for_players("host", "guest 1")
-        harness.start()
-        await receive_next(leaving, LobbyFrameType.DESCRIPTOR)
-        await leaving.aclose()
-        await harness.wait_for_players("host")
-        nursery.start_soon(harness.join_as, 2)
-        await harness.wait_for_players("host", "guest 2")
-        assert harness.tables == []
-        harness.start()
-    assert {member.nickname for member in harness.tables[0].descriptor.members} == {
-        "host",
-        "guest 2",
-    }
-
-
-# Misbehaving joiners.
-
-
-def invalid_requests(harness: Lobby) -> dict[str, bytes]:
-    """Return invalid first frames for `KEYS[1]`, keyed by part of the expected refusal."""
-    invite = parse_invite(harness.invite)
-    valid_member = member_of(KEYS[1], "guest 1")
-
-    def join_frame(
-        member: MemberKeys = valid_member, secret: bytes = invite.secret,
-        lobby_id: bytes = invite.lobby_id, addresses: tuple[str, ...] = (),
-    ) -> bytes:  # fmt: skip
-        join = Join(secret, member, addresses)
-        return frame(LobbyFrameType.JOIN, sign_join(KEYS[1], lobby_id, join))
-
-    member_with = partial(msgspec.structs.replace, valid_member)
-    return {
-        "not a join": b"\xff\xff",
-        "not a join request": frame(LobbyFrameType.SAVED, Saved(bytes(32))),
-        "is malformed: not a COSE": frame(LobbyFrameType.JOIN, b"garbage"),
-        "invite's secret is wrong": join_frame(secret=bytes(16)),
-        "has an invalid signature": join_frame(lobby_id=bytes(32)),
-        "does not match the identity of this connection": harness.join_frame(2),
-        "same nickname": harness.join_frame(1, "HOST"),
-        "two keys at the table are identical": join_frame(
-            member_with(consensus_key=KEYS[0].consensus.public_key)
-        ),
-        "has an invalid Ed25519 key": join_frame(member_with(consensus_key=b"\1" + bytes(31))),
-        "not host:port": join_frame(addresses=("nowhere",)),
-        "unprintable character": join_frame(member_with(nickname="\x1b[2J")),
-    }
-
-
-async def test_invalid_join_request_is_refused_with_a_reason_and_gets_no_seat() -> None:
-    async with lobby(2) as harness:
-        for reason, first_frame in invalid_requests(harness).items():
-            link = await harness.connect(1)
-            await link.send([first_frame])
-            assert reason in refusal_reason(await receive_until_closed(link))
-            assert len(harness.views) == 1
-        await harness.join_as(3)
-    assert len(harness.tables) == 2
-
-
-async def test_silent_joiner_times_out_and_joiner_at_a_full_table_is_refused() -> None:
-    async with lobby(2) as harness:
-        silent = await harness.connect(1)
-        start = trio.current_time()
-        with pytest.raises(LinkClosed):
-            await silent.receive()
-        assert trio.current_time() - start == pytest.approx(JOIN_TIMEOUT_SECONDS, abs=1)
-        stuck = await harness.join_raw(4)  # This joiner fills the table but never signs.
-        await harness.wait_for_players("host", "guest 4")
-        late = await harness.join_raw(2)
-        assert "table is full: 2 of 2" in refusal_reason(await receive_until_closed(late))
-        await stuck.aclose()
-        await harness.wait_for_players("host")
-        await harness.join_as(3)
-    assert len(harness.tables) == 2
-
-
-@pytest.mark.slow
-async def test_joiner_that_does_not_sign_loses_its_seat_after_the_timeout() -> None:
-    async with lobby(3) as harness, trio.open_nursery() as nursery:
-        nursery.start_soon(harness.join_as, 1)
-        await harness.wait_for_players("host", "guest 1")
-        non_signer = await harness.join_raw(2)
-        start = trio.current_time()
-        await receive_until_closed(non_signer)
-        assert trio.current_time() - start == pytest.approx(SIGN_TIMEOUT_SECONDS, abs=1)
-        # The joiner that has signed keeps its seat.
-        assert all("guest 1" in view.nicknames for view in harness.views[-2:])
-        nursery.start_soon(harness.join_as, 3)
-    assert len(harness.tables) == 3
-
-
-@pytest.mark.slow
-async def test_signature_for_another_table_descriptor_or_by_another_key_is_ignored() -> None:
-    async with lobby(2) as harness:
-        link = await harness.join_raw(1)
-        descriptor = decode_as(await receive_next(link, LobbyFrameType.DESCRIPTOR), Descriptor)
-        other_descriptor = msgspec.structs.replace(descriptor, nonce=bytes(16))
-        await link.send(
-            [
-                frame(LobbyFrameType.ACCEPT, sign_accept(KEYS[1], other_descriptor)),
-                frame(LobbyFrameType.ACCEPT, sign_accept(KEYS[2], descriptor)),
-                frame(LobbyFrameType.SAVED, Saved(chain_id_of(descriptor))),
-            ]
-        )
-        start = trio.current_time()
-        await receive_until_closed(link)
-        assert trio.current_time() - start == pytest.approx(SIGN_TIMEOUT_SECONDS, abs=1)
-        await harness.join_as(3)
+def test_terms_that_only_bots_still_agree_to_are_not_offered() -> None:
+    ann, *bots = seated("Ann", "Bob", "Cy")
+    for bot in bots:
+        lie(bot, [ann])
+    assert offered(ann) is None
+    press(ann, terms=KEPT_TERMS)
+    assert offered(ann) == KEPT_TERMS
 
 
 @pytest.mark.parametrize(
-    "garbage",
+    "terms",
     [
-        b"\xff",
-        bytes((LobbyFrameType.JOIN,)) + b"again",
-        bytes((LobbyFrameType.ACCEPT,)) + b"no envelope",
-        bytes((LobbyFrameType.SAVED,)) + b"\x01",
-        bytes((LobbyFrameType.TABLE,)) + b"\x80",
-        bytes((LobbyFrameType.ACCEPT,)) + bytes(70_000),
+        Terms("friday", b"\x00"),
+        Terms("friday", encode_params(GameParams(buy_in=0))),
+        Terms("friday", encode_params(GameParams(buy_in=CHIPS_MAX))),
+        Terms("friday", encode_params(GameParams(rules=b"\xff"))),
+        Terms("friday", encode_params(GameParams(barred=(bytes(8),)))),
+        replace(KEPT_TERMS, continues=bytes(32)),
     ],
+    ids=["undecodable", "no buy-in", "too many chips", "rules", "barred", "another game"],
 )
-async def test_seated_joiner_that_sends_garbage_is_disconnected_and_loses_its_seat(
-    garbage: bytes,
+def test_consent_to_invalid_terms_is_dropped(terms: Terms) -> None:
+    (ann,) = seated("Ann")
+    presence = Presence(ann.own, consent=(Consent(terms, GROUP),))
+    assert validate_terms(terms)
+    assert with_valid_terms(presence, KEPT_TERMS) == Presence(ann.own)
+
+
+def test_only_the_recent_screens_are_kept() -> None:
+    ann, mal = seated("Ann", "Mal")
+    first = ann.agreement.shown
+    for number in range(SCREENS_KEPT):
+        assert ann.lobby.screen(first) is not None
+        lie(mal, [ann], sender=Computer(replace(mal.own.member, dealing_key=number.to_bytes(32))))
+    assert ann.lobby.screen(first) is None
+
+
+@pytest.mark.parametrize(
+    "forge",
+    [
+        lambda _, bob: Presence(bob),
+        lambda ann, _: Presence(replace(ann, addresses=("nowhere",))),
+        lambda ann, _: Presence(Computer(replace(ann.member, consensus_key=bytes(32)))),
+        lambda ann, _: Presence(ann, room=(Room(FRESH_TERMS, 2, (ann,), (), ("Ann",)),)),
+        lambda ann, _: Presence(ann, room=(Room(FRESH_TERMS, 2, (), (), ("two\nlines",)),)),
+    ],
+    ids=["other sender", "address", "key", "stacks", "name"],
+)
+def test_malformed_presence_is_refused(forge: Callable[[Computer, Computer], Presence]) -> None:
+    ann, bob = seated("Ann", "Bob")
+    with pytest.raises(DecodeError):
+        parse_presence(presence_frame(forge(ann.own, bob.own)), ann.identity)
+
+
+# A hostile host.
+
+Forge = Callable[[GroupNode, GroupNode, GroupNode, GroupNode], Descriptor]
+DIFFERENCES: dict[str, Forge] = {
+    "Bob is left out.": lambda mal, ann, _bob, _zed: draft_for(mal, ann),
+    "Zed plays too.": draft_for,
+    "Bob's computer does not vote.": lambda mal, ann, bob, _: draft_for(mal, ann, bob, voters=2),
+    "Mal starts with 99,000.": lambda mal, ann, bob, _: draft_for(
+        mal, ann, bob, stacks={mal.identity: 99_000}
+    ),
+    "Bob is barred.": lambda mal, ann, bob, _: draft_for(mal, ann, params=barring(bob)),
+}
+REFUSED: dict[str, Forge] = {
+    "rule": lambda *n: draft_for(*n[:3], params=encode_params(GameParams(rake_bp=1))),
+    "undecodable": lambda *n: draft_for(*n[:3], params=b"\x00"),
+    "kept stacks": lambda *n: draft_for(*n[:3], keeps_stacks=True),
+    "other group": lambda *n: draft_for(*n[:3], group=b"g" * 16),
+    "other nonce": lambda *n: draft_for(*n[:3], nonces={}),
+    "own vote": lambda *n: draft_for(*n[:3], voters=1),
+    "few stacks": lambda *n: replace(draft_for(*n[:3]), stacks=(1,)),
+    "no such voter": lambda *n: replace(draft_for(*n[:3]), validators=(0, 1, 2, 9)),
+    "barred founder": lambda *n: draft_for(*n[:3], params=barring(n[2])),
+    "no host": lambda _mal, ann, bob, _zed: draft_for(ann, bob),
+}
+
+
+@pytest.mark.parametrize("case", [*DIFFERENCES, *REFUSED])
+def test_changed_draft_is_not_signed_and_the_others_start_without_its_host(case: str) -> None:
+    nodes = mal, ann, bob, _ = seated("Mal", "Ann", "Bob", "Zed", apart=1)
+    press(ann, bob)
+    lie(mal, [ann, bob], (DIFFERENCES | REFUSED)[case](*nodes))
+    assert (consent_of(ann).accept, ann.agreement.waiting_for) == (b"", ("Mal",))
+    assert ann.agreement.must_confirm == (case in ann.agreement.notes) == (case in DIFFERENCES)
+    press(ann, bob, without=["Mal"])
+    assert founded(ann, bob).descriptor.stacks == (10_000, 10_000)
+
+
+@pytest.mark.parametrize("case", DIFFERENCES)
+def test_click_on_a_difference_signs_that_draft(case: str) -> None:
+    nodes = mal, ann, bob, _ = seated("Mal", "Ann", "Bob", "Zed", apart=1)
+    press(ann, bob)
+    lie(mal, [ann], draft := DIFFERENCES[case](*nodes))
+    press(ann)
+    assert consent_of(ann).accept == sign_accept(ann.keys, draft)
+
+
+def test_other_count_of_rebuys_takes_a_click() -> None:
+    mal, ann = seated("Mal", "Ann")
+    assert ann.table is not None
+    press(ann, terms=(terms := continuing_terms(ann.table.descriptor, ann.table.chain_id)))
+    params = encode_params(replace(params_of(ann.table), rebuys_used=((name_id("Ann"), 3),)))
+    draft = draft_for(mal, ann, params=params, continues=terms.continues)
+    lie(mal, [ann], consent=(Consent(terms, GROUP, draft=(draft,)),))
+    assert ann.agreement.notes == ("The count of rebuys differs from yours.",)
+    assert not consent_of(ann).accept
+
+
+def test_draft_must_bar_every_removed_key() -> None:
+    mal, ann, max_ = seated("Mal", "Ann", "Max", apart=1)
+    ann.remove(Entry.of(max_.own.member))
+    press(ann)
+    for params, signs in ((FRESH_TERMS.params, False), (barring(max_), True)):
+        lie(mal, [ann], draft_for(mal, ann, params=params))
+        assert bool(consent_of(ann).accept) == signs
+
+
+def test_host_cannot_vote_alone_because_nobody_wants_to_vote() -> None:
+    nodes = mal, ann = seated("Mal", "Ann")
+    for node in nodes:
+        node.own = replace(node.own, votes=0)
+    settle(*nodes)
+    press(ann)
+    lie(mal, [ann], draft_for(mal, ann, voters=1))
+    notes = "Mal's computer votes.", "Only Mal's computer votes, so Mal is the house."
+    assert (consent_of(ann).accept, ann.agreement.notes) == (b"", notes)
+
+
+def test_host_is_named_if_its_draft_waits_for_an_absent_friend() -> None:
+    mal, ann, dan = seated("Mal", "Ann", "Dan", apart=1)
+    ann.approve([Entry.of(dan.own.member)])
+    press(ann)
+    lie(mal, [ann], draft_for(mal, ann, dan))
+    assert consent_of(ann).accept
+    assert ann.agreement.waiting_for == ("Mal",)
+
+
+def test_host_is_named_if_it_shows_itself_to_only_one_player() -> None:
+    mal, ann, bob = seated("Mal", "Ann", "Bob")
+    mal.cluster.close_links(mal, [ann])
+    ann.roster = Roster()
+    settle(ann)
+    press(ann, bob)
+    lie(mal, [bob], draft_for(mal, ann, bob))
+    assert bob.agreement.waiting_for == ("Mal",)
+
+
+# A hostile founder.
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        lambda _ann, _mal: {},
+        lambda _ann, _mal: {"consent": (Consent(FRESH_TERMS, GROUP, accept=b"junk"),)},
+        lambda _ann, mal: {"removed": (key_id(mal.identity),)},
+        lambda ann, _mal: {"removed": (key_id(ann.identity),)},
+        lambda ann, mal: {"sender": Computer(replace(mal, dealing_key=ann.dealing_key))},
+        lambda _ann, mal: {"sender": Computer(replace(mal, nickname="Bob"))},
+    ],
+    ids=["silent", "junk", "removes itself", "removes host", "copies a key", "copies a name"],
+)
+def test_founder_that_stalls_after_the_clicks_is_named(
+    fields: Callable[..., dict[str, Any]],
 ) -> None:
-    async with lobby(2) as harness:
-        link = await harness.join_raw(1)
-        await harness.wait_for_players("host", "guest 1")
-        start = trio.current_time()
-        await link.send([garbage])
-        await receive_until_closed(link)
-        assert trio.current_time() - start < 1
-        await harness.wait_for_players("host")
-        await harness.join_as(3)
-    assert len(harness.tables) == 2
+    ann, bob, mal = seated("Ann", "Bob", "Mal")
+    press(ann, bob)
+    lie(mal, [ann, bob], **fields(ann.own.member, mal.own.member))
+    assert {*ann.agreement.waiting_for, *ann.agreement.disputed} == {"Mal"}
+    press(ann, bob, without=["Mal"])
+    founded(ann, bob)
 
 
-async def test_joiner_leaving_during_signing_leads_to_a_new_table_descriptor() -> None:
-    async with lobby(3) as harness, trio.open_nursery() as nursery:
-        nursery.start_soon(harness.join_as, 1)
-        await harness.wait_for_players("host", "guest 1")
-        leaver = await harness.join_raw(2)
-        await receive_next(leaver, LobbyFrameType.DESCRIPTOR)
-        start = trio.current_time()
-        await leaver.aclose()
-        await harness.wait_for_players("host", "guest 1")
-        nursery.start_soon(harness.join_as, 3)
-    assert trio.current_time() - start < SIGN_TIMEOUT_SECONDS
-    names = {member.nickname for member in harness.tables[0].descriptor.members}
-    assert names == {"host", "guest 1", "guest 3"}
-    assert len(harness.tables) == 3
+def test_founder_cannot_evict_another() -> None:
+    ann, bob, mal = seated("Ann", "Bob", "Mal")
+    press(ann, bob)
+    lie(mal, [ann, bob], consent=(Consent(FRESH_TERMS, GROUP, left_out=(bob.identity,)),))
+    assert ann.agreement.notes == ("Mal wants to play without Bob.",)
+    assert ann.agreement.waiting_for == ("Mal",)
+    press(ann, bob, without=["Mal"])
+    founded(ann, bob)
 
 
-async def test_joiner_reconnecting_with_a_new_nickname_leads_to_a_new_table_descriptor() -> None:
-    async with lobby(3) as harness, trio.open_nursery() as nursery:
-        nursery.start_soon(harness.join_as, 1)
-        await harness.wait_for_players("host", "guest 1")
-        first = await harness.join_raw(2, "before")
-        await receive_next(first, LobbyFrameType.DESCRIPTOR)
-        start = trio.current_time()
-        nursery.start_soon(partial(harness.join_as, 2, nickname="after"))
-        await receive_until_closed(first)  # The host closes the older link.
-        assert trio.current_time() - start < 1
-    assert trio.current_time() - start < SIGN_TIMEOUT_SECONDS
-    names = {member.nickname for member in harness.tables[0].descriptor.members}
-    assert names == {"host", "guest 1", "after"}
-    assert len(harness.tables) == 3
+def test_computer_with_the_players_own_name_can_be_left_out() -> None:
+    ann, mal = seated("Ann", "Mal")
+    screen = Screen(computers=(Computer(replace(mal.own.member, nickname="Ann")), ann.own))
+    assert ann.lobby.others_named(screen, "ann") == [mal.identity]
 
 
-async def test_host_stops_waiting_for_a_signature_when_the_seat_is_reassigned() -> None:
-    async with lobby(2) as harness:
-        first = await harness.join_raw(1, "before")
-        await receive_next(first, LobbyFrameType.DESCRIPTOR)
-        start = trio.current_time()
-        await harness.join_as(1, "after")
-        assert trio.current_time() - start < 2
-        await first.aclose()
+def test_player_is_not_asked_again_to_leave_out_the_same_person() -> None:
+    nodes = ann, bob, cy, _ = seated("Ann", "Bob", "Cy", "Mal")
+    press(*nodes[3:], ann)
+    press(bob, cy, without=["Mal"])
+    settle(ann, bob, cy)
+    assert (bob.agreement.notes[0], bob.agreement.must_confirm) == ("Mal plays too.", False)
+    assert (bob.agreement.waiting_for, ann.agreement.must_confirm) == (("Ann",), True)
 
 
-async def test_joiner_reconnecting_during_signing_gets_the_same_table_descriptor_at_once() -> None:
-    async with lobby(2) as harness:
-        first = await harness.join_raw(1)
-        descriptor = await receive_next(first, LobbyFrameType.DESCRIPTOR)
-        start = trio.current_time()
-        second = await harness.join_raw(1)
-        assert await receive_next(second, LobbyFrameType.DESCRIPTOR) == descriptor
-        await receive_until_closed(first)  # The host closes the older link.
-        accept = sign_accept(KEYS[1], decode_as(descriptor, Descriptor))
-        await second.send([frame(LobbyFrameType.ACCEPT, accept)])
-        await receive_next(second, LobbyFrameType.TABLE)
-        assert trio.current_time() - start < 1
-        await first.aclose()
-        await second.aclose()
+# Crashes and replays.
 
 
-async def test_joiner_that_does_not_read_does_not_delay_other_joiners() -> None:
-    async with lobby(3) as harness, trio.open_nursery() as nursery:
-        non_reader = await harness.join_raw(1)
-        await harness.wait_for_players("host", "guest 1")
-        start = trio.current_time()
-        nursery.start_soon(harness.join_as, 2)
-        await harness.wait_for_players("host", "guest 1", "guest 2")
-        assert trio.current_time() - start < 1
-        await non_reader.aclose()
-        await harness.wait_for_players("host", "guest 2")
-        await harness.join_as(3)
+def test_any_peer_can_deliver_the_table_but_not_change_known_addresses() -> None:
+    mal, ann, bob = seated("Mal", "Ann", "Bob")
+    press(ann, bob)
+    table = signed(draft_for(mal, ann, bob), mal, ann, bob)
+    lie(mal, [ann], table=(table.record,))
+    settle(ann, bob)
+    assert bob.table is not None
+    assert (bob.table.chain_id, bob.table.addresses) == (table.chain_id, ((),) * 3)
 
 
-async def test_seated_joiner_without_keepalives_loses_its_seat_after_the_idle_timeout() -> None:
-    async with lobby(4) as harness, trio.open_nursery() as nursery:
-        nursery.start_soon(harness.join_as, 1)  # The real joiner code sends keepalives.
-        await harness.wait_for_players("host", "guest 1")
-        await harness.join_raw(2)
-        await harness.wait_for_players("host", "guest 1", "guest 2")
-        await harness.wait_for_players("host", "guest 1")
-        assert IDLE_TIMEOUT_SECONDS - 1 <= trio.current_time() <= IDLE_TIMEOUT_SECONDS + 10
-        for index in (3, 4):
-            nursery.start_soon(harness.join_as, index)
+@pytest.mark.parametrize(
+    "event", ["signature", "cancel", "restart", "removal", "left out", "stack"]
+)
+def test_signed_table_moves_nobody_after_a_change(event: str) -> None:
+    mal, ann, bob = seated("Mal", "Ann", "Bob")
+    press(ann, terms=KEPT_TERMS)
+    old, table = ann.table, signed(draft_for(mal, ann, bob, keeps_stacks=True), mal, ann, bob)
+    match event:
+        case "signature":
+            table = with_fields(table, accepts=table.accepts[:1] * 3)
+        case "cancel":
+            ann.lobby.cancel()
+        case "restart":
+            ann.restart()
+            settle(mal, ann, bob)
+        case "removal":
+            ann.remove(Entry.of(mal.own.member))
+        case "stack":
+            ann.stacks = {name_key("Mal"): 9_000}
+        case _:
+            ann.press(without=["Mal"])
+    settle(ann)
+    ann.press(KEPT_TERMS)
+    lie(bob, [ann], table=(table.record,))
+    assert ann.table == old
 
 
-async def test_host_waits_ten_seconds_for_a_joiner_that_never_confirms_saving() -> None:
-    async with lobby(3) as harness, trio.open_nursery() as nursery:
-        nursery.start_soon(harness.join_as, 1)
-        await harness.wait_for_players("host", "guest 1")
-        link = await harness.join_raw(2)
-        descriptor = decode_as(await receive_next(link, LobbyFrameType.DESCRIPTOR), Descriptor)
-        await link.send([frame(LobbyFrameType.ACCEPT, sign_accept(KEYS[2], descriptor))])
-        body = await receive_next(link, LobbyFrameType.TABLE)
-        start = trio.current_time()
-        latecomer = await harness.join_raw(4)
-        assert "table has already started" in refusal_reason(await receive_until_closed(latecomer))
-        await link.send([frame(LobbyFrameType.SAVED, Saved(bytes(32)))])  # wrong chain ID
-        await link.aclose()
-        # The host is still waiting, so it sends the table again.
-        second_link = await harness.join_raw(2)
-        assert await receive_next(second_link, LobbyFrameType.TABLE) == body
-        await receive_until_closed(second_link)
-    assert harness.ended_at is not None
-    assert harness.ended_at - start == pytest.approx(HANDOVER_TIMEOUT_SECONDS, abs=1)
-    assert len(harness.tables) == 2
+def test_old_acceptance_does_not_count_for_the_next_draft() -> None:
+    ann, mal = seated("Ann", "Mal")
+    press(ann)
+    consent = Consent(FRESH_TERMS, GROUP, accept=sign_accept(mal.keys, draft_for(ann, mal)))
+    ann.lobby.cancel()
+    ann.press(FRESH_TERMS)
+    lie(mal, [ann], consent=(consent,))
+    assert ann.agreement.waiting_for == ("Mal",)
 
 
-# Errors reported to the operator.
+@pytest.mark.parametrize("crashed", [0, 2], ids=["host", "founder"])
+def test_others_start_without_a_node_that_crashes_after_they_have_signed(crashed: int) -> None:
+    nodes = list(seated("Ann", "Bob", "Cy"))
+    cluster, old = nodes[0].cluster, nodes[0].table
+    for node in nodes:
+        node.press(FRESH_TERMS)
+    for node in nodes * 2:
+        cluster.step(node)
+    assert all(consent_of(node).accept for node in nodes[1:])
+    (gone := nodes.pop(crashed)).restart()
+    settle(*nodes, gone)
+    assert [node.agreement.waiting_for for node in nodes] == [(gone.name,)] * 2
+    press(*nodes, without=[gone.name])
+    founded(*nodes)
+    assert gone.table == old
 
 
-def raise_disk_full(_table: Table) -> None:
-    raise OperatorError("cannot write: No space left on device")
+# New table.
 
 
-async def test_host_reports_full_disk_busy_port_and_bad_seat_count_as_operator_errors() -> None:
-    arguments = (KEYS[0], "host", "friday", PARAMS)
-    with pytest.raises(OperatorError, match="No space left"):
-        await host(*arguments, 1, LOOPBACK, on_change=lambda _: None, save=raise_disk_full)
-    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    busy_address = Address(*listener.socket.getsockname())
-    with pytest.raises(OperatorError, match=r"cannot listen on 127\.0\.0\.1"):
-        await host(*arguments, 1, busy_address, on_change=lambda _: None, save=raise_disk_full)
-    await listener.aclose()
-    for seats in (0, 17):
-        with pytest.raises(OperatorError, match=f"1 to 16 seats, not {seats}"):
-            await host(*arguments, seats, LOOPBACK, on_change=lambda _: None, save=raise_disk_full)
+def hosted(*names: str) -> list[GroupNode]:
+    """Return strangers in the lobby of the last one, which has the highest key."""
+    cluster = GroupCluster(Random(0), names, sorts_keys=True)
+    for node in cluster.nodes:
+        node.enter(None, cluster.nodes[-1].identity)
+    cluster.settle(cluster.nodes)
+    return cluster.nodes
 
 
-async def test_joiner_that_cannot_save_reports_the_error_and_the_host_times_out() -> None:
-    async with lobby(2) as harness:
-        with pytest.raises(OperatorError, match="No space left"):
-            await join(
-                KEYS[1], "guest", harness.invite, [], on_change=lambda _: None, save=raise_disk_full
-            )
-        start = trio.current_time()
-    assert trio.current_time() - start == pytest.approx(HANDOVER_TIMEOUT_SECONDS, abs=1)
+def test_new_table_has_those_whom_start_showed_and_puts_them_on_every_roster() -> None:
+    nodes = ann, bob, host = hosted("Ann", "Bob", "Hal")
+    assert ann.agreement.notes == ("New to you: Bob and Hal.",)
+    press(*nodes, terms=None)
+    founded(*nodes)
+    assert {entry.name for entry in bob.roster.entries} == {"Ann", "Hal"}
+    assert {entry.name for entry in host.roster.entries} == {"Ann", "Bob"}
 
 
-async def test_error_for_an_unreachable_host_lists_every_address_tried() -> None:
-    invite = Invite(
-        1, bytes(32), KEYS[0].identity.public_key, bytes(16), ("127.0.0.1:1", "[::1]:1"), 0
+def test_start_is_withdrawn_when_a_computer_leaves() -> None:
+    ann, _, host = hosted("Ann", "Bob", "Hal")
+    press(host)
+    host.cluster.partition([ann])
+    settle(host)
+    assert (host.agreement.has_agreed, host.agreement.computers) == (False, ("Bob", "Hal"))
+
+
+def test_joiners_click_is_withdrawn_when_the_terms_change() -> None:
+    ann, host = hosted("Ann", "Hal")
+    press(ann)
+    lie(host, [ann], room=(Room(KEPT_TERMS, 2, (ann.own, host.own), (1, 1), ("Ann", "Hal")),))
+    assert not ann.agreement.has_agreed
+
+
+def test_room_cannot_hide_a_stack_by_listing_a_computer_twice() -> None:
+    ann, mal = hosted("Ann", "Mal")
+    room = Room(FRESH_TERMS, 2, (mal.own, mal.own, ann.own), (99_000, 10_000, 10_000), ("Mal",))
+    lie(mal, [ann], room=(room,))
+    assert ann.agreement.notes == ("New to you: Mal.",)
+    press(ann)
+    lie(mal, [ann], draft_for(mal, ann, stacks={mal.identity: 99_000}), room=(room,))
+    assert (consent_of(ann).accept, ann.agreement.notes[0]) == (b"", "Mal starts with 99,000.")
+
+
+@pytest.mark.parametrize(("name", "guest"), [("Mal", 1), ("Max", 0)])
+def test_link_is_no_computer_in_the_lobby_without_such_a_request(name: str, guest: int) -> None:
+    mal, host = hosted("Mal", "Hal")
+    lie(mal, [host], requests=(signed_request(mal.keys, name, lobby_id_of(GROUP), guest),))
+    assert host.agreement.computers == ("Hal",)
+
+
+def test_host_is_told_who_has_copied_a_key() -> None:
+    mal, host = hosted("Mal", "Hal")
+    lie(
+        mal,
+        [host],
+        sender=Computer(replace(mal.own.member, dealing_key=host.own.member.dealing_key)),
     )
-
-    with pytest.raises(OperatorError, match=r"127\.0\.0\.1:1: .*\[::1\]:1: "):
-        await join(
-            KEYS[1], "guest", format_invite(invite), [], on_change=lambda _: None,
-            save=lambda _: None,
-        )  # fmt: skip
+    press(host)
+    assert host.agreement.waiting_for == ("Mal",)

@@ -17,6 +17,7 @@ from node.recording.entries import INPUT, InputKind, RunStart
 from node.recording.hash_substitution import observe_hashes
 from node.recording.ring_buffer import RecordingRing, read_entries
 from node.replica.genesis import Join, MemberKeys
+from node.replica.membership import Member, new_member, request_id
 from node.replica.names import name_key
 from tests.node.analysis.recordings import (
     HEALTHY_SCENARIO,
@@ -155,20 +156,24 @@ def test_hash_substitutions_of_one_recording_do_not_affect_another(
     assert log(healthy_table / "node-0", "--replay") == output
 
 
-def test_join_request_gets_a_pseudonym_and_blank_addresses() -> None:
+def test_join_request_gets_a_pseudonym() -> None:
     keys = [bytes([number]) * 32 for number in range(1, 4)]
-    request = Join(
-        bytes(16),
-        MemberKeys(keys[0], keys[1], keys[2], "Zoë 🎲"),
-        ("192.168.1.20:7700", "zoe.example:7700"),
-    )
+    request = Join(MemberKeys(keys[0], keys[1], keys[2], "Zoë 🎲"))
     pseudonyms = generate_pseudonyms([b"before" + encode(request) + b"behind"])
     rewritten = pseudonyms.apply(encode(request))
     assert len(rewritten) == len(encode(request))
     decoded = decode_as(rewritten, Join)
     assert decoded.member.identity != keys[0]
     assert decoded.member.nickname == "A" + "a" * 8
-    assert not re.search("[1-9a-z]", "".join(decoded.addresses))
+
+
+def test_request_id_can_be_replayed_if_a_recording_has_only_the_pending_member_record() -> None:
+    applicant = new_member(bytes([1]) * 32, "Zoë", bytes([2]) * 32, bytes([3]) * 32, votes=False)
+    pseudonyms, hashed = generate_pseudonyms([encode(applicant)]), list[bytes]()
+    with observe_hashes(lambda data, _hash: hashed.append(data)):
+        request_id(applicant)
+        request_id(decode_as(pseudonyms.apply(encode(applicant)), Member))
+    assert hashed[0] != pseudonyms.apply(hashed[0]) == hashed[1]
 
 
 @pytest.mark.parametrize("name", ["x", "ann", "€" * 9, "🎲" * 24, "é" * 24])

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
-from urllib.request import Request, urlopen
+from urllib.request import urlopen
 
 import psutil
 import pytest
@@ -17,7 +17,7 @@ from playwright.sync_api import expect
 
 from bench.servers import Server
 from node.clock import wall_clock_ms
-from node.replica.genesis import NO_INVITE, Join
+from node.replica.genesis import Join
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.storage.keystore import Keys, create_keys
@@ -38,8 +38,7 @@ def test_two_apps_meet_in_a_lobby_and_one_leaves_the_game(start_app: StartApp) -
     anna, ben = start_app("Anna"), start_app("Ben")
     link = anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"]
     assert "go to Home first" in anna.call("app/practice", {})["error"]
-    ben.call("app/join", {"nickname": "Benny", "link": link})
-    ben.wait_for_stage("lobby")
+    ben.join_lobby("Benny", link)
     assert "not hosting" in ben.call("app/start", {})["error"]
     anna.start_game()
     for app in (anna, ben):
@@ -61,11 +60,16 @@ def test_two_apps_meet_in_a_lobby_and_one_leaves_the_game(start_app: StartApp) -
 @pytest.mark.process
 def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartApp) -> None:
     apps = anna, ben = start_app("Anna"), start_app("Ben")
-    link = anna.open_lobby()["lobby"]["link"]
-    api, query = f"http://127.0.0.1:{urlsplit(link).port}/api/v1/", urlsplit(link).fragment
-    urlopen(f"{api}lobby?{query}", json.dumps({"ticket": "t" * 16, "name": "Gus"}).encode()).close()
-    ben.call("app/join", {"nickname": "Ben", "link": link})
-    ben.wait_for_stage("lobby")
+    lobby = anna.open_lobby()["lobby"]
+    link = urlsplit(lobby["link"])
+
+    def ask_as_gus(keys: Keys, chain: str) -> None:
+        join = sign_join(keys, bytes.fromhex(chain), Join(member_of(keys, "Gus"), guest=1))
+        url = f"http://127.0.0.1:{link.port}/api/v1/join?chain={chain}&{link.fragment}"
+        urlopen(url, join, timeout=TIMEOUT_SECONDS).close()
+
+    ask_as_gus(Keys(bytes([1] * 32)), lobby["chain"])
+    ben.join_lobby("Ben", lobby["link"])
     anna.start_game()
     for app in apps:
         app.wait_for_stage("table")
@@ -77,14 +81,11 @@ def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartAp
     chain = anna.wait_for_view(lambda view: view["chain"] != first)["chain"]
     ben.wait_for_view(lambda view: view["chain"] == chain)
 
-    keys = Keys(bytes(32))
-    join = sign_join(keys, bytes.fromhex(chain), Join(NO_INVITE, member_of(keys, "Gus"), ()))
-    with urlopen(Request(f"{api}table", headers={"Accept": "text/event-stream"})) as events:
-        assert any(chain.encode() in line for line in events)  # The guest server has moved too.
-    urlopen(f"{api}join?{query}", join, timeout=TIMEOUT_SECONDS).close()
+    ask_as_gus(Keys(bytes(32)), chain)
     ben.wait_for_view(lambda view: view["join_requests"] or len(view["players"]) > 2)
     ben.call("operations", {"op": "sit"})  # An approval would be final before this.
-    assert [request["approvals"] for request in ben.call("table")["view"]["join_requests"]] == [1]
+    (request,) = anna.call("table")["view"]["join_requests"]
+    assert (request["approvals"], request["note"]) == (0, "on a new device")
 
 
 @pytest.fixture(scope="module")
@@ -138,7 +139,8 @@ def test_app_routes_need_the_token_a_local_host_and_the_same_origin(
         ("tables", {"nickname": "Ida", "name": "Friday", "group": "00"}, "names 0 of your groups"),
         ("games/00/delete", {}, "not on this computer"),
         ("groups/00/delete", {}, "not on this computer"),
-        ("requests/00/approve", {}, "not at a table"),
+        ("cancel", {}, "not at a table"),
+        ("rules?group=00", None, "names 0 of your groups"),
         ("unknown", {}, "no such route"),
     ],
 )
@@ -197,10 +199,11 @@ def test_killed_app_returns_to_its_game_under_the_same_link(start_app: StartApp)
 @pytest.mark.process
 def test_page_says_why_phones_cannot_join(start_app: StartApp) -> None:
     app = start_app("Anna")
-    DataDir(app.data_dir).guest_invite.write_text("damaged")
-    state = app.open_lobby()
-    assert ["guests.invite" in warning for warning in state["warnings"]] == [True]
-    assert "network" not in state["lobby"]["notice"]
+    port = load_app_settings(DataDir(app.data_dir)).guest_port
+    with socket.create_server(("0.0.0.0", port)):
+        app.open_lobby()
+        (warning,) = app.wait_for(lambda state: state["warnings"])["warnings"]
+    assert f"Port {port} is in use" in warning
 
 
 @pytest.mark.process
@@ -235,7 +238,7 @@ def test_stranger_in_a_lobby_gets_neither_the_previous_game_nor_the_hosts_routes
     api = f"http://127.0.0.1:{port}/api/v1/"
     with urlopen(f"{api}app") as response:
         state = json.load(response)
-    assert (state["lobby"], state["groups"], state["has_home"]) == (None, [], False)
+    assert (state["lobby"]["link"], state["groups"], state["has_home"]) == ("", [], False)
     owners = ("app/start", "aliases", f"app/groups/{group['id']}/delete")
     for path, body in (("rolls/1", None), ("odds?bet=pass", None), *((p, b"{}") for p in owners)):
         with pytest.raises(HTTPError) as refusal, urlopen(api + path, body) as response:

@@ -82,6 +82,21 @@ def test_refused_form_names_the_value_and_keeps_the_entries(home: Page, app: App
     assert lobby["terms"] == "Crapless · 5x odds · Bets 10-500 · Buy-in 2,500"
 
 
+def test_next_game_of_a_group_starts_from_its_last_rules(home: Page, app: App) -> None:
+    settings = {"preset": "crapless", "buy_in": 2_500, "min_bet": 10, "pace": "fast"}
+    last = app.open_lobby("Anna", name="Monday", rules={"rebuys_max": "1"}, **settings)["lobby"]
+    app.start_game()
+    home.get_by_role("button", name="Players").wait_for()
+    app.call("app/home", {})
+    press(home, "Next game of Monday")
+    for name in ("Crapless", "Fast"):
+        expect(home.get_by_role("radio", name=name)).to_be_checked()
+    expect(home.locator("#rule-rebuys_max")).to_have_value("1")
+    press(home, "Create table")
+    lobby = app.wait_for_stage("lobby")["lobby"]
+    assert (lobby["group"], lobby["terms"]) == (last["group"], last["terms"])
+
+
 def test_form_offers_internet_play_and_says_why_it_is_unavailable(home: Page) -> None:
     press(home, "New table")
     expect(home.get_by_role("radio", name="This Wi-Fi")).to_be_checked()

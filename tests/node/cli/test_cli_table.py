@@ -249,22 +249,48 @@ def test_join_reads_the_invite_from_stdin_and_needs_none_to_rejoin(
 
 
 @pytest.mark.process
-def test_lobby_invite_is_refused_after_the_table_has_started(
-    data_dirs: list[Path], tmp_path: Path
+def test_players_found_a_table_at_their_terminals_and_one_is_left_out_admitted_and_removed(
+    data_dirs: list[Path], tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    host = PseudoTerminal("host", "--data", data_dirs[0], "--name", "two")
-    output = host.read_until(r"bitcraps7:\S+\n")
-    joiner = PseudoTerminal("join", "--data", data_dirs[1], output.split()[-1])
-    host.read_until("In the lobby: anna, ben. Type `start`")
-    host.type("start")
-    joiner.read_until("at the table")
-    carla = new_data_dir(tmp_path / "carla")
-    _, errors = run_checked("join", "--data", carla, output.split()[-1], code=1)
-    (line,) = errors.splitlines()
-    assert "does not recognize this invite: the table has started" in line
-    for terminal in (host, joiner):
-        terminal.type("quit")
-        terminal.close()
+    def open_terminal(*args: object) -> PseudoTerminal:
+        terminal = PseudoTerminal(*args)
+        request.addfinalizer(terminal.kill)
+        return terminal
+
+    anna = open_terminal("host", "--data", data_dirs[0], "--name", "two", "--buy-in", 700)
+    old_invite = anna.read_until(r"bitcraps8:\S+\n").split()[-1]
+    anna.type("invite reset")
+    invite = anna.read_until(r"bitcraps8:\S+\n").split()[-1]
+    _, errors = run_checked("join", "--data", data_dirs[1], old_invite, code=1)
+    assert errors.endswith("this link is no longer valid: ask for the new one\n")
+    ben = open_terminal("join", "--data", data_dirs[1], invite)
+    assert "buy-in 700" in ben.read_until("New to you: anna. Type `ready` to agree.")
+    carla = open_terminal("join", "--data", new_data_dir(tmp_path / "carla"), invite)
+    for terminal in (anna, ben):
+        assert "Type" not in terminal.read_until("anna, ben, carla.*\n").splitlines()[-1]
+    ben.type("ready")
+    ben.read_until("Waiting for the host to start")
+    anna.type("start")
+    anna.read_until("Waiting for carla to be ready.*`start without carla`")
+    anna.type("start without carla")
+    ben.read_until("carla is left out. Type `ready`")
+    ben.type("ready")
+
+    for terminal in (anna, ben):
+        terminal.read_until("carla wants to join")
+    anna.type("admit carla")
+    anna.read_until("You approved carla. It takes 2 approvals.")
+    carla.read_until("1 of 2 approvals")
+    anna.type("remove Ben")
+    output = anna.read_until("two: at the table")
+    assert "continue at a new table without ben" in output
+    assert "Type `continue`" not in output
+    ben.read_until("anna has removed you from the group")
+    carla.read_until("two: at the table")
+    anna.type("let back ben")
+    anna.read_until("ben may ask to join again")
+    ben.type("continue")
+    ben.read_until("You are alone at this table")
 
 
 @pytest.mark.slow
@@ -274,8 +300,8 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
     terminal.read_until("Invite: ")
     terminal.type("hello")
     terminal.read_until("'hello' is not an invite")
-    invite = format_invite(Invite(1, bytes(32), KEY, bytes(16), ("127.0.0.1:9",), 0))
-    other = format_invite(Invite(1, bytes(32), KEY, bytes(15) + b"1", ("127.0.0.1:9",), 0))
+    invite = format_invite(Invite(bytes(16), KEY, bytes(16), ("127.0.0.1:9",)))
+    other = format_invite(Invite(bytes(16), KEY, bytes(15) + b"1", ("127.0.0.1:9",)))
     terminal.type(f"{invite} {other}")
     terminal.read_until("2 different invites")
     terminal.type(invite)  # the two earlier invites have been discarded
@@ -323,16 +349,16 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         ([*HOST_ALONE, "--rule", "bar=2", "--rule", "bar=12"], "rule bar is given twice"),
         ([*HOST_ALONE, "--rule", "line=5-"], "'5-' is not MIN-MAX"),
         (["join", "hello"], "'hello' is not an invite: paste the host's whole link"),
-        (["join", "bitcraps7:hellohello"], "'bitcraps7:hellohello' is not an invite"),
+        (["join", "bitcraps8:hellohello"], "'bitcraps8:hellohello' is not an invite"),
         (
             ["join", "bitcraps1:hellohello"],
-            "rules version 1, but this BitCraps uses version 7: ask the host",
+            "rules version 1, but this BitCraps uses version 8: ask the host",
         ),
         (
-            ["join", "bitcraps8:hellohello"],
-            "rules version 8, but this BitCraps uses version 7: you need to update",
+            ["join", "bitcraps9:hellohello"],
+            "rules version 9, but this BitCraps uses version 8: you need to update",
         ),
-        (["join", "bitcraps7:!"], "has an invalid character"),
+        (["join", "bitcraps8:!"], "has an invalid character"),
         (["join"], "no invite: pass it as an argument, or pass `-`"),
         (["run"], "has no table yet: open one with `host`, or use an invite with `join`"),
         (["play"], "has no table yet"),
@@ -342,6 +368,7 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         (["invite"], "has no table yet"),
         (["admit", "ben"], "has no table yet"),
         (["remove", "ben"], "has no table yet"),
+        (["let-back", "ben"], "has no table yet"),
         (["leave"], "has no table yet"),
         (["status", "--roll", "0"], "0 is not in the range x>=1"),
         (["odds", "--with", "pass"], "is not in the form BET:CHIPS"),
@@ -397,7 +424,7 @@ def test_invalid_command_creates_no_data_dir(
 
 @pytest.mark.process
 def test_join_with_unreachable_host_exits_with_1_and_saves_no_table(data_dirs: list[Path]) -> None:
-    invite = format_invite(Invite(1, bytes(32), KEY, bytes(16), ("127.0.0.1:9",), 0))
+    invite = format_invite(Invite(bytes(16), KEY, bytes(16), ("127.0.0.1:9",)))
     _, errors = run_checked("join", invite, "--data", data_dirs[1], code=1)
     assert errors.startswith("bitcraps: the host is not responding")
     assert len(errors.splitlines()) == 1
@@ -467,6 +494,10 @@ class PseudoTerminal:
             time.sleep(0.2)
         raise AssertionError("timed out waiting for the first roll")
 
+    def kill(self) -> None:
+        self.process.kill()
+        self.close()
+
     def close(self) -> None:
         """Wait for the process to exit on its own, and close the terminal."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
@@ -510,7 +541,7 @@ def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
 @pytest.mark.process
 def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) -> None:
     terminal = PseudoTerminal("host", "--data", data_dirs[0], "--name", "solo", "--seats", 1)
-    assert "bitcraps7:" not in terminal.read_until(r"You are alone at this table")
+    assert "bitcraps8:" not in terminal.read_until(r"You are alone at this table")
     terminal.type("sit")
     terminal.read_until(r"you take a seat")
     terminal.type("pass 10")

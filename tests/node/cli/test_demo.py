@@ -14,6 +14,7 @@ import psutil
 import pytest
 
 from node.game.craps.dice import NAMES, WEIGHTS, outcome_of
+from node.network.invite import INVITE_PREFIX
 from node.system import PYTHON_COMMAND
 from node.views.fairness import FairnessMeter
 from tests.cases import long_cases
@@ -176,7 +177,7 @@ def test_no_node_outlives_the_demo_when_it_is_killed_by_a_signal(
     wait_until(lambda: all(map(is_node_running, data_dirs)))
     # any local user can read a process's argv, so it must not contain the invite
     for data_dir in data_dirs:
-        assert not any("bitcraps7:" in argument for argument in require_node_process(data_dir)[1])
+        assert not any(INVITE_PREFIX in argument for argument in require_node_process(data_dir)[1])
     demo.send_signal(signal_number)
     code, _, _ = finish(demo)
     assert code == exit_code

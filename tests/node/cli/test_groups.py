@@ -5,14 +5,15 @@ import shutil
 from contextlib import closing
 from pathlib import Path
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
 from consensus.encoding import encode
 from consensus.protocol.effects import BlockLogged, FinalLogged
 from netsim.cluster.genesis import build_signed_table
-from node.admission.join import Admitted
+from node.admission.lobby import Screen, Situation, stack_notes
+from node.admission.presence import Computer, Terms
+from node.admission.roster import Roster
 from node.cli.main import run_command
 from node.cli.options import command_text
 from node.errors import OperatorError
@@ -20,14 +21,12 @@ from node.game.params import GameParams, decode_params, encode_params
 from node.game.registry import CHECKING_EDGES
 from node.group.result_store import ResultStore, Source
 from node.group.summary import PlayerResult, Result, Status, Summary
-from node.lifecycle.notices import Notices
-from node.lifecycle.seating import check_stacks
 from node.lifecycle.stored_tables import store_admitted, store_new_table
 from node.network.address_book import genesis_entries
 from node.offline.seat_export import export_seat, import_seat
 from node.offline.stored_games import delete_table, find_group, list_games
-from node.replica.genesis import Descriptor, build_descriptor
-from node.runtime.events import EventDispatcher, Notice
+from node.replica.genesis import Descriptor
+from node.replica.names import name_key
 from node.settings.new_table import TableRequest, table_settings
 from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import change_params
@@ -116,8 +115,10 @@ def test_player_that_joins_a_running_table_from_a_backup_needs_the_recovery_chec
     keys = load_keys(anna.identity)
     founder = keys if is_founder else Keys(bytes(32))
     table = build_signed_table([founder], PARAMS, name="later", addresses=[("127.0.0.1:7000",)])
-    admitted = Admitted(table, tuple(genesis_entries(table)))
-    store_admitted(data_dir, keys.identity.public_key, admitted)
+    members, own = [*genesis_entries(table)], Computer(member_of(keys, "anna"))
+    if not is_founder:
+        members.append(replace(members[0], identity=own.identity, nickname="anna"))
+    store_admitted(data_dir, table, members, own)
     assert watermark_of(data_dir, table).signing_floor((0, 0)).view == (None if is_backup else 0)
 
 
@@ -153,7 +154,9 @@ def test_game_that_its_group_has_continued_is_not_unfinished(
     anna: DataDir, capsys: pytest.CaptureFixture[str]
 ) -> None:
     old = add_table(anna, "friday", Status.OPEN)
-    descriptor = replace(old.descriptor, nonce=bytes(16))
+    descriptor = replace(
+        old.descriptor, nonces=(bytes(16),), keeps_stacks=1, continues=old.chain_id
+    )
     new = Table(descriptor, (sign_accept(load_keys(anna.identity), descriptor),), old.addresses)
     store_new_table(anna, new)
     other_group = add_table(anna, "monday", Status.OPEN)
@@ -252,37 +255,26 @@ def test_next_game_inherits_the_rules_that_are_not_given() -> None:
 @pytest.mark.parametrize(
     ("known", "notice"),
     [
-        ({0: 9_000}, "These stacks match your own results."),
-        ({0: 8_000}, "the stacks should be anna 8,000."),
-        ({0: 9_000, 1: 5}, "the stacks should be ben 5."),
-        ({1: 10_000}, "no game of that group with this host"),
-        ({}, "you cannot check these stacks"),
+        ({"anna": 9_000}, ""),
+        ({"anna": 8_000}, "By your own results, the stacks should be anna 8,000 instead of 9,000."),
+        (
+            {"anna": 9_000, "ben": 5},
+            "By your own results, the stacks should be ben 5 instead of 700.",
+        ),
+        ({}, "You have no results of this group, so you cannot check the stacks."),
     ],
 )
 def test_joiner_compares_the_opening_stacks_with_its_own_results(
-    known: dict[int, int], notice: str
+    known: dict[str, int], notice: str
 ) -> None:
-    members = [member_of(Keys(name.encode().ljust(32)), name) for name in ("anna", "ben")]
-    host = members[0].identity
-    descriptor = build_descriptor(
-        "friday", bytes(16), members, PARAMS, stacks={host: 9_000}, keeps_stacks=True
-    )
-    entries = {
-        members[index].identity: PlayerResult(members[index].identity, "x", 0, 0, 0, stack)
-        for index, stack in known.items()
-    }
-
-    def notices_of(offered: Descriptor) -> str:
-        dispatcher = EventDispatcher()
-        with dispatcher.subscribe(Notice) as events:
-            check_stacks(offered, host, entries, Notices(dispatcher))
-            return "\n".join(event.text for event in events.drain() if isinstance(event, Notice))
-
-    text = notices_of(descriptor)
-    assert "Stacks: anna 9,000, ben 10,000." in text
-    assert notice in text
-    fresh = msgspec.structs.replace(descriptor, keeps_stacks=0)
-    assert "Stacks" not in notices_of(fresh)
+    anna, ben = (Computer(member_of(Keys(n.encode().ljust(32)), n)) for n in ("anna", "ben"))
+    screen = Screen(
+        terms=Terms("friday", encode_params(GameParams(buy_in=700)), keeps_stacks=1),
+        computers=(anna, ben), stacks=((anna.identity, 9_000), (ben.identity, 700)),
+    )  # fmt: skip
+    stacks = {name_key(name): stack for name, stack in known.items()}
+    situation = Situation(own=ben, roster=Roster(), peers={}, present=screen, closing_stacks=stacks)
+    assert "".join(stack_notes(screen, situation)) == notice
 
 
 @pytest.mark.process
@@ -297,7 +289,7 @@ def test_host_and_the_form_open_the_same_table(
     anna: DataDir, processes: list[Process], options: tuple[object, ...], form: TableRequest
 ) -> None:
     processes.append(start("host", "--data", anna.root, "--seats", 1, *options))
-    wait_until(anna.current)
+    wait_until(lambda: is_node_running(anna.root))
     descriptor = load_table(anna.require_current().table).descriptor
     assert (descriptor.name, descriptor.params) == table_settings(form)
 
@@ -340,7 +332,7 @@ def test_name_selects_only_a_hosted_group_and_an_id_selects_any(
     assert f"add --group {visited.hex()[:16]}." in errors
     second, _ = host("--name", "FRIDAY", "--new-game")
     assert second.group == own.group
-    assert second.nonce != own.nonce
+    assert second.nonces != own.nonces
     old, _ = host("--group", visited.hex()[:16])
     assert (old.name, old.group, old.stacks) == ("friday", visited, (8_400,))
     assert "'xyz' names 0 of your groups" in host("--group", "xyz")[1]
@@ -392,7 +384,8 @@ def test_new_players_start_a_game_and_later_its_next_game(
     assert result is not None
     stacks = {player.identity: player.stack for player in result.summary.players}
     assert second.descriptor.stacks == tuple(stacks[m.identity] for m in second.descriptor.members)
-    assert "Stacks: anna 1,000, ben 1,000.\nThese stacks match" in errors
+    assert "Stacks: anna 1,000, ben 1,000." in errors
+    assert "Warning" not in errors
     assert second.descriptor.group == first.descriptor.group
     assert second.addresses == first.addresses
     params = decode_params(second.descriptor.params)
@@ -403,7 +396,7 @@ def test_new_players_start_a_game_and_later_its_next_game(
     processes.append(joiner := start("join", first_invite, "--data", ben.root))
     wait_until(lambda: is_node_running(ben.root))
     stop(joiner)
-    assert current_table(ben) == first
+    assert current_table(ben) == second, "an invite leads to the group's latest game"
 
     add_table(anna, "other", None)
     delete_table(anna, first.chain_id)

@@ -1,14 +1,18 @@
 """A joining player validates the table parameters before signing, as the host does."""
 
+import re
+from pathlib import Path
+
 import pytest
 
 from consensus.encoding import encode
-from node.errors import OperatorError
 from node.game.craps.params import CrapsParams
 from node.game.params import GameParams, encode_params
 from node.game.registry import CRAPS, SICBO, GameChoice, encode_choice, validate_offered_params
 from node.game.sicbo.params import SicboParams
-from tests.node.admission.lobbies import lobby
+from node.lifecycle.node import NodeOptions
+from node.lifecycle.seating import NewTable
+from tests.node.lifecycle.groups import party, together
 
 
 def params_with(rules: bytes) -> bytes:
@@ -17,6 +21,7 @@ def params_with(rules: bytes) -> bytes:
 
 NEGATIVE_EDGE = params_with(encode_choice(CRAPS, CrapsParams(field_12=9)))
 SOUND = params_with(encode_choice(SICBO, SicboParams(pair_pay=6)))
+UNATTENDED = NodeOptions(confirms=True)
 
 
 @pytest.mark.parametrize(
@@ -50,16 +55,16 @@ def test_default_sound_and_explicitly_allowed_unsound_parameters_are_accepted() 
     assert validate_offered_params(params_with(encode_choice(CRAPS, unsound))) is None
 
 
-async def test_joining_player_refuses_rules_with_a_negative_house_edge() -> None:
-    async with lobby(2, NEGATIVE_EDGE) as hosted:
-        with pytest.raises(
-            OperatorError, match=r"cannot accept the rules of 'friday': field at .* house edge"
-        ):
-            await hosted.join_as(1, validate_params=validate_offered_params)
-        assert hosted.tables == []
-        await hosted.join_as(2)  # this player does not validate the parameters
+async def test_joining_player_refuses_rules_with_a_negative_house_edge(tmp_path: Path) -> None:
+    async with party(tmp_path) as players:
+        anna, ben = await players.player("anna"), await players.player("ben", options=UNATTENDED)
+        ben.join(await anna.host(NewTable(name="friday", params=NEGATIVE_EDGE, seats=2)))
+        assert re.match(r"cannot play with these rules: field at .* house edge", await ben.error())
+        assert anna.data_dir.table_ids() == ben.data_dir.table_ids() == []
 
 
-async def test_joining_player_signs_sound_house_rules() -> None:
-    async with lobby(2, SOUND) as hosted:
-        await hosted.join_as(1, validate_params=validate_offered_params)
+async def test_joining_player_signs_sound_house_rules(tmp_path: Path) -> None:
+    async with party(tmp_path) as players:
+        anna, ben = await players.player("anna"), await players.player("ben", options=UNATTENDED)
+        ben.join(await anna.host(NewTable(name="friday", params=SOUND, seats=2)))
+        await together(anna, ben)

@@ -22,7 +22,7 @@ from node.control.control_socket import (
     open_control,
 )
 from node.control.local_socket import connect_local
-from node.control.requests import OPERATIONS_MAX, CloseTable, Decline, GetStatus
+from node.control.requests import OPERATIONS_MAX, CloseTable, GetStatus, RemovePlayer
 from node.errors import (
     NodeEndedError,
     NoTableError,
@@ -34,7 +34,6 @@ from node.game.params import GameParams, encode_params
 from node.game.receipts import Receipt
 from node.lifecycle.node import Node
 from node.replica.effects import BlockExecuted, SubmissionResult
-from node.replica.membership import JOIN_BYTES_MAX
 from node.runtime.events import EVENTS_MAX, BlockFinalized, EventsDropped, Halted
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import DataDir
@@ -285,8 +284,8 @@ async def test_invalid_request_fails_its_own_call_and_no_other(tmp_path: Path) -
     ):
         nursery.start_soon(client.submit, [PENDING])  # Waits, and reads replies for all calls.
         await trio.testing.wait_all_tasks_blocked()
-        with pytest.raises(OperatorError, match=f"length <= {JOIN_BYTES_MAX}"):
-            await client.call(Decline(bytes(JOIN_BYTES_MAX + 1)))
+        with pytest.raises(OperatorError, match="length <= 96"):
+            await client.call(RemovePlayer("x" * 97))
         nursery.cancel_scope.cancel()
 
 

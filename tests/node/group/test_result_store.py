@@ -13,6 +13,7 @@ from node.group.result_store import RESULT_BYTES_MIN, ResultStore, Source
 from node.group.standings import Decision, HeldResult, counted, merge
 from node.group.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summary_id
 from node.lifecycle.result_keeper import is_stored
+from node.replica.names import name_key
 from tests.node.group.summaries import GROUP, key_of, result_of
 
 ME, BOB, EVE = map(key_of, ("me", "bob", "eve"))
@@ -144,13 +145,14 @@ def test_result_counts_once_a_later_arrival_makes_its_founders_known(store: Resu
     second = result_of("second", {"bob": 1, "eve": 1, "dan": 0}, height=2, founders=("bob", "eve"))
     store.add(third, VERIFIED, BOB)
     assert store.results(GROUP) == [FIRST]
+    assert name_key("dan") not in store.closing_stacks(GROUP)
     store.add(second, VERIFIED, BOB)
     assert store.results(GROUP) == [FIRST, second, third]
-    assert store.last_entry(GROUP, key_of("dan")) == third.summary.players[1]
-    assert (
-        store.last_entry(GROUP, key_of("dan"), before=key_of("third")) == second.summary.players[2]
-    )
-    assert store.last_entry(bytes(16), key_of("dan")) is None
+    dan = name_key("dan")
+    assert store.closing_stacks(GROUP)[dan] == third.summary.players[1].stack
+    earlier = store.closing_stacks(GROUP, before=key_of("third"))
+    assert earlier[dan] == second.summary.players[2].stack
+    assert store.closing_stacks(bytes(16)) == {}
 
 
 def test_rejected_table_stays_rejected_until_the_player_confirms_it(

@@ -32,7 +32,7 @@ from node.replica.membership import EndGame, SetLocked
 from node.runtime.events import BlockFinalized, StageChanged
 from node.storage.config import Config, DataDir
 from node.storage.table_file import Table
-from tests.node.lifecycle.test_rejoining import GROUP, KEYS, earlier_results, group_table, identity
+from tests.node.lifecycle.test_rejoining import GROUP, KEYS, earlier_results, group_table
 from tests.node.nodes import solo_node
 from tests.node.tables import HOST, LOOPBACK_CONFIG, free_ports, make_table
 from transport.base import Address
@@ -43,7 +43,7 @@ S = TypeVar("S", bound=Stage)
 
 @asynccontextmanager
 async def node_at_home(root: Path, name: str, *, has_home: bool = True) -> AsyncIterator[Node]:
-    node = Node(DataDir(root / name), NodeOptions(has_home=has_home), KEYS[name])
+    node = Node(DataDir(root / name), NodeOptions(has_home=has_home, confirms=True), KEYS[name])
     with trio.fail_after(30):
         async with node.running():
             yield node
@@ -213,16 +213,16 @@ async def test_control_connection_and_subscription_survive_a_move(tmp_path: Path
     ("host", "stack", "warning"),
     [
         ("Anna", 8_400, ""),
-        ("Anna", 5_000, "the stacks should be Carla 8,400."),
-        ("Stranger", 8_400, "no game of that group with this host"),
+        ("Anna", 5_000, "Carla 8,400 instead of 5,000"),
+        ("Stranger", 8_400, "you have not played in that group with the computer"),
     ],
 )
 async def test_wrong_opening_stack_or_unknown_host_stays_a_warning_until_the_player_goes_home(
     tmp_path: Path, host: str, stack: int, warning: str
 ) -> None:
-    stacks = {identity("Anna"): 8_400, identity("Carla"): stack}
-    plan = NewTable(name="friday", params=PARAMS, seats=2, group=GROUP, stacks=stacks)
+    plan = NewTable(name="friday", params=PARAMS, seats=2, group=GROUP, keeps_stacks=True)
     async with node_at_home(tmp_path, host) as other, node_at_home(tmp_path, "Carla") as carla:
+        earlier_results(other.data_dir.results, host, stack)
         earlier_results(carla.data_dir.results, "Carla")
         carla.join(config_of("Carla"), await open_lobby(other, host, plan))
         await reach(carla, AtTable)

@@ -11,7 +11,7 @@ import trio
 from msgspec.structs import replace
 
 from netsim.cluster.genesis import build_signed_table, member_keys
-from node.admission.join import Admitted
+from node.admission.presence import Computer
 from node.control.control import Control
 from node.control.requests import LeaveTable, NextGame
 from node.errors import OperatorError
@@ -23,7 +23,7 @@ from node.group.summary import PlayerResult, Result, Status, Summary
 from node.lifecycle.node import Node, NodeOptions
 from node.lifecycle.result_exchange import ResultExchange, ResultOffer
 from node.lifecycle.stored_tables import own_shares, store_admitted, store_new_table
-from node.network.address_book import genesis_entries
+from node.network.address_book import AddressEntry, genesis_entries
 from node.offline.seat_export import export_seat, import_seat
 from node.offline.stored_games import delete_empty_games, delete_files
 from node.recording.ring_buffer import RING_BYTES_MAX, RING_DIR
@@ -32,7 +32,7 @@ from node.storage.config import DataDir
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, load_keys
 from node.storage.player import create_player
-from node.storage.table_file import Table, sign_accept
+from node.storage.table_file import Table, member_of, sign_accept
 from node.storage.wal import SECTOR_BYTES, WAL_BYTES, WAL_FILE
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from tests.node.nodes import running_node
@@ -174,7 +174,9 @@ async def test_game_without_a_roll_is_deleted_once_the_node_has_left_it(anna: Da
     exchange = ResultExchange(
         results, first.descriptor.group, b"", lambda chain_id: own_shares(anna, keys, chain_id)
     )
-    assert not exchange.wants(ResultOffer(first.chain_id, result.summary.height, bytes(32)))
+    assert not exchange.wants(
+        b"peer", ResultOffer(first.chain_id, result.summary.height, bytes(32))
+    )
     assert not results.add(result, Source.VERIFIED, b"peer")
 
 
@@ -201,13 +203,12 @@ async def test_home_deletes_an_ended_game_after_a_crash_unless_it_had_a_roll(
 
 
 @pytest.mark.parametrize(
-    ("first_status", "last_status", "net", "removed", "is_deleted"),
+    ("first_status", "last_status", "net", "is_deleted"),
     [
-        (Status.OPEN, Status.ENDED, 0, 0, True),
-        (Status.ENDED, Status.OPEN, 0, 0, False),
-        (Status.ENDED, None, 0, 0, False),
-        (Status.ENDED, Status.ENDED, 5, 0, False),
-        (Status.ENDED, Status.ENDED, 0, 1, False),
+        (Status.OPEN, Status.ENDED, 0, True),
+        (Status.ENDED, Status.OPEN, 0, False),
+        (Status.ENDED, None, 0, False),
+        (Status.ENDED, Status.ENDED, 5, False),
     ],
 )
 def test_continued_game_is_deleted_only_as_a_whole(
@@ -215,14 +216,13 @@ def test_continued_game_is_deleted_only_as_a_whole(
     first_status: Status,
     last_status: Status | None,
     net: int,
-    removed: int,
     *,
     is_deleted: bool,
 ) -> None:
     add_result(anna, first := add_table(anna), first_status)
     last = add_table(anna, continues=first)
     if last_status is not None:
-        ben = PlayerResult(bytes(32), "ben", 0, removed, 100, 100)
+        ben = PlayerResult(bytes(32), "ben", 0, 0, 100, 100)
         add_result(anna, last, last_status, net=net, others=[ben])
     delete_empty_games(anna, results_of(anna))
     assert len(anna.tables()) == (0 if is_deleted else 2)
@@ -280,8 +280,9 @@ def test_backup_is_recognized_although_its_current_table_was_deleted(
     if is_backup:
         anna = DataDir(shutil.copytree(anna.root, tmp_path / "copy"))
     table = build_signed_table(member_keys([bytes(32)]), PARAMS)
-    admitted = Admitted(table, tuple(genesis_entries(table)))
-    store_admitted(anna, keys_of(anna).identity.public_key, admitted)
+    own = Computer(member_of(keys_of(anna), "anna"), (f"{HOST}:1",))
+    members = (*genesis_entries(table), AddressEntry(own.identity, "anna", ()))
+    store_admitted(anna, table, members, own)
     assert watermark_of(anna, table).signing_floor((0, 0)).view == (None if is_backup else 0)
 
 

@@ -1,51 +1,41 @@
-"""Group links, table offers and readmission, with full nodes on loopback (PROTOCOL 14.5)."""
+"""A node finds the group's other tables and joins them, on loopback (PROTOCOL 15.5)."""
 
 import os
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 import trio
-from msgspec.structs import replace
 
-from consensus.encoding import DecodeError
-from consensus.protocol.messages import FrameType
-from node.admission.join import join_running_table
-from node.admission.readmission import known_entry, returning_stack
+from node.admission.roster import Entry, Roster, save_roster
 from node.control.control import Control
 from node.control.requests import NextGame
 from node.errors import OperatorError
-from node.game.params import GameParams, JoinRule, encode_params
+from node.game.params import GameParams, encode_params
 from node.group.result_store import ResultStore, Source
 from node.group.summary import PlayerResult, Result, Status, Summary
 from node.lifecycle.node import Node, NodeOptions
 from node.lifecycle.open_table import OpenTable
 from node.lifecycle.stored_tables import store_new_table
-from node.lifecycle.table_offer import OFFER_BYTES_MAX, TableOffer, offer_frame, parse_offer
 from node.network.frames import ServiceFrame
-from node.network.invite import parse_invite
-from node.replica.genesis import RULES_VERSION, Join, build_descriptor
-from node.replica.membership import (
-    Admit,
-    EndGame,
-    Membership,
-    SetLocked,
-    genesis_members,
-    new_member,
-)
+from node.replica.genesis import RULES_VERSION, build_descriptor
+from node.replica.membership import EndGame, SetLocked
 from node.runtime.events import VIEW_EVENTS
 from node.storage.config import DataDir
-from node.storage.keystore import Keys, credentials_of
-from node.storage.table_file import Table, member_of, sign_accept, sign_join
+from node.storage.keystore import Keys
+from node.storage.store import STORE_FILE
+from node.storage.table_file import Table, member_of, sign_accept
 from node.terminal.table_text import member_notices
 from node.views.next_game import OfferView
 from node.views.table import TableView
+from tests.node.admission.lobbies import visit
+from tests.node.lifecycle.test_result_keeper import until
 from tests.node.nodes import run_node
 from tests.node.tables import HOST, free_ports
-from transport.base import Address, Counters, LinkClosed
-from transport.endpoint import dial
-from transport.link import Link
+from transport.base import Address
+
+pytestmark = pytest.mark.slow
 
 GROUP = b"friday's group 1"
 NAMES = ("Carla", "Anna", "Ben", "Guest", "Troll", "Stranger")
@@ -60,7 +50,6 @@ KEYS = dict(
 OTHER_CHAIN = bytes([7]) * 32
 BUY_IN = GameParams().buy_in
 OFFER = "Anna and Ben continued without you. Type `continue` to rejoin with your stack of 8,400."
-TABLE_OFFER = TableOffer(("Anna",), "", 8_400, 1, (f"{HOST}:1",))
 
 
 def identity(name: str) -> bytes:
@@ -124,6 +113,8 @@ class Group:
         if not data_dir.root.exists():
             data_dir.root.mkdir()
             earlier_results(data_dir.results, name, carla_stack)
+            friends = (Entry(identity(other), other) for other in NAMES[:3] if other != name)
+            save_roster(data_dir.roster(GROUP), Roster(tuple(friends)))
         return data_dir
 
     async def start(self, name: str, table: Table, carla_stack: int = 8_400) -> OpenTable:
@@ -149,13 +140,8 @@ class Group:
         await closing.runtime.ended.wait()
         return await self.nodes[name].at_table()
 
-    async def dial(self, caller: str, name: str) -> Link:
-        """Open a link to a node as a computer that is at another table of the group."""
-        credentials, address = (
-            credentials_of(KEYS[caller], OTHER_CHAIN),
-            Address(HOST, self.ports[name]),
-        )
-        return await dial(address, credentials, GROUP, lambda _: True, Counters())
+    async def press_continue(self, name: str) -> None:
+        await Control(self.nodes[name]).call(NextGame())
 
 
 @asynccontextmanager
@@ -173,75 +159,18 @@ async def wait_for(table: OpenTable, condition: Callable[[TableView], object]) -
     return view
 
 
-async def frames_until_closed(link: Link) -> list[bytes]:
-    frames: list[bytes] = []
-    async with aclosing(link):
-        with suppress(LinkClosed):
-            while True:
-                frames += await link.receive()
-    return frames
+async def has_presence_of(table: OpenTable, name: str) -> None:
+    """Wait until the node has acted on a presence that describes another table."""
+    place = table.place
+    await place.stepped.wait_for(
+        lambda _: any(
+            key == identity(name) and presence.table
+            for key, (_, presence) in place.group.peers.heard().items()
+        )
+    )
+    place.step()
 
 
-async def next_offer(link: Link) -> TableOffer | None:
-    while True:
-        for frame in await link.receive():
-            if frame[0] == ServiceFrame.TABLE_OFFER:
-                return parse_offer(frame)
-
-
-async def submit_ok(table: OpenTable, operation: Admit | EndGame | SetLocked) -> None:
-    (result,) = await table.runtime.submit([operation])
-    assert not result.receipt.code
-
-
-def join_of(name: str, table: Table) -> bytes:
-    return sign_join(KEYS[name], table.chain_id, Join(b"s" * 16, member_of(KEYS[name], name), ()))
-
-
-@pytest.mark.parametrize(
-    ("name", "changes", "stack"),
-    [
-        ("Carla", {}, 8_400),
-        ("Guest", {"guest": 1}, 8_400),
-        ("Guest", {}, None),
-        ("Carla", {"guest": 1}, None),
-        ("Carla", {"nickname": "Ben"}, None),
-        ("Troll", {}, None),
-        ("Stranger", {}, None),
-        ("Anna", {}, None),
-    ],
-)
-def test_only_a_known_unremoved_player_with_the_same_name_and_role_is_readmitted(
-    tmp_path: Path, name: str, changes: dict[str, object], stack: int | None
-) -> None:
-    results, keys = earlier_results(tmp_path, "Anna"), member_of(KEYS[name], name)
-    applicant = new_member(keys.identity, name, keys.consensus_key, keys.dealing_key, votes=False)
-    applicant = replace(applicant, **changes)
-
-    def stack_at(table: Table) -> int | None:
-        membership = Membership.genesis(genesis_members(table.descriptor), (0,))
-        return returning_stack(results, table, membership, applicant)
-
-    assert stack_at(group_table({"Anna": 1})) == stack
-    assert stack_at(group_table({"Anna": 1}, keeps_stacks=False)) == (stack and BUY_IN)
-    assert stack_at(group_table({"Anna": 1}, params=GameParams(join_rule=JoinRule.CLOSED))) is None
-
-
-def test_game_that_this_node_missed_does_not_undo_a_removal(tmp_path: Path) -> None:
-    results = earlier_results(tmp_path, "Anna")
-    [earlier] = results.results(GROUP)
-    friends = [player for player in earlier.summary.players if player.name in {"Ben", "Carla"}]
-    troll = PlayerResult(identity("Troll"), "Troll", 0, 0, 5, 5)
-    later = replace(
-        earlier.summary, chain_id=bytes(32), time_ms=2, players=(*friends, troll),
-        founders=tuple(friend.identity for friend in friends),
-    )  # fmt: skip
-    assert results.add(Result(later, b""), Source.VERIFIED, identity("Ben"))
-    assert len(results.results(GROUP)) == 2
-    assert known_entry(results, group_table({"Anna": 1}), identity("Troll")) is None
-
-
-@pytest.mark.slow
 async def test_returning_computer_rejoins_with_its_stack_through_a_member_that_does_not_vote(
     tmp_path: Path,
 ) -> None:
@@ -250,162 +179,120 @@ async def test_returning_computer_rejoins_with_its_stack_through_a_member_that_d
         await group.start("Anna", table)
         await group.start("Ben", table)
         carla = await group.start("Carla", group.table("Carla", "Ben"))
-        view = await wait_for(carla, lambda view: view.offer_text)
+        view = await wait_for(carla, lambda view: "Anna and Ben" in view.offer_text)
         text = f"{OFFER} Only Anna's computer votes there, so Anna is the house."
         assert text in member_notices(view)
-        assert view.offer is not None
-        assert (view.offer.stack, view.offer.house) == (8_400, "Anna")
+        assert view.offer == OfferView(("Anna", "Ben"), 8_400, "Anna")
         assert f"{carla.diagnose().player}." == text
-        await carla.rejoining.accept()
-        assert carla.succession.table == table
+        await group.press_continue("Carla")
         view = await wait_for(await group.next_table("Carla", carla), lambda view: view.me >= 0)
+        assert view.chain == table.chain_id.hex()
         assert (view.own.stack, view.own.bought_in) == (8_400, 8_400)
         assert "Welcome back. Your stack is 8,400." in member_notices(view)
 
 
-@pytest.mark.slow
-async def test_validators_with_different_results_agree_on_the_smaller_stack(
+async def test_only_computers_of_the_last_game_see_the_table_and_get_results(
     tmp_path: Path,
 ) -> None:
     async with running_group(tmp_path) as group:
-        table = group.table("Anna", "Ben")
-        anna = await group.start("Anna", table, carla_stack=9_000)
-        await group.start("Ben", table, carla_stack=8_400)
-        await submit_ok(anna, Admit(join_of("Carla", table), 50_000, ()))
-        view = await wait_for(anna, lambda view: len(view.players) == 3)
-        assert view.players[2].stack == 8_400
-
-
-@pytest.mark.slow
-async def test_strangers_guests_and_players_removed_earlier_get_nothing(tmp_path: Path) -> None:
-    async with running_group(tmp_path) as group:
-        anna = await group.start("Anna", group.table("Anna"))
-        anna.runtime.invite()  # With an open invite, anyone can complete a handshake.
+        data_dir = group.data_dir("Anna")
+        save_roster(data_dir.roster(GROUP), Roster())
+        invite = (await group.start("Anna", group.table("Anna"))).place.invite()
         for name in ("Stranger", "Guest", "Troll"):
-            assert await frames_until_closed(await group.dial(name, "Anna")) == []
-            assert not anna.rejoining.knows(identity(name))
-        assert anna.runtime.mesh.group_links.opened == 0
+            peer = await visit(group.nursery, invite, name, KEYS[name])
+            await peer.send()
+            await peer.closed.wait()
+            assert not (await peer.hear()).table
+            assert {frame[0] for frame in peer.frames} == {ServiceFrame.PRESENCE}
+        ben = await visit(group.nursery, invite, "Ben", KEYS["Ben"])
+        await ben.hear(lambda presence: presence.table)
+        await until(lambda: ServiceFrame.RESULT in {frame[0] for frame in ben.frames})
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "frame",
-    [
-        bytes((FrameType.PEER_ADDRS, 0)),
-        bytes((ServiceFrame.FORWARDING,)),
-        offer_frame(TableOffer(("\x1b[2J",), "", 1, 1, (f"{HOST}:1",))),
-    ],
-    ids=["table frame", "forwarding frame", "offer with an invalid name"],
-)
-async def test_group_link_is_single_and_closes_on_any_frame_but_a_result_or_an_offer(
-    tmp_path: Path, frame: bytes
+async def test_offer_that_fails_is_explained_and_can_be_accepted_again_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("node.lifecycle.table_place.FAILED_OFFER_SECONDS", 3)
     async with running_group(tmp_path) as group:
-        anna = await group.start("Anna", group.table("Anna", "Carla", validators=1))
-        link = await group.dial("Carla", "Anna")
-        assert await next_offer(link) is None  # Her node has the table, or has lost it.
-        assert await frames_until_closed(await group.dial("Carla", "Anna")) == []
-        with trio.fail_after(5):  # less than the idle timeout
-            await link.send([frame])
-            await frames_until_closed(link)
-        assert anna.runtime.mesh.group_links.opened == 1
-        assert not any(peer.counters.links for peer in anna.runtime.mesh.statistics())
-
-
-@pytest.mark.slow
-async def test_locked_table_stops_inviting_and_tells_applicants_why(tmp_path: Path) -> None:
-    async with running_group(tmp_path) as group:
-        anna = await group.start("Anna", group.table("Anna"))
-        invite, is_waiting = parse_invite(anna.runtime.invite()), trio.Event()
-
-        async def expect_refusal() -> None:
-            with pytest.raises(OperatorError, match="this table is locked"):
-                await join_running_table(
-                    KEYS["Stranger"], "Stranger", invite, (), on_wait=lambda _: is_waiting.set(),
-                    save=print, validate_params=lambda _: None,
-                )  # fmt: skip
-
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(expect_refusal)
-            await is_waiting.wait()
-            await submit_ok(anna, SetLocked(1))
-        await expect_refusal()
-        with pytest.raises(OperatorError, match="this table is locked"):
-            anna.runtime.invite()
-        assert anna.runtime.nearby_invite(f"{HOST}:1") is None
-
+        anna = await group.start("Anna", table := group.table("Anna"))
+        await anna.runtime.submit([SetLocked(1)])
         carla = await group.start("Carla", group.table("Carla", "Anna"))
-        view = await wait_for(carla, lambda view: view.offer_text)
-        assert view.offer_text == "Anna continued without you, but that table admits nobody now."
-        assert not carla.rejoining.offers
-        await submit_ok(anna, SetLocked(0))
-        await wait_for(carla, lambda view: "8,400" in view.offer_text)
+        await wait_for(carla, lambda view: view.offer)
+        await group.press_continue("Carla")
+        view = await wait_for(carla, lambda view: view.offer_text.startswith("You could not"))
+        assert "this table is locked" in view.offer_text
+        assert (view.offer, view.next_game.has_agreed) == (None, False)
+        await anna.runtime.submit([SetLocked(0)])
+        await wait_for(carla, lambda view: view.offer)
+        await group.press_continue("Carla")
+        assert (await group.next_table("Carla", carla)).runtime.table == table
 
 
-@pytest.mark.slow
-async def test_two_live_tables_exchange_results_on_one_link_and_keep_their_players(
-    tmp_path: Path,
+async def test_only_one_request_to_rejoin_runs_and_it_fails_if_nobody_approves(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("node.lifecycle.table_place.JOIN_SECONDS", 1)
+    async with running_group(tmp_path) as group:
+        save_roster(group.data_dir("Anna").roster(GROUP), Roster())
+        anna = await group.start("Anna", group.table("Anna"))
+        carla = await group.start("Carla", group.table("Carla", "Anna"))
+        await wait_for(carla, lambda view: view.offer)
+        for _ in range(3):
+            await group.press_continue("Carla")
+        assert carla.view().offer_text == "Waiting for Anna to let you in."
+        await wait_for(carla, lambda view: "have not let you in" in view.offer_text)
+        await wait_for(anna, lambda view: not view.join_requests)
+
+
+async def test_two_live_tables_exchange_results_and_keep_their_players(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         first, second = group.table("Carla", "Ben", "Anna", validators=2), group.table("Anna")
-        anna = await group.start("Anna", second)
+        await group.start("Anna", second)
         await group.start("Ben", first)
         carla = await group.start("Carla", first)
         await wait_for(carla, lambda view: not view.quorum_shortfall)
-        assert carla.runtime.results is not None
-        while carla.runtime.results.get(second.chain_id) is None:  # noqa: ASYNC110  (no event to wait for)
-            await trio.sleep(0.05)
-        assert carla.runtime.mesh.group_links.opened == 1
-        assert not carla.rejoining.offers
-        assert not carla.view().offer_text
-        assert not anna.rejoining.offers
+        await until(lambda: group.nodes["Carla"].results.get(second.chain_id) is not None)
+        await has_presence_of(carla, "Anna")
+        assert (carla.view().offer, carla.view().offer_text) == (None, "")
 
 
-@pytest.mark.slow
-async def test_bot_accepts_an_offer_but_not_that_of_a_table_it_has_left(tmp_path: Path) -> None:
+@pytest.mark.parametrize("kind", ["left", "ended", "stalled"])
+async def test_table_that_is_not_live_or_that_the_player_has_left_is_not_offered(
+    tmp_path: Path, kind: str
+) -> None:
     async with running_group(tmp_path) as group:
-        left, newer = group.table("Ben"), group.table("Anna")
-        await group.start("Ben", left)
-        store_new_table(group.data_dir("Carla"), left)
-        carla = await group.start("Carla", group.table("Carla", "Anna", "Ben"))
-        assert carla.runtime.results is not None
-        while carla.runtime.results.get(left.chain_id) is None:  # noqa: ASYNC110  (no event to wait for)
-            await trio.sleep(0.05)
-        assert not carla.rejoining.offers
-        await group.start("Anna", newer)
-        await carla.rejoining.accept_for_bot()
-        assert carla.succession.table == newer
-
-
-@pytest.mark.slow
-async def test_offer_that_fails_is_explained_and_withdraws_the_consent(tmp_path: Path) -> None:
-    async with running_group(tmp_path) as group:
-        await group.start("Anna", group.table("Anna"))
+        table = group.table("Anna", "Ben") if kind == "stalled" else group.table("Anna")
+        anna = await group.start("Anna", table)
+        if kind == "left":
+            store_new_table(data_dir := group.data_dir("Carla"), table)
+            (data_dir.table_dir(table.chain_id).root / STORE_FILE).touch()  # She has run it.
+        elif kind == "ended":
+            await anna.runtime.submit([EndGame()])
+            await wait_for(anna, lambda view: view.ended)
         carla = await group.start("Carla", group.table("Carla", "Anna"))
-        await wait_for(carla, lambda view: view.offer_text)
-        await group.stop("Anna")
-        assert (await Control(group.nodes["Carla"]).call(NextGame())).has_agreed
-        view = await wait_for(carla, lambda view: view.offer_text.startswith("You could not"))
-        assert not view.next_game.has_agreed  # Otherwise she would found a table alone.
-        assert not carla.rejoining.offers
-        assert view.offer_text.startswith("You could not rejoin the others: the host")
+        await has_presence_of(carla, "Anna")
+        assert carla.view().offer is None
 
 
-@pytest.mark.slow
-async def test_member_found_at_a_new_address_makes_an_offer_there(tmp_path: Path) -> None:
+@pytest.mark.parametrize("company", [(), ("Ben", "Stranger")], ids=["alone", "without a quorum"])
+async def test_member_found_at_a_new_address_makes_an_offer_there(
+    tmp_path: Path, company: tuple[str, ...]
+) -> None:
     async with running_group(tmp_path) as group:
-        table = group.table("Anna")
-        await group.start("Anna", table)
-        old_ports = {"Carla": group.ports["Carla"], "Anna": group.ports["Ben"]}
-        carla = await group.start("Carla", group_table(old_ports))
+        await group.start("Anna", table := group.table("Anna"))
+        carla = await group.start("Carla", old := group.table("Carla", *company))
+        if company:
+            await group.start("Ben", old)
+            await wait_for(carla, lambda view: any(view.connections))
         advertised = Address(HOST, group.ports["Anna"])
         group.nursery.start_soon(carla.runtime.mesh.dial_group_member, identity("Anna"), advertised)
-        await wait_for(carla, lambda view: view.offer_text)
-        await carla.rejoining.accept()
-        assert carla.succession.table == table
+        await wait_for(carla, lambda view: view.offer)
+        with pytest.raises(OperatorError, match="that offer has changed"):
+            await Control(group.nodes["Carla"]).call(NextGame(offer="one that nobody made"))
+        await group.press_continue("Carla")
+        assert (await group.next_table("Carla", carla)).runtime.table == table
 
 
-@pytest.mark.slow
 async def test_member_of_this_table_found_at_a_new_address_is_linked_there(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         table, outdated = group.table("Anna", "Carla"), (f"{HOST}:{group.ports['Ben']}",)
@@ -423,110 +310,18 @@ async def test_member_of_this_table_found_at_a_new_address_is_linked_there(tmp_p
         await wait_for(carla, lambda view: view.me >= 0 and not view.offline)
 
 
-@pytest.mark.slow
 async def test_newcomer_that_has_not_caught_up_can_neither_offer_nor_continue_the_table(
     tmp_path: Path,
 ) -> None:
     async with running_group(tmp_path) as group:
-        table = group.table("Anna")
-        await group.start("Anna", table)
-        carla = await group.start("Carla", group.table("Carla", "Anna"))
-        await wait_for(carla, lambda view: view.offer_text)
-        await carla.rejoining.accept()
-        await group.stop("Anna")
-        newcomer = await group.next_table("Carla", carla)
-        assert not newcomer.rejoining.is_live
-        with pytest.raises(OperatorError, match="still catching up"):
-            await Control(group.nodes["Carla"]).call(NextGame())
-
-
-@pytest.mark.slow
-async def test_table_is_not_live_for_a_removed_player_or_after_a_halt_or_the_end(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with running_group(tmp_path) as group:
-        anna = await group.start("Anna", group.table("Anna"))
-        rejoining, membership = anna.rejoining, anna.runtime.replica.final.membership
-        assert rejoining.is_live
-        removed = (replace(membership.members[0], removed=1),)
-        for owner, name, value in (
-            (anna.runtime, "halted", "a fork"),
-            (membership, "members", removed),
-        ):
-            with monkeypatch.context() as patch:
-                patch.setattr(owner, name, value)
-                assert not anna.rejoining.is_live
-        await submit_ok(anna, EndGame())
-        await wait_for(anna, lambda view: view.ended)
-        assert not anna.rejoining.is_live
-
-
-@pytest.mark.slow
-async def test_players_who_lack_a_quorum_together_still_see_an_offer(tmp_path: Path) -> None:
-    async with running_group(tmp_path) as group:
-        table = group.table("Carla", "Ben", "Anna")
-        await group.start("Ben", table)
-        carla = await group.start("Carla", table)
-        await wait_for(
-            carla, lambda _: any(peer.channel for peer in carla.runtime.mesh.other_peers)
-        )
-        carla.rejoining.receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
-        assert carla.rejoining.offers == (OfferView(("Anna",), 8_400, ""),)
-
-
-async def test_player_alone_sees_an_offer_and_joins_only_after_asking_to_continue(
-    tmp_path: Path,
-) -> None:
-    async with running_group(tmp_path) as group:
-        carla = await group.start("Carla", group.table("Carla"))
-        rejoining, service = carla.rejoining, carla.next_game
-        with pytest.raises(OperatorError, match="no longer available"):
-            await rejoining.accept()
-        rejoining.receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
-        assert carla.rejoining.offers == (OfferView(("Anna",), 8_400, ""),)
-        with pytest.raises(OperatorError, match="that offer has changed"):
-            await service.continue_game("an offer that nobody made")
-        await service.new_game((), keeps_stacks=False)
-        assert not service._is_joining
-        assert service._view.terms == "fresh stacks, the same rules"
-        await service.continue_game("")
-        assert service._is_joining
-        service._agreement.withdraw()
-        assert not service._is_joining
-
-
-async def test_only_one_request_to_rejoin_runs_and_it_fails_if_nobody_answers(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("node.lifecycle.rejoining.JOIN_SECONDS", 0)
-    async with running_group(tmp_path) as group:
-        rejoining = (await group.start("Carla", group.table("Carla"))).rejoining
-        rejoining.receive_offer(identity("Anna"), b"n" * 32, TABLE_OFFER)
-        errors: list[str] = []
-
-        async def accept() -> None:
-            with pytest.raises(OperatorError) as error:
-                await rejoining.accept()
-            errors.append(str(error.value))
-
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(accept)
-            nursery.start_soon(accept)
-        assert "already asking" in errors[0]
-        assert "has not let you in" in errors[1]
-
-
-@pytest.mark.slow
-async def test_admission_is_not_stored_if_the_node_has_moved_meanwhile(tmp_path: Path) -> None:
-    async with running_group(tmp_path) as group:
         await group.start("Anna", group.table("Anna"))
         carla = await group.start("Carla", group.table("Carla", "Anna"))
-        await wait_for(carla, lambda view: view.offer_text)
-        carla.succession.table = group.table("Carla")
-        with pytest.raises(OperatorError, match="moved to another game"):
-            await carla.rejoining.accept()
-
-
-def test_oversized_offer_is_refused_before_it_is_decoded() -> None:
-    with pytest.raises(DecodeError, match=f"the limit is {OFFER_BYTES_MAX}"):
-        parse_offer(offer_frame(TABLE_OFFER) + bytes(OFFER_BYTES_MAX))
+        await wait_for(carla, lambda view: view.offer)
+        await group.press_continue("Carla")
+        await carla.runtime.ended.wait()
+        await group.stop("Anna")
+        newcomer = await group.next_table("Carla", carla)
+        ben = await visit(group.nursery, newcomer.place.invite(), "Ben", KEYS["Ben"])
+        assert not (await ben.hear(lambda presence: presence.table)).online
+        with pytest.raises(OperatorError, match="still catching up"):
+            await group.press_continue("Carla")

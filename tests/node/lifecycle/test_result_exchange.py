@@ -120,13 +120,13 @@ async def test_withholder_that_arrives_later_settles_the_roll_on_every_node(
     late, chain_id = Node(tmp_path, game, 2, game.earlier), game.table.chain_id
     async with linked((first, second)):
         await run_for(mock_clock, 10)
-        assert first.exchange.supplied()[0].summary.status == Status.ROLL_PENDING
+        assert first.exchange.supplied(PEER)[0].summary.status == Status.ROLL_PENDING
         async with linked((second, late)):  # The first node never meets the late one.
             await run_for(mock_clock, 20)
             quiet = [len(node.sent) for node in (first, second, late)]
             await run_for(mock_clock, 20)
     assert [len(node.sent) for node in (first, second, late)] == quiet
-    [summary] = {node.exchange.supplied()[0].summary for node in (first, second, late)}
+    [summary] = {node.exchange.supplied(PEER)[0].summary for node in (first, second, late)}
     assert (summary.chain_id, summary.status, summary.on_hold) == (chain_id, Status.OPEN, 0)
 
 
@@ -138,10 +138,10 @@ async def test_earlier_block_is_not_fetched_and_a_live_table_is_not_offered_to_i
     ahead.exchange.live_table = game.table.chain_id
     async with linked((behind, ahead), is_at_table=True):
         await run_for(mock_clock, 10)
-        assert (ahead.sent, behind.exchange.supplied()) == ([], [genesis])
+        assert (ahead.sent, behind.exchange.supplied(PEER)) == ([], [genesis])
         ahead.exchange.live_table = b""
         await run_for(mock_clock, 10)
-    assert behind.exchange.supplied() == ahead.exchange.supplied() == [game.earlier]
+    assert behind.exchange.supplied(PEER) == ahead.exchange.supplied(PEER) == [game.earlier]
 
 
 async def test_forged_and_foreign_results_are_not_stored(tmp_path: Path, game: Game) -> None:
@@ -181,7 +181,7 @@ async def test_summary_of_another_rules_version_replaces_nothing_and_needs_confi
     held = observer.store.best(other.summary.chain_id)
     assert held is not None
     assert (held.source, held.summary) == (Source.UNVERIFIED, other.summary)
-    assert not observer.exchange.supplied()
+    assert not observer.exchange.supplied(PEER)
 
 
 @pytest.mark.parametrize(
@@ -193,7 +193,21 @@ def test_offer_may_replace_an_unverified_result_but_not_an_own_one_of_other_rule
     node = Node(tmp_path, game, None)
     summary = replace(game.earlier.summary, rules_version=RULES_VERSION + newer)
     assert node.store.add(Result(summary, b""), source, PEER)
-    assert node.exchange.wants(ResultOffer(summary.chain_id, 0, bytes(32))) == is_wanted
+    assert node.exchange.wants(PEER, ResultOffer(summary.chain_id, 0, bytes(32))) == is_wanted
+
+
+def test_removed_key_exchanges_only_the_results_that_list_it(tmp_path: Path, game: Game) -> None:
+    node, member = Node(tmp_path, game, 0, game.earlier), game.table.identity_of(1)
+    group = game.earlier.summary.group
+    exchange = ResultExchange(
+        node.store, group, node.identity, lambda _: NOTHING_RECOVERED, is_removed=lambda _: True
+    )
+    later, unknown = (ResultOffer(key, 10**6, bytes(32)) for key in (game.table.chain_id, PEER))
+    assert (exchange.supplied(member), exchange.supplied(PEER)) == ([game.earlier], [])
+    assert exchange.wants(member, later)
+    for peer, offer in ((member, unknown), (PEER, later)):
+        assert node.exchange.wants(peer, offer)
+        assert not exchange.wants(peer, offer)
 
 
 def test_result_is_not_checked_while_its_sender_has_to_wait(tmp_path: Path, game: Game) -> None:

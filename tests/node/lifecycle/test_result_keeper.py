@@ -139,7 +139,7 @@ async def test_result_is_written_every_minute_and_as_soon_as_the_table_is_blocke
             await wait_all_tasks_blocked()
             await wait_all_threads_completed()
         await wait_all_tasks_blocked()
-        [result] = exchange.supplied()
+        [result] = exchange.supplied(b"peer")
         assert result.evidence
         return result.summary.height == table.replicas[0].final.height
 

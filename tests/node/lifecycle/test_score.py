@@ -23,7 +23,7 @@ from node.group.standings import HeldResult, Source
 from node.group.summary import Result
 from node.lifecycle.node import Node
 from node.lifecycle.open_table import OpenTable
-from node.replica.genesis import NO_INVITE, Join
+from node.replica.genesis import Join
 from node.replica.membership import Admit, EndGame
 from node.replica.mempool import sign_action
 from node.storage.config import DataDir
@@ -66,7 +66,7 @@ async def play_as_gina(node: Node, *operations: Operation) -> list[int]:
 
 
 async def admit_gina(clients: Sequence[Control], table: Table) -> None:
-    join = sign_join(GINA_KEYS, table.chain_id, Join(NO_INVITE, member_of(GINA_KEYS, GINA), ()))
+    join = sign_join(GINA_KEYS, table.chain_id, Join(member_of(GINA_KEYS, GINA), guest=1))
     for client in clients:
         await client.submit([Admit(join, 1_000, ())])
     for client in clients:

@@ -1,5 +1,7 @@
 """Child script: three players on one LAN find and join a table through mDNS, without invites.
 
+A fourth finds the table with an invite whose address is outdated.
+
 A hostile mDNS responder on the same network claims every advertised name and advertises an invalid
 table. Run `python -m tests.node.network.netns_lan DIR` in a new network namespace. It prints the
 exit code of each player's process.
@@ -14,11 +16,13 @@ import time
 from pathlib import Path
 
 import trio
+from msgspec.structs import replace
 from zeroconf import const
 from zeroconf._dns import DNSPointer, DNSQuestion
 from zeroconf._protocol.incoming import DNSIncoming
 from zeroconf._protocol.outgoing import DNSOutgoing
 
+from node.network.invite import format_invite, parse_invite
 from node.network.mdns import GROUP, PORT, SERVICE, browse_tables
 from transport.features import share_port
 
@@ -108,6 +112,8 @@ def main(root: Path) -> None:
     anna.type_line("what now?")
     anna.wait_for_output("The table has not started yet.")
     anna.type_line("admit ben")
+    ben.wait_for_output("Type `ready`")
+    ben.type_line("ready")
     for player in (anna, ben):
         player.wait_for_output("friday: at the table")
     while not trio.run(browse_tables):  # A table is advertised two seconds after it starts.
@@ -115,12 +121,19 @@ def main(root: Path) -> None:
     carla = TerminalPlayer(root, "carla", "join")
     carla.wait_for_output("1  friday, with ")
     carla.type_line("1")
-    contacted, other = (ben, anna) if "with ben" in carla.log.read_text("utf-8") else (anna, ben)
-    # The first approval makes the request visible to all members.
-    for player in (contacted, other):
+    for player in (anna, ben):
         player.wait_for_output("carla wants to join")
         player.type_line("admit carla")
     carla.wait_for_output("friday: at the table")
+    invite_command = [sys.executable, "-m", "node", "invite", "--data", str(root / "anna")]
+    invite = parse_invite(
+        subprocess.run(invite_command, check=True, capture_output=True).stdout.decode()
+    )
+    outdated = format_invite(replace(invite, addresses=("10.9.0.1:9",)))
+    dora = TerminalPlayer(root, "dora", "join", outdated)
+    anna.wait_for_output("dora wants to join on a computer (0 of 2 approvals)")
+    dora.process.kill()
+    dora.process.wait()
     doctor_command = [sys.executable, "-m", "node", "doctor", "--data", str(root / "anna")]
     doctor_output = subprocess.run(
         doctor_command, check=True, capture_output=True, text=True

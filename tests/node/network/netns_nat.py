@@ -2,7 +2,7 @@
 
 Run `python -m tests.node.network.netns_nat MODE` in a new network namespace. The modes are:
 
-- `invite DIR`: a player behind a cone NAT invites a player behind another one, using the real CLI.
+- `invite DIR`: two players behind cone NATs join a public host, using the real CLI.
   Prints the newcomer's status.
 
 - `symmetric`: both NATs are symmetric. Prints the path by which each of the two players finally
@@ -25,7 +25,6 @@ import trio
 from bench.homes import SERVER_IPS, Nat, emulated_internet
 from node.cli.status import link_text
 from node.network import backoff
-from node.network.invite import parse_invite
 from tests.node.network.test_mesh import MeshPeer
 from tests.node.processes import run
 from tests.node.tables import make_table
@@ -102,7 +101,7 @@ def run_symmetric() -> None:
 
 
 def run_invite(root: Path) -> None:
-    """Have a NATed member invite another NATed player to a table that has one public member."""
+    """Have a second NATed player join a running table with its public member's invite."""
     with nat_topology("cone") as prefixes, contextlib.ExitStack() as stack:
 
         def start_node(index: int, name: str, *args: str) -> IO[str]:
@@ -122,14 +121,11 @@ def run_invite(root: Path) -> None:
         output = start_node(
             0, "ben", "host", "--name", "friday", "--seats", "2", "--public", PUBLIC_IP
         )
-        lobby_invite = next(line for line in output if line.startswith("bitcraps"))
-        output = start_node(1, "anna", "join", lobby_invite.strip())
+        invite = next(line for line in output if line.startswith("bitcraps")).strip()
+        output = start_node(1, "anna", "join", invite)
         next(line for line in output if "at the table" in line)
         anna, ben, carl = (root / name for name in ("anna", "ben", "carl"))
-        table_invite = ""
-        while not table_invite or PUBLIC_IP not in parse_invite(table_invite).addresses[0]:
-            table_invite = run("invite", "--data", anna).stdout.strip()
-        output = start_node(2, "carl", "join", table_invite)
+        output = start_node(2, "carl", "join", invite)
         for member in (anna, ben):
             while run("admit", "--data", member, "carl").returncode:
                 time.sleep(POLL_SECONDS)

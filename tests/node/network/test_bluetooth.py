@@ -1,7 +1,7 @@
 """Full nodes find, join and play at a table over Bluetooth, without a network (PROTOCOL 14.4)."""
 
 import sys
-from contextlib import ExitStack
+from contextlib import AbstractAsyncContextManager, ExitStack, nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -10,17 +10,16 @@ import pytest
 import trio
 
 from bench.runtimes import play
-from node.admission.join import join
-from node.admission.lobby import OpenLobby, host
-from node.admission.lobby_messages import LobbyView
 from node.cli.main import run_command
+from node.control.requests import DecideRequest
 from node.game.params import encode_params
+from node.lifecycle.seating import NewTable
 from node.network.bluetooth import BleLinks, scan_tables
 from node.network.invite import format_invite
 from node.network.mdns import DiscoveredTable
-from node.storage.keystore import credentials_of
-from node.storage.table_file import Table
-from tests.node.admission.lobbies import KEYS, LOOPBACK, PARAMS
+from node.network.mesh import LocalLinkFactory
+from node.storage.keystore import Keys, credentials_of
+from tests.node.lifecycle.groups import party, start
 from tests.node.network.netns_lan import TerminalPlayer
 from tests.node.runtime.test_runtime_table import (
     PARAMS as GAME_PARAMS,
@@ -58,37 +57,28 @@ def test_missing_bluetooth_service_gives_a_one_line_error_with_advice(
 
 @pytest.mark.slow
 async def test_player_in_range_discovers_and_joins_a_lobby_without_a_network(
-    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("transport.ble.adapter.SCAN_SECONDS", 1)
-    async with computers(2) as (_, (first, second), nursery):
-        anna, ben = KEYS[:2]
-        opened = list[OpenLobby]()
-        tables = list[Table]()
+    async with computers(2) as (_, (first, second), _), party(tmp_path) as group:
+        anna, ben = await group.player("anna"), await group.player("ben")
+        adapters = {anna.keys: first, ben.keys: second}
 
-        def approve_all(_view: LobbyView) -> None:
-            for identity in opened[0].requests():
-                opened[0].decide(identity, approve=True)
+        def open_adapter(keys: Keys, **_: bool) -> AbstractAsyncContextManager[LocalLinkFactory]:
+            return nullcontext(partial(BleLinks, adapters[keys], credentials_of(keys)))
 
-        nursery.start_soon(
-            partial(
-                host, anna, "anna", "friday", PARAMS, 2, LOOPBACK, on_change=approve_all,
-                save=tables.append, on_open=opened.append, advertises=True,
-                bluetooth=partial(BleLinks, first, credentials_of(anna)),
-            )
-        )  # fmt: skip
+        monkeypatch.setattr("node.lifecycle.node.open_bluetooth", open_adapter)
+        await anna.host(NewTable(name="friday", params=encode_params(GAME_PARAMS), advertises=True))
         discovered: tuple[DiscoveredTable, ...] = ()
         while not discovered:
             discovered = await scan_tables(second)
         (table,) = discovered
         assert (table.name, table.member) == ("friday", "anna")
         unreachable_invite = msgspec.structs.replace(table.invite, addresses=("127.0.0.1:1",))
-        ble_links = partial(BleLinks, second, credentials_of(ben))
-        await join(
-            ben, "ben", format_invite(unreachable_invite), (),
-            on_change=lambda _: None, save=tables.append, bluetooth=ble_links,
-        )  # fmt: skip
-        assert tables[0] == tables[1]
+        ben.join(format_invite(unreachable_invite))
+        (request,) = (await anna.lobby(lambda lobby: lobby.requests)).requests
+        await anna.control.call(DecideRequest(request.id, "approve"))
+        await start(anna, ben)
 
 
 @pytest.mark.namespace
@@ -120,6 +110,8 @@ def play_over_bluetooth(root: Path, first_bus: str, second_bus: str) -> None:
     ben.type_line("1")
     anna.wait_for_output("type `admit ben`")
     anna.type_line("admit ben")
+    ben.wait_for_output("Type `ready`")
+    ben.type_line("ready")
     for player in (anna, ben):
         player.wait_for_output("friday: at the table")
         player.type_line("sit")

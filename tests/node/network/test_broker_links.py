@@ -2,23 +2,25 @@
 
 import random
 from collections.abc import Sequence
+from pathlib import Path
 
 import pytest
 import trio
 
 from netsim.model.broker import SimulatedBrokers
-from node.admission.join import join
-from node.admission.lobby import host
-from node.admission.lobby_messages import LobbyView
 from node.errors import OperatorError
+from node.game.params import encode_params
+from node.lifecycle.seating import NewTable
 from node.network import broker_links
 from node.network.broker_links import open_rendezvous
 from node.network.channel import PathRank
-from node.network.invite import Invite, format_invite
+from node.network.invite import Invite, parse_invite
+from node.network.invite_dialing import dial_inviter
 from node.network.nat_traversal import NatTraversal
-from node.storage.internet import InternetSettings
+from node.storage.internet import InternetOptions, InternetSettings
 from node.storage.keystore import credentials_of
-from tests.node.admission.lobbies import KEYS, LOOPBACK, PARAMS, run_in_virtual_time
+from tests.node.admission.lobbies import KEYS, run_in_virtual_time
+from tests.node.lifecycle.groups import PARAMS, party
 from tests.node.network.test_forwarding import block_direct_paths, skip_punching
 from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes, set_delays
 from tests.node.tables import HOST, free_ports
@@ -76,33 +78,22 @@ async def test_relay_only_node_keeps_brokered_links_although_it_knows_addresses(
             await trio.open_tcp_stream(*peers[hidden].address)
 
 
-async def test_host_and_joiner_are_told_when_no_relay_can_be_reached() -> None:
+async def test_host_and_joiner_are_told_when_no_relay_can_be_reached(tmp_path: Path) -> None:
     relay = f"ws://anna:hunter2@{HOST}:{free_ports(1)[0]}"
-    internet = InternetSettings((relay,), (), "", bytes(16), 1)
-    views: list[LobbyView] = []
-    with trio.CancelScope() as lobby:
-
-        def show(view: LobbyView) -> None:
-            views.append(view)
-            if view.relay_warning:
-                lobby.cancel()
-
-        await host(
-            KEYS[0], "anna", "friday", PARAMS, 2, LOOPBACK,
-            on_change=show, save=lambda _: None, internet=internet,
-        )  # fmt: skip
+    internet = InternetOptions(enabled=True, relays=(relay,), relay_only=True)
+    async with party(tmp_path) as group:
+        anna = await group.player("anna")
+        plan = NewTable(name="friday", params=encode_params(PARAMS), internet=internet)
+        invite = parse_invite(await anna.host(plan))
+        warning = (await anna.lobby(lambda lobby: lobby.warning)).warning
     with pytest.raises(OperatorError, match=r"no relay can be reached \(127\.0\.0\.1: ") as caught:
-        async with open_rendezvous(internet, credentials_of(KEYS[1])) as rendezvous:
-            await join(
-                KEYS[1], "ben", views[0].invite, [],
-                on_change=views.append, save=lambda _: None, rendezvous=rendezvous,
-            )  # fmt: skip
-    assert views[-1].relay_warning.startswith("no relay can be reached")
-    assert "hunter2" not in views[-1].relay_warning + str(caught.value)
+        async with open_rendezvous(invite.internet, credentials_of(KEYS[1])) as rendezvous:
+            await dial_inviter(KEYS[1], invite, None, rendezvous)
+    assert warning.startswith("no relay can be reached")
+    assert "hunter2" not in warning + str(caught.value)
 
 
-async def test_unreachable_host_suggests_internet_play() -> None:
-    address = f"{HOST}:{free_ports(1)[0]}"
-    invite = Invite(1, bytes(32), KEYS[0].identity.public_key, bytes(16), (address,), 0)
-    with pytest.raises(OperatorError, match="`host --internet`"):
-        await join(KEYS[1], "ben", format_invite(invite), [], on_change=print, save=lambda _: None)
+async def test_unreachable_host_suggests_internet_play_and_lists_every_address() -> None:
+    invite = Invite(bytes(16), KEYS[0].identity.public_key, b"", ("127.0.0.1:1", "[::1]:1"))
+    with pytest.raises(OperatorError, match=r"127\.0\.0\.1:1: .*\[::1\]:1: .*`host --internet`"):
+        await dial_inviter(KEYS[1], invite, None, None)

@@ -39,7 +39,7 @@ def run_nat_script(*args: str) -> str:
 @pytest.mark.namespace
 @pytest.mark.needs("nat-routers")
 @pytest.mark.slow
-def test_member_behind_nat_invites_player_behind_nat_and_they_connect_directly(
+def test_newcomer_behind_nat_connects_directly_to_a_member_behind_nat(
     tmp_path: Path,
 ) -> None:
     status = run_nat_script("invite", str(tmp_path))

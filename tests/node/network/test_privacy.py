@@ -52,8 +52,8 @@ def test_relay_only_player_never_dials_the_address_in_an_invite(
 ) -> None:
     with socket.create_server(("127.0.0.1", 0)) as host:
         invite = Invite(
-            1, bytes(32), KEYS[0].identity.public_key, bytes(16),
-            (f"127.0.0.1:{host.getsockname()[1]}",), 0,
+            bytes(16), KEYS[0].identity.public_key, bytes(16),
+            (f"127.0.0.1:{host.getsockname()[1]}",),
             relays=("wss://127.0.0.1:9",), rendezvous=bytes(16),
         )  # fmt: skip
         text = format_invite(invite).replace(INVITE_PREFIX, f"bitcraps{version}:")

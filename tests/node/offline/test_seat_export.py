@@ -8,15 +8,19 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from msgspec.structs import astuple
 
+from consensus.encoding import encode
 from consensus.protocol.effects import VoteLogged
 from node import system
+from node.admission.roster import Entry, Roster, load_roster, save_roster
 from node.errors import OperatorError
 from node.offline.seat_export import export_seat, import_seat
 from node.storage.config import DataDir
+from node.storage.files import write_atomic
 from node.storage.journal import NodeJournal
 from node.storage.keystore import load_keys
-from node.storage.table_file import load_table
+from node.storage.table_file import TABLE_TAG, load_table
 from node.storage.watermark import SigningWatermark
 from tests.node.processes import (
     is_node_running,
@@ -62,6 +66,38 @@ def test_imported_seat_plays_at_once_and_the_exported_data_dir_is_disabled(tmp_p
     run_checked("import", file, "--data", old)
     assert not stale.exists()
     assert "roll 1" in run_checked("play", "--data", old, stdin_text="")[0]
+
+
+def test_roster_moves_with_the_seat_and_an_old_guest_invite_stays_behind(tmp_path: Path) -> None:
+    old, new, group = new_seat(tmp_path / "anna"), DataDir(tmp_path / "new"), bytes(range(16))
+    roster = Roster((Entry(bytes(32), "ben"),), (Entry(b"e" * 32, "eve", guest=1),), b"salt")
+    save_roster(old.roster(group), roster)
+    (invite := old.root / "guests.invite").write_bytes(b"of an earlier version")
+    export_seat(old, tmp_path / "seat")
+    import_seat(new, tmp_path / "seat")
+    assert load_roster(new.roster(group)) == roster
+    assert invite.exists()
+    assert not (new.root / invite.name).exists()
+
+
+@pytest.mark.process
+@pytest.mark.slow
+def test_rules_7_table_is_refused_and_kept_and_its_directory_can_host_again(tmp_path: Path) -> None:
+    data_dir = new_seat(tmp_path / "anna")
+    path = data_dir.require_current().table
+    table = load_table(path)
+    _, name, (nonce,), *fields = astuple(table.descriptor)
+    record = 1, (7, name, nonce, *fields), table.accepts, table.addresses
+    write_atomic(path, TABLE_TAG, encode(record), replace=True)
+    write_atomic(data_dir.root / "guests.invite", "guest-invite", b"s" * 16, replace=False)
+    kept = {file: file.read_bytes() for file in (path, data_dir.root / "guests.invite")}
+    error = run_checked("run", "--data", data_dir.root, code=2)[1]
+    assert "uses rules version 7, but this version of BitCraps uses 8: start a new game" in error
+    assert "other version" in run_checked("tables", "--data", data_dir.root)[0]
+    with start("host", "--data", data_dir.root, "--name", "new", "--seats", 1) as host:
+        wait_until(lambda: is_node_running(data_dir.root))
+        host.terminate()
+    assert {file: file.read_bytes() for file in kept} == kept
 
 
 @pytest.mark.parametrize("content", [b"", b"x" * 5_000, b"\0" * 10_240])

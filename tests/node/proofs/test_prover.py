@@ -8,7 +8,7 @@ from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.craps.rules import CrapsRules
 from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
-from node.game.params import GameParams, JoinRule
+from node.game.params import GameParams
 from node.game.receipts import ReceiptCode
 from node.game.registry import CRAPS
 from node.game.rules import Bets, Board, Settlement
@@ -45,8 +45,7 @@ def test_two_rolls_settled_in_one_block_are_each_proved_with_their_own_secrets()
 
 
 def test_only_a_member_who_joined_later_needs_a_membership_record_in_the_proof() -> None:
-    params = GameParams(join_rule=JoinRule.ANY_VOTER)
-    table = SignedTable(1, seed=1, newcomers=1, params=params)
+    table = SignedTable(1, seed=1, newcomers=1)
     table.join(1)
     table.play(4, limit_ms=300_000)  # By then the first field bets are decided.
     table.settle()

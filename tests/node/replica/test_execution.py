@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from consensus.crypto.signing import Domain, SigningKey, sign_envelope, verify
+from consensus.crypto.signing import Domain, SigningKey, key_id, sign_envelope, verify
 from consensus.encoding import digest, encode
 from consensus.evidence import ITEM_EVIDENCE, build_evidence
 from consensus.protocol.messages import (
@@ -26,7 +26,7 @@ from node.game.receipts import ReceiptCode
 from node.game.session import Phase
 from node.replica import mempool
 from node.replica.execution import MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX, Execution, _Transition
-from node.replica.genesis import NO_INVITE, Join, MemberKeys
+from node.replica.genesis import Join, MemberKeys
 from node.replica.membership import (
     EPOCH_MS_MIN,
     Admit,
@@ -35,6 +35,8 @@ from node.replica.membership import (
     Remove,
     SetVote,
     new_member,
+    request_id,
+    verify_join_request,
 )
 from node.replica.mempool import (
     OPERATIONS_PER_ACTION_MAX,
@@ -314,10 +316,10 @@ def test_only_a_validator_can_pause_the_table(player: int, code: ReceiptCode) ->
 
 
 def test_new_member_is_refused_if_another_buy_in_would_exceed_the_chip_limit() -> None:
-    params = GameParams(buy_in=CHIPS_MAX // 4, bank=0, join_rule=JoinRule.ANY_VOTER)
+    params = GameParams(buy_in=CHIPS_MAX // 4, bank=0)
     keys = [SigningKey(digest("newcomer", name)) for name in (b"identity", b"vote")]
     newcomer = MemberKeys(keys[0].public_key, keys[1].public_key, digest("box", b"new"), "carla")
-    request = sign_envelope(keys[0], Domain.JOIN, CHAIN, encode(Join(bytes(16), newcomer, ())))
+    request = sign_envelope(keys[0], Domain.JOIN, CHAIN, encode(Join(newcomer)))
     for players, code in ((3, ReceiptCode.DONE), (4, ReceiptCode.TABLE_FULL)):
         validator, leader = (ExecutionHarness(players, params=params) for _ in range(2))
         admit = sign_action(KEYS[0], CHAIN, 0, 1, [Admit(request, params.buy_in, ())])
@@ -330,7 +332,7 @@ def admit_with(harness: ExecutionHarness, player: int, stack: int) -> int:
     """Execute one validator's approval of the same applicant, and return the receipt's code."""
     keys = [SigningKey(digest("newcomer", name)) for name in (b"identity", b"vote")]
     newcomer = MemberKeys(keys[0].public_key, keys[1].public_key, digest("box", b"new"), "carla")
-    request = sign_envelope(keys[0], Domain.JOIN, CHAIN, encode(Join(bytes(16), newcomer, ())))
+    request = sign_envelope(keys[0], Domain.JOIN, CHAIN, encode(Join(newcomer)))
     seq = harness.execution.final.game.accounts[player].seq + 1
     action = sign_action(KEYS[player], CHAIN, player, seq, [Admit(request, stack, ())])
     assert harness.execute(*harness.build(action)) is None
@@ -338,9 +340,9 @@ def admit_with(harness: ExecutionHarness, player: int, stack: int) -> int:
     return receipt.code
 
 
-@pytest.mark.parametrize("stack", [0, 8_400, OPENING_STACK_MAX])
-def test_opening_stack_other_than_the_buy_in_needs_a_majority_that_agrees_on_it(stack: int) -> None:
-    harness = ExecutionHarness(4, params=GameParams(join_rule=JoinRule.ANY_VOTER))
+@pytest.mark.parametrize("stack", [0, GameParams().buy_in, 8_400, OPENING_STACK_MAX])
+def test_admission_needs_a_majority_that_agrees_on_the_opening_stack(stack: int) -> None:
+    harness = ExecutionHarness(4)
     for player, approved_stack in ((0, stack), (1, 77), (2, stack)):
         assert admit_with(harness, player, approved_stack) == ReceiptCode.DONE
     assert len(harness.execution.final.game.accounts) == 4
@@ -394,16 +396,15 @@ def test_removal_returns_removable_bets() -> None:
 
 
 def signed_join(
-    seed: bytes, secret: bytes = NO_INVITE, chain_id: bytes = CHAIN
+    seed: bytes, guest: int = 1, chain_id: bytes = CHAIN, name: str = "bob"
 ) -> tuple[SigningKey, bytes]:
     key, consensus_key = SigningKey(digest("guest", seed)), SigningKey(digest("unused", seed))
-    member = MemberKeys(key.public_key, consensus_key.public_key, digest("box", seed), "bob")
-    return key, sign_envelope(key, Domain.JOIN, chain_id, encode(Join(secret, member, ())))
+    member = MemberKeys(key.public_key, consensus_key.public_key, digest("box", seed), name)
+    return key, sign_envelope(key, Domain.JOIN, chain_id, encode(Join(member, guest)))
 
 
 def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> None:
-    params = GameParams(join_rule=JoinRule.ANY_VOTER)
-    validator = ExecutionHarness(3, params=params)
+    validator = ExecutionHarness(3)
     (old_key, old), (_, new) = signed_join(b"old"), signed_join(b"new")
     for slot in (0, 1):
         assert validator.apply(slot, Admit(old, 777, ())) == ReceiptCode.DONE
@@ -411,7 +412,7 @@ def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> No
         assert validator.apply(3, operation, old_key) == ReceiptCode.DONE
     assert validator.apply(0, Admit(new, 0, (2,))) == ReceiptCode.NOT_A_GUEST
     assert validator.apply(0, Admit(new, 0, (9,))) == ReceiptCode.NO_SUCH_PLAYER
-    computer = signed_join(b"new", b"an invite's own ")[1]
+    computer = signed_join(b"new", guest=0)[1]
     assert validator.apply(0, Admit(computer, 0, (3,))) == ReceiptCode.NOT_A_GUEST
     for slot in (0, 1):
         assert not validator.execution.final.membership.is_removed(3)
@@ -422,6 +423,38 @@ def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> No
     assert (
         validator.apply(0, Admit(signed_join(b"third")[1], 0, (3,))) == ReceiptCode.NO_SUCH_PLAYER
     )
+
+
+def test_barred_key_is_refused_as_a_computer_as_a_phone_and_as_a_replacement() -> None:
+    barred_key, phone = signed_join(b"barred", name="eve")
+    validator = ExecutionHarness(1, params=GameParams(barred=(key_id(barred_key.public_key),)))
+    assert validator.apply(0, Admit(signed_join(b"old")[1], 777, ())) == ReceiptCode.DONE
+    computer, replacement = signed_join(b"barred", 0, name="eve")[1], signed_join(b"barred")[1]
+    for admit in (Admit(phone, 777, ()), Admit(computer, 777, ()), Admit(replacement, 0, (1,))):
+        assert validator.apply(0, admit) == ReceiptCode.REMOVED
+    assert [member.removed for member in validator.execution.final.membership.members] == [0, 0]
+
+
+@pytest.mark.parametrize(("guest", "name"), [(0, "bob"), (1, "rob")])
+@pytest.mark.parametrize("order", [1, -1])
+def test_approval_by_request_id_counts_only_for_that_role_and_name_of_the_key(
+    guest: int, name: str, order: int
+) -> None:
+    validator = ExecutionHarness(5)
+    (key, meant), (_, other) = signed_join(b"key"), signed_join(b"key", guest, name=name)
+    applicant = verify_join_request(meant, CHAIN, verify)
+    assert applicant is not None
+    approval = Admit(request_id(applicant), 777, ())
+    assert validator.apply(0, approval) == ReceiptCode.JOIN_INVALID
+    for slot, envelope in ((0, other), (1, other), (2, meant))[::order]:
+        assert validator.apply(slot, Admit(envelope, 777, ())) == ReceiptCode.DONE
+    assert validator.apply(3, Admit(key.public_key, 777, ())) == ReceiptCode.JOIN_INVALID
+    for slot in (3, 4):
+        assert len(validator.execution.final.membership.members) == 5
+        assert validator.apply(slot, approval) == ReceiptCode.DONE
+    membership = validator.execution.final.membership
+    assert (membership.members[5].guest, membership.members[5].nickname) == (1, "bob")
+    assert not membership.join_requests
 
 
 def test_restored_seat_waits_for_a_closed_roll_and_keeps_the_number_of_rebuys() -> None:

@@ -5,11 +5,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from consensus.crypto.signing import key_id, verify
 from consensus.encoding import DecodeError, decode_as, encode
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.errors import OperatorError
 from node.game.params import CHIPS_MAX, GameParams, encode_params
-from node.network.invite import Invite, format_invite, parse_invite
+from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.replica.genesis import (
     Descriptor,
     Join,
@@ -18,7 +19,7 @@ from node.replica.genesis import (
     lobby_id_of,
     validate_descriptor,
 )
-from node.replica.membership import genesis_members
+from node.replica.membership import genesis_members, verify_join_request
 from node.storage.keystore import create_keys, load_keys
 from node.storage.table_file import (
     Table,
@@ -27,14 +28,13 @@ from node.storage.table_file import (
     member_of,
     save_table,
     sign_join,
-    verify_join,
 )
 from node.system import privacy_problem
 
 KEYS = member_keys(bytes([i]) * 32 for i in range(3))
 MEMBERS = [member_of(keys, f"player {i}") for i, keys in enumerate(KEYS)]
 INVITE = format_invite(
-    Invite(1, bytes(32), KEYS[0].identity.public_key, bytes(16), ("127.0.0.1:7000",), 0)
+    Invite(bytes(16), KEYS[0].identity.public_key, bytes(16), ("127.0.0.1:7000",))
 )
 
 
@@ -141,11 +141,11 @@ def test_flipping_any_bit_of_the_table_descriptor_invalidates_a_members_signatur
 
 
 def test_join_request_is_valid_only_for_the_lobby_it_was_signed_for() -> None:
-    join = Join(bytes(16), MEMBERS[0], ("[::1]:9",))
-    envelope = sign_join(KEYS[0], bytes(32), join)
-    assert verify_join(bytes(32), envelope) == join
-    with pytest.raises(DecodeError):
-        verify_join(bytes([1]) * 32, envelope)
+    lobby_id = lobby_id_of(bytes(16))
+    envelope = sign_join(KEYS[0], lobby_id, Join(MEMBERS[0]))
+    assert verify_join_request(envelope, lobby_id, verify) is not None
+    for other in (lobby_id_of(bytes([1]) * 16), signed_table().chain_id):
+        assert verify_join_request(envelope, other, verify) is None
 
 
 @pytest.mark.parametrize(
@@ -181,11 +181,11 @@ def test_missing_damaged_truncated_or_ambiguous_invite_gives_a_specific_error() 
         parse_invite(INVITE[:40] + "!" + INVITE[41:])
     for garbage in ("hellohello", "AAAA", "_" * 300, "A" * 300):
         with pytest.raises(OperatorError, match="is not an invite: copy the whole line"):
-            parse_invite("bitcraps7:" + garbage)
-    for end in range(len("bitcraps7:"), len(INVITE)):
+            parse_invite(INVITE_PREFIX + garbage)
+    for end in range(len(INVITE_PREFIX), len(INVITE)):
         with pytest.raises(OperatorError, match="cut off"):
             parse_invite(INVITE[:end])
-    for index in range(len("bitcraps7:"), len(INVITE)):
+    for index in range(len(INVITE_PREFIX), len(INVITE)):
         with pytest.raises(OperatorError):
             parse_invite(
                 INVITE[:index] + ("A" if INVITE[index] != "A" else "B") + INVITE[index + 1 :]
@@ -214,17 +214,17 @@ def test_first_members_to_join_become_the_genesis_validators() -> None:
         assert set(keys) == {member.consensus_key for member in MEMBERS[:validator_count]}
 
 
-def test_lobby_id_does_not_depend_on_who_joins() -> None:
-    descriptors = (build_descriptor("t", bytes(16), MEMBERS[:count], b"") for count in (1, 2, 3))
-    assert len({lobby_id_of(MEMBERS[0].identity, descriptor) for descriptor in descriptors}) == 1
+def test_descriptor_with_a_barred_founder_is_rejected() -> None:
+    params = encode_params(GameParams(barred=(key_id(MEMBERS[2].identity),)))
+    assert validate_descriptor(build_descriptor("t", bytes(16), MEMBERS[:2], params)) is None
+    invalid = build_descriptor("t", bytes(16), MEMBERS, params)
+    assert validate_descriptor(invalid) == "player 2 is barred from the table"
 
 
-def test_lobby_invite_with_an_expiry_or_table_invite_without_one_is_rejected() -> None:
-    host = KEYS[0].identity.public_key
-    for version, expires_s in ((1, 5), (2, 0)):
-        invite = Invite(version, bytes(32), host, bytes(16), ("127.0.0.1:7000",), expires_s)
-        with pytest.raises(OperatorError, match="expiry time does not match its type"):
-            parse_invite(format_invite(invite))
+@pytest.mark.parametrize("count", [0, 2, 4])
+def test_descriptor_without_one_nonce_for_each_founder_is_rejected(count: int) -> None:
+    invalid = msgspec.structs.replace(signed_table().descriptor, nonces=(bytes(16),) * count)
+    assert validate_descriptor(invalid) == f"{count} nonces for 3 members"
 
 
 def test_descriptor_gives_the_buy_in_to_members_without_a_stack_and_limits_the_total() -> None:

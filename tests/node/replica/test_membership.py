@@ -20,7 +20,7 @@ from consensus.encoding import DecodeError, digest, encode
 from consensus.evidence import OffenceKind
 from consensus.protocol.validators import faults_tolerated
 from node.game.receipts import DONE, Receipt, ReceiptCode
-from node.replica.genesis import NO_INVITE, Join, MemberKeys as JoiningMember
+from node.replica.genesis import Join, MemberKeys as JoiningMember
 from node.replica.membership import (
     APPROVAL_MS,
     APPROVALS_PER_VALIDATOR,
@@ -272,15 +272,15 @@ def test_convicted_validator_is_removed_permanently_even_if_fault_tolerance_drop
 def test_new_members_need_validator_approvals_and_become_validators_gradually() -> None:
     membership = make_membership(4, followers=1)
     newcomer = make_member("carla")
-    assert membership.approve(4, newcomer, 1) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
-    assert membership.approve(0, newcomer, 3) == DONE
-    assert membership.approve(0, newcomer, 3) == Receipt(ReceiptCode.APPROVED_ALREADY)
-    assert membership.approve(1, newcomer, 3) == DONE
+    assert membership.approve(4, newcomer) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
+    assert membership.approve(0, newcomer) == DONE
+    assert membership.approve(0, newcomer) == Receipt(ReceiptCode.APPROVED_ALREADY)
+    assert membership.approve(1, newcomer) == DONE
     assert len(membership.members) == 5
-    assert membership.approve(2, newcomer, 3) == 5
+    assert membership.approve(2, newcomer) == 5
     assert membership.slot_of(key_id(newcomer.identity)) == 5
-    assert membership.approve(3, newcomer, 3).code == ReceiptCode.DUPLICATE_MEMBER  # type: ignore[union-attr]
-    assert membership.approve(0, make_member("dora"), 1) == 6
+    assert membership.approve(3, newcomer).code == ReceiptCode.DUPLICATE_MEMBER  # type: ignore[union-attr]
+    assert [membership.approve(slot, make_member("dora")) for slot in range(3)] == [DONE, DONE, 6]
     assert len(membership.next_validators()) == 5
     membership.seal(NOW_MS)
     assert sorted(membership.validator_slots) == [0, 1, 2, 3, 5]
@@ -310,51 +310,51 @@ def test_applicant_with_the_name_or_a_key_of_an_existing_member_is_refused(
         make_member("fresh"),
         **{field: member_value.upper() if field == "nickname" else member_value},
     )
-    assert membership.approve(1, newcomer, 1) == Receipt(ReceiptCode.DUPLICATE_MEMBER)
+    assert membership.approve(1, newcomer) == Receipt(ReceiptCode.DUPLICATE_MEMBER)
 
 
 def test_validator_with_too_many_pending_join_requests_evicts_only_its_own() -> None:
-    membership = make_membership(4)
-    assert membership.approve(1, make_member("of 1"), 2) == DONE
+    membership = make_membership(3)
+    assert membership.approve(1, make_member("of 1")) == DONE
     for i in range(REQUESTS_PER_VALIDATOR + 2):
-        assert membership.approve(0, make_member(f"new {i}"), 2) == DONE
+        assert membership.approve(0, make_member(f"new {i}")) == DONE
     pending = [request.member.nickname for request in membership.join_requests]
     assert pending == ["of 1", *(f"new {i}" for i in range(2, REQUESTS_PER_VALIDATOR + 2))]
-    assert membership.approve(2, make_member("of 2"), 2) == DONE
-    assert membership.approve(0, make_member("of 2"), 2) == 4
+    assert membership.approve(2, make_member("of 2")) == DONE
+    assert membership.approve(0, make_member("of 2")) == 3
 
 
 def test_admission_drops_pending_requests_with_the_same_name() -> None:
-    membership = make_membership(4)
+    membership = make_membership(3)
     namesake = msgspec.structs.replace(make_member("other"), nickname="Carla")
     for applicant in (namesake, make_member("carla"), make_member("dan")):
-        assert membership.approve(0, applicant, 2) == DONE
-    assert membership.approve(1, make_member("carla"), 2) == 4
+        assert membership.approve(0, applicant) == DONE
+    assert membership.approve(1, make_member("carla")) == 3
     assert [request.member.nickname for request in membership.join_requests] == ["dan"]
 
 
 def test_approvals_count_only_from_current_validators_that_are_not_convicted() -> None:
     membership = make_membership(7)
     for slot in (0, 1, 2):
-        assert membership.approve(slot, make_member("carla"), 4) == DONE
+        assert membership.approve(slot, make_member("carla")) == DONE
     assert membership.convict(0, OffenceKind.TWO_DEALINGS) is None
-    assert membership.approve(3, make_member("carla"), 4) == DONE
+    assert membership.approve(3, make_member("carla")) == DONE
     membership.apply(1, SetVote(0), NOW_MS)
     membership.seal(NOW_MS)
     assert [request.approvers for request in membership.join_requests] == [(2, 3)]
-    assert membership.approve(1, make_member("carla"), 3) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
-    assert membership.approve(0, make_member("carla"), 3) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
-    assert membership.approve(4, make_member("carla"), 3) == 7
+    assert membership.approve(1, make_member("carla")) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
+    assert membership.approve(0, make_member("carla")) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
+    assert membership.approve(4, make_member("carla")) == 7
 
 
 def test_approval_from_a_validator_that_has_since_been_removed_is_not_counted() -> None:
     membership = make_membership(5)
-    assert membership.approve(0, make_member("carla"), 3) == DONE
+    assert membership.approve(0, make_member("carla")) == DONE
     for slot in range(1, 5):
         membership.approve_motion(slot, Remove(0), NOW_MS)
-    assert membership.approve(1, make_member("carla"), 3) == DONE
-    assert membership.approve(2, make_member("carla"), 3) == DONE
-    assert membership.approve(3, make_member("carla"), 3) == 5
+    assert membership.approve(1, make_member("carla")) == DONE
+    assert membership.approve(2, make_member("carla")) == DONE
+    assert membership.approve(3, make_member("carla")) == 5
 
 
 @pytest.mark.parametrize(
@@ -380,7 +380,7 @@ def test_join_request_with_a_wrong_signer_or_chain_or_invalid_key_or_name_is_rej
     )
 
     def verify_request(chain_id: bytes = chain_id, **fields: Any) -> Member | None:
-        payload = encode(Join(bytes(16), replace(member_keys, **fields), ()))
+        payload = encode(Join(replace(member_keys, **fields)))
         signed = parse_envelope(sign_envelope(key, Domain.JOIN, chain_id, payload))
         kid = key_id(fields.get("identity", member_keys.identity))
         envelope = build_envelope(kid, signed.payload, signed.signature)
@@ -396,14 +396,12 @@ def test_guest_cannot_become_a_validator_even_by_running_a_node_with_its_key() -
     member_keys = JoiningMember(
         key_of("carla"), key_of("carla vote"), digest("box", b"carla"), "carla"
     )
-    for secret, code in ((NO_INVITE, ReceiptCode.GUEST), (b"of an invite ...", ReceiptCode.DONE)):
+    for guest, code in ((1, ReceiptCode.GUEST), (0, ReceiptCode.DONE)):
         membership = make_membership(1)
-        request = sign_envelope(
-            signer, Domain.JOIN, bytes(32), encode(Join(secret, member_keys, ()))
-        )
+        request = sign_envelope(signer, Domain.JOIN, bytes(32), encode(Join(member_keys, guest)))
         newcomer = verify_join_request(request, bytes(32), verify)
         assert newcomer is not None
-        assert membership.approve(0, newcomer, 1) == 1
+        assert membership.approve(0, newcomer) == 1
         assert membership.apply(1, SetVote(1), NOW_MS).code == code
         assert membership.apply(1, SetVote(0), NOW_MS) == DONE
 
@@ -561,25 +559,25 @@ def test_removal_frees_the_name_but_the_key_is_never_readmitted() -> None:
     old = membership.members[1]
     membership.approve_motion(0, Remove(1), NOW_MS)
     same_key = replace(make_member("other"), identity=old.identity)
-    assert membership.approve(0, same_key, 1) == Receipt(ReceiptCode.REMOVED)
-    assert membership.approve(0, replace(make_member("other"), nickname=old.nickname), 1) == 2
+    assert membership.approve(0, same_key) == Receipt(ReceiptCode.REMOVED)
+    assert membership.approve(0, replace(make_member("other"), nickname=old.nickname)) == 2
 
 
 def test_locked_table_admits_nobody_until_a_validator_unlocks_it() -> None:
     membership = make_membership(2, followers=1)
-    assert membership.approve(0, make_member("carla"), 2) == DONE
+    assert membership.approve(0, make_member("carla")) == DONE
     assert membership.apply(2, SetLocked(1), NOW_MS) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
     assert membership.apply(0, SetLocked(1), NOW_MS) == DONE
     membership = Membership.from_leaves(membership.fork().leaves())
     assert membership.join_requests == ()
-    assert membership.approve(1, make_member("carla"), 1) == Receipt(ReceiptCode.LOCKED)
+    assert membership.approve(1, make_member("carla")) == Receipt(ReceiptCode.LOCKED)
     assert membership.apply(1, SetLocked(0), NOW_MS) == DONE
-    assert membership.approve(1, make_member("carla"), 1) == 3
+    assert [membership.approve(slot, make_member("carla")) for slot in (1, 0)] == [DONE, 3]
 
 
 def test_membership_round_trips_through_its_merkle_leaves_and_copies_are_independent() -> None:
     membership = make_membership(5, followers=2)
-    membership.approve(0, make_member("x"), 2)
+    membership.approve(0, make_member("x"))
     make_inactive(membership, 1)
     membership.convict(3, OffenceKind.FALSE_SHARE)
     rebuilt = Membership.from_leaves(membership.leaves())
@@ -641,19 +639,19 @@ def test_repeated_request_of_a_candidate_or_validator_does_not_count_toward_the_
 def test_repeated_approval_admits_an_applicant_once_departures_have_made_it_a_majority() -> None:
     membership, newcomer = make_membership(4), make_member("carla")
     for slot in (0, 1):
-        assert membership.approve(slot, newcomer, 3) == DONE
+        assert membership.approve(slot, newcomer) == DONE
     for slot in (2, 3):
         assert membership.apply(slot, SetVote(0), NOW_MS) == DONE
     membership.seal(NOW_MS)
-    assert membership.approve(0, newcomer, 2) == 4
+    assert membership.approve(0, newcomer) == 4
 
 
 def test_member_cannot_keep_an_applicant_out_by_registering_its_dealing_key() -> None:
     membership, newcomer = make_membership(2, followers=1), make_member("carla")
-    assert membership.approve(0, newcomer, 2) == DONE
+    assert membership.approve(0, newcomer) == DONE
     copy = NextKeys(1, key_of("own"), newcomer.dealing_key, NO_PROOF)
     assert membership.apply(2, copy, NOW_MS) == DONE
-    assert membership.approve(1, newcomer, 2) == 3
+    assert membership.approve(1, newcomer) == 3
 
 
 def test_key_proof_is_valid_only_for_its_key_member_and_table() -> None:

@@ -6,12 +6,12 @@ import pytest
 
 from node.network.address_book import AddressBook, AddressEntry
 from node.network.forwarding import Direction, forwarding_frame
-from node.replica.genesis import NO_INVITE, Join
+from node.replica.genesis import Join
 from node.replica.membership import Admit
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
-from tests.node.runtime.test_runtime_table import MemberNode, running_members
-from transport.base import Counters, LinkClosed, LinkFault
+from tests.node.runtime.test_runtime_table import MemberNode, running_full_members, running_members
+from transport.base import Counters, LinkClosed
 from transport.endpoint import dial
 from transport.link import Link
 
@@ -22,8 +22,8 @@ GUEST_KEY = GUEST.identity.public_key
 
 
 async def admit_guest_and_follower(host: MemberNode) -> None:
-    for keys, name, secret in ((GUEST, "Gil", NO_INVITE), (FOLLOWER, "Fay", b"an invite secret")):
-        join = sign_join(keys, host.table.chain_id, Join(secret, member_of(keys, name), ()))
+    for keys, name, guest in ((GUEST, "Gil", 1), (FOLLOWER, "Fay", 0)):
+        join = sign_join(keys, host.table.chain_id, Join(member_of(keys, name), guest))
         (result,) = await host.runtime.submit([Admit(join, 10_000, ())])
         assert not result.receipt.code
 
@@ -38,12 +38,9 @@ def announcement(keys: Keys, chain_id: bytes) -> bytes:
     return book.update_own_addresses(keys.identity, ["127.0.0.1:9"], 1)
 
 
-async def test_guest_key_is_refused_in_the_handshake_even_while_an_invite_is_open(
-    tmp_path: Path,
-) -> None:
-    async with running_members(tmp_path, 1) as ((host,), _):
+async def test_guest_key_gets_no_link_to_the_table(tmp_path: Path) -> None:
+    async with running_full_members(tmp_path, 1) as ((host,), _):
         await admit_guest_and_follower(host)
-        host.runtime.invite()
         link = await connect(GUEST, host)
         try:
             with pytest.raises(LinkClosed):  # noqa: PT012  (either call may detect the close)
@@ -51,7 +48,7 @@ async def test_guest_key_is_refused_in_the_handshake_even_while_an_invite_is_ope
                 await link.receive()
         finally:
             await link.aclose()
-        assert host.runtime.mesh.counters.faults == {LinkFault.NOT_ON_ROSTER: 1}
+        assert host.runtime.book.addresses_of(GUEST_KEY) == ()
         assert GUEST_KEY not in host.runtime.mesh.path_ranks(), "Bluetooth would dial the guest"
 
 

@@ -8,7 +8,13 @@ from node.errors import OperatorError
 from node.game.params import GameParams, decode_params
 from node.game.registry import rules_of_table
 from node.game.rules import GameRules
-from node.settings.new_table import TableRequest, table_form, table_settings, table_summary
+from node.settings.new_table import (
+    TableRequest,
+    request_for,
+    table_form,
+    table_settings,
+    table_summary,
+)
 from node.settings.table_rules import rule_settings
 
 SKIP_EDGES = {"allow_unsound": "1"}
@@ -33,6 +39,18 @@ def table_of(request: TableRequest) -> tuple[GameParams, GameRules]:
 def test_every_preset_gives_a_table_with_the_default_limits(preset: str, game: str) -> None:
     table = table_of(TableRequest("Anna", preset=preset))
     assert table_summary(*table) == f"{game} · Bets 5-500 · Buy-in 1,000"
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        *(TableRequest("", preset=preset.id) for preset in table_form().presets),
+        TableRequest("", preset="friendly", buy_in=300, min_bet=2, max_bet=50, pace="relaxed"),
+        TableRequest("", rules=SKIP_EDGES | {"odds": "10x", "field": "1-20", "rebuys_max": "1"}),
+    ],
+)
+def test_form_can_be_recovered_from_its_table(form: TableRequest) -> None:
+    assert request_for(table_of(form)[0]) == form
 
 
 def test_limits_and_pace_become_rules_and_other_rules_override_them() -> None:

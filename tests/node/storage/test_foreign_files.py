@@ -97,7 +97,7 @@ def test_export_refuses_a_name_that_the_node_would_overwrite(name: str, tmp_path
         export_seat(seat, seat.root / name)
 
 
-@pytest.mark.parametrize("name", ["tables", "results", "guests.invite", "moved.txt"])
+@pytest.mark.parametrize("name", ["tables", "results", "lobby.txt", "moved.txt"])
 def test_import_and_init_refuse_a_directory_with_a_file_that_a_node_would_overwrite(
     name: str, seat_file: Path, tmp_path: Path
 ) -> None:
@@ -307,7 +307,7 @@ def test_unusable_path_is_reported_in_one_line(
     assert capsys.readouterr().err.count("\n") == 1
 
 
-@pytest.mark.parametrize("name", ["lobby.txt", "guests.invite", "node.log", "tables", "moved.txt"])
+@pytest.mark.parametrize("name", ["lobby.txt", "node.log", "tables", "moved.txt"])
 @needs_symlinks
 def test_keys_are_not_loaded_in_a_directory_with_a_link(name: str, tmp_path: Path) -> None:
     data_dir = DataDir(new_data_dir(tmp_path / "anna"))

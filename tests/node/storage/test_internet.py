@@ -7,13 +7,12 @@ import msgspec
 import pytest
 import segno
 
-from node.admission.lobby import OpenLobby
 from node.errors import OperatorError
-from node.lifecycle.seating import LocalPlayer, make_current
-from node.lifecycle.stored_tables import store_new_table
+from node.game.params import GameParams, encode_params
+from node.lifecycle.seating import NewTable
 from node.network.invite import Invite, format_invite, parse_invite
 from node.network.mdns import parse_advertisement
-from node.storage.config import DataDir, load_internet, parse_config
+from node.storage.config import load_internet, parse_config
 from node.storage.internet import (
     NO_OPTIONS,
     NO_PUBLIC_SERVERS_VARIABLE,
@@ -23,15 +22,16 @@ from node.storage.internet import (
     InternetSettings,
     choose_internet,
     validate_servers,
+    write_internet,
 )
-from node.storage.table_file import member_of
-from tests.node.admission.lobbies import KEYS, PARAMS
-from tests.node.tables import LOOPBACK_CONFIG, make_table
+from node.storage.keystore import Keys
+from tests.node.lifecycle.groups import party
 
 PRIVATE = InternetSettings(("wss://anna:hunter2@a.invalid",), ("s.invalid:3478",), "", b"s" * 16)
 PUBLIC = InternetSettings(tuple(PUBLIC_RELAYS), tuple(PUBLIC_STUN_SERVERS), "", b"s" * 16)
-LAN_INVITE = Invite(1, bytes(32), KEYS[0].identity.public_key, bytes(16), ("10.0.0.1:7700",), 0)
+LAN_INVITE = Invite(bytes(16), Keys(bytes(32)).identity.public_key, bytes(16), ("10.0.0.1:7700",))
 OTHER_RELAYS = ("wss://b.invalid",)
+CLOSED_RELAYS = ("ws://127.0.0.1:1",)
 
 
 def test_saved_servers_alone_do_not_turn_internet_play_on() -> None:
@@ -126,25 +126,43 @@ def test_invite_with_invalid_relays_is_refused(changes: dict[str, object], messa
         parse_invite(format_invite(invite))
 
 
-def test_advertisements_neither_reveal_nor_name_a_relay() -> None:
-    own_keys = member_of(KEYS[0], "anna")
-    lobby = OpenLobby(KEYS[0], own_keys, "friday", PARAMS, 2, print, internet=PRIVATE)
-    advertised = lobby.nearby_invite("10.0.0.1:7700")
+@pytest.mark.slow
+async def test_advertisements_neither_reveal_nor_name_a_relay(tmp_path: Path) -> None:
+    async with party(tmp_path) as friends:
+        anna = await friends.player("anna")
+        internet = InternetOptions(enabled=True, relays=CLOSED_RELAYS, stun=("127.0.0.1:1",))
+        plan = NewTable(name="friday", params=encode_params(GameParams()), internet=internet)
+        assert parse_invite(await anna.host(plan)).relays == CLOSED_RELAYS
+        table = (await anna.node.place()).advertisement("friday", "10.0.0.1:7700")
+    assert table is not None
+    advertised = table.invite
+    assert advertised.secret == b""
     assert (advertised.relays, advertised.stun, advertised.rendezvous) == ((), (), b"")
     hostile = format_invite(LAN_INVITE.with_internet(PRIVATE))
     assert [table.invite for table in parse_advertisement(hostile, "t", "eve")] == [LAN_INVITE]
 
 
-def test_invite_for_a_stored_table_replaces_its_relays_but_not_the_players_choice(
-    tmp_path: Path,
+@pytest.mark.slow
+@pytest.mark.parametrize("is_forged", [False, True])
+async def test_known_players_invite_replaces_a_tables_relays_but_not_the_players_choice(
+    tmp_path: Path, is_forged: bool
 ) -> None:
-    data_dir, (table, keys, _) = DataDir(tmp_path), make_table(2)
-    own = InternetSettings(OTHER_RELAYS, (), "", bytes(16), relay_only=1)
-    store_new_table(data_dir, table, internet=own)
-    invite = msgspec.structs.replace(LAN_INVITE, host=keys[0].identity.public_key)
-    player = LocalPlayer(data_dir=data_dir, keys=keys[1], config=LOOPBACK_CONFIG)
-    make_current(player, table, invite)
-    assert load_internet(data_dir.require_current()) == own
-    make_current(player, table, invite.with_internet(PRIVATE))
-    expected = msgspec.structs.replace(PRIVATE, relay_only=1)
-    assert load_internet(data_dir.require_current()) == expected
+    async with party(tmp_path) as friends:
+        anna, ben = await friends.table("anna", "ben")
+        invite, table_dir = parse_invite(await anna.link()), ben.data_dir.require_current()
+        await ben.go_home()
+        own = InternetSettings(("ws://127.0.0.1:2",), (), "https://b.invalid", bytes(16))
+        write_internet(table_dir.internet, own)
+        offered = InternetSettings(CLOSED_RELAYS, (), "", b"s" * 16)
+        if is_forged:  # Its writer cannot prove the key that it names.
+            invite = msgspec.structs.replace(invite, addresses=("127.0.0.1:1",))
+        ben.join(format_invite(invite.with_internet(offered)))
+        await ben.view()
+    expected = msgspec.structs.replace(offered, site=own.site)
+    assert load_internet(table_dir) == (own if is_forged else expected)
+
+
+def test_invite_secret_differs_between_groups_and_after_a_reset() -> None:
+    keys, group, other = Keys(bytes(32)), b"a" * 16, b"b" * 16
+    cases = (group, b""), (other, b""), (group, b"s" * 16)
+    assert len({keys.invite_secret(*case) for case in cases}) == len(cases)

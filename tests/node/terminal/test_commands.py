@@ -9,6 +9,14 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from node.bots.strategies import SHOOTER_BETS
+from node.control.requests import (
+    DecideRequest,
+    GetInvite,
+    LetBack,
+    NextGame,
+    RemovePlayer,
+    ResetInvite,
+)
 from node.game.craps.bets import ALL_KEYS, FLAT_OF, CrapsBet
 from node.game.craps.board import OPENING
 from node.game.craps.params import CrapsParams
@@ -19,7 +27,9 @@ from node.game.registry import CRAPS
 from node.game.rules import Bet, BetKey, Board
 from node.terminal.commands import Command, Message, Play, complete_line, parse_line
 from node.terminal.table_text import COMMAND_HELP, help_text
-from node.views.table import BetView, JoinRequestView, PayoutView, RollView, TableView
+from node.views.lobby import JoinRequestView
+from node.views.next_game import NextGameView, next_game_text
+from node.views.table import BetView, PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, RULES, TABLE
 
 CRAPS_DOC = Path(__file__).parents[3] / "docs" / "craps.md"
@@ -397,17 +407,60 @@ def test_help_finds_a_bet_by_its_alternative_names() -> None:
         ("admit eva m", ["admit Eva Maria"]),
         ("restore ", ["restore Finn"]),
         ("remove ", [f"remove {ANNA.name}"]),
+        ("let back ", ["let back Gone"]),
         ("place ", []),
     ],
 )
 def test_completion_offers_commands_bets_and_names(typed: str, lines: list[str]) -> None:
-    request = JoinRequestView(
-        name="Eva Maria", approvals=0, needed=1, approved=False, join=b"", stack=0
-    )
+    request = JoinRequestView(id="", key="", name="Eva Maria", stack=0)
     view = replace(
         TABLE,
         me=1,
         players=(ANNA, BEN, replace(ANNA, name="Gone", removed=True)),
         join_requests=(request, replace(request, name="Finn", replaces=(3,))),
+        removed_names=("Gone",),
     )
     assert complete_line(typed, view, RULES) == lines
+
+
+EVA = JoinRequestView(id="aaaaaa01", key="01", name="Eva", stack=1_000, approved=True)
+DOUBLE = JoinRequestView(id="bbbbbb02", key="02", name="eva", stack=700, guest=True, uninvited=True)
+NAMED_LIKE_AN_ID = JoinRequestView(id="cccccc03", key="03", name="bbbbbb", stack=1_000)
+
+
+@pytest.mark.parametrize(
+    ("typed", "command"),
+    [
+        (
+            "admit Eva",
+            Message(
+                "2 devices ask as eva: type `admit aaaaaa` for the computer with 1,000 chips that "
+                "you have approved, or `admit bbbbbb` for the phone with 700 chips without an "
+                "invite"
+            ),
+        ),
+        ("admit AAAAAA", DecideRequest(EVA.id, "approve")),
+        ("admit bbbbbb", DecideRequest(DOUBLE.id, "approve")),
+        (f"admit {ANNA.name}", Message(f"{ANNA.name} is already at the table")),
+        ("remove Eva Maria", RemovePlayer("eva maria")),
+        ("let back Eva Maria", LetBack("eva maria")),
+        ("invite", GetInvite()),
+        ("invite reset", ResetInvite()),
+    ],
+)
+def test_command_about_a_person_means_exactly_one_request(typed: str, command: Command) -> None:
+    view = replace(TABLE, join_requests=(EVA, DOUBLE, NAMED_LIKE_AN_ID))
+    assert parse_line(typed, view, RULES) == command
+
+
+@pytest.mark.parametrize("has_agreed", [False, True])
+def test_player_in_a_dispute_is_told_a_command_that_leaves_the_other_out(has_agreed: bool) -> None:
+    next_game = NextGameView(
+        offer="terms", shown="screen", supporters=("anna",), disputed=("anna",),
+        notes=("anna has removed you.",), has_agreed=has_agreed,
+    )  # fmt: skip
+    (line,) = CODE_SPAN.findall(next_game_text(next_game))
+    command = parse_line(line, replace(TABLE, next_game=next_game), RULES)
+    assert isinstance(command, NextGame)
+    assert (command.shown, command.without) == ("screen", ("anna",))
+    assert command.action == ("start" if has_agreed else "continue")

@@ -14,7 +14,7 @@ from node.control.control_socket import ControlClient, open_control
 from node.control.requests import GetDiagnosis, GetStatus
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Finish, PlaceBet, Roll, Sit
-from node.network.invite import parse_invite
+from node.network.invite import INVITE_PREFIX, parse_invite
 from node.storage.config import DataDir
 from node.terminal.commands import Command, ListPlayers, Message, Play, WatchSession, parse_line
 from node.terminal.play import Terminal
@@ -147,8 +147,8 @@ async def open_terminal(client: ControlClient) -> AsyncIterator[TerminalDriver]:
 async def test_terminal_prints_an_invite_on_one_line(data_dir: DataDir) -> None:  # noqa: F811
     async with solo_client(data_dir) as client, open_terminal(client) as driver:
         driver.type("invite")
-        await driver.expect("bitcraps7:")
-        assert parse_invite("bitcraps7:" + driver.text.splitlines()[0]).addresses
+        await driver.expect(INVITE_PREFIX)
+        assert parse_invite(INVITE_PREFIX + driver.text.splitlines()[0]).addresses
 
 
 async def test_terminal_prints_standings_on_request_and_when_the_game_ends(

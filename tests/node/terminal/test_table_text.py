@@ -22,7 +22,7 @@ from node.game.operations import (
     TakeDown,
     Working,
 )
-from node.replica.membership import EndGame, Remove, SetLocked
+from node.replica.membership import EndGame, SetLocked
 from node.terminal.commands import Command, Help, Message, Play, Quit, Redraw, parse_line
 from node.terminal.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts, quit_messages
 from node.terminal.table_text import (
@@ -174,12 +174,9 @@ def test_typed_commands_parse_to_operations(line: str, operations: tuple[Operati
 
 
 def test_commands_that_manage_the_table_parse_to_membership_operations() -> None:
-    assert parse("remove Anna") == Play((Remove(0),))
     assert parse("lock") == Play((SetLocked(1),))
     assert parse("unlock") == Play((SetLocked(0),))
     assert parse("end game") == Play((EndGame(),))
-    assert "can't remove yourself" in str(parse("remove ben"))
-    assert "nobody at the table is named 'zoe'" in str(parse("remove zoe"))
 
 
 def test_motion_is_announced_with_its_progress_and_the_command_that_approves_it() -> None:

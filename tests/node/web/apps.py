@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -104,15 +105,14 @@ class App:
     def wait_for_view(self, condition: Callable[[State], object]) -> State:
         """Return the first view of the table that satisfies `condition`."""
         view: State = {}
-        heartbeats = 0
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         with urlopen(self.request("table", Accept="text/event-stream")) as events:
             for line in events:
                 if line.startswith(b"data:"):
                     view |= json.loads(line[5:]).get("view", {})
                     if condition(view):
                         return view
-                heartbeats += line.startswith(b":")
-                if heartbeats > 5:
+                if time.monotonic() > deadline:
                     break
         raise AssertionError(f"the table stays in the state {view}")
 
@@ -121,6 +121,12 @@ class App:
         reply = self.call("app/tables", {"nickname": nickname, "name": "Friday", **settings})
         assert not reply["error"], reply
         return self.wait_for_stage("lobby")
+
+    def join_lobby(self, nickname: str, link: str) -> None:
+        """Follow a link to a lobby, and press Ready."""
+        self.call("app/join", {"nickname": nickname, "link": link})
+        shown = self.wait_for_stage("lobby")["lobby"]["agreement"]["shown"]
+        assert not (reply := self.call("app/ready", {"shown": shown})), reply
 
     def start_game(self) -> None:
         """Start the game of the hosted lobby, and wait until the app is at the table."""

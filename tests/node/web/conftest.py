@@ -84,11 +84,11 @@ def read_page_url(node: subprocess.Popen[str]) -> str:
 
 @contextmanager
 def single_node_table(
-    data_dir: Path, params: GameParams = UNTIMED, command: str = "play"
+    data_dir: Path, params: GameParams = UNTIMED, command: str = "play", *options: str
 ) -> Iterator[tuple[str, int]]:
     """Run a table whose only player is Anna. Yield her page's URL and the process id."""
     store_table({"Anna": data_dir}, params)
-    node = start_node(command, "--page", "--data", data_dir)
+    node = start_node(command, "--page", "--data", data_dir, *options)
     try:
         yield read_page_url(node), node.pid
     finally:
@@ -133,15 +133,16 @@ class Party(NamedTuple):
 
 
 @contextmanager
-def table_with_guests(data_dir: Path) -> Iterator[Party]:
+def table_with_guests(data_dir: Path, *, admits_all: bool = True) -> Iterator[Party]:
     """Run a table whose only computer is Anna's, with a guest server."""
-    with single_node_table(data_dir, command="join") as (address, _):
+    options = ("--admit-all",) if admits_all else ()
+    with single_node_table(data_dir, UNTIMED, "join", *options) as (address, _):
         yield Party(address, start_guest_server(address))
 
 
 @pytest.fixture(scope="module")
 def party(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Party]:
-    """A table with a guest server, which the tests of one module share.
+    """A table that admits every phone, which the tests of one module share.
 
     The guests of earlier tests keep their seats, so a test that rolls needs `own_party`.
     """
@@ -151,8 +152,15 @@ def party(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Party]:
 
 @pytest.fixture
 def own_party(tmp_path: Path) -> Iterator[Party]:
-    """A new table with a guest server, for one test."""
+    """A new table that admits every phone, for one test."""
     with table_with_guests(tmp_path / "anna") as party:
+        yield party
+
+
+@pytest.fixture
+def private_party(tmp_path: Path) -> Iterator[Party]:
+    """A new table at which Anna decides on each phone, for one test."""
+    with table_with_guests(tmp_path / "anna", admits_all=False) as party:
         yield party
 
 
@@ -169,10 +177,11 @@ def start_guest_server(address: str) -> str:
 
 
 def read_guest_url(node: subprocess.Popen[str]) -> str:
-    """Return the URL of the guest server of a node that was started with `--guests`."""
-    matches = (re.search(r"phone: (\S+)#invite=(\S+)", line) for line in node.stderr or ())
-    guest_url, invite = next(match.groups() for match in matches if match)
-    GUEST_INVITES[guest_url] = invite
+    """Return the URL of a node's guest server, once the node has said that it runs one."""
+    pattern = r"(?:phone: http://|serves phones at )(\S+:\d+)(?:/#invite=(\S+))?"
+    matches = (re.search(pattern, line) for line in node.stderr or ())
+    address, invite = next(match.groups("") for match in matches if match)
+    GUEST_INVITES[guest_url := f"http://{address}/"] = invite
     wait_for_table(guest_url)
     return guest_url
 
@@ -187,7 +196,7 @@ def listening_ports(process: int) -> set[int]:
 
 
 class FourNodeTable(NamedTuple):
-    """A table of four nodes, keyed by player name. The first two run guest servers."""
+    """A table of four nodes, keyed by player name. All of them run guest servers."""
 
     data_dirs: Mapping[str, Path]
     nodes: Mapping[str, subprocess.Popen[str]]
@@ -196,15 +205,16 @@ class FourNodeTable(NamedTuple):
 
 @pytest.fixture
 def four_nodes(tmp_path: Path) -> Iterator[FourNodeTable]:
-    """Run four nodes that admit everyone and do not bet."""
+    """Run four nodes that admit everyone and do not bet. Only Anna asks to host guests."""
     data_dirs = {name: tmp_path / name for name in ("Anna", "Carl", "Dora", "Emil")}
     store_table(data_dirs)
-    hosts, nodes = ("Anna", "Carl"), {}
+    nodes = {}
     for name, path in data_dirs.items():
-        options = ("--guests", "1") if name in hosts else ()
+        options = ("--guests", "1") if name == "Anna" else ()
         nodes[name] = start_node("run", "--data", path, "--exit-on-eof", "--admit-all", *options)
     try:
-        yield FourNodeTable(data_dirs, nodes, {name: read_guest_url(nodes[name]) for name in hosts})
+        urls = {name: read_guest_url(node) for name, node in nodes.items()}
+        yield FourNodeTable(data_dirs, nodes, urls)
     finally:
         for node in nodes.values():
             node.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin makes the node exit.

@@ -8,23 +8,25 @@ from pathlib import Path
 from typing import Any
 
 import trio
+from msgspec import structs
 
 from node.app.page import NodePages
 from node.app.requests import ROUTES
+from node.control.control import Control
+from node.control.requests import StartGame
 from node.game.params import GameParams, encode_params
 from node.lifecycle.node import Hosting, Node, NodeOptions
 from node.lifecycle.open_table import OpenTable
 from node.lifecycle.seating import NewTable
-from node.replica.genesis import NO_INVITE, Join
+from node.replica.genesis import Join
 from node.storage.config import DataDir
+from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.web.guests import GuestServer
 from node.web.http import Request, Response
 from tests.node.tables import LOOPBACK_CONFIG
 from tests.node.web.apps import TIMEOUT_SECONDS, create_player
-
-INVITE = "invite-in-the-qr-code"
 
 
 class GuestHost:
@@ -44,11 +46,9 @@ class GuestHost:
 
     async def start_game(self) -> None:
         """Start the game of the lobby, and wait until the guest server shows it."""
-        stage = self.node.stage.value
-        assert isinstance(stage, Hosting)
-        stage.controls.start()
+        await Control(self.node).call(StartGame())
         await self.server._app.wait_for(lambda app: app.stage == "table")
-        self.table.runtime.guest_admission.set_seats(8)
+        self.table.place.group.set_guest_seats(8)
 
     async def fetch(
         self, target: str, body: bytes = b"", *, is_remote: bool = False, **headers: str
@@ -59,19 +59,29 @@ class GuestHost:
         assert isinstance(response, Response)
         return response
 
-    async def join(self, keys: Keys, name: str, invite: str, *, is_remote: bool = False) -> str:
-        """Send a join request, and return the refusal or ""."""
-        body = self.sign(keys, Join(NO_INVITE, member_of(keys, name), ()))
-        response = await self.fetch(f"/api/v1/join?invite={invite}", body, is_remote=is_remote)
-        return str(json.loads(response.body)[0]["refused"])
+    @property
+    def invite(self) -> str:
+        assert self.node.group is not None
+        return self.node.group.secret.hex()
 
-    async def visit(self, name: str, invite: str = "", *, is_remote: bool) -> Any:
-        body = json.dumps({"ticket": name * 16, "name": name}).encode()
-        response = await self.fetch(f"/api/v1/lobby?invite={invite}", body, is_remote=is_remote)
+    async def ask(self, keys: Keys, name: str, query: str = "", *, guest: int = 1) -> Any:
+        """Send a join request once, and return the reply."""
+        venue = (await self.node.place()).venue()
+        assert venue is not None
+        member = structs.replace(member_of(keys, "unchecked"), nickname=name)
+        body = sign_join(keys, venue.chain_id, Join(member, guest))
+        response = await self.fetch(f"/api/v1/join?chain={venue.chain_id.hex()}&{query}", body)
         return json.loads(response.body)
 
-    def sign(self, keys: Keys, join: Join) -> bytes:
-        return sign_join(keys, self.table.runtime.table.chain_id, join)
+    async def join(self, keys: Keys, name: str) -> None:
+        """Ask for a seat, approve the request, and wait until the guest is a member."""
+        assert (await self.ask(keys, name))["status"] == "waiting"
+        (request,) = (each for each in self.table.place.join_requests() if each.name == name)
+        self.table.place.decide(request.id, approves=True)
+        await self.wait_for_guest(name)
+
+    async def wait_for_guest(self, name: str) -> None:
+        await self.table.runtime.members_changed.wait_for(lambda _: name in self.guests)
 
 
 def request_for(target: str, body: bytes = b"", **headers: str) -> Request:
@@ -84,9 +94,13 @@ def request_for(target: str, body: bytes = b"", **headers: str) -> Request:
 
 
 @asynccontextmanager
-async def hosting_lobby(directory: Path) -> AsyncIterator[GuestHost]:
+async def hosting_lobby(
+    directory: Path, internet: InternetOptions = NO_OPTIONS
+) -> AsyncIterator[GuestHost]:
     """Yield a node that hosts a lobby. The context fails after `TIMEOUT_SECONDS`."""
-    node = Node(DataDir(directory), NodeOptions(), create_player(directory, "Anna"))
+    node = Node(
+        DataDir(directory), NodeOptions(internet=internet), create_player(directory, "Anna")
+    )
     pages = NodePages(node, ROUTES)
     async with node.running() as nursery:
         with trio.fail_after(TIMEOUT_SECONDS):
@@ -94,7 +108,6 @@ async def hosting_lobby(directory: Path) -> AsyncIterator[GuestHost]:
             nursery.start_soon(pages.run)
             server = await pages.wait_for_guests()
             await node.stage.wait_for(lambda stage: isinstance(stage, Hosting))
-            pages.feed.set_guest_link("10.0.0.9:7777", INVITE)
             yield GuestHost(node, server)
 
 

@@ -98,7 +98,7 @@ def test_guest_signs_what_the_node_signs_for_the_same_named_operation(show: Show
             op.sit(), op.leave(), op.bet("odds 8", 5), op.bets([["yo", 1], ["hop 1 2", 2]]),
             op.reduce("place 6", 6), op.takeDown("come 8"), op.call("hard 4", true),
             op.call("hard 4", false), op.passDice(), op.ready(), op.roll(), op.rebuy(),
-            op.admit({ join: "", stack: 1, replaces: [] }), op.remove(1), op.endGame(),
+            op.endGame(),
             op.setLocked(true), op.setLocked(false), op.setPaused(true), op.setPaused(false),
           ];
           return [JSON.stringify(named), named.slice(0, 12).map(toProtocol)];

@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, Page, expect
 from bench.browser import CHROMIUM_ARGS, FULL_CHROMIUM
 from node.web.http import CONNECTIONS_PER_BROWSER, REQUESTS_BURST
 from tests.node.web.conftest import GUEST_INVITES, TIMEOUT_SECONDS, Party, Visit
-from tests.node.web.test_guest_failover import enter_code
+from tests.node.web.test_guest_failover import ask_to_restore
 
 pytestmark = pytest.mark.extended
 
@@ -48,11 +48,8 @@ def test_page_works_and_warns_when_site_data_is_blocked(
         page.goto(qr_link(party))
         expect(page.locator("#lobby")).to_contain_text("This browser blocks site data")
         join(page, "Bo")
-        page.get_by_role("button", name="Rejoin code").click()
-        code = page.locator("#rejoin-code").inner_text()
         page.reload()
-        enter_code(page, code)
-        expect(page.locator("#players .me")).to_contain_text("You")
+        ask_to_restore(page, "Bo")
         page.goto(party.host)
         expect(page.locator(".trust")).to_contain_text("Anna is the house")
 

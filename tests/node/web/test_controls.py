@@ -2,12 +2,15 @@
 
 import re
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
+from tests.node.web.accessibility import assert_accessible
+from tests.node.web.apps import App
 from tests.node.web.conftest import (
     GUEST_INVITES,
     TIMEOUT_SECONDS,
@@ -78,7 +81,7 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     expect(ben.locator(".roster li", has_text="Direct")).to_have_count(2)
     press(ben, "End game")  # The request has to be reachable above two dialogs.
     phone = ask_to_join(visit, f"{guest_url}#invite={GUEST_INVITES[guest_url]}", "Dev")
-    shows(anna, "1 of 2")
+    shows(anna, "Dev wants to join from a phone")
     confirm(ben, "Approve")
     confirm(ben, "Cancel")
     open_players(phone)
@@ -104,8 +107,9 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     computers["Carla"][0].kill()
     shows(anna, "2 of 3 computers online")
     press(anna, "Waiting for Carla")
+    assert_accessible(anna)
     press(anna, "Continue without Carla")
-    shows(anna, "1 of 2 agreed. Waiting for Ben.")
+    shows(anna, "Waiting for Ben to agree.")
     shows(ben, "Anna chose to continue")
     press(ben, "Continue without Carla")
     shows(anna, "2 of 2 computers online")
@@ -120,6 +124,9 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     confirm(ben, "End game")
     press(ben, "Play again")
     shows(anna, "Ben proposed the next game: fresh stacks")
+    shows(anna, "Computers Anna and Ben")
+    for page in (anna, ben):
+        assert_accessible(page)
     press(anna, "Play again")
     shows(anna, "2 of 2 computers online")
     open_players(anna)
@@ -127,3 +134,76 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     shows(anna, "Leave and end the game?")
     confirm(anna, "Leave")
     shows(ben, "Play again")
+
+
+def test_others_agree_to_a_removal_at_a_table_of_three_with_one_click(
+    visit: Visit, computers: Computers
+) -> None:
+    anna, ben = (visit(computers[name][1]) for name in ("Anna", "Ben"))
+    shows(anna, "Online")
+    open_players(anna)
+    for name in ("Carla", "Remove"):
+        press(anna.get_by_role("dialog"), name)
+    shows(anna, "you continue at a new one with Ben.")
+    confirm(anna, "Remove")
+    shows(anna, "New to you: Ben.")  # This table was stored without rosters.
+    press(anna, "Continue")
+    shows(ben, "Anna chose to continue")
+    shows(ben, "Anna has removed Carla.")
+    assert_accessible(ben)
+    with anna.expect_event("load"):
+        press(ben, "Continue without Carla")
+    open_players(anna)
+    expect(anna.locator(".roster .who b")).to_have_text([re.compile("Anna|Ben")] * 2)
+
+
+def test_player_is_removed_at_a_table_of_two_and_let_back_in(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna, ben = start_app("Anna"), start_app("Ben")
+    ben.join_lobby("Ben", anna.open_lobby()["lobby"]["link"])
+    anna.start_game()
+    ben.wait_for_stage("table")
+    page, invite = visit(anna.link), anna.call("invite")
+    open_players(page)
+    for name in ("Ben", "Remove"):
+        press(page.get_by_role("dialog"), name)
+    for text in ("with nobody else", "All of Ben’s devices", "you would be the house"):
+        expect(page.get_by_role("alertdialog")).to_contain_text(text)
+    page.get_by_label("Also reset my link").check()
+    assert_accessible(page)
+    with page.expect_event("load"):
+        confirm(page, "Remove")
+    open_players(page)
+    expect(page.locator(".roster .who b")).to_have_text(["Anna (you)"])
+    assert anna.call("invite") != invite
+    assert_accessible(page)
+    press(page, "Let back in")
+    expect(page.get_by_role("heading", name="Removed")).to_have_count(0)
+
+    (group,) = anna.call("app/home", {})["groups"]
+    ben.call("app/home", {})
+    ben.join_lobby("Ben", anna.open_lobby(group=group["id"])["lobby"]["link"])
+    shows(page, "2 players are here")
+
+
+def test_only_the_new_link_leads_to_the_table_after_a_reset(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna, ben = start_app("Anna"), start_app("Ben")
+    old = anna.open_lobby()["lobby"]["link"]
+    anna.start_game()
+    page = visit(anna.link)
+    press(page, "Friday: Invite")
+    expect(page.locator("#invite")).to_have_text(old)
+    assert_accessible(page)
+    press(page, "Reset link")
+    confirm(page, "Reset link")
+    for part in urlsplit(old).fragment.split("&"):  # One is for phones, and one for computers.
+        expect(page.locator("#invite")).not_to_contain_text(part)
+    ben.call("app/join", {"nickname": "Ben", "link": old})
+    assert "no longer valid" in ben.wait_for_stage("home")["error"]
+    ben.call("app/join", {"nickname": "Ben", "link": page.locator("#invite").inner_text()})
+    shows(page, "Ben wants to join from a computer")
+    press(page.get_by_role("dialog"), "Approve")
+    ben.wait_for_stage("table")

@@ -8,14 +8,14 @@ from pathlib import Path
 from node.storage.keystore import Keys
 from node.web.feed import game_page_state
 from tests.node.view_fixtures import ANNA, BEN, CARLA, RULES, TABLE
-from tests.node.web.guest_host import INVITE, hosting_table
+from tests.node.web.guest_host import hosting_table
 
 
 async def test_new_guest_is_not_shown_a_shared_view_from_before_they_joined(tmp_path: Path) -> None:
     guest = Keys(b"g" * 32)
     async with hosting_table(tmp_path) as host:
         shared_view = host.table.view()
-        assert await host.join(guest, "Gus", INVITE) == ""
+        await host.join(guest, "Gus")
         host.feed._views = {(host.table, b""): shared_view}  # The next update is not due yet.
         async with aclosing(host.feed.events(guest.identity.public_key)) as events:
             view = json.loads(await anext(events))["view"]

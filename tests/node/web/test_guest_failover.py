@@ -5,8 +5,10 @@ import re
 import socket
 import subprocess
 import sys
+from collections.abc import Callable
 from contextlib import aclosing
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 import trio
@@ -20,21 +22,29 @@ from node.replica.mempool import sign_action
 from node.replica.replica import DEFER_MS_MAX
 from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
 from node.storage.app_settings import load_app_settings, update_app_settings
+from node.storage.config import DataDir
 from node.web.guests import PORTS
-from tests.node.processes import run_checked
+from tests.node.processes import run_checked, wait_until
 from tests.node.web.accessibility import assert_accessible
+from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.conftest import (
     ROOT,
     TIMEOUT_SECONDS,
     FourNodeTable,
     Party,
     Visit,
+    listening_ports,
     play_one_roll,
 )
 from tests.node.web.guest_host import hosting_table
 from tests.node.web.test_guests import fetch, sit_down
 
 pytestmark = pytest.mark.extended
+
+FRAME_IS_LOADED_JS = """() => {
+  const frames = document.querySelectorAll("iframe");
+  return frames.length === 1 && frames[0].contentDocument?.URL.endsWith("failover-frame");
+}"""
 
 
 @pytest.mark.slow
@@ -110,10 +120,22 @@ def bet_on_field(phone: Page, chips: int) -> None:
     expect(chip).to_have_class(re.compile(r"^my-chip p[0-7]( striped)?$"))
 
 
-def enter_code(phone: Page, code: str) -> None:
-    phone.get_by_role("button", name="Restore my seat").click()
-    phone.get_by_label("Rejoin code or name").fill(code)
-    phone.keyboard.press("Enter")
+def ask_to_restore(phone: Page, name: str) -> None:
+    phone.locator("#name").fill(name)
+    phone.get_by_role("button", name="Take a seat").click()
+    phone.get_by_role("button", name="ask the table").click()
+    expect(phone.locator("#lobby")).to_contain_text("Waiting for the table to restore your seat.")
+
+
+def wait_for_fallbacks(phone: Page, count: int) -> None:
+    """Wait until the page can reach the guest servers of this many other computers."""
+    store = phone.evaluate_handle("import('/lib/store.js')")
+    phone.wait_for_function(f"(store) => store.game?.guestServers.length > {count}", arg=store)
+    phone.wait_for_function(FRAME_IS_LOADED_JS)
+
+
+def agree_to_fallback(phone: Page) -> None:
+    phone.locator("#primary", has_text="Play through").click()
 
 
 def test_guest_fails_over_when_serving_node_is_killed(
@@ -135,10 +157,12 @@ def test_guest_fails_over_when_serving_node_is_killed(
     )
     assert "Ben" in run_checked("verify", "--data", four_nodes.data_dirs["Emil"], proof)[0]
 
-    phone.on("dialog", lambda dialog: dialog.accept())
-    phone.locator("#bet-field").click()
+    wait_for_fallbacks(phone, 3)
+    with phone.expect_request("**/actions"):
+        phone.locator("#bet-field").click()
     four_nodes.nodes["Anna"].kill()  # The bet in flight must be applied exactly once.
-    expect(phone.locator(".toast")).to_contain_text("You’re now playing through Carl’s")
+    expect(phone.locator(".toast")).to_contain_text("Anna’s computer went offline")
+    agree_to_fallback(phone)
     expect(phone.locator("#bet-field .my-chip")).to_have_class(
         re.compile(r"^my-chip p[0-7]( striped)?$")
     )
@@ -146,24 +170,61 @@ def test_guest_fails_over_when_serving_node_is_killed(
     play_one_roll(four_nodes.guest_urls["Carl"], phone)
     expect(phone.locator("#history li").last).to_have_class(re.compile("verified"))
     phone.locator(".trust").click()
-    expect(phone.locator("#sheet")).to_contain_text("You’re playing as Carl’s guest")
+    expect(phone.locator("#sheet")).to_contain_text(re.compile("as (Carl|Dora|Emil)’s guest"))
     expect(phone.locator("#sheet")).to_contain_text("this page came from Anna’s computer")
-    phone.get_by_role("button", name="Get my rejoin code").click()
-    expect(phone.locator("#sheet")).to_contain_text(
-        "in case this phone or Carl’s computer goes down"
-    )
-    expect(phone.locator("#sheet")).to_contain_text(four_nodes.guest_urls["Carl"].split("/")[2])
-    rejoined = visit(four_nodes.guest_urls["Carl"])  # A reload would fail.
-    expect(rejoined.get_by_role("heading", level=1)).to_have_text("The table is full.")
-    enter_code(rejoined, phone.locator("#rejoin-code").inner_text())
-    expect(rejoined.locator("#players .me")).to_contain_text("You")
+
+
+@pytest.mark.posix("Wine does not list the listening sockets of another process")
+def test_computer_says_that_it_serves_phones_and_remembers_a_refusal(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    def served() -> list[str]:
+        return sorted(name for name, _ in anna.call("table")["view"]["guest_servers"])
+
+    anna, ben = start_app("Anna"), start_app("Ben")
+    start_together(anna, ben)
+    page = visit(ben.link)
+    notice = page.get_by_role("group", name="also serves phones, in case Anna’s goes offline")
+    wait_until(lambda: served() == ["Anna", "Ben"])
+    port = load_app_settings(DataDir(ben.data_dir)).guest_port
+    assert port in listening_ports(ben.process.pid)
+    notice.get_by_role("button", name="Stop serving").click()
+    wait_until(lambda: served() == ["Anna"])
+    expect(notice).to_have_count(0)
+    page.close()
+    assert port not in listening_ports(ben.process.pid)
+
+    ben.kill()
+    ben.start()
+    ben.wait_for_stage("table")
+    ben.wait_for_view(lambda view: not view["offline"])
+    # A heartbeat comes after 5 s, in which the node has looked at Anna's address several times.
+    with urlopen(ben.request("app", Accept="text/event-stream")) as events:
+        assert any(line.startswith(b":") for line in events)
+    assert port not in listening_ports(ben.process.pid)
+    run_checked("guests", "--data", ben.data_dir, 4)
+    wait_until(lambda: served() == ["Anna", "Ben"])
+
+
+def start_together(host: App, *others: App) -> str:
+    """Start a game of these apps, and return its link."""
+    link = str(host.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"])
+    for app in others:
+        app.call("app/join", {"nickname": app.data_dir.name, "link": link})
+    for app in others:
+        app.wait_for(lambda state: state["lobby"] and len(state["lobby"]["players"]) > len(others))
+        app.call("app/ready", {})
+    host.wait_for(lambda state: not state["lobby"]["agreement"]["waiting_for"])
+    host.start_game()
+    for app in others:
+        app.wait_for_stage("table")
+    return link
 
 
 def leave(guest_url: str, phone: Page) -> None:
     """Leave the game with an action signed by the guest key stored in `phone`."""
-    key = SigningKey(
-        bytes.fromhex(phone.evaluate("import('/lib/guest.js').then((guest) => guest.rejoinCode())"))
-    )
+    seed = phone.evaluate("import('/lib/guest.js').then((guest) => guest.recall('seat'))")
+    key = SigningKey(bytes.fromhex(seed))
     table = fetch(f"{guest_url}api/v1/table?as={key.public_key.hex()}")[1]
     view, chain = table["view"], bytes.fromhex(table["chain"])
     signed = sign_action(key, chain, 0, view["seq"] + 1, [Leave(view["session"])])
@@ -185,8 +246,11 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_part
     phone.locator("#sheet .close").click()
     phone.context.set_offline(offline=True)
     phone.unroute("**/api/v1/rolls/*")
-    phone.clock.run_for(60_000)
+    phone.clock.run_for(11_000)
     expect(phone.locator("#headline")).to_have_text("Reconnecting…")
+    phone.clock.run_for(49_000)
+    expect(phone.locator("#headline")).to_have_text("Can’t find the table.")
+    expect(phone.locator("#hint")).to_contain_text("ask one for their QR code")
     play_one_roll(party.host, host)
     # Simulates the table unseating a player who is offline for too long.
     leave(party.guest_url, phone)
@@ -199,35 +263,21 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_part
     expect(phone.locator("#history li:not(.verified)")).to_have_count(0)
 
 
-@pytest.mark.long
-def test_rejoin_code_restores_seat_in_another_browser(visit: Visit, party: Party) -> None:
-    phone = sit_down(visit, party.guest_url, "Gina")
-    offered = phone.locator("#secondary", has_text="Rejoin code")
-    offered.click()
-    expect(phone.locator("#sheet")).to_contain_text("It works while Anna’s computer is running.")
-    code = phone.locator("#rejoin-code").inner_text()
-    phone.keyboard.press("Escape")
+def test_phone_at_another_address_gets_its_seat_and_stack_after_one_approval(
+    visit: Visit, own_party: Party, tmp_path: Path
+) -> None:
+    phone = sit_down(visit, own_party.guest_url, "Gina")
     bet_on_field(phone, 5)
-    expect(offered).to_have_count(0)
-    assert re.fullmatch(r"[0-9a-f]{64}", code)
-    other = visit(party.guest_url)
-    urls: list[str] = []
-    other.on("framenavigated", lambda frame: urls.append(frame.url))
-    other.on("request", lambda request: urls.append(request.url))
-    enter_code(other, "ab" * 32)  # Such as the code for another table.
-    expect(other.get_by_role("dialog")).to_contain_text(
-        "No seat at this table has that code or name"
-    )
-    other.keyboard.press("Escape")
-    enter_code(other, f" {code.upper()} ")
-    expect(other.locator("#bet-field .my-chip")).to_have_text("5")
-    assert code not in " ".join(urls).lower()
-    bet_on_field(other, 10)
-    other.reload()
-    expect(other.locator("#bet-field .my-chip")).to_have_text("10")
-
-    same_name = visit(party.guest_url)
-    same_name.locator("#name").fill("gina")
-    same_name.get_by_role("button", name="Take a seat").click()
-    expect(same_name.get_by_role("alert")).to_contain_text("Is this you, Gina? Ask the table")
-    assert_accessible(same_name)
+    phone.goto(own_party.guest_url.replace("127.0.0.1", "localhost"))  # It has no key there.
+    phone.locator("#name").fill("gina")
+    phone.get_by_role("button", name="Take a seat").click()
+    expect(phone.get_by_role("alert")).to_contain_text("Is this you, Gina? Ask the table")
+    assert_accessible(phone)
+    ask_to_restore(phone, "gina")
+    phone.reload()
+    expect(phone.locator("#lobby")).to_contain_text("Waiting for the table to restore your seat.")
+    run_checked("restore", "--data", tmp_path / "anna", "Gina")
+    expect(phone.locator("#players .me")).to_contain_text("You")
+    expect(phone.locator("#rail .stack strong")).to_have_text("10,000")
+    standings = fetch(f"{own_party.guest_url}api/v1/report")[1]["standings"]
+    assert sorted(row["name"] for row in standings["game"]["players"]) == ["Anna", "Gina"]

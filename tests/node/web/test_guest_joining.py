@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from urllib.request import urlopen
@@ -12,7 +12,9 @@ from playwright.sync_api import expect
 
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
+from tests.node.processes import run_checked
 from tests.node.tables import free_ports
+from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.conftest import (
     GUEST_INVITES,
     Party,
@@ -23,6 +25,7 @@ from tests.node.web.conftest import (
     store_table,
 )
 from tests.node.web.test_guests import fetch, sit_down
+from tests.node.web.test_lobby_page import ask_for_seat, shows
 
 pytestmark = pytest.mark.extended
 
@@ -39,7 +42,10 @@ def test_guest_server_reveals_the_invite_to_nobody(party: Party) -> None:
     assert qr_code("") == qr_code("%C3%A4") == qr_code(invite[:-1]) != qr_code(invite)
 
 
-def test_guest_without_the_invite_waits_until_the_host_approves(visit: Visit, party: Party) -> None:
+def test_guest_without_the_invite_waits_until_the_host_approves(
+    visit: Visit, private_party: Party
+) -> None:
+    party = private_party
     host, phone = visit(party.host), visit(f"{party.guest_url}#invite=wrong")
     phone.locator("#name").fill("Uma")
     phone.get_by_role("button", name="Take a seat").click()
@@ -48,15 +54,82 @@ def test_guest_without_the_invite_waits_until_the_host_approves(visit: Visit, pa
     phone.wait_for_event("request", lambda request: "/join?" in request.url)  # It asks again.
     host.get_by_role("button", name="Invite").click()
     assert GUEST_INVITES[party.guest_url] in str(host.locator("#sheet img").get_attribute("src"))
-    request = host.get_by_role("group", name="Uma wants to join, without the QR code")
+    request = host.get_by_role("group", name=re.compile("^Uma wants to join.*without"))
     request.get_by_role("button", name="Approve").click()
     expect(phone.locator("#players .me")).to_contain_text("You")
+
+
+def test_waiting_phone_does_not_ask_for_the_seat_of_a_namesake_who_got_in_first(
+    visit: Visit, private_party: Party
+) -> None:
+    guest_url = private_party.guest_url
+    typed = ask_for_seat(visit(guest_url), "Bob")
+    shows(typed, "Waiting for Anna to let you in.")
+    typed.goto("about:blank")
+    scanned = ask_for_seat(visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}"), "Bob")
+    visit(private_party.host).get_by_role("group", name=re.compile("^Bob.*phone$")).get_by_role(
+        "button", name="Approve"
+    ).click()
+    expect(scanned.locator("#players .me")).to_contain_text("You")
+    typed.goto(guest_url)
+    shows(typed, "Join Anna’s table.")
+
+
+def test_removed_phone_does_not_come_back_through_the_qr_code(
+    visit: Visit, private_party: Party, tmp_path: Path
+) -> None:
+    data, guest_url = ("--data", tmp_path / "anna"), private_party.guest_url
+    link = f"{guest_url}#invite={GUEST_INVITES[guest_url]}"
+    phone = ask_for_seat(visit(link), "Gina")
+    shows(phone, "Waiting for Anna to let you in.")
+    run_checked("admit", *data, "Gina")
+    expect(phone.locator("#players .me")).to_contain_text("You")
+    run_checked("remove", *data, "Gina")
+    shows(phone, "The other players have removed you.")
+    run_checked("end", *data)
+    run_checked("new-game", *data)
+    expect(ask_for_seat(phone, "Gina").get_by_role("alert")).to_contain_text("has removed you")
+
+    shows(ask_for_seat(visit(link), "Gina"), "Waiting for Anna to let you in.")  # A new key.
+    expect(visit(private_party.host).locator("#overlay")).to_contain_text("whom you removed")
+    players = fetch(f"{guest_url}api/v1/table")[1]["view"]["players"]
+    assert [player["name"] for player in players] == ["Anna"]
+
+
+def test_phone_sleeps_through_the_start_and_a_new_link_and_needs_no_tap(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna = start_app("Anna")
+    link = anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"]
+    phone = visit(link)
+    shows(ask_for_seat(phone, "Gus"), "You’re in, Gus.")
+    phone.get_by_role("button", name="Leave").click()
+    anna.wait_for(lambda state: len(state["lobby"]["players"]) == 1)
+    shows(ask_for_seat(phone, "Gina"), "You’re in, Gina.")
+    phone.goto("about:blank")  # A phone may also discard a sleeping tab.
+    anna.start_game()
+    assert "invite" in anna.call("invite/reset", {})
+    phone.goto(link)
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
+    play_one_roll(anna.link, phone)
+
+    phone.goto("about:blank")
+    anna.call("operations", {"op": "end_game"})
+    anna.wait_for_view(lambda view: view["ended"])
+    anna.call("app/home", {})
+    (group,) = anna.wait_for(lambda state: state["groups"])["groups"]
+    anna.open_lobby(rules=UNTIMED_RULES, group=group["id"])
+    phone.goto(link)
+    shows(phone, "You’re in, Gina.")
+    anna.kill()
+    shows(phone, "Can’t find the table.")
 
 
 @contextmanager
 def node_with_guests(data_dir: DataDir) -> Iterator[str]:
     """Run a node, yield the URL of its guest server, and then kill the node."""
-    with start_node("run", "--data", data_dir.root, "--guests", 2, "--exit-on-eof") as node:
+    options = ("--guests", 2, "--admit-all", "--exit-on-eof")
+    with start_node("run", "--data", data_dir.root, *options) as node:
         try:
             yield read_guest_url(node)
         finally:
@@ -81,14 +154,13 @@ def test_join_survives_a_restart_and_another_group_gets_another_key(
         phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
         assert phone.url == guest_url
         # The node accepts the request, and loses it in the crash.
-        phone.route("**/join?*", lambda route: route.fulfill(json=[{"refused": ""}]))
+        phone.route("**/join?*", lambda route: route.fulfill(json={"status": "waiting"}))
         phone.locator("#name").fill("Ben")
         with phone.expect_response("**/join?*"):
             phone.get_by_role("button", name="Take a seat").click()
     phone.unroute("**/join?*")
     with node_with_guests(friday):
         expect(phone.locator("#players .me")).to_contain_text("You")
-    assert friday.guest_invite.stat().st_mode & 0o077 == 0
     first_key = phone.evaluate(identity)
     with node_with_guests(new_table(tmp_path / "saturday", port)):
         phone.locator("#name").wait_for()

@@ -18,9 +18,9 @@ from playwright.sync_api import Browser, Page
 
 from bench.servers import Authority, running_mosquitto, running_nats
 from node.control.control_socket import open_control
+from node.control.requests import DecideRequest
 from node.network.site_link import guest_secret
-from node.replica.genesis import NO_INVITE, Join
-from node.replica.membership import Admit
+from node.replica.genesis import Join
 from node.storage.config import DataDir
 from node.storage.internet import InternetSettings, write_internet
 from node.storage.keystore import Keys, credentials_of
@@ -117,7 +117,7 @@ async def approve(data_dir: Path) -> None:
         async with await open_control(data_dir) as node:
             view = await node.wait_for_view(lambda view: bool(view.join_requests))
             (request,) = view.join_requests
-            await node.submit([Admit(request.join, request.stack, ())])
+            await node.call(DecideRequest(request.id, "approve"))
 
 
 def test_handshake_reproduces_the_transcript_of_an_independent_implementation(phone: Page) -> None:
@@ -147,15 +147,15 @@ def test_guest_is_approved_and_then_switches_relay_and_node(
         link_to([first.url], nodes["Anna"])
         state = call("table")
         assert set(state["view"]["member_keys"]) == set(nodes.values())
-        assert call("invite", b"{}")["code"] == "forbidden"
-        join = Join(NO_INVITE, member_of(guest, "Dev"), ())
-        assert not call("join", sign_join(guest, bytes.fromhex(state["chain"]), join))[0]["refused"]
+        assert call("invite")["code"] == "forbidden"
+        join = sign_join(guest, bytes.fromhex(state["chain"]), Join(member_of(guest, "Dev"), 1))
+        assert call(f"join?chain={state['chain']}", join)["status"] == "waiting"
         own_view = f"table?as={guest.identity.public_key.hex()}"
         (request,) = call(own_view)["view"]["join_requests"]
         assert not request["approved"]
-        approvals = [pool.submit(trio.run, approve, tmp_path / name) for name in nodes]
+        approval = pool.submit(trio.run, approve, tmp_path / "Anna")
         assert phone.evaluate(WAIT_FOR_EVENT_JS, guest.identity.public_key.hex() + '"]')
-        assert [approval.result() for approval in approvals] == [None, None]
+        approval.result()
 
         link_to([first.url, second.url], nodes["Anna"])
         assert call(own_view)["view"]["me"] == 2

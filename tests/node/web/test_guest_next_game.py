@@ -1,23 +1,31 @@
 """A guest's page across the games of a group: following, restoring a seat, and the end."""
 
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable
 from pathlib import Path
 from urllib.request import Request, urlopen
 
+import psutil
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.node.processes import run_checked
+from tests.node.processes import run_checked, wait_until
+from tests.node.web.apps import App
 from tests.node.web.conftest import (
     GUEST_INVITES,
-    TIMEOUT_SECONDS,
     FourNodeTable,
     Visit,
     play_one_roll,
     table_with_guests,
 )
-from tests.node.web.test_guest_failover import bet_on_field, enter_code
+from tests.node.web.test_guest_failover import (
+    agree_to_fallback,
+    ask_to_restore,
+    bet_on_field,
+    start_together,
+    wait_for_fallbacks,
+)
 from tests.node.web.test_guests import fetch, sit_down
+from tests.node.web.test_lobby_page import ask_for_seat
 
 pytestmark = pytest.mark.extended
 
@@ -43,7 +51,6 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         phone.evaluate("sessionStorage.clear()")  # Following must not need the guest invite.
         phone.reload()
         bet_on_field(phone, 5)
-        code = phone.evaluate("import('/lib/guest.js').then((guest) => guest.rejoinCode())")
         run_checked("end", *data)
         shows(phone, "#results", "Final stack")
         run_checked("continue", *data)
@@ -58,37 +65,65 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         run_checked("end", *data)
         run_checked("new-game", *data, "--rule", "buy_in=500")
         shows(phone, "#lobby", "Changed: Buy-in: 500")
-        other = visit(guest_url)
-        enter_code(other, code)
-        shows(other, "#lobby", "Welcome back, Bob.")
+        phone.reload()
+        shows(phone, "#lobby", "Play on as Bob")
         assert guest_stacks(guest_url) == []
         phone.get_by_role("button", name="Join the next game").click()
         shows(phone, "#rail .stack strong", "500")
 
 
+@pytest.mark.parametrize("is_silent", [False, True], ids=["host quits", "host stops answering"])
+@pytest.mark.posix("It suspends a process")
+def test_phone_is_back_after_one_tap_when_the_others_continue_without_its_host(
+    visit: Visit, start_app: Callable[[str], App], *, is_silent: bool
+) -> None:
+    anna, *others = map(start_app, ("Anna", "Carl", "Dora"))
+    phone = ask_for_seat(visit(start_together(anna, *others)), "Bob")
+    (request,) = anna.wait_for_view(lambda view: view["join_requests"])["join_requests"]
+    anna.call(f"requests/{request['id']}/approve", {})  # The others need no click for a phone.
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
+    bet_on_field(phone, 5)
+    wait_for_fallbacks(phone, 2)
+    requests: list[str] = []
+    phone.on("request", lambda request: requests.append(request.url))
+    try:
+        psutil.Process(anna.process.pid).suspend() if is_silent else anna.kill()
+        for app in others:
+            app.wait_for_view(lambda view: view["next_game"]["is_possible"])
+            assert "error" not in app.call("next-game", {})
+        store = phone.evaluate_handle("import('/lib/store.js')")
+        is_back = "({ game }) => game.isMember && !game.names.includes('Anna')"
+        phone.wait_for_function(is_back, arg=store)
+    finally:
+        anna.process.kill()
+        anna.process.communicate()
+    # Each stream that gets no answer would add 5 s to the 10 s in which silence is noticed.
+    streams = [url for url in requests if "/table?as=" in url]
+    assert [url.startswith(phone.url) for url in streams] == [True] * (not is_silent) + [False]
+    shows(phone, "#hint", "could change which bets you place")
+    agree_to_fallback(phone)
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
+    shows(phone, "#hint", "Your field bet of 5 was cashed out for 5.")
+    bet_on_field(phone, 5)
+
+
 @pytest.mark.long
-def test_guest_of_an_absent_host_follows_through_a_fallback(
+def test_phone_leaves_a_fallback_that_the_others_have_left_behind(
     visit: Visit, four_nodes: FourNodeTable
 ) -> None:
     phone = sit_down(visit, four_nodes.guest_urls["Anna"], "Bob")
-    bet_on_field(phone, 5)
-    frame = "document.querySelector('iframe')?.contentDocument"
-    phone.wait_for_function(f"() => {frame}?.URL.endsWith('failover-frame')")
-    for name in ("Anna", "Dora"):
+    wait_for_fallbacks(phone, 3)
+    first, absent, last = phone.evaluate(
+        "import('/lib/store.js').then(({ game }) => game.validators.filter((v) => v !== 'Anna'))"
+    )
+    for name in ("Anna", absent):
         four_nodes.nodes[name].kill()
-    carl_url = four_nodes.guest_urls["Carl"]
-    for _ in range(TIMEOUT_SECONDS * 10):
-        if fetch(f"{carl_url}api/v1/table")[1]["view"]["next_game"]["is_possible"]:
-            break
-        phone.wait_for_timeout(100)
-    with ThreadPoolExecutor() as pool:
-        data_dirs = [four_nodes.data_dirs[name] for name in ("Carl", "Emil")]
-        list(pool.map(lambda data_dir: run_checked("continue", "--data", data_dir), data_dirs))
-    shows(phone, "#hint", "Your field bet of 5 was cashed out for 5.")
-    shows(phone, "#primary", "Your stack is 10,000 chips")
-    expect(phone.locator("#players .me.watching")).to_be_visible()
-    phone.once("dialog", lambda dialog: dialog.accept())
-    phone.locator("#primary").click()
+    shows(phone, "#primary", f"Play through {first}")
+    url, data = four_nodes.guest_urls[last], ("--data", four_nodes.data_dirs[last])
+    wait_until(lambda: fetch(f"{url}api/v1/table")[1]["view"]["next_game"]["is_possible"])
+    run_checked("continue", *data, "--start-after", 0)
+    shows(phone, "#primary", f"Play through {last}")
+    agree_to_fallback(phone)
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     bet_on_field(phone, 5)
 
@@ -119,7 +154,8 @@ def test_host_adds_seats_restores_a_guest_locks_the_table_and_leaves(
         shows(phone, "#bar", "Locked")
         third = visit(guest_url)
         shows(third, "#lobby", "This table is locked.")
-        enter_code(third, "Bob")
+        third.get_by_role("button", name="Restore my seat").click()
+        ask_to_restore(third, "Bob")
         host = visit(address)
         host.get_by_role("button", name="Restore seat").click()
         question = host.get_by_role("alertdialog", name="chips to the new device?")

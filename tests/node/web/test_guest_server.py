@@ -3,28 +3,34 @@
 import json
 import re
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import trio
 import trio.testing
-from msgspec import structs
 from trio.testing import MockClock
 
 from node.app.requests import ROUTES
+from node.app.servers import _neighboring_host
+from node.control.control import Control
+from node.control.requests import ResetInvite
+from node.errors import OperatorError
 from node.game.operations import Sit
 from node.game.receipts import BlockResult
-from node.replica.genesis import NO_INVITE, Join
-from node.replica.membership import JOIN_BYTES_MAX, Remove
+from node.replica.genesis import Join
+from node.replica.membership import JOIN_BYTES_MAX
 from node.replica.mempool import sign_action
 from node.runtime.guest_actions import FORWARDED_BYTES_MAX
+from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
-from node.storage.table_file import member_of
+from node.storage.table_file import member_of, sign_join
 from node.web.guests import ANONYMOUS, REPORT_LIFETIME_SECONDS
 from node.web.http import Response
 from node.web.routes import API
-from tests.node.web.guest_host import INVITE, GuestHost, hosting_lobby, hosting_table, request_for
+from tests.node.lifecycle.groups import party
+from tests.node.web.guest_host import GuestHost, hosting_lobby, hosting_table, request_for
 
 GUS, EVE = Keys(b"g" * 32), Keys(b"e" * 32)
 GUEST_ROUTES = {
@@ -35,7 +41,6 @@ GUEST_ROUTES = {
     "GET /blocks/{height}",
     "GET /report",
     "GET /failover-frame",
-    "POST /lobby",
     "POST /join",
     "POST /actions",
 }
@@ -73,21 +78,19 @@ async def test_request_without_a_valid_key_is_anonymous_and_never_the_owners(
         assert (state["view"]["me"], state["guest_invite"]) == (-1, "")
 
 
-async def test_empty_invite_is_not_accepted_before_the_server_has_one(host: GuestHost) -> None:
-    host.feed.set_guest_link("", "")
-    assert await host.join(EVE, "Eve", "") == ""
-    assert host.guests == []
-
-
 async def test_other_sites_get_nothing_and_another_members_page_gets_only_the_api(
     host: GuestHost,
 ) -> None:
-    host.server._known_addresses["ben"].append("10.0.0.2:7777")
+    """The server has never heard of that member, as after a Continue and a restart."""
     assert (await host.fetch("/")).status == 200
     assert (await host.fetch("/", host="bank.example")).status == 421
     for target, origin, status in (
         ("/api/v1/app", "http://10.0.0.2:7777", 200),
+        ("/api/v1/app", "http://[fd00::2]:7777", 200),
         ("/api/v1/app", "http://bank.example", 403),
+        ("/api/v1/app", "http://10.0.0.2.bank.example:7777", 403),
+        ("/api/v1/app", "http://8.8.8.8:7777", 403),
+        ("/api/v1/app", "null", 403),
         ("/", "http://10.0.0.2:7777", 403),
     ):
         assert (await host.fetch(target, origin=origin)).status == status
@@ -98,45 +101,76 @@ async def test_only_the_lobby_is_served_while_it_is_open(tmp_path: Path) -> None
         for path, status in (("table", 503), ("report", 503), ("app", 200)):
             assert (await host.fetch(f"/api/v1/{path}")).status == status
         await host.start_game()
-        assert await host.visit("Gus", is_remote=False) is None
         assert (await host.fetch("/api/v1/table")).status == 200
 
 
-async def test_guest_invite_admits_only_on_the_local_network(host: GuestHost) -> None:
-    assert await host.join(EVE, "Eve", "a guess") == ""
-    assert await host.join(EVE, "Eve", INVITE, is_remote=True) == ""
-    assert await host.join(GUS, "Gus", INVITE) == ""
-    assert host.guests == ["Gus"]
-    assert [request.name for request in host.table.view().join_requests] == ["Eve"]
-
-
-async def test_remote_guest_gets_an_invite_for_one_name_and_one_key(tmp_path: Path) -> None:
+async def test_only_the_current_invite_gets_a_phone_into_the_lobby(tmp_path: Path) -> None:
     async with hosting_lobby(tmp_path) as host:
-        assert (await host.visit("Uma", INVITE, is_remote=False))["invite"] == INVITE
-        assert (await host.visit("Gus", INVITE, is_remote=True))["invite"] == ""
-        (request,) = host.server.lobby.state().requests
-        host.server.lobby.decide(request.id, approve=True)
-        invite = (await host.visit("Gus", is_remote=True))["invite"]
-        assert invite not in {"", INVITE}
+        old = host.invite
+        assert (await host.ask(GUS, "Gus", f"invite={old}"))["status"] == "seated"
+        await Control(host.node).call(ResetInvite())
+        for invite in ("", "no hex", "00", host.invite[:-2], old):
+            assert (await host.ask(EVE, "Eve", f"invite={invite}"))["status"] == "waiting"
+        assert (await host.ask(EVE, "Eve", "withdraw=true"))["status"] == "done"
         await host.start_game()
-        await host.join(EVE, "Eve", invite, is_remote=True)
-        await host.join(Keys(b"x" * 32), "Gus", "a guess", is_remote=True)
-        assert host.guests == []
-        await host.join(GUS, "Gus", invite, is_remote=True)
-        assert host.guests == ["Gus"]
-        await host.table.runtime.submit([Remove(1)])
-        await host.join(Keys(b"y" * 32), "Gus", invite, is_remote=True)
-        assert host.guests == ["Gus"], "the removed guest's invite admitted a new key"
+        assert (await host.ask(EVE, "Eve"))["status"] == "waiting"
+        assert [request.approved for request in host.table.place.join_requests()] == [False]
+        await host.ask(GUS, "Gus")  # Start has approved him.
+        await host.wait_for_guest("Gus")
 
 
-async def test_invalid_join_request_is_refused_before_it_reaches_the_node(host: GuestHost) -> None:
-    member = member_of(GUS, "Gus")
-    misnamed = host.sign(GUS, Join(NO_INVITE, structs.replace(member, nickname="Gus\0"), ()))
-    assert b"your name" in (await host.fetch("/api/v1/join", misnamed)).body
-    oversized = host.sign(GUS, Join(NO_INVITE, member, ("ä" * 80,) * 8))
-    assert len(oversized) > JOIN_BYTES_MAX
-    for body in (b"junk", host.sign(GUS, Join(b"personal invite!", member, ())), oversized):
-        assert (await host.fetch("/api/v1/join", body)).status == 400
+async def test_invite_admits_nobody_at_a_table(host: GuestHost) -> None:
+    assert (await host.ask(EVE, "Eve", f"invite={host.invite}"))["status"] == "waiting"
+    await host.join(GUS, "Gus")
+    assert (await host.ask(GUS, "Gus"))["status"] == "done"
+    assert host.guests == ["Gus"]
+    (request,) = host.table.view().join_requests
+    assert (request.name, request.uninvited, request.approved) == ("Eve", False, False)
+
+
+async def test_removed_phone_needs_a_click_with_its_old_key_or_a_new_one(host: GuestHost) -> None:
+    await host.join(GUS, "Gus")
+    await host.table.place.remove("Gus")
+    reply = await host.ask(GUS, "Gus", f"invite={host.invite}")
+    assert "has removed you" in reply["refused"]
+    assert (await host.ask(EVE, "Gus", f"invite={host.invite}"))["status"] == "waiting"
+    (request,) = host.table.view().join_requests
+    assert (request.note, request.approved) == ("whom you removed", False)
+
+
+async def test_invalid_join_request_is_refused_and_never_waits(host: GuestHost) -> None:
+    assert "your name" in (await host.ask(GUS, "Gus\0"))["refused"]
+    assert "only a phone" in (await host.ask(GUS, "Gus", guest=0))["refused"]
+    chain = host.table.runtime.table.chain_id.hex()
+    elsewhere = sign_join(GUS, bytes(32), Join(member_of(GUS, "Gus"), guest=1))
+    for signed_for, body, status in (
+        (chain, b"junk", "refused"),
+        (chain, bytes(JOIN_BYTES_MAX + 1), "refused"),
+        (chain, elsewhere, "refused"),
+        (bytes(32).hex(), elsewhere, "moved"),
+    ):
+        response = await host.fetch(f"/api/v1/join?chain={signed_for}", body)
+        assert json.loads(response.body)["status"] == status
+    assert host.table.view().join_requests == ()
+
+
+@pytest.mark.parametrize("site", ["", "https://site.example/"])
+async def test_computer_that_hides_its_address_opens_no_port(tmp_path: Path, site: str) -> None:
+    hidden = InternetOptions(relays=("wss://127.0.0.1:1",), site=site, relay_only=True)
+    async with hosting_lobby(tmp_path, hidden) as host:
+        with nullcontext() if site else pytest.raises(OperatorError, match="--relay-only"):
+            await host.server.open()
+        assert (host.server.address.value, host.server._listeners) == ("", [])
+
+
+async def test_only_a_guest_server_in_an_own_subnet_makes_a_computer_serve(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob = [await player.node.at_table() for player in await group.table("Ann", "Bob")]
+        for address, expected in (("203.0.113.9:7777", ""), ("127.0.0.1:7777", "Ann")):
+            ann.runtime.announcer.set_guest_address(address)
+            while bob.view().guest_servers != (("Ann", address),):  # noqa: ASYNC110  # no event
+                await trio.sleep(0.01)
+            assert (_neighboring_host(ann), _neighboring_host(bob)) == ("", expected)
 
 
 async def test_invalid_action_gets_status_400_and_a_stopped_node_503(host: GuestHost) -> None:
@@ -156,7 +190,7 @@ async def test_guests_share_one_report_until_the_next_block_or_its_lifetime(
     async with hosting_table(tmp_path) as host:
         replica = host.table.runtime.replica
         await host.fetch("/api/v1/report")
-        await host.join(GUS, "Gus", INVITE)
+        await host.join(GUS, "Gus")
         height, report = replica.final.height, await host.server.game_report("10.0.0.1")
         assert "Gus" in repr(report)
         assert await host.server.game_report("10.0.0.2") is report or replica.final.height > height

@@ -16,11 +16,12 @@ from playwright.sync_api import Page, expect
 from consensus.crypto.signing import PublicKey, key_id
 from consensus.encoding import encode
 from node.game.operations import Leave, PlaceBet, Sit, TakeDown
-from node.replica.genesis import NO_INVITE, Join
+from node.replica.genesis import Join
 from node.replica.membership import SetVote
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
+from tests.node.processes import wait_until
 from tests.node.web.conftest import (
     GUEST_INVITES,
     Party,
@@ -29,6 +30,7 @@ from tests.node.web.conftest import (
     play_one_roll,
     single_node_table,
     start_guest_server,
+    table_with_guests,
 )
 from tests.node.web.test_felt import roll_once as throw_once
 
@@ -60,10 +62,14 @@ class Guest:
         assert status == 200
         return page
 
-    def join(self, name: str, secret: bytes = NO_INVITE) -> tuple[int, Any]:
-        request = Join(secret, member_of(self.keys, name), ())
-        signed = sign_join(self.keys, bytes.fromhex(self.table()["chain"]), request)
-        return fetch(f"{self.guest_url}api/v1/join?invite={GUEST_INVITES[self.guest_url]}", signed)
+    def join(self, name: str, *, guest: int = 1) -> str:
+        """Ask a table that admits everyone until it has decided. Return the refusal, or ""."""
+        chain = self.table()["chain"]
+        request = Join(member_of(self.keys, name), guest)
+        signed = sign_join(self.keys, bytes.fromhex(chain), request)
+        url = f"{self.guest_url}api/v1/join?chain={chain}"
+        wait_until(lambda: fetch(url, signed)[1]["status"] != "waiting")
+        return str(fetch(url, signed)[1]["refused"])
 
     def sign(self, seq: int, *operations: AnyOperation) -> bytes:
         chain = bytes.fromhex(self.table()["chain"])
@@ -87,13 +93,9 @@ def test_guest_port_opens_only_on_request(tmp_path: Path) -> None:
 def test_only_actions_signed_by_the_guest_change_the_table(party: Party) -> None:
     guest, thief = Guest(party.guest_url, Keys(b"g" * 32)), Guest(party.guest_url, Keys(b"t" * 32))
     assert guest.table()["view"]["me"] == -1
-    assert guest.join("Gil")[1][0]["refused"] == ""
-    assert guest.join("Gil") == (200, [{"height": 0, "refused": ""}])
-    # A member who joins with an invite could become a validator.
-    assert thief.join("Ted", secret=b"an invite secret")[0] == 400
-    assert thief.join("gil")[1][0]["refused"].startswith(
-        "a member of this table already uses this name"
-    )
+    assert guest.join("Gil") == ""
+    assert thief.join("Ted", guest=0).startswith("only a phone can ask here")  # It could vote.
+    assert thief.join("anna").startswith("a member of this table already uses this name")
     view = guest.table()["view"]
     assert not view["players"][view["me"]]["votes"]
 
@@ -127,7 +129,7 @@ def test_only_actions_signed_by_the_guest_change_the_table(party: Party) -> None
 @pytest.mark.process
 def test_guest_server_rejects_owner_routes_and_foreign_origins(party: Party) -> None:
     guest_url, secret = party.guest_url, party.host.partition("#")[2]
-    for path in ("operations", "invite", "guests", "results/0123456789abcdef/confirm"):
+    for path in ("operations", "guests", "results/0123456789abcdef/confirm"):
         assert (
             fetch(f"{guest_url}api/v1/{path}", b"[[9,0]]", Authorization=f"Bearer {secret}")[0]
             == 403
@@ -144,7 +146,7 @@ def test_guest_server_rejects_owner_routes_and_foreign_origins(party: Party) -> 
     [[_, guest_address]] = fetch(guest_url + "api/v1/table")[1]["view"]["guest_servers"]
     for path, origin, status in (
         ("api/v1/table", f"http://{guest_address}", 200),  # The origin of a member's guest server.
-        ("api/v1/table", f"http://{guest_address}0", 403),
+        ("api/v1/table", "http://8.8.8.8:7777", 403),
         ("", f"http://{guest_address}", 403),
     ):
         assert fetch(guest_url + path, Origin=origin)[0] == status
@@ -172,8 +174,7 @@ def test_hostile_request_flood_changes_no_state_and_guests_can_still_join(
     tmp_path: Path,
 ) -> None:
     # A new table, so that the guests of other tests cannot change the state.
-    with single_node_table(tmp_path / "anna") as (address, _):
-        guest_url = start_guest_server(address)
+    with table_with_guests(tmp_path / "anna") as (_, guest_url):
         port = int(guest_url.strip("/").rpartition(":")[2])
         before = fetch(f"{guest_url}api/v1/table")[1]["view"]["state_root"]
         slow = [send_as_attacker(port, HOSTILE_REQUESTS[-2]) for _ in range(30)]
@@ -181,7 +182,7 @@ def test_hostile_request_flood_changes_no_state_and_guests_can_still_join(
             request = HOSTILE_REQUESTS[turn % len(HOSTILE_REQUESTS)]
             send_as_attacker(port, request.replace(b"%d", str(port).encode())).close()
         assert fetch(f"{guest_url}api/v1/table")[1]["view"]["state_root"] == before
-        assert Guest(guest_url, Keys(b"m" * 32)).join("Mo")[1][0]["refused"] == ""
+        assert Guest(guest_url, Keys(b"m" * 32)).join("Mo") == ""
         for connection in slow:
             connection.close()
 
@@ -254,11 +255,10 @@ def test_four_browsers_on_one_node_play_and_verify_a_full_hand(
 def test_unresponsive_guests_sit_out_and_do_not_block_the_game(
     visit: Visit, tmp_path: Path
 ) -> None:
-    with single_node_table(tmp_path / "anna") as (address, _):
-        guest_url = start_guest_server(address)
+    with table_with_guests(tmp_path / "anna") as (_, guest_url):
         idle_guests = [Guest(guest_url, Keys(bytes([number]) * 32)) for number in range(3)]
         for guest, name in zip(idle_guests, ("Max", "Zoe", "Ida"), strict=True):
-            assert guest.join(name)[1][0]["refused"] == ""
+            assert guest.join(name) == ""
             assert guest.post_action(guest.sign(1, Sit(0)))[1][0]["refused"] == ""
         phone = sit_down(visit, guest_url, "Dan")
         phone.locator("#bet-pass").click()

@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 import trio
-from playwright.sync_api import Dialog, Page, expect
+from playwright.sync_api import Page, expect
 
+from node.admission.desk import Approves
 from node.app.servers import Servers
 from node.lifecycle.node import Node, NodeOptions
 from node.storage.config import DataDir, read_config
@@ -26,7 +27,8 @@ from tests.node.web.conftest import (
     store_table,
     wait_for_table,
 )
-from tests.node.web.test_guest_failover import bet_on_field
+from tests.node.web.test_browser_limits import SET_HIDDEN_JS
+from tests.node.web.test_guest_failover import FRAME_IS_LOADED_JS, agree_to_fallback, bet_on_field
 from tests.node.web.test_guests import fetch, sit_down
 
 pytestmark = pytest.mark.extended
@@ -90,7 +92,7 @@ class HostileHandler(BaseHTTPRequestHandler):
 def host(data_dir: Path) -> Iterator[tuple[Node, str, trio.lowlevel.TrioToken]]:
     """Anna's node, its page's link and its event loop. Playwright's loop occupies this thread."""
     keys, directory = store_table({"Anna": data_dir})["Anna"], DataDir(data_dir)
-    node = Node(directory, NodeOptions(), keys)
+    node = Node(directory, NodeOptions(approves=Approves.EVERYONE), keys)
     started: Queue[tuple[Node, str, trio.lowlevel.TrioToken]] = Queue()
 
     async def run() -> None:
@@ -139,10 +141,10 @@ def hostile(
 
 def lose_host(phone: Page, hostile: HostileServer) -> None:
     """Make the host's API unreachable, and wait until the page has connected to `hostile`."""
-    frame = "document.querySelector('iframe')?.contentDocument"
-    phone.wait_for_function(f"() => {frame}?.URL.endsWith('failover-frame')")
+    phone.wait_for_function(FRAME_IS_LOADED_JS)
     phone.route(f"{hostile.guest_url}api/**", lambda route: route.abort())
-    phone.evaluate("import('/lib/api.js').then((api) => api.reconnect())")
+    for is_hidden in (True, False):  # That closes the event stream.
+        phone.evaluate(SET_HIDDEN_JS, is_hidden)
     while hostile.streams.empty():
         phone.wait_for_timeout(50)
     if hostile.forged_view is not None:
@@ -158,15 +160,14 @@ def regain_host(phone: Page) -> None:
 def test_fallback_cannot_add_elements_or_addresses_to_the_page(
     visit: Visit, hostile: HostileServer
 ) -> None:
-    """Either could lead the guest to a page that asks for the rejoin code."""
+    """Either could lead the guest to a page that the fallback controls."""
     link = {"tag": "a", "properties": {"href": "http://192.0.2.1/"}, "children": ["Rejoin"]}
     hostile.forged_view = {"table": [link], "guest_servers": [["Anna", "192.0.2.1:7777"]]}
     phone = sit_down(visit, hostile.guest_url, "Ben")
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     lose_host(phone, hostile)
-    phone.locator("#secondary", has_text="Rejoin code").click()
-    expect(phone.locator("#rejoin-code")).to_be_visible()
-    assert "192.0.2.1" not in phone.content()
+    store = phone.evaluate_handle("import('/lib/store.js')")
+    assert "192.0.2.1" not in phone.content() + store.evaluate("(s) => `${s.game.guestServers}`")
 
 
 def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
@@ -177,7 +178,7 @@ def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     phone = sit_down(visit, hostile.guest_url, "Cleo")
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     lose_host(phone, hostile)
-    phone.once("dialog", lambda dialog: dialog.accept())  # The second tap must not ask again.
+    agree_to_fallback(phone)
     phone.locator("#bet-field").click()
     expect(phone.locator("body > .toast")).to_have_text("Sign it again")
     assert hostile.posts.qsize() == 1
@@ -190,29 +191,22 @@ def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     bet_on_field(phone, 5)
 
 
-def test_page_signs_nothing_for_a_fallback_that_the_guest_declines(
+def test_page_signs_nothing_for_a_fallback_until_the_guest_agrees(
     visit: Visit, hostile: HostileServer
 ) -> None:
     """A fallback supplies the bet kinds and minimums, so it would choose what a tap signs."""
-    questions: list[str] = []
-
-    def decline(dialog: Dialog) -> None:
-        questions.append(dialog.message)
-        dialog.dismiss()
-
     hostile.reply = [{"height": 0, "refused": "received"}]
     phone = sit_down(visit, hostile.guest_url, "Eve")
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
-    # The page takes a lost seat again without a tap, which must not open the dialog.
+    # The page takes a lost seat again without a tap, but not through a fallback.
     players = fetch(f"{hostile.guest_url}api/v1/table")[1]["view"]["players"]
     hostile.forged_view = {"players": [player | {"seated": False} for player in players]}
-    phone.on("dialog", decline)
     lose_host(phone, hostile)
-    assert not questions
-    phone.locator("#primary").click()
-    expect(phone.locator("body > .toast")).to_contain_text("Nothing was sent")
-    (question,) = questions
-    assert "only if you trust Anna" in question  # The fallback calls itself Mallory.
+    expect(phone.locator("#primary")).to_contain_text("Only if you trust Anna")  # Not "Mallory".
+    phone.locator("#bet-field").click(force=True)
+    expect(phone.locator("body > .toast")).to_contain_text("First agree to play through Anna’s")
+    sit = "import('/lib/operations.js').then(({ op, submit }) => submit([op.sit()]))"
+    assert phone.evaluate(sit) == 0
     regain_host(phone)
     bet_on_field(phone, 5)
     assert hostile.posts.empty()
@@ -220,7 +214,7 @@ def test_page_signs_nothing_for_a_fallback_that_the_guest_declines(
 
 def test_fallback_does_not_get_the_guest_invite(visit: Visit, hostile: HostileServer) -> None:
     invite = GUEST_INVITES[hostile.guest_url]
-    hostile.reply = [{"height": 0, "refused": "no"}]
+    hostile.reply = {"status": "refused", "refused": "no"}
     phone = visit(f"{hostile.guest_url}#invite={invite}")
     lose_host(phone, hostile)
     phone.locator("#name").fill("Dan")

@@ -33,7 +33,7 @@ def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(
     link = re.sub(r"//.*?:(\d+)/", r"//127.0.0.1:\1/", link, count=1)
     address = link.partition("#")[0]
     host, joiner = visit(anna.link), visit(ben.link)
-    shows(joiner, "You’re in, Ben.")
+    shows(joiner, "Welcome, Ben.")
 
     scanned = ask_for_seat(visit(link), "ben")
     expect(scanned.get_by_role("alert")).to_contain_text("Another player is named ben")
@@ -46,9 +46,14 @@ def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(
     assert_accessible(host)
     host.get_by_role("button", name="Decline Eve").click()
     shows(stranger, "Anna declined your request.")
-    assert stranger.evaluate("sessionStorage.getItem('invite')") is None
     stranger.close()
+    unwanted = ask_for_seat(visit(link), "Mal")
+    shows(unwanted, "You’re in, Mal.")
+    host.get_by_role("button", name="Decline Mal").click()
+    shows(unwanted, "Anna declined your request.")
+    unwanted.close()
     shows(joiner, "4 players are here")
+    joiner.get_by_role("button", name="Ready").click()
     expect(host.get_by_text("2 computers: play pauses if one drops.")).to_be_visible()
 
     host.get_by_role("button", name="Start now").click()
@@ -57,6 +62,35 @@ def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(
         page.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).wait_for()
     players = ben.call("table")["view"]["players"]
     assert {player["name"] for player in players} == {"Anna", "Ben", "Elena", "Gus"}
+
+
+def test_joiner_confirms_a_table_that_differs_from_the_one_at_ready(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna, ben, carla, dev = map(start_app, ("Anna", "Ben", "Carla", "Dev"))
+    link = anna.open_lobby()["lobby"]["link"]
+    ben.call("app/join", {"nickname": "Ben", "link": link})
+    host, joiner = visit(anna.link), visit(ben.link)
+    expect(joiner.get_by_text("New to you: Anna.")).to_be_visible()
+    assert_accessible(joiner)
+    for label in ("Ready", "Cancel", "Ready"):
+        joiner.get_by_role("button", name=label).click()
+    expect(joiner.get_by_text("Waiting for Anna to start")).to_be_visible()
+
+    carla.join_lobby("Carla", link)
+    dev.call("app/join", {"nickname": "Dev", "link": link})
+    shows(host, "4 players are here")
+    host.get_by_role("button", name="Start now").click()
+    expect(host.get_by_text("Waiting for Dev to agree.")).to_be_visible()
+    assert_accessible(host)
+    host.get_by_role("button", name="Start without Dev").click()
+    expect(joiner.get_by_text("Carla plays too.")).to_be_visible()
+    assert_accessible(joiner)
+    assert anna.call("app")["stage"] == "lobby"
+    joiner.get_by_role("button", name="Confirm").click()
+    ben.wait_for_stage("table")
+    players = ben.call("table")["view"]["players"]
+    assert {player["name"] for player in players} == {"Anna", "Ben", "Carla"}
 
 
 def test_host_and_joiner_see_that_unusual_rules_are_being_checked(
@@ -71,7 +105,7 @@ def test_host_and_joiner_see_that_unusual_rules_are_being_checked(
     host.get_by_role("status").get_by_text(CHECKING_EDGES).wait_for()
 
     ben.call("app/join", {"nickname": "Ben", "link": anna.wait_for_stage("lobby")["lobby"]["link"]})
-    shows(joiner, "You’re in, Ben.")
-    host.get_by_role("button", name="Start now").click()
+    joiner.get_by_role("button", name="Ready").click()
     joiner.get_by_role("status").get_by_text(CHECKING_EDGES).wait_for()
+    host.get_by_role("button", name="Start now").click()
     assert ben.wait_for_stage("table")["progress"] == ""

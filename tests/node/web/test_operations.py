@@ -11,7 +11,7 @@ from node.game import operations as game
 from node.game.craps.bets import CrapsBet
 from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_of_table
 from node.game.rules import GameRules
-from node.replica.membership import Admit, EndGame, Remove, SetLocked
+from node.replica.membership import EndGame, SetLocked
 from node.replica.mempool import AnyOperation
 from node.web.operations import NamedOperation, to_protocol
 from node.web.requests import ROUTES, SubmitOperations
@@ -42,8 +42,6 @@ TRANSLATIONS: list[tuple[dict[str, object], AnyOperation]] = [
     ({"op": "finish_session", "session": 1}, game.Finish(1)),
     ({"op": "open_session"}, game.CreateSession(CRAPS)),
     ({"op": "rebuy"}, game.Rebuy()),
-    ({"op": "admit", "join": "YWJj", "stack": 9, "replaces": [2]}, Admit(b"abc", 9, (2,))),
-    ({"op": "remove", "player": 2}, Remove(2)),
     ({"op": "end_game"}, EndGame()),
     ({"op": "lock"}, SetLocked(1)),
     ({"op": "unlock"}, SetLocked(0)),

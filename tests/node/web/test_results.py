@@ -18,10 +18,10 @@ from node.lifecycle.node import Node, NodeOptions
 from node.offline.stored_reports import StoredReports
 from node.runtime.saved_statistics import write_statistics
 from node.runtime.statistics import LifetimeCounts, SavedStatistics
-from node.runtime.watched import Watched
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.views.history import GameHistory, Hand
+from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.feed import TableFeed
 from node.web.http import Request, Response

@@ -22,11 +22,11 @@ RUN_SECONDS_MAX = 600
 CLOSES_TABLE = "^(GoHome|LeaveTable)$"
 """The routes after which no other would reach the table. The test at Home includes them."""
 CONFIG = """
-# A JSON schema cannot state what these routes also require: base64 text, the name of one of the
+# A JSON schema cannot state what these routes also require: the name of one of the
 # table's bets, a printable nickname, an invite, or rules that fit together.
 [[operations]]
 include-operation-id = [
-    "Decline", "SubmitOperations", "JoinTable", "Practice", "CreateTable", "NextGame",
+    "SubmitOperations", "JoinTable", "Practice", "CreateTable", "NextGame",
     "SetAlias",
     # These bodies must be signed. tests/fuzz/guests.py sends such requests.
     "JoinAsGuest", "ForwardAction",
@@ -96,6 +96,6 @@ def test_owner_server_at_home_matches_the_openapi_file(
 
 def test_guest_server_matches_the_openapi_file(app: App) -> None:
     port = urlsplit(app.open_lobby()["lobby"]["link"]).port
-    check_api(app, port, "--include-path", "/lobby")
+    check_api(app, port, "--include-path", "/join")
     app.start_game()
     check_api(app, port, "--include-tag", "guests")

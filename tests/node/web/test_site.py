@@ -1,6 +1,5 @@
 """The static site: its files, its links, and a phone that plays through a real broker."""
 
-import json
 import re
 import ssl
 import threading
@@ -9,7 +8,6 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
@@ -19,29 +17,18 @@ from bench.servers import LOOPBACK, Authority, Server
 from node.errors import OperatorError
 from node.network.invite import format_invite, parse_invite
 from node.network.site_link import site_link
-from node.replica.genesis import NO_INVITE, Join
-from node.storage.config import DataDir
-from node.storage.guest_invite import load_guest_invite
 from node.storage.internet import InternetSettings
-from node.storage.keystore import Keys
-from node.storage.table_file import member_of, sign_join
 from node.web.site import write_site
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, running_app
 from tests.node.web.conftest import PHONE, play_one_roll
-from tests.node.web.test_guest_failover import bet_on_field
+from tests.node.web.test_guest_failover import agree_to_fallback, bet_on_field
 from tests.node.web.test_lobby_page import ask_for_seat, shows
 from tests.node.web.test_waiting_list import INVITE
 
 pytestmark = pytest.mark.extended
 
 TIMEOUT_MS = TIMEOUT_SECONDS * 1000
-POST_JS = """async ([path, body]) => {
-  const [{ GuestLink }, { linkedTable }, { fromHex }] = await Promise.all(
-    ["./lib/link.js", "./lib/site.js", "./verify/proof.js"].map((name) => import(name)));
-  window.link ??= new GuestLink({ ...linkedTable, node: fromHex(linkedTable.node) });
-  return (await link.fetch(`/api/v1/${path}`, { method: "POST", body })).json();
-}"""
 
 
 def test_site_is_written_beside_other_files_and_never_over_them(tmp_path: Path) -> None:
@@ -59,7 +46,7 @@ def test_site_is_written_beside_other_files_and_never_over_them(tmp_path: Path) 
 def test_link_keeps_secrets_in_the_fragment_and_is_an_invite_for_a_computer() -> None:
     relays = ("wss://anna:a&b+c@relay.example/mqtt", "wss://other.example")
     internet = InternetSettings(relays, (), "https://site.example/craps/", bytes(range(16)))
-    link = site_link(internet, INVITE.host, format_invite(INVITE))
+    link = site_link(internet, INVITE.host, INVITE.secret, format_invite(INVITE))
     address, _, fragment = link.partition("#")
     assert address == "https://site.example/craps/v1/"
     assert tuple(parse_qs(fragment)["relay"]) == relays
@@ -104,10 +91,15 @@ def phone(browser: Browser, site: str) -> Iterator[Page]:  # It closes before th
     assert errors == []
 
 
+def dead_link(site: str) -> str:
+    internet = InternetSettings(("wss://127.0.0.1:1",), (), site, bytes(16))
+    return site_link(internet, INVITE.host, INVITE.secret)
+
+
 def test_page_runs_no_foreign_script_and_does_not_connect_in_a_frame(
     phone: Page, site: str
 ) -> None:
-    link = site_link(InternetSettings(("wss://127.0.0.1:1",), (), site, bytes(16)), INVITE.host)
+    link = dead_link(site)
     phone.goto(link)
     shows(phone, "Looking for the table…")
     phone.evaluate(
@@ -123,7 +115,7 @@ def test_page_runs_no_foreign_script_and_does_not_connect_in_a_frame(
 def test_other_links_cannot_hide_a_stored_key_by_filling_the_storage(
     phone: Page, site: str
 ) -> None:
-    link = site_link(InternetSettings(("wss://127.0.0.1:1",), (), site, bytes(16)), INVITE.host)
+    link = dead_link(site)
     storage = "(await import('./lib/storage.js')).localStorage"
     phone.goto(link)
     phone.evaluate(f"async () => {storage}.setItem('seat', 'key')")
@@ -138,35 +130,21 @@ def test_other_links_cannot_hide_a_stored_key_by_filling_the_storage(
     shows(phone, "Open your host’s link.")
 
 
-def test_one_approval_admits_one_remote_guest(
+def test_phone_with_an_old_link_waits_for_an_approval(
     phone: Page, site: str, mosquitto: Server, tmp_path: Path
 ) -> None:
-    def post(path: str, body: bytes) -> Any:
-        return phone.evaluate(POST_JS, [path, list(body)])
-
     with running_app(tmp_path / "Anna", "--relay", mosquitto.url, "--site", site) as anna:
-        phone.goto(anna.open_lobby(internet=True)["lobby"]["link"])
-        ask_for_seat(phone, "Ben")
+        link = anna.open_lobby(internet=True)["lobby"]["link"]
+        anna.call("invite/reset", {})
+        phone.goto(link)
+        phone.get_by_text(f"This page comes from {urlsplit(site).netloc}").wait_for()
+        shows(ask_for_seat(phone, "Ben"), "Waiting for Anna to let you in.")
+        assert_accessible(phone)
         (request,) = anna.wait_for(lambda state: state["lobby"]["requests"])["lobby"]["requests"]
-        anna.call(f"app/requests/{request['id']}/approve", {})
+        anna.call(f"requests/{request['id']}/approve", {})
         shows(phone, "You’re in, Ben.")
-        own = phone.evaluate("async () => (await import('./lib/api.js')).guestInvite")
-        local = load_guest_invite(DataDir(tmp_path / "Anna"))
-        assert own != local
-        visit = json.dumps({"ticket": "t" * 16, "name": "Eve"}).encode()
-        for invite in (own, local):
-            assert post(f"lobby?invite={invite}", visit)["status"] == "waiting"
-        assert "invalid request" in post("lobby", b'{"ticket": "\xff"}')["error"]
-
         anna.start_game()
         phone.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).wait_for()
-        chain = bytes.fromhex(anna.call("table")["chain"])
-        for name, invite in (("Eve", own), ("Mia", local)):
-            keys = Keys(name.encode().ljust(32))
-            join = sign_join(keys, chain, Join(NO_INVITE, member_of(keys, name), ()))
-            assert post(f"join?invite={invite}", join) == [{"height": 0, "refused": ""}]
-        requests = anna.call("table")["view"]["join_requests"]
-        assert [request["uninvited"] for request in requests] == [True, True]
 
 
 def test_phone_joins_through_the_site_and_plays_on_without_its_host(
@@ -178,10 +156,8 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
         assert LOOPBACK in anna.call("app/rules")["internet_notice"]
         rules = {"betting_min_ms": "200", "betting_max_ms": "300000"}  # No roll without a tap.
         link = anna.open_lobby(internet=True, rules=rules)["lobby"]["link"]
-        ask_for_seat_at(phone, link, site)
-        (request,) = anna.wait_for(lambda state: state["lobby"]["requests"])["lobby"]["requests"]
-        anna.call(f"app/requests/{request['id']}/approve", {})
-        shows(phone, "You’re in, Ben.")
+        phone.goto(link)
+        shows(ask_for_seat(phone, "Ben"), "You’re in, Ben.")
         names = ("Carl", "Dora", "Emil")
         others = [stack.enter_context(running_app(tmp_path / name)) for name in names]
         for name, app in zip(names, others, strict=True):
@@ -190,14 +166,17 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
                 in app.call("app/join", {"nickname": name, "link": link})["internet_notice"]
             )
         other = others[-1]
-        anna.wait_for(lambda state: len(state["lobby"]["players"]) == 5)
+        for app in others:
+            app.wait_for(lambda state: state["lobby"] and len(state["lobby"]["players"]) == 5)
+            app.call("app/ready", {})
+        anna.wait_for(lambda state: not state["lobby"]["agreement"]["waiting_for"])
         anna.start_game()
         for app in others:  # All three are needed once Anna is gone.
             app.wait_for_stage("table")
             app.wait_for_view(lambda view: view["me"] >= 0 and not view["offline"])
         phone.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).wait_for()
         bet_on_field(phone, 5)
-        assert anna.call("invite", {})["invite"].startswith(link.partition("&table=")[0])
+        assert anna.call("invite")["invite"].startswith(link.partition("&table=")[0])
 
         # Another node names the same group, as a hostile host could. It must not get Ben's key.
         view = other.call("table")["view"]
@@ -207,22 +186,15 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
             shows(tab, "Join Emil’s table.")
 
         phone.bring_to_front()
-        phone.on("dialog", lambda dialog: dialog.accept())
         anna.kill()
         phone.locator("#bet-field").click()  # This bet must be applied exactly once.
-        phone.locator(".toast", has_text="You’re now playing through").wait_for()
+        phone.locator(".toast", has_text="Anna’s computer went offline").wait_for()
         final = re.compile(r"^my-chip p[0-7]( striped)?$")
         expect(phone.locator("#bet-field .my-chip")).to_have_class(final)
         phone.goto(f"{site}v1/")  # As from an icon that has lost the fragment.
         phone.locator("#bet-field .my-chip", has_text="10").wait_for()
+        agree_to_fallback(phone)
         play_one_roll(other.link, phone)
         phone.locator("#history li.verified").first.wait_for()
         phone.locator(".trust").click()
         expect(phone.locator("#sheet")).to_contain_text(f"came from {urlsplit(site).netloc}")
-
-
-def ask_for_seat_at(phone: Page, link: str, site: str) -> None:
-    phone.goto(link)
-    phone.get_by_text(f"This page comes from {urlsplit(site).netloc}").wait_for()
-    shows(ask_for_seat(phone, "Ben"), "Waiting for Anna to let you in.")
-    assert_accessible(phone)

@@ -17,10 +17,12 @@ from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
 from node.game.registry import SICBO, encode_choice, rules_of_table
 from node.game.rules import GameRules
-from node.views.table import BetView, JoinRequestView, PayoutView, PlayerView, RollView, TableView
+from node.views.lobby import JoinRequestView, LobbyPlayer
+from node.views.next_game import NextGameView, OfferView
+from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
 from node.web.app_state import AppState
 from node.web.feed import PageState, game_page_state
-from node.web.lobby import LobbyPlayer, LobbyState
+from node.web.lobby import LobbyState
 from tests.node.view_fixtures import RULES, TABLE
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.test_table import sit
@@ -91,14 +93,16 @@ window.sendEvent = (name, json) => {
   writer.write(new TextEncoder().encode(`data: ${json}\\n\\n`));
   writer.releaseLock();
 };
-window.fetch = async (url) => {
-  const [, name] = /v1.(app|table)/.exec(url) ?? [];
+window.posted = [];
+window.fetch = async (url, { method, body } = {}) => {
+  if (method === "POST") posted.push([url.replace("/api/v1/", ""), JSON.parse(body ?? "{}")]);
+  const [, name] = /v1.(app|table)(?:\\?|$)/.exec(url) ?? [];
   return name ? new Response(open(name).readable) : Response.json({ error: "" });
 };
 window.vibrations = [];
 navigator.vibrate = (pattern) => vibrations.push([pattern].flat()[0]);
 """
-"""Replaces the network with event streams that `sendEvent` writes to, and records vibrations."""
+"""Replaces the network with event streams that `sendEvent` writes to, and records what is sent."""
 
 Open = Callable[..., Page]
 
@@ -365,8 +369,8 @@ STACKS_WARNING = (
 PORT_WARNING = "Port 7777 is in use by another program. Your guests' phones cannot reconnect."
 WARNINGS = (STACKS_WARNING, PORT_WARNING)
 LOBBY = LobbyState(
-    table="Friday", host="Anna", is_host=True, terms="Craps", tolerated=0,
-    players=(LobbyPlayer("Anna", "computer", is_you=True, is_host=True),),
+    table="Friday", group="", chain="", host="Anna", you="Anna", is_host=True, terms="Craps",
+    tolerated=0, players=(LobbyPlayer("Anna", "computer"),),
 )  # fmt: skip
 
 
@@ -406,7 +410,7 @@ def test_warning_that_is_dismissed_before_the_game_stays_dismissed(
 
 def test_warnings_at_the_table_take_turns_and_leave_room_for_a_join_request(show: Open) -> None:
     page = show(FULL_TABLE)
-    request = JoinRequestView(name="Zoe", approvals=0, needed=1, approved=False, join=b"z", stack=9)
+    request = JoinRequestView(id="1", key="", name="Zoe", stack=FULL_TABLE.buy_in)
     send(page, replace(FULL_TABLE, join_requests=(request,)), warnings=WARNINGS)
     expect(page.get_by_role("button", name="Approve")).to_be_visible()
     for text in WARNINGS:
@@ -418,3 +422,81 @@ def test_warnings_at_the_table_take_turns_and_leave_room_for_a_join_request(show
         assert notice["y"] >= bar["y"] + bar["height"] - 1
         page.get_by_role("button", name="Dismiss").click()
     expect(page.locator("#warnings p")).to_have_count(0)
+
+
+def test_request_shows_what_is_unusual_and_an_approved_one_shows_nothing(show: Open) -> None:
+    known = JoinRequestView(id="1", key="", name="Zoe", stack=9, approvals=1, approved=True)
+    gina = JoinRequestView(
+        id="2", key="", name="Gina", guest=True, stack=1_250, note="whom you removed"
+    )
+    page = show(replace(FULL_TABLE, join_requests=(known, gina)))
+    expect(page.locator("#overlay .request p")).to_have_text(
+        ["Gina, whom you removed? Wants to join from a phone, with 1,250 chips"]
+    )
+    assert_accessible(page)
+    page.get_by_role("button", name="Approve").click()
+    assert page.evaluate("posted") == [["requests/2/approve", {}]]
+
+
+NEXT_GAME = NextGameView(
+    shown="seen", computers=("Anna", "Ben", "Carla"), phones=("Elena", "Gus"), is_possible=True,
+    offer="same", supporters=("Ben",), text="Ben wants to continue.",
+)  # fmt: skip
+AGREED = replace(NEXT_GAME, has_agreed=True)
+
+
+@pytest.mark.parametrize(
+    ("agreement", "buttons"),
+    [
+        (NEXT_GAME, {"Continue": []}),
+        (
+            replace(
+                NEXT_GAME, notes=("Ben has removed Carla.",), disputed=("Ben", "Carla"),
+                without=("Carla",),
+            ),
+            {"Continue without Carla": ["Carla"], "Start without Ben": ["Ben"]},
+        ),
+        (
+            replace(AGREED, waiting_for=("Ben", "Carla")),
+            {"Start without Ben and Carla": ["Ben", "Carla"], "Cancel": None},
+        ),
+        (
+            replace(AGREED, disputed=("Ben", "Carla")),
+            {"Start without Ben": ["Ben"], "Start without Carla": ["Carla"], "Cancel": None},
+        ),
+        (
+            replace(AGREED, must_confirm=True, notes=("Dev is left out.",), waiting_for=("Ben",)),
+            {"Confirm": [], "Cancel": None},
+        ),
+    ],
+    ids=["offer", "removal", "waiting", "dispute", "changed"],
+)  # fmt: skip
+def test_each_click_names_its_screen_and_leaves_out_whom_its_button_names(
+    show: Open, agreement: NextGameView, buttons: dict[str, list[str] | None]
+) -> None:
+    page = show(replace(FULL_TABLE, next_game=agreement))
+    choices = page.get_by_role("dialog").locator(".choices")
+    computers = "Anna and Ben" if agreement.without else "Anna, Ben and Carla"
+    for text in (f"Computers {computers}", "Phones Elena and Gus", *agreement.notes):
+        expect(choices).to_contain_text(text)
+    expect(choices.locator(".primary strong, .secondary")).to_have_text(list(buttons))
+    assert_accessible(page)
+    for button in choices.get_by_role("button").all():
+        button.dblclick()  # The second click must not count.
+    assert [body for _, body in page.evaluate("posted")] == [
+        {"action": "cancel"}
+        if names is None
+        else {"offer": "same", "shown": "seen", "without": names}
+        for names in buttons.values()
+    ]
+
+
+def test_player_who_asks_for_a_seat_at_the_groups_other_table_sees_that(show: Open) -> None:
+    offer = OfferView(("Ben", "Carla"), 900, "")
+    view = replace(FULL_TABLE, next_game=NextGameView(is_possible=True), offer=offer)
+    page = show(view)
+    page.get_by_role("button", name="Rejoin the game").click()
+    assert page.evaluate("posted") == [["next-game", {"shown": ""}]]
+    send(page, replace(view, offer=replace(offer, is_asking=True)))
+    expect(page.get_by_role("dialog")).to_contain_text("Waiting for Ben and Carla to let you in.")
+    expect(page.get_by_role("button", name="Rejoin the game")).to_have_count(0)

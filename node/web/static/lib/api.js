@@ -9,7 +9,7 @@ const API = "/api/v1/";
 const IDLE_TIMEOUT_MS = 10_000; // The node sends a heartbeat every 5 s.
 const FIRST_EVENT_TIMEOUT_MS = 5_000;
 const RETRY_MS = 1_000;
-const HOST_CHECK_MS = 3_000; // After a failover, the interval between requests to the original host.
+const HOST_CHECK_MS = 3_000; // After a failover, the interval between looks for a better server.
 
 /** Wait before a request is repeated. */
 export const retryDelay = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS));
@@ -22,14 +22,9 @@ if (linkedInvite !== null) {
   history.replaceState(null, "", location.pathname + location.search);
 } else if (fragment) sessionStorage.setItem("secret", fragment);
 
-/** The guest invite from the QR code, or "" if the guest typed the address. */
-export let guestInvite = linkedInvite ?? sessionStorage.getItem("invite") ?? "";
-
-/** Store the guest invite that a lobby gives to a guest whom its host has approved. */
-export function setGuestInvite(invite) {
-  guestInvite = invite;
-  sessionStorage.setItem("invite", invite);
-}
+/** The secret from the QR code, or "" if the guest typed the address. It admits nobody. */
+export const guestInvite =
+  linkedTable?.invite ?? linkedInvite ?? sessionStorage.getItem("invite") ?? "";
 
 const secret = sessionStorage.getItem("secret") ?? "";
 /** True if the viewer is the player who runs the node. Every other viewer is a guest. */
@@ -116,9 +111,11 @@ function useServer(url) {
   server = { url, requests: new AbortController() };
 }
 
+const serverUrls = () => ["", ...fallbacks.map(([, url]) => url)];
+
 /** Switch to the next server in turn. Return true if that is the original server again. */
 function tryNextServer() {
-  const urls = ["", ...fallbacks.map(([, url]) => url)];
+  const urls = serverUrls();
   useServer(urls[(urls.indexOf(server.url) + 1) % urls.length]);
   return !hasFailedOver();
 }
@@ -132,14 +129,14 @@ export async function requestTable() {
 }
 
 /**
- * Return true if the original server is back at the table `chain`, or at another
- * running table of the group. The page thus returns from a table that a fallback has made up.
+ * Return true if the server at `url` has a quorum at the table `chain`, or at another running table
+ * of the group. The page thus returns to the original from a table that a fallback has made up.
  */
-async function isHostBack(chain) {
+async function hasLiveTable(url, chain) {
   const timeout = new AbortController();
   setTimeout(() => timeout.abort(), HOST_CHECK_MS);
   try {
-    const state = await (await fetchFrom("", "table", { signal: timeout.signal })).json();
+    const state = await (await fetchFrom(url, "table", { signal: timeout.signal })).json();
     const isCurrent = state.chain === chain || (state.group === group && !state.view.ended);
     return isCurrent && state.view.quorum_shortfall === 0;
   } catch {
@@ -153,12 +150,10 @@ function withKnownServers(state) {
   return { ...state, host, view: { ...state.view, guest_servers: guestServers } };
 }
 
-/** Send a request to the server in use. Only the original server gets the guest invite. */
+/** Send a request to the server in use. */
 function apiFetch(path, options) {
-  const query =
-    path === "join" && !hasFailedOver() ? `?invite=${encodeURIComponent(guestInvite)}` : "";
   const defaults = { signal: server.requests.signal, redirect: "error" };
-  return fetchFrom(server.url, path + query, { ...defaults, ...options });
+  return fetchFrom(server.url, path, { ...defaults, ...options });
 }
 
 /** Guests add no headers, so their cross-origin requests need no CORS preflight. */
@@ -183,18 +178,28 @@ export async function request(method, path, body) {
   }
 }
 
+/** POST a signed join request, and resolve like `request`. A fallback never gets the invite. */
+export async function postJoin(body, parameters) {
+  const query = new URLSearchParams({ ...parameters, invite: hasFailedOver() ? "" : guestInvite });
+  try {
+    return await (await apiFetch(`join?${query}`, { method: "POST", body })).json();
+  } catch {
+    return { error: "" };
+  }
+}
+
 /**
  * POST a signed envelope, and retry after a network error, a 429 or a 503. Retrying is safe because
  * the table applies an envelope at most once.
  *
- * @param {object} [source] The `server` of the state from which the envelope was built. If that is
+ * @param {object} source The `server` of the state from which the envelope was built. If that is
  *   a fallback, no other server gets the envelope: a forged state can make it one that never
  *   executes, which would block all later ones.
  * @returns {Promise<Array>} [reply or null if abandoned, whether the first attempt produced it].
  */
 export async function postSigned(path, body, source) {
   for (let isFirstAttempt = true; ; isFirstAttempt = false) {
-    if (source?.url && source !== server) return [null, false];
+    if (source.url && source !== server) return [null, false];
     try {
       const response = await apiFetch(path, { method: "POST", body });
       if (![429, 503].includes(response.status)) return [await response.json(), isFirstAttempt];
@@ -209,11 +214,6 @@ let clockOffsetMs = 0; // The table's clock minus `performance.now()`.
 
 /** Return the milliseconds until the table's clock reaches `timeMs`; negative if it has passed. */
 export const msUntil = (timeMs) => timeMs - clockOffsetMs - performance.now();
-
-let controller; // Aborts the event stream.
-
-/** Open a new event stream, for example because the viewer's identity has changed. */
-export const reconnect = () => controller.abort();
 
 /**
  * Tell this browser's other tabs that this one takes over, and call `onReplaced` when one does.
@@ -239,16 +239,18 @@ function claimSeat(onReplaced) {
  * connections to a server, so six event streams would block every other request. Two tabs that sign
  * with one key would also reuse sequence numbers.
  *
- * @param {() => string} identity Returns the guest's public key in hexadecimal, or "".
+ * @param {string} identity The guest's public key in hexadecimal, or "".
  * @param {(state: any) => void} onState Called with the complete state after each update. Its
  *   `server` is an object that is replaced whenever the page switches servers.
  * @param {(message: string) => void} onDisconnect Called with the node's error message, which may be "".
  * @param {() => void} onReplaced Called when a newer tab takes over.
  */
 export async function subscribe(identity, onState, onDisconnect, onReplaced) {
+  let controller; // Aborts the event stream.
   let wake = (_value) => {};
   let chain = "";
   let isReplaced = false;
+  let isStalled = false;
   // Every tab gets one state. The owner's tab shows join requests in its title while it is hidden.
   const isInactive = () => chain && (isReplaced || (document.hidden && !(isOwner && hasClaim)));
   const disconnectIfInactive = () => isInactive() && controller.abort();
@@ -263,11 +265,19 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   );
   addEventListener("pageshow", () => wake());
   addEventListener("online", () => wake());
-  // Otherwise one lost connection would leave the guest with a fallback permanently.
-  setInterval(async () => {
-    if (!hasFailedOver() || isInactive() || !(await isHostBack(chain))) return;
-    if (hasFailedOver()) controller.abort();
-    useServer("");
+  // Otherwise one lost connection would leave the guest with a fallback permanently, even with one
+  // that the others have left behind at a stalled table.
+  setInterval(() => {
+    const source = server;
+    if (!hasFailedOver() || isInactive()) return;
+    for (const url of isStalled ? serverUrls() : [""])
+      hasLiveTable(url, chain).then(async (isLive) => {
+        if (!isLive || url === source.url) return;
+        // A table that is just starting lacks its quorum only briefly. A switch would cost a tap.
+        if ((url && (await hasLiveTable(source.url, chain))) || source !== server) return;
+        controller.abort();
+        useServer(url);
+      });
   }, HOST_CHECK_MS);
   for (;;) {
     while (isInactive()) await new Promise((resolve) => (wake = resolve));
@@ -277,7 +287,11 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
     const source = server;
     const abortAfter = (ms) => {
       clearTimeout(idleTimer);
-      idleTimer = setTimeout(() => controller.abort(), ms);
+      idleTimer = setTimeout(() => {
+        // A server that has missed two heartbeats is not worth another wait.
+        if (ms === IDLE_TIMEOUT_MS) hasState = false;
+        controller.abort();
+      }, ms);
     };
     wake = () => abortAfter(RETRY_MS);
     try {
@@ -286,7 +300,7 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
         headers: { ...authHeaders(), Accept: "text/event-stream" },
         signal: controller.signal,
       };
-      const response = await apiFetch(`table?as=${identity()}`, options);
+      const response = await apiFetch(`table?as=${identity}`, options);
       if (!response.ok) throw new Error((await response.json()).error);
       // A server whose node is down sends only heartbeats, which must not prevent a failover.
       const onData = () => (hasState || !fallbacks.length) && abortAfter(IDLE_TIMEOUT_MS);
@@ -296,7 +310,7 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
         if (state.node_error && fallbacks.length) throw new Error(state.node_error);
         if (state.chain !== chain) pushedReplies = {};
         ({ chain, group } = state);
-        hasState = true;
+        [hasState, isStalled] = [true, state.view.quorum_shortfall > 0];
         onData();
         updateFallbacks(state);
         if (state.proof) storePushedProof(state.proof);
@@ -317,7 +331,7 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   }
 }
 
-let hasAppState = false;
+let lastApp = null;
 
 /**
  * Follow `GET /api/v1/app` on the original server, while the tab is visible.
@@ -325,7 +339,8 @@ let hasAppState = false;
  * Resolves once the stage is "table" on a server without a home screen. That stage rarely ends, and
  * the stream would use up one of the browser's connections.
  *
- * @param {(app: any) => void} onApp Called with each state.
+ * @param {(app: any) => void} onApp Called with each state. After a lobby's connection has
+ *   failed, that is the last one with `isOffline`.
  */
 export async function watchApp(onApp) {
   for (;;) {
@@ -337,7 +352,7 @@ export async function watchApp(onApp) {
       idleTimer = setTimeout(() => stream.abort(), IDLE_TIMEOUT_MS);
     };
     const onState = (app) => {
-      hasAppState = true;
+      lastApp = app;
       isDone = app.stage === "table" && !app.has_home;
       if (isDone || document.hidden) stream.abort();
       onApp(app);
@@ -355,11 +370,12 @@ export async function watchApp(onApp) {
       if (!(error.name === "AbortError" || error.name === "TypeError")) reportError(error);
     }
     stream.abort();
-    if (!hasAppState && fallbacks.length && !document.hidden) {
+    if (!lastApp && fallbacks.length && !document.hidden) {
       tryNextServer(); // The game may be going on without the host.
       onState({ stage: "table" });
     }
     if (isDone) return;
+    if (lastApp?.lobby && !document.hidden) onApp({ ...lastApp, isOffline: true });
     do await retryDelay();
     while (document.hidden);
   }

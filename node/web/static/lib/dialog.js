@@ -53,11 +53,11 @@ function drawSheet() {
 /**
  * Ask a question, above the sheet if that is open. Resolves to true if the player agrees.
  *
- * @param {{title: string, text?: string, action: string, cancel?: string}} question `action` and
- *   `cancel` are the labels of the buttons.
+ * @param {{title: string, text?: string, option?: any, action: string, cancel?: string}} question
+ *   `option` is a control below the text. `action` and `cancel` are the labels of the buttons.
  * @returns {Promise<boolean>}
  */
-export function confirm({ title, text, action, cancel = "Cancel" }) {
+export function confirm({ title, text, option, action, cancel = "Cancel" }) {
   const dialog = $("confirm");
   if (dialog.open) return Promise.resolve(false);
   return new Promise((resolve) => {
@@ -74,6 +74,7 @@ export function confirm({ title, text, action, cancel = "Cancel" }) {
         h(
           "div.body",
           text && h("p", text),
+          option,
           h(
             "div.pair",
             h("button.secondary", { onclick: answer(false), autofocus: true }, cancel),

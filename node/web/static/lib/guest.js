@@ -12,7 +12,7 @@ import { encode } from "../verify/cbor.js";
 import { publicKey, sign } from "../verify/ed25519.js";
 import { digest, fromHex, toHex } from "../verify/proof.js";
 import { sha256 } from "../verify/sha2.js";
-import { hasFailedOver, postSigned, request, requestTable, retryDelay } from "./api.js";
+import { hasFailedOver, postJoin, postSigned, requestTable, retryDelay } from "./api.js";
 import { fill } from "./format.js";
 import { useSeatKey } from "./link.js";
 import { rememberLink } from "./site.js";
@@ -21,17 +21,40 @@ import { localStorage } from "./storage.js";
 const PROTOCOL = new TextEncoder().encode("bitcraps/1");
 const [ACTION, JOIN] = [2, 6]; // Signature domains.
 const HEADER = Uint8Array.of(0xa2, 0x01, 0x27, 0x04, 0x48);
+const IS_GUEST = 1;
 const ATTEMPTS_MAX = 3;
 
 const SEED_BYTES = 32;
 let seed, secret, key; // The guest's master secret in hexadecimal and in bytes, and its public key.
 /** The id of the group to which the key belongs. */
 export let group = "";
-let chain = ""; // The id of the table for which the page signs.
+/** The id of the lobby or table for which the page signs. */
+export let chain = "";
 /** The guest's public key in hexadecimal. It selects the guest's view of the table at the node. */
 export let identity = "";
 
-const saveSeed = (seed) => localStorage.setItem(`seat ${group}`, seed);
+/** Return what this browser has stored about the group under `item`, or "". */
+export const recall = (item) => localStorage.getItem(`${item} ${group}`) ?? "";
+
+/** Store a value about the group. "" deletes it. */
+export function remember(item, value) {
+  if (!value) localStorage.removeItem(`${item} ${group}`);
+  else if (value !== recall(item)) localStorage.setItem(`${item} ${group}`, value);
+}
+
+/** Sign for this lobby or table from now on, with the group's stored key or else a new one. */
+export function usePlace(place) {
+  const unsaved = place.group === group ? seed : "";
+  ({ chain, group } = place);
+  const next =
+    recall("seat") || unsaved || toHex(crypto.getRandomValues(new Uint8Array(SEED_BYTES)));
+  if (next === seed) return;
+  seed = next;
+  secret = fromHex(seed);
+  key = publicKey(secret);
+  identity = toHex(key);
+  useSeatKey(secret);
+}
 
 /**
  * Ask the server for the group's id, and load or create the key for that group.
@@ -41,58 +64,29 @@ const saveSeed = (seed) => localStorage.setItem(`seat ${group}`, seed);
 export async function loadSeat(onError) {
   for (;;) {
     const reply = await requestTable();
-    ({ chain, group } = reply);
-    if (group) break;
+    if (reply.group) return usePlace(reply);
     onError(reply.error);
     await retryDelay();
   }
-  const stored = localStorage.getItem(`seat ${group}`);
-  useSeed(stored ?? toHex(crypto.getRandomValues(new Uint8Array(SEED_BYTES))));
 }
 
-/** Sign for the table of this game model from now on, and remember the rules of a member's game. */
+/** Sign for the table of this game model from now on. Remember a member's name and rules. */
 export function useTable(game) {
   chain = game.chain;
-  if (game.isMember) rememberLink();
-  const terms = JSON.stringify(game.terms);
-  if (game.isMember && isApproved(game) && localStorage.getItem(`terms ${group}`) !== terms)
-    localStorage.setItem(`terms ${group}`, terms);
+  if (!game.isMember) return;
+  rememberLink();
+  if (!isApproved(game)) return;
+  remember("asking", "");
+  // A phone that was removed or replaced must not ask for that name's seat at the next table.
+  remember("name", game.isRemoved ? "" : game.myName);
+  remember("terms", JSON.stringify(game.terms));
 }
 
-/** Return the rules that differ from the guest's last game, or null if that game is unknown. */
+/** Return the rules that differ from the guest's last game. */
 export function changedTerms(game) {
-  const previous = JSON.parse(localStorage.getItem(`terms ${group}`));
-  return previous && game.terms.filter((term) => !previous.includes(term));
+  const previous = JSON.parse(recall("terms") || "[]");
+  return game.terms.filter((term) => !previous.includes(term));
 }
-
-function useSeed(value) {
-  seed = value;
-  secret = fromHex(seed);
-  key = publicKey(secret);
-  identity = toHex(key);
-  useSeatKey(secret);
-}
-
-/** Return the code that restores this seat in any browser. */
-export const rejoinCode = () => seed;
-
-/** Switch to the seat of a rejoin code. Resolves to an error message, or "". */
-export async function restoreSeat(code) {
-  const restored = code.replace(/\s/g, "").toLowerCase();
-  if (toHex(fromHex(restored)) !== restored || restored.length !== 2 * SEED_BYTES)
-    return TEXT.seat.unknownCode;
-  const { view, error } = await request("GET", `table?as=${toHex(publicKey(fromHex(restored)))}`);
-  if (!view) return error || TEXT.blocked.disconnected;
-  // Otherwise a code from another group would become the key for this one too.
-  if (view.me < 0 && !view.returning_name) return TEXT.seat.unknownCode;
-  saveSeed(restored);
-  useSeed(restored);
-  return "";
-}
-
-/** Return true if the guest has viewed the rejoin code. Until then, the page offers it. */
-export const hasSeenRejoinCode = () => localStorage.getItem(`code seen ${group}`) === identity;
-export const markRejoinCodeSeen = () => localStorage.setItem(`code seen ${group}`, identity);
 
 /** Return the signed envelope of a payload for one domain at this table (docs/protocol.md 3). */
 function signEnvelope(domain, payload) {
@@ -102,28 +96,19 @@ function signEnvelope(domain, payload) {
   return Uint8Array.of(0x84, ...encode(header), 0xa0, ...encode(payload), ...encode(signature));
 }
 
-/**
- * Send a join request, and repeat it until `isMember` returns true. The node forgets the request if
- * it restarts, and submits it only when the table has room for another one.
- *
- * @param {boolean} restores Ask for the seat of the guest who has this name.
- * @returns {Promise<string>} The reason if the request is refused, otherwise "".
- */
-export async function join(name, isMember, restores) {
-  saveSeed(seed);
-  // Guests never vote or deal, but every member record must contain keys for both.
-  const voteKey = publicKey(digest("guest/vote", secret));
-  const member = [key, voteKey, digest("guest/deal", secret), name];
-  const payload = encode([new Uint8Array(16), member, [], 0]);
-  let signedFor, envelope;
-  while (!isMember()) {
-    if (signedFor !== chain) [signedFor, envelope] = [chain, signEnvelope(JOIN, payload)];
-    const [reply] = await postSigned(restores ? "join?restore=1" : "join", envelope);
-    const refusal = reply.error ?? reply[0].refused;
-    if (refusal && signedFor === chain) return refusal;
-    await retryDelay();
+let lastJoin = {}; // Signing is slow on a phone, and a request is repeated every second.
+
+/** Send a join request once, or withdraw it. Resolves to a `JoinReply` or to {error}. */
+export function join(name, withdraw = false) {
+  remember("seat", seed);
+  const signedFor = `${seed} ${chain} ${name}`;
+  if (lastJoin.signedFor !== signedFor) {
+    // Guests never vote or deal, but every member record must contain keys for both.
+    const voteKey = publicKey(digest("guest/vote", secret));
+    const member = [key, voteKey, digest("guest/deal", secret), name];
+    lastJoin = { signedFor, envelope: signEnvelope(JOIN, encode([member, IS_GUEST])) };
   }
-  return "";
+  return postJoin(lastJoin.envelope, { chain, withdraw });
 }
 
 const approvedFallbacks = new Set();
@@ -133,16 +118,12 @@ const fallbackId = ({ server, host }) => `${server.url} ${host}`;
 export const isApproved = (game) => !game.server.url || approvedFallbacks.has(fallbackId(game));
 
 /**
- * Like `isApproved`, but first ask the guest if necessary. An approval lasts until the page closes.
+ * Record the guest's tap that agrees to bet through a fallback. It lasts until the page closes.
  *
  * A server supplies the bet kinds and limits, so it decides what a tap signs, and any member can
  * announce one. The member's name comes from the original server.
  */
-export function askApproval(game) {
-  if (!isApproved(game) && confirm(fill(TEXT.seat.approveFallback, { name: game.host })))
-    approvedFallbacks.add(fallbackId(game));
-  return isApproved(game);
-}
+export const approve = (game) => approvedFallbacks.add(fallbackId(game));
 
 // By server, [table id, sequence number] of the last action with a result. A fallback's may be
 // forged.
@@ -161,7 +142,7 @@ export async function submit(currentGame, operations) {
     const game = currentGame();
     if (chain !== table) return { error: TEXT.status.ended[0] };
     // The page may have failed over while the operations were queued.
-    if (!askApproval(game)) return { error: TEXT.seat.notApproved };
+    if (!isApproved(game)) return { error: fill(TEXT.seat.notApproved, game) };
     const { server, seq: finalSeq } = game;
     const [lastTable, lastSeq] = lastSeqs.get(server) ?? [];
     const seq = Math.max(lastTable === table ? lastSeq : 0, finalSeq) + 1;

@@ -4,6 +4,7 @@ import { verifyResults } from "../screens/table/checks.js";
 import { TEXT } from "../screens/table/texts.js";
 import { isOwner, request } from "./api.js";
 import { toast } from "./dialog.js";
+import { fill } from "./format.js";
 import * as guest from "./guest.js";
 import { game } from "./store.js";
 
@@ -23,8 +24,6 @@ export const op = {
   ready: () => inGame("ready"),
   roll: () => inGame("roll"),
   rebuy: () => ({ op: "rebuy" }),
-  admit: ({ join, stack, replaces }) => ({ op: "admit", join, stack, replaces }),
-  remove: (player) => ({ op: "remove", player }),
   endGame: () => ({ op: "end_game" }),
   setLocked: (isLocked) => ({ op: isLocked ? "lock" : "unlock" }),
   setPaused: (isPaused) => ({ op: isPaused ? "pause" : "resume" }),
@@ -60,9 +59,9 @@ let lastResultHeight = 0; // The newest block that accepted an operation from th
 
 /** Submit operations. Resolves to their block's height, or shows the refusal and resolves to 0. */
 export function submit(operations) {
-  // Ask now: operations built from a fallback's state may be signed after the host is back.
-  if (!guest.askApproval(game)) {
-    toast(TEXT.seat.notApproved);
+  // Check now: operations built from a fallback's state may be signed after the host is back.
+  if (!guest.isApproved(game)) {
+    toast(fill(TEXT.seat.notApproved, game));
     return Promise.resolve(0);
   }
   return new Promise((resolve) => {

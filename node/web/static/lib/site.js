@@ -26,10 +26,11 @@ function parseLink(fragment) {
     relays.length > 0 &&
     relays.every((relay) => relay.startsWith("wss://") && URL.canParse?.(relay) !== false);
   if (!isValid) return null;
-  fields.delete("table"); // The invite for one computer, which a guest should not pass on.
+  fields.delete("table"); // The invite for computers, which a phone does not need.
   return {
     node,
     secret: fromHex(secret),
+    invite: fields.get("invite") ?? "",
     relays,
     relayHosts: relays.map((relay) => new URL(relay).hostname),
     scope: `${node} ${secret}`,

@@ -49,6 +49,7 @@
  * @typedef {object} PageFields What the page adds to the game model.
  * @property {boolean} [isInOtherTab]
  * @property {boolean} [hasBetSinceRoll]
+ * @property {boolean} [needsApproval] The guest has not agreed to bet through this fallback.
  * @property {?{number: number, dice: number[], outcome: any}} [earlyRoll] Shown, but not settled.
  * @property {boolean} [verificationFailed]
  * @property {Map<number, ?boolean>} [rollValidity] By roll number; null if there is no proof.
@@ -70,6 +71,7 @@
  * @property {string} internet_notice
  * @property {string[]} warnings
  * @property {any} lobby
+ * @property {boolean} [isOffline] Added by the page while it cannot reach the lobby.
  * @property {any[]} nearby
  * @property {any[]} groups
  */

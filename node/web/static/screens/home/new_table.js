@@ -6,18 +6,19 @@ import { icon } from "../../lib/icons.js";
 import { errorLine, isBusy, send, showError } from "./actions.js";
 import { NEW_TABLE as TEXTS } from "./texts.js";
 
-/** @type {any} The node's description of the form, or null until it has been requested. */
+/** @type {any} The node's description of the form, or null before it is first opened. */
 let form = null;
 /** @type {any} The values in the form, with amounts as typed, or null while it is closed. */
 let values = null;
 
 /** Show the form, filled in so that it can be sent as it is. With a `group`, it is for its next game. */
 export async function openForm(nickname, group) {
-  form ??= await send("start", "rules");
-  if (!form) return;
+  const reply = await send(group ? "games" : "start", `rules?group=${group?.id ?? ""}`);
+  if (!reply) return;
+  form = reply;
   const host = [...nickname].slice(0, form.name_chars_max - form.name_suffix.length).join("");
   const name = group?.name ?? host + form.name_suffix;
-  values = { ...form.defaults, nickname, name, group: group?.id ?? "", rules: {} };
+  values = { ...form.defaults, nickname, name, group: group?.id ?? "" };
   for (const key of Object.keys(TEXTS.amounts)) values[key] = chips(values[key]);
   showError();
   $("new-table-title").focus();

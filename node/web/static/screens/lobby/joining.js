@@ -1,146 +1,174 @@
-/** @file A guest's request for a seat at a running table. */
+/**
+ * @file A guest's request for a seat, in a lobby or at a table (docs/protocol.md 15.3).
+ *
+ * The browser stores two names for a group: `asking` from a tap until the answer, and `name` once
+ * the guest has had a seat. With either, the page asks by itself, also after a reload.
+ */
 
-import { reconnect } from "../../lib/api.js";
-import { closeSheet, openSheet, toast } from "../../lib/dialog.js";
+import { retryDelay } from "../../lib/api.js";
 import { h, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
-import { game } from "../../lib/store.js";
-import { cleanName, greeting, guestScreen, nameForm, primaryButton } from "./parts.js";
+import { app, game } from "../../lib/store.js";
+import { outageOf } from "../table/model.js";
+import { arrivals, greeting, guestScreen, nameForm, primaryButton, welcome } from "./parts.js";
 import { TEXT } from "./texts.js";
-import { setWaitingName, waitingName } from "./waiting.js";
 
 const TERMS_SHOWN = 6; // Another game changes dozens of rules, and its name comes first.
 
-let chain = ""; // The id of the table to which the variables below belong.
+let chain = ""; // The id of the lobby or table to which the next four variables belong.
+let status = ""; // That of the latest `JoinReply`.
+let problem = ""; // Why the last request was refused, or not sent.
 let namesake; // The member whose name was entered in the form, if any.
-let problem = ""; // Why the last request was refused.
-let isReturnRefused = false;
-let isJoining = false; // True from the request until the table admits or refuses the guest.
-
-/** Send the join requests that need no tap. Call this after each update of the table's state. */
-export function continueJoining() {
-  if (chain !== game.chain)
-    [chain, namesake, problem, isReturnRefused] = [game.chain, undefined, "", false];
-  if (game.scene !== "join") {
-    if (waitingName) setWaitingName("");
-    return;
-  }
-  if (game.isInOtherTab || problem) return;
-  const [pending] = game.joinRequests;
-  // A guest who reloaded the page while waiting must keep repeating the request.
-  if (pending) requestSeat(pending.name, pending.replaces.length > 0);
-  else if (isReturning() && (waitingName || guest.changedTerms(game)?.length === 0)) follow();
-  else if (waitingName) requestSeat(waitingName);
-}
-
-/** Return true if the guest played in an earlier game of the group, and can join this one. */
-const isReturning = () =>
-  Boolean(game.returningName) && !game.isLocked && !game.hasEnded && !isReturnRefused;
-
-const follow = () => requestSeat(game.returningName);
+let isRestoring = false; // The guest wants the form although the table takes nobody new.
+let isAsking = false;
 
 const memberNamed = (name) =>
-  game.members.find((member) => member.name.toLowerCase() === name.toLowerCase());
+  game?.members.find((member) => member.name.toLowerCase() === name.toLowerCase());
 
-function join(name) {
+/** Return the guest's name from an earlier game, unless it is refused or taken at this table. */
+const returningName = () =>
+  problem || memberNamed(guest.recall("name")) ? "" : guest.recall("name");
+
+/** Return the name under which the page should ask now, or "". */
+function nameToAsk() {
+  if (problem || !(game ? game.scene === "join" && !game.isInOtherTab : app.lobby)) return "";
+  const needsTap = game && (game.isLocked || game.hasEnded || guest.changedTerms(game).length);
+  const name = guest.recall("asking") || (needsTap ? "" : returningName());
+  // Someone else may have taken the name since the tap. The request would then be for their seat.
+  return memberNamed(name) && guest.recall("restoring") !== chain ? "" : name;
+}
+
+/**
+ * Repeat the guest's request for as long as there is one. A node forgets it if it restarts, and it
+ * is signed again for each table. Call this after each update of the lobby or table.
+ */
+export async function continueJoining() {
+  if (chain !== guest.chain)
+    [chain, status, problem, namesake, isRestoring] = [guest.chain, "", "", undefined, false];
+  if (isAsking) return;
+  isAsking = true;
+  for (let name; (name = nameToAsk()); ) {
+    const [signedFor, reply] = [chain, await guest.join(name)];
+    if (signedFor === chain && name === nameToAsk()) {
+      if (reply.status !== "moved") status = reply.status ?? status;
+      problem = reply.refused ?? "";
+      if (problem) guest.remember("asking", "");
+      redraw();
+    }
+    if (!problem) await retryDelay();
+    const isOver = problem || game?.isMember || game?.isInOtherTab;
+    // Only now can no repetition overtake a withdrawal.
+    if (!isOver && name !== nameToAsk()) await guest.join(name, true);
+  }
+  isAsking = false;
+}
+
+function ask(name) {
+  guest.remember("restoring", memberNamed(name) ? chain : "");
+  [status, problem, namesake] = ["", "", undefined];
+  guest.remember("asking", name);
+  continueJoining();
+  redraw();
+}
+
+/** Handle the form. The name of a guest at the table asks for that seat, so it takes a second tap. */
+function onName(name) {
   namesake = memberNamed(name);
-  if (name && !namesake) return void requestSeat(name);
+  if (name && !namesake) return ask(name);
   problem = name
     ? fill(namesake.guest ? TEXT.isThisYou : TEXT.nameTaken, namesake)
     : TEXT.nameMissing;
   redraw();
 }
 
-async function requestSeat(name, restores = false) {
-  if (isJoining) return;
-  [isJoining, namesake, problem] = [true, undefined, ""];
-  redraw();
-  problem = await guest.join(name, () => game.isMember || game.isInOtherTab, restores);
-  if (problem) setWaitingName("");
-  if (problem && name === game.returningName) isReturnRefused = true;
-  isJoining = false;
-  redraw();
+function leave() {
+  guest.remember("name", "");
+  ask("");
 }
 
-/** Take the seat of a rejoin code. A guest's name works too, even at a full or locked table. */
-async function restoreSeat(event) {
-  event.preventDefault();
-  const text = cleanName(event.target.elements.code.value);
-  const member = memberNamed(text);
-  const error = member?.guest ? "" : await guest.restoreSeat(text);
-  if (error) return toast(error);
-  closeSheet();
-  return member?.guest ? requestSeat(member.name, true) : reconnect();
+const button = (className, label, onclick) =>
+  h("button", { class: className, type: "button", onclick }, label);
+
+const isDeclined = () => problem.includes(" declined your request");
+
+/** Return the screen of a guest in a lobby. `lobby` is null if this computer does not host it. */
+function renderLobby({ lobby, isOffline = false }) {
+  if (!lobby) return guestScreen("", greeting("connecting"));
+  guest.usePlace(lobby);
+  continueJoining();
+  const players = isOffline ? [] : lobby.players.map(({ name }, index) => [name, index]);
+  const screen = (key, below) => guestScreen(lobby.table, greeting(key, lobby, players), below);
+  const [you, leaveButton] = [nameToAsk(), button("compact plain", TEXT.leave, leave)];
+  if (isOffline) return screen("lost");
+  if (isDeclined()) return screen("declined");
+  if (!you) return screen("form", nameForm({ onName, problem, terms: lobby.terms }));
+  if (status !== "seated" || !lobby.players.some(({ name }) => name === you))
+    return screen(status === "waiting" ? "waiting" : "sending", h("footer.wood", leaveButton));
+  const awaiting = h("p.awaiting", fill(TEXT.waitingForStart, lobby));
+  const footer = h("footer.wood", arrivals({ ...lobby, you }), awaiting, leaveButton);
+  return guestScreen(lobby.table, welcome({ ...lobby, you }), footer);
 }
 
-const restoreSheet = () => [
-  TEXT.restore.title,
-  h("p", TEXT.restore.help),
-  h(
-    "form.restore-seat",
-    { onsubmit: restoreSeat },
-    h("label.input", TEXT.restore.label, h("input", { name: "code", autocomplete: "off" })),
-    h("button.primary", h("strong", TEXT.restore.action)),
-  ),
-];
-
-/** Return the key in `TEXT.status` that describes the guest's situation. */
-function statusKey(changedTerms) {
+/** Return the key in `TEXT.status` that describes the situation of a guest at a table. */
+function statusKey() {
   const [pending] = game.joinRequests;
   if (game.isInOtherTab) return "otherTab";
-  if (game.connectionError) return "reconnecting";
+  if (game.connectionError) return outageOf(game);
   if (game.hasEnded) return "ended";
-  if (problem.includes(" declined your request")) return "declined";
-  if (pending && !problem) {
-    if (pending.replaces.length) return "restoring";
-    if (pending.uninvited) return "waiting";
-    if (pending.needed > 1) return "voting";
+  if (isDeclined()) return "declined";
+  if (nameToAsk()) {
+    if (pending?.replaces.length) return "restoring";
+    if (pending?.needed > 1 && pending.approvals) return "voting";
+    return pending && !pending.approved ? "waiting" : "sending";
   }
-  if (isJoining) return "sending";
+  if (isRestoring) return "form";
   if (game.isLocked) return "locked";
-  if (isReturning()) return changedTerms.length ? "newRules" : "returning";
-  return game.isFull && !game.returningName ? "full" : "form";
+  if (returningName()) return "newRules";
+  return game.isFull ? "full" : "form";
 }
 
-/** Return the screen of a guest who is not a member of the running table, otherwise null. */
-export function renderJoining(model) {
-  if (!model) return waitingName ? guestScreen("", greeting("sending")) : null;
+/** Return the screen of a guest who has no seat, or null to show the table. */
+export function renderJoining() {
+  if (app.stage !== "table") return renderLobby(app);
+  if (!game) return chain ? guestScreen("", greeting("sending")) : null;
   if (game.scene !== "join") return null;
-  const changed = (game.returningName && guest.changedTerms(game)) || [];
-  const key = statusKey(changed);
+  const [key, changed] = [statusKey(), guest.changedTerms(game)];
   const values = {
     ...game.joinRequests[0],
     host: game.host,
-    name: game.returningName,
+    name: returningName(),
     terms: [...changed.slice(0, TERMS_SHOWN), ...(changed[TERMS_SHOWN] ? ["…"] : [])].join(", "),
   };
   const players = game.members.map(({ name, color }) => [name, color]);
   return guestScreen(game.table, greeting(key, values, players), controls(key, values));
 }
 
+function showForm() {
+  isRestoring = true;
+  redraw();
+}
+
 function controls(key, values) {
-  const button = (className, label, onclick) =>
-    h("button", { class: className, type: "button", onclick }, label);
-  const restore = button("compact plain", TEXT.restore.title, () => openSheet(restoreSheet));
   switch (key) {
     case "form": {
-      const askRestore = () => requestSeat(namesake.name, true);
+      const askRestore = () => ask(namesake.name);
       const remedy = namesake?.guest && button("secondary", TEXT.askRestore, askRestore);
-      return nameForm({ onName: join, problem, remedy, secondary: restore });
+      return nameForm({ onName, problem, remedy });
     }
-    case "returning":
     case "newRules": {
       const labels = TEXT.follow.map((text) => fill(text, values));
-      return h("footer.wood", primaryButton(labels, { onclick: follow }));
+      return h("footer.wood", primaryButton(labels, { onclick: () => ask(values.name) }));
     }
+    case "waiting":
+    case "restoring":
+      return h("footer.wood", button("compact plain", TEXT.leave, leave));
     case "full":
     case "locked":
-    case "declined":
       return h(
         "footer.wood",
-        key !== "declined" && h("p.problem", { role: "alert" }, problem),
-        restore,
+        h("p.problem", { role: "alert" }, problem),
+        button("compact plain", TEXT.restore, showForm),
       );
     default:
       return null;

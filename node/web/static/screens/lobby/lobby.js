@@ -1,16 +1,18 @@
 /** @file The lobby on a computer, and the choice of screen for a guest who has no seat yet. */
 
-import { isOwner, request } from "../../lib/api.js";
+import { isOwner } from "../../lib/api.js";
 import { cue } from "../../lib/cues.js";
-import { confirm, copyText, toast } from "../../lib/dialog.js";
+import { confirm, copyText } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
+import { post } from "../manage/actions.js";
+import { removedList } from "../manage/players.js";
+import { agreementControls } from "./agreement.js";
 import { renderJoining } from "./joining.js";
-import { arrivals, dice, guestScreen, primaryButton, statusText, welcome } from "./parts.js";
+import { arrivals, dice, guestScreen, statusText, welcome } from "./parts.js";
 import { TEXT } from "./texts.js";
-import { renderWaiting } from "./waiting.js";
 
 const QR_MARGIN = 4; // In modules, as ISO/IEC 18004 requires.
 const TAP_GUARD_MS = 500;
@@ -19,9 +21,9 @@ const TAP_GUARD_MS = 500;
 export let hasShownLobby = false;
 
 /** Return the screen, or null to show the table. Also called while the stage is "table". */
-export function render({ app, game }) {
-  if (app.stage === "table") return isOwner ? null : renderJoining(game);
-  if (!isOwner) return renderWaiting();
+export function render({ app }) {
+  if (!isOwner) return renderJoining();
+  if (app.stage === "table") return null;
   return app.lobby ? renderLobby(app.lobby, app.progress) : renderProgress(app);
 }
 
@@ -38,20 +40,16 @@ const renderProgress = ({ progress, internet_notice: notice }) =>
         notice && h("p.lead", notice),
       ),
     ],
-    h("footer.wood", h("button.secondary", { onclick: () => post("home") }, TEXT.cancel)),
+    h("footer.wood", h("button.secondary", { onclick: () => post("app/home") }, TEXT.cancel)),
   );
-
-async function post(path) {
-  const { error } = (await request("POST", `app/${path}`)) ?? {};
-  if (error) toast(error);
-}
 
 function renderLobby(lobby, progress) {
   hasShownLobby = true;
+  const { has_agreed: hasAgreed, must_confirm: mustConfirm } = lobby.agreement;
   const leave = async () => {
     const affectsOthers = lobby.is_host && lobby.players.length > 1;
     if (!affectsOthers || (await confirm({ ...TEXT.confirmClose, action: TEXT.close })))
-      await post("home");
+      await post("app/home");
   };
   return h(
     "main.split",
@@ -64,22 +62,48 @@ function renderLobby(lobby, progress) {
         h("span.rules", lobby.terms),
         h("button.leave", { onclick: leave }, lobby.is_host ? TEXT.close : TEXT.leave),
       ),
-      h("div.middle", lobby.is_host ? invitation(lobby) : welcome(lobby)),
+      h(
+        "div.middle",
+        lobby.is_host
+          ? invitation(lobby)
+          : welcome(lobby, mustConfirm ? "changed" : hasAgreed ? "joined" : "invited"),
+      ),
     ),
     h(
       "section.wood",
-      h("div.scroll", { tabindex: 0 }, arrivals(lobby.players), requestList(lobby.requests)),
+      h(
+        "div.scroll",
+        { tabindex: 0 },
+        arrivals(lobby, lobby.is_host ? declineButton : undefined),
+        removedList(lobby.removed_names),
+        requestList(lobby.requests),
+      ),
       h(
         "footer",
         lobby.notice && h("p.warning", { role: "alert" }, h("strong", lobby.notice)),
         lobby.internet_notice && h("p.note", icon("info"), lobby.internet_notice),
         h("p.note", icon("info"), toleranceText(lobby)),
-        lobby.is_host
-          ? primaryButton(TEXT.start, { onclick: () => post("start") })
-          : h("p.awaiting", { role: "status" }, progress || fill(TEXT.waitingForStart, lobby)),
+        progress && h("p.awaiting", { role: "status" }, progress),
+        !progress && h("div.choices", startControls(lobby)),
       ),
     ),
   );
+}
+
+const startControls = ({ agreement, is_host: isHost, host, players }) =>
+  agreementControls(agreement, {
+    choices: [isHost ? TEXT.start : TEXT.ready],
+    send: (click) =>
+      isHost ? post("app/start", click) : post("app/ready", { shown: click.shown }),
+    cancel: () => post("app/cancel"),
+    awaiting: isHost ? "" : fill(TEXT.waitingForStart, { host }),
+    listed: players.map(({ name }) => name),
+  });
+
+function declineButton({ name, request }) {
+  if (!request) return h("i.icon-button");
+  const onclick = (event) => void (event.detail > 1 || post(`requests/${request}/decline`));
+  return h("button.icon-button", { "aria-label": `${TEXT.decline} ${name}`, onclick }, "×");
 }
 
 const invitation = ({ address, link, qr }) => [
@@ -124,7 +148,8 @@ function requestList(requests) {
     if (previous?.id === id) return previous;
     return { id, enabledAt: previous ? performance.now() + TAP_GUARD_MS : 0 };
   });
-  const rows = requests.map(({ id, name, kind }, row) => {
+  const rows = requests.map(({ id, name, guest, note }, row) => {
+    const kind = guest ? "phone" : "computer";
     const { enabledAt } = shownRequests[row];
     const button = (decision, className, isEnabled) =>
       h(
@@ -139,7 +164,12 @@ function requestList(requests) {
     return h(
       "li.request",
       avatar(name, -1),
-      h("p.who", h("b", name), h("small", fill(TEXT.wantsToJoin, { kind }))),
+      h(
+        "p.who",
+        h("b", name),
+        note && h("small.down", `${note}?`),
+        h("small", fill(TEXT.wantsToJoin, { kind })),
+      ),
       button("decline", "plain", () => true),
       button("approve", "yes", () => performance.now() >= enabledAt),
     );

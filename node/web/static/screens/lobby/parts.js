@@ -22,31 +22,35 @@ export function statusText(key, values = {}) {
 export const primaryButton = ([label, caption], properties) =>
   h("button.primary", properties, h("strong", label), h("span", caption));
 
-/** Return the list of those who have arrived. `players` are `LobbyPlayer`s. */
-export const arrivals = (players) => [
+/** Return the list of those who have arrived in a `LobbyState`. Its host can `decline` them. */
+export const arrivals = ({ players, you }, decline = (_player) => null) => [
   h("h2", { "aria-live": "polite" }, playerCount(players.length)),
   h(
     "ul",
     { class: "list arrivals" },
-    players.map(({ name, kind, is_you: isYou, is_host: isHost }, index) =>
+    players.map(({ name, kind, request, note }, index) =>
       h(
         "li",
         avatar(name, index),
-        h("p.who", h("b", isYou ? fill(TEXT.you, { name }) : name)),
-        isHost && h("em.tag", TEXT.hostTag),
+        h(
+          "p.who",
+          h("b", name === you ? fill(TEXT.you, { name }) : name),
+          note && h("small.down", `${note}?`),
+        ),
+        index === 0 && h("em.tag", TEXT.hostTag),
         h("small.device", icon(kind === "phone" ? "phone" : "laptop"), TEXT.kind[kind]),
+        decline({ name, request }),
       ),
     ),
   ),
 ];
 
 /** Return the chip and the headline of a player who has a seat in a `LobbyState`. */
-export function welcome({ players, host }) {
-  const index = players.findIndex((player) => player.is_you);
-  const name = players[index]?.name ?? "";
+export function welcome({ players, host, you: name }, key = "joined") {
+  const index = players.findIndex((player) => player.name === name);
   return [
     h("b", { class: `hero ${playerClass(index)}`, "aria-hidden": "true" }, initial(name)),
-    statusText("joined", { name, host }),
+    statusText(key, { name, host }),
   ];
 }
 
@@ -80,7 +84,7 @@ const siteNote = () =>
 let typedName = localStorage.getItem("name") ?? "";
 
 /** Return a typed name as the table stores it. */
-export const cleanName = (text) => text.normalize("NFC").trim().replace(/\s+/g, " ");
+const cleanName = (text) => text.normalize("NFC").trim().replace(/\s+/g, " ");
 
 /**
  * Return the form in which a guest enters a name.
@@ -90,9 +94,8 @@ export const cleanName = (text) => text.normalize("NFC").trim().replace(/\s+/g, 
  * @param {string} form.problem Why the last name was refused, or "".
  * @param {string} [form.terms] The table's rules in one line.
  * @param {any} [form.remedy] A button that solves the problem.
- * @param {any} [form.secondary] A button below the primary one.
  */
-export function nameForm({ onName, problem, terms, remedy, secondary }) {
+export function nameForm({ onName, problem, terms, remedy }) {
   const onsubmit = (event) => {
     event.preventDefault();
     const input = event.target.elements.name;
@@ -121,6 +124,6 @@ export function nameForm({ onName, problem, terms, remedy, secondary }) {
       terms && h("p.rules", terms),
       linkedTable && h("p.note", icon("info"), siteNote()),
     ),
-    h("footer.wood", primaryButton(TEXT.takeSeat, { type: "submit" }), secondary),
+    h("footer.wood", primaryButton(TEXT.takeSeat, { type: "submit" })),
   );
 }

@@ -1,6 +1,16 @@
 /** @file The texts of the lobby and of a guest who has no seat yet. */
 
-import { isOnSite } from "../../lib/site.js";
+export const AGREEMENT = {
+  computers: "Computers",
+  phones: "Phones",
+  without: "{label} without {name}",
+  start: "Start",
+  confirm: ["Confirm", "The table has changed"],
+  waiting: "Waiting for {name} to agree.",
+  choose: "Choose whom to leave out.",
+  starting: "Starting the game…",
+  cancel: "Cancel",
+};
 
 export const TEXT = {
   // [headline, hint] for each situation of a player who is not at the table yet.
@@ -8,26 +18,25 @@ export const TEXT = {
     host: ["Scan to grab a seat.", "No app, no account."],
     hostWithoutPhones: ["Invite your friends.", "They paste your link into Join."],
     joined: ["You’re in, {name}.", "The table opens here when {host} starts the game."],
+    invited: ["Welcome, {name}.", "Check the rules and the players, and press Ready."],
+    changed: ["Still in, {name}?", "Check what has changed, and press Confirm."],
     connecting: ["Looking for the table…", ""],
-    closed: ["No table is open here.", "This page shows the next one as soon as it opens."],
     form: ["Join {host}’s table.", "Play money only. No app, no account."],
     sending: ["Taking your seat…", ""],
-    waiting: ["Waiting for {host} to let you in.", "To skip the wait, scan {host}’s QR code."],
+    waiting: ["Waiting for {host} to let you in.", "Keep this page open."],
     voting: ["Waiting for approval.", "{approvals} of {needed} approvals so far."],
     restoring: ["Waiting for the table to restore your seat.", "Tell the players it’s you."],
-    declined: ["{host} declined your request.", "If that was a mistake, scan {host}’s QR code."],
+    declined: ["{host} declined your request.", "If that was a mistake, tell {host} and reload."],
     full: ["The table is full.", "Ask {host} to add a seat."],
     locked: ["This table is locked.", "Ask {host} to unlock it."],
     ended: ["This game is over.", "You can join when the next one starts."],
-    returning: ["Welcome back, {name}.", "Your group has started its next game."],
     newRules: ["The next game has different rules.", "Changed: {terms}."],
     otherTab: ["You’re joining in another tab.", "Continue there, or reload this one."],
-    reconnecting: ["Reconnecting…", "Stay on the same Wi-Fi as the table. No need to reload."],
-    ...(isOnSite && {
-      waiting: ["Waiting for {host} to let you in.", "Keep this page open."],
-      declined: ["{host} declined your request.", "If that was a mistake, tell {host}."],
-      reconnecting: ["Reconnecting…", "Check your internet connection. No need to reload."],
-    }),
+    reconnecting: ["Reconnecting…", "No need to reload."],
+    lost: [
+      "Can’t find the table.",
+      "Check your connection. If this lasts, ask a player with a computer for their QR code.",
+    ],
     searching: [
       "Looking for the table…",
       "Connecting through {relays}. If this takes long, check your internet connection, and ask your host whether the table is open.",
@@ -56,6 +65,7 @@ export const TEXT = {
     one: "{n} computers: play keeps going if one drops out.",
   },
   start: ["Start now", "Friends can still join later"],
+  ready: ["Ready", "Play with these people and rules"],
   waitingForStart: "Waiting for {host} to start…",
   close: "Close table",
   confirmClose: { title: "Close this table?", text: "Everyone who is waiting has to join again." },
@@ -70,11 +80,6 @@ export const TEXT = {
   isThisYou: "Is this you, {name}? Ask the table to restore your seat. If not, pick another name.",
   askRestore: "It’s me: ask the table",
   notSaved:
-    "This browser blocks site data, so it forgets your seat when you reload. Allow site data for this page, or save your rejoin code.",
-  restore: {
-    title: "Restore my seat",
-    help: "Paste your rejoin code, or type your name to ask the table to restore your seat.",
-    label: "Rejoin code or name",
-    action: "Restore",
-  },
+    "This browser blocks site data, so it forgets your seat when you reload. Allow site data for this page.",
+  restore: "Restore my seat",
 };

@@ -2,6 +2,7 @@
 
 import { isOwner, request } from "../../lib/api.js";
 import { closeSheet, confirm, toast } from "../../lib/dialog.js";
+import { $, h } from "../../lib/dom.js";
 import { fill, formatList } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { sessionStorage } from "../../lib/storage.js";
@@ -23,31 +24,54 @@ export function mayModerate() {
 /** POST to the owner's API. Resolves to the reply, or shows the error and resolves to null. */
 export async function post(path, body = undefined) {
   const reply = await request("POST", path, body);
-  if (reply.error === undefined) return reply;
+  if (reply?.error === undefined) return reply;
   toast(reply.error || TEXT.offline);
   return null;
 }
 
-function ask(question, values) {
+export function ask(question, values, option = undefined) {
   const [title, text, action] = TEXT.confirm[question].map((part) => fill(part, values));
-  return confirm({ title, text, action });
+  return confirm({ title, text, option, action });
 }
 
 export async function rebuy() {
   if (await ask("rebuy", { n: game.rebuy })) submit([op.rebuy()]);
 }
 
+/** The ids of the join requests that the player has approved on this page. */
+export const approvedByClick = new Set();
+
 /** Approve a join request. Anyone on the network can make a request for a guest's chips appear. */
 export async function approve(request) {
-  if (!request.replaces.length || (await ask("restore", request))) submit([op.admit(request)]);
+  if (request.replaces.length && !(await ask("restore", request))) return;
+  approvedByClick.add(request.id);
+  post(`requests/${request.id}/approve`);
 }
 
-/** Vote to remove the player with this index, or for `END_GAME`. */
-export async function vote(removes) {
-  const votes = game.validators.length > 1 ? TEXT.confirm.votes : "";
-  const isEnd = removes === END_GAME;
-  if (await ask(isEnd ? "end" : "remove", { name: game.view.players[removes]?.name, votes }))
-    submit([isEnd ? op.endGame() : op.remove(removes)]);
+const votesNeeded = () => (game.validators.length > 1 ? TEXT.confirm.votes : "");
+
+export async function endGame() {
+  if (await ask("end", { votes: votesNeeded() })) submit([op.endGame()]);
+}
+
+/** Return true if the dice need this player's computer, so that no vote can remove them. */
+export const isNeeded = (player) => player.votes && !game.view.tolerated;
+
+/** Remove all devices of a player from the group and from the table (PROTOCOL 15.6). */
+export async function remove(player) {
+  const { name } = player;
+  const others = game.members.filter((other) => ![name, game.myName].includes(other.name));
+  const values = {
+    name,
+    votes: votesNeeded(),
+    others: formatList(others.map((other) => other.name)) || TEXT.confirm.nobody,
+    house: game.validators.length === 2 ? TEXT.stalled.alone : "",
+  };
+  const box = h("input", { id: "reset-link", type: "checkbox" });
+  const option = h("label.option", box, fill(TEXT.confirm.alsoReset, { name }));
+  if (!(await ask(isNeeded(player) ? "removeAndContinue" : "remove", values, option))) return;
+  if ($("reset-link").checked) await post("invite/reset");
+  await post("remove", { name });
 }
 
 /** Give up the seat. The owner also hands the vote back and stops the node. */

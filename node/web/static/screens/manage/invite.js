@@ -9,18 +9,24 @@ import { isOnSite, shareLink } from "../../lib/site.js";
 import { game } from "../../lib/store.js";
 import { qrSource } from "../table/model.js";
 import { TEXT as TABLE_TEXT } from "../table/texts.js";
-import { mayModerate, post } from "./actions.js";
+import { ask, mayModerate, post } from "./actions.js";
 import { TEXT } from "./texts.js";
 
 const WORDS = TEXT.invite;
 
-/** @type {?{invite?: string, error?: string}} The node's reply with an invite for one computer. */
-let reply = null;
-let isCopied = false;
+/** @type {{invite?: string, error?: string}} The node's reply with its invite to the group. */
+let reply = {};
 
-export function openInvite() {
-  if (isCopied || reply?.error !== undefined) [reply, isCopied] = [null, false];
+export async function openInvite() {
+  reply = {};
   openSheet(inviteSheet);
+  if (isOwner) reply = await request("GET", "invite");
+  refreshSheet();
+}
+
+async function resetLink() {
+  if (await ask("reset")) reply = (await post("invite/reset")) ?? reply;
+  refreshSheet();
 }
 
 /** Explain how the guest with this name gets their seat on another phone. */
@@ -45,38 +51,28 @@ function qrCode() {
   return goldButton(WORDS.allowPhones, () => post("guests"));
 }
 
-function copyable(link) {
-  const copy = () => {
-    isCopied = true;
-    copyText("invite");
-  };
-  return [h("code", { id: "invite" }, link), h("button.secondary", { onclick: copy }, WORDS.copy)];
+function copyable(link, beside = undefined) {
+  const copy = h("button.secondary", { onclick: () => copyText("invite") }, WORDS.copy);
+  return [h("code", { id: "invite" }, link), h("div.pair", copy, beside)];
 }
 
 function linkSection() {
-  if (!reply) {
-    reply = {};
-    request("POST", "invite").then((answer) => {
-      reply = answer;
-      refreshSheet();
-    });
-  }
   if (reply.error !== undefined) return h("p.warning", capitalize(reply.error || TEXT.offline));
   if (!reply.invite) return null;
   const { guestAddress, guestInvite, siteLink } = game;
   const link = `http://${guestAddress}/#invite=${guestInvite}&table=${reply.invite}`;
+  const reset = h("button.secondary", { onclick: resetLink }, WORDS.reset);
   return [
     h("p", guestAddress || siteLink ? WORDS.link : WORDS.code),
-    copyable(guestAddress && !siteLink ? link : reply.invite), // With a site, that is a link.
+    copyable(guestAddress && !siteLink ? link : reply.invite, reset), // With a site, that is a link.
   ];
 }
 
-/** Return advice on what happens to phones if this computer goes offline, or false. */
+/** Return advice on what happens to phones if this computer goes offline. */
 function failoverAdvice() {
   const others = game.guestServers.filter(([, address]) => address !== game.guestAddress);
   const name = formatList(others.map(([host]) => host));
-  if (!game.guestAddress) return name && fill(WORDS.addFailover, { name });
-  return game.view.tolerated > 0 && fill(name ? WORDS.failover : WORDS.noFailover, { name });
+  return fill(name ? WORDS.failover : WORDS.noFailover, { name });
 }
 
 function inviteSheet() {
@@ -88,9 +84,8 @@ function inviteSheet() {
   if (!isOwner) return [WORDS.title, h("p", isOnSite ? WORDS.share : WORDS.scan), qrCode()];
   const addSeat = () =>
     post(`guests?seats=${game.members.filter(({ guest }) => guest).length + 1}`);
-  const localAdvice = game.siteLink
-    ? []
-    : [game.guestAddress && WORDS.sameNetwork, failoverAdvice()];
+  const localAdvice =
+    game.guestAddress && !game.siteLink ? [WORDS.sameNetwork, failoverAdvice()] : [];
   return [
     WORDS.title,
     game.isFull && [h("p.warning", WORDS.full), goldButton(WORDS.addSeat, addSeat)],
@@ -98,5 +93,11 @@ function inviteSheet() {
     qrCode(),
     linkSection(),
     [...localAdvice, game.internetNotice].map((text) => text && h("small", text)),
+    game.guestAddress &&
+      h(
+        "button",
+        { class: "compact plain", onclick: () => post("guests?seats=0") },
+        WORDS.stopServing,
+      ),
   ];
 }

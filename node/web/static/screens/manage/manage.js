@@ -19,7 +19,6 @@ import { openInvite } from "./invite.js";
 import { promptIfStalled } from "./next_game.js";
 import { announceNotices, noticeList, urgentNotices } from "./notices.js";
 import { openPlayers } from "./players.js";
-import { rejoinSheet } from "./rejoin.js";
 import { BAR } from "./texts.js";
 
 /** Return the content of the top bar. */
@@ -85,7 +84,6 @@ function trustSheet() {
       }),
     ),
     failoverNotice && h("p.warning", failoverNotice),
-    h("button.secondary", { onclick: () => openSheet(rejoinSheet) }, TEXT.seat.rejoin[0]),
   ];
   return [
     title,

@@ -6,6 +6,8 @@ import { $, h } from "../../lib/dom.js";
 import { fill, formatList } from "../../lib/format.js";
 import { colorOf, initial, playerClass } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
+import { agreementControls, statusLine } from "../lobby/agreement.js";
+import { primaryButton } from "../lobby/parts.js";
 import { post } from "./actions.js";
 import { TEXT } from "./texts.js";
 
@@ -15,10 +17,7 @@ const SHEET_CLASS = "stalled";
 let promptedFor = ""; // The situation for which the dialog has opened by itself.
 let isRequested = false; // The player has asked for the dialog before the node allows continuing.
 
-const consent = (body) => () => post("next-game", body);
-const goldButton = (onclick, label, caption = "") =>
-  h("button.primary", { onclick }, h("strong", label), caption && h("span", caption));
-const statusLine = (text) => h("p.consent", { role: "status" }, text);
+const send = (fields) => post("next-game", fields);
 const reasonLine = (text) => text && h("p.reason", `${text[0].toUpperCase()}${text.slice(1)}.`);
 const isConnectedMember = () =>
   game?.isMember && !game.isRemoved && !game.connectionError && !game.isInOtherTab;
@@ -29,55 +28,60 @@ export const isStalled = () =>
   !game.hasEnded &&
   (game.waitingFor.length > 0 || game.view.next_game.is_possible);
 
-/** Return the controls for a player who has consented or has an offer to rejoin, otherwise null. */
-function progress() {
-  const { next_game: next, offer, offer_text: problem } = game.view;
-  if (next.is_checking) return [statusLine(next.text)];
-  if (offer && !next.has_agreed) {
-    const moved = fill(NEXT.moved, { name: formatList(offer.names), n: offer.stack });
-    const house = offer.house && fill(NEXT.house, { name: offer.house });
-    return [statusLine(`${moved} ${house}`), goldButton(consent({}), NEXT.rejoin)];
-  }
-  if (!next.has_agreed) return null;
-  const start = (label) => h("button.secondary", { onclick: consent({ action: "start" }) }, label);
-  if (problem) return [statusLine(NEXT.starting)];
-  if (next.waiting_for.length) {
-    const count = new Set([...next.supporters, ...next.waiting_for]).size;
-    const values = {
-      name: formatList(next.waiting_for),
-      n: count - next.waiting_for.length,
-      count,
-    };
-    return [statusLine(fill(NEXT.agreed, values)), start(fill(NEXT.startWithout, values))];
-  }
-  if (next.is_left_alone) return [statusLine(NEXT.leftAlone), start(NEXT.startAlone)];
-  return [statusLine(NEXT.starting)];
+/** Return the way to the group's other table. */
+function offerControls({ names, stack, house, is_asking: isAsking }) {
+  const name = formatList(names);
+  const decline = h(
+    "button.compact.plain",
+    { onclick: () => send({ action: "cancel" }) },
+    NEXT.declineOffer,
+  );
+  if (isAsking) return [statusLine(fill(NEXT.asking, { name })), decline];
+  const moved = fill(NEXT.moved, { name, n: stack });
+  return [
+    statusLine(`${moved} ${house && fill(NEXT.house, { name: house })}`),
+    primaryButton([NEXT.rejoin], { onclick: () => send({ shown: game.view.next_game.shown }) }),
+    decline,
+  ];
 }
 
-/** Return who has proposed which game, and why the group's other table cannot be joined. */
+/** Return who has proposed which game. */
 function proposal() {
-  const { next_game: next, offer_text: problem } = game.view;
-  const values = { name: formatList(next.supporters), terms: next.terms };
+  const { offer, supporters, terms } = game.view.next_game;
+  const name = formatList(supporters);
+  return offer && statusLine(fill(terms ? NEXT.proposed : NEXT.proposedSame, { name, terms }));
+}
+
+/** Return the owner's controls. Once someone has proposed a game, only the first choice remains. */
+function controls(choices) {
+  const { next_game: next, offer, offer_text: problem } = game.view;
+  if (next.is_checking) return statusLine(next.text);
+  if (offer && !next.has_agreed) return offerControls(offer);
+  if (!next.is_possible) return null; // The node has no screen to agree to yet.
+  const [label, caption] = choices[0];
+  const isAlone = next.computers.length === 1 && game.validators.length > 1;
+  const agreement = { ...next, notes: isAlone ? [...next.notes, STALLED.alone] : next.notes };
   return [
-    isOwner && problem && h("p", problem),
-    next.offer && statusLine(fill(next.terms ? NEXT.proposed : NEXT.proposedSame, values)),
+    !offer && problem && h("p.reason", problem),
+    !next.has_agreed && proposal(),
+    agreementControls(agreement, {
+      choices: next.offer
+        ? [[label, game.hasEnded ? "" : caption, { offer: next.offer }]]
+        : choices,
+      send,
+      cancel: () => send({ action: "cancel" }),
+      absent: next.absent,
+    }),
   ];
 }
 
 /** Return the Play again control for the results of the current game, or null if there is none. */
 export function playAgain(_state) {
   if (!isConnectedMember() || !game.hasEnded) return null;
-  const { offer, reason } = game.view.next_game;
-  const why = reasonLine(reason);
-  if (!isOwner) return h("div.play-again", why, offer ? proposal() : statusLine(NEXT.forGuests));
-  const [label, caption] = NEXT.playAgain;
-  const choices = offer
-    ? goldButton(consent({ offer }), label)
-    : [
-        goldButton(consent({ action: "new" }), label, caption),
-        h("button.secondary", { onclick: consent({}) }, NEXT.keepStacks),
-      ];
-  return h("div.play-again", why, progress() ?? [proposal(), choices]);
+  const why = reasonLine(game.view.next_game.reason);
+  if (!isOwner) return h("div.play-again", why, proposal() || statusLine(NEXT.forGuests));
+  const choices = [[...NEXT.playAgain, { action: "new" }], [NEXT.keepStacks]];
+  return h("div.play-again", why, controls(choices));
 }
 
 function computers() {
@@ -99,37 +103,31 @@ function computers() {
 
 function stalledSheet() {
   const { next_game: next, offer, offline, quorum_shortfall: shortfall } = game.view;
-  if (isOwner && offer) return [STALLED.movedTitle, progress()];
+  const choices = () => h("div.choices", controls([STALLED.continue]));
+  if (isOwner && offer) return [STALLED.movedTitle, choices()];
   const online = game.validators.filter((name) => !offline.includes(name));
-  const name = formatList(offline);
-  const count = game.validators.length;
-  const [title, why, label] = shortfall
-    ? [
-        STALLED.title[Number(offline.length > 1)],
-        STALLED[game.view.tolerated ? "why" : "whyAll"],
-        STALLED.without,
-      ]
-    : [STALLED.stuckTitle, STALLED.stuckWhy, STALLED.atNewTable];
+  const isRemoval =
+    next.disputed.length > 0 ||
+    game.validators.some((name) => game.view.removed_names.includes(name));
+  const [title, why] = shortfall
+    ? [STALLED.title[Number(offline.length > 1)], STALLED[game.view.tolerated ? "why" : "whyAll"]]
+    : isRemoval && !game.view.tolerated
+      ? [STALLED.removalTitle, STALLED.removalWhy]
+      : [STALLED.stuckTitle, STALLED.stuckWhy];
   const intro = [
-    fill(title, { name }),
-    computers(),
-    h("p", fill(why, { needed: online.length + shortfall, count })),
-    isOwner && !shortfall && reasonLine(next.reason),
+    fill(title, { name: formatList(offline) }),
+    shortfall > 0 && computers(),
+    h("p", fill(why, { needed: online.length + shortfall, count: game.validators.length })),
   ];
   if (!isOwner)
     return [...intro, statusLine(fill(STALLED.forGuests, { name: formatList(online) }))];
-  const others = online.filter((other) => other !== game.myName);
-  const awaited = formatList(others.filter((other) => !next.supporters.includes(other)));
-  const note = others.length
-    ? awaited && fill(STALLED.mustAgree, { name: awaited })
-    : STALLED.alone;
-  const choices = h(
-    "div.pair",
-    h("button.secondary", { onclick: closeSheet }, STALLED.wait),
-    goldButton(consent({ offer: next.offer }), fill(label, { name })),
-  );
-  const terms = h("small", !next.terms && STALLED.terms, " ", note);
-  return [...intro, progress() ?? [proposal(), choices, terms]];
+  return [
+    ...intro,
+    !shortfall && reasonLine(next.reason),
+    choices(),
+    !next.has_agreed && h("button.secondary", { onclick: closeSheet }, STALLED.wait),
+    !next.terms && h("small", STALLED.terms),
+  ];
 }
 
 /** Open the dialog. The node offers to continue up to a second after it reports a lost quorum. */
@@ -152,7 +150,9 @@ export function promptIfStalled() {
   if (isRequested) openStalled();
   const { next_game: next, offer } = game.view;
   const situation =
-    isOwner && offer ? "moved" : next.text && `stalled ${isOwner ? next.offer : ""}`;
+    isOwner && offer
+      ? "moved"
+      : next.text && `stalled ${isOwner ? [next.offer, next.must_confirm] : ""}`;
   if (!situation || situation === promptedFor) return;
   promptedFor = situation;
   openStalled();

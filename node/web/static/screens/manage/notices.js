@@ -3,11 +3,19 @@
 import { isOwner } from "../../lib/api.js";
 import { cue } from "../../lib/cues.js";
 import { h, redraw } from "../../lib/dom.js";
-import { fill, formatList } from "../../lib/format.js";
+import { capitalize, fill, formatList } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { avatar, colorOf } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
-import { approve, END_GAME, mayModerate, post, vote } from "./actions.js";
+import {
+  approve,
+  approvedByClick,
+  END_GAME,
+  endGame,
+  mayModerate,
+  post,
+  remove,
+} from "./actions.js";
 import { isStalled, openStalled } from "./next_game.js";
 import { TEXT } from "./texts.js";
 
@@ -19,7 +27,7 @@ import { TEXT } from "./texts.js";
  * @property {number} [seat] The subject's index for the avatar, or -1 for a newcomer.
  * @property {string} [count] The state of the vote, such as "1 of 2".
  * @property {boolean} [isUrgent] Somebody is waiting for the viewer's decision.
- * @property {boolean} [needsConfirmation] Accepting opens a confirmation.
+ * @property {boolean} [needsConfirmation] It is left out of a confirmation, as if it opened one.
  * @property {[string, () => unknown] | false} [accept] The main button's label and action.
  * @property {[string, () => unknown] | false} [refuse] Replaces the button that dismisses it.
  */
@@ -33,20 +41,28 @@ const dismissedWarnings = new Set(); // Unlike other notices, these stay dismiss
 
 /** @returns {Notice} */
 function requestNotice(request) {
-  const { name, join, approved, replaces } = request;
-  const device =
-    request.uninvited && !game.siteLink ? "uninvited" : request.guest ? "phone" : "computer";
+  const { id, key, name, note, stack, approved, replaces } = request;
+  const device = request.guest ? "phone" : "computer";
+  // If the computers expect different stacks, there is a request for each.
+  const hasRival = game.view.join_requests.some((other) => other.key === key && other.id !== id);
+  const remarks = [
+    request.uninvited && WORDS.uninvited,
+    (hasRival || stack !== game.view.buy_in) && fill(WORDS.stack, { n: stack }),
+  ];
+  const wish = [WORDS[device], ...remarks.filter(Boolean)].join(", ");
+  const text = approved ? WORDS.approved : replaces.length ? WORDS.restore : wish;
+  const asks = note && text === wish;
   const label = replaces.length ? WORDS.restoreSeat : WORDS.approve;
   return {
-    key: `join ${join} ${request.stack} ${approved}`,
-    subject: name,
-    text: WORDS[approved ? "approved" : replaces.length ? "restore" : device],
+    key: `join ${id} ${approved}`,
+    subject: asks ? fill(WORDS.isThis, { name, note }) : name,
+    text: asks ? capitalize(text) : text,
     seat: -1,
     count: request.approvals ? fill(TEXT.count, request) : "",
     isUrgent: !approved,
     needsConfirmation: replaces.length > 0,
     accept: !approved && mayModerate() && [label, () => approve(request)],
-    refuse: !approved && [WORDS.decline, () => post("decline", { join })],
+    refuse: !approved && [WORDS.decline, () => post(`requests/${id}/decline`)],
   };
 }
 
@@ -62,7 +78,10 @@ function motionNotice({ removes, approvers, needed }) {
     count: fill(TEXT.count, { approvals: approvers.length, needed }),
     isUrgent,
     needsConfirmation: true,
-    accept: isUrgent && [WORDS.agree, () => vote(removes)],
+    accept: isUrgent && [
+      WORDS.agree,
+      () => (removes === END_GAME ? endGame() : remove(players[removes])),
+    ],
   };
 }
 
@@ -74,9 +93,23 @@ function* allNotices() {
     const [subject, text] = WORDS.stuck;
     yield { key: "stuck", subject, text, accept: [WORDS.options, openStalled] };
   }
+  if (game.backsUp && !game.hasEnded) {
+    const [subject, text] = WORDS.backsUp.map((part) => fill(part, { name: game.backsUp }));
+    const refuse = () => post("guests?seats=0");
+    const accept = () => dismiss("phones");
+    yield {
+      key: "phones",
+      subject,
+      text,
+      accept: [WORDS.ok, accept],
+      refuse: [WORDS.stopServing, refuse],
+      needsConfirmation: true, // Its OK must not pass for the answer to another question.
+    };
+  }
   if (game.hasEnded || game.waitingFor.length) return; // No vote could take effect.
-  // The node approves a returning player by itself.
-  yield* view.join_requests.filter((entry) => entry.returning_stack === null).map(requestNotice);
+  // What the node approves by itself needs no notice.
+  const isShown = ({ id, approved }) => !approved || approvedByClick.has(id);
+  yield* view.join_requests.filter(isShown).map(requestNotice);
   if (!mayModerate()) return;
   yield* view.motions.map(motionNotice);
   if (game.pausedBy) {
@@ -91,11 +124,12 @@ function* allNotices() {
   }
 }
 
+// A small screen shows only the first notice, and that about phones can stay for the whole game.
+const rankOf = ({ key, isUrgent = false }) => (isUrgent ? 0 : key === "phones" ? 2 : 1);
+
 /** Return the notices that are not dismissed, starting with those that need a decision. */
 const openNotices = () =>
-  [...allNotices()]
-    .filter(({ key }) => !dismissed.has(key))
-    .sort((a, b) => Number(!a.isUrgent) - Number(!b.isUrgent));
+  [...allNotices()].filter(({ key }) => !dismissed.has(key)).sort((a, b) => rankOf(a) - rankOf(b));
 
 export const urgentNotices = () => openNotices().filter((notice) => notice.isUrgent);
 
@@ -113,12 +147,13 @@ export function announceNotices() {
   if (document.title !== title) document.title = title;
 }
 
+function dismiss(key) {
+  dismissed.add(key);
+  redraw();
+}
+
 /** @param {Notice} notice */
 function noticeRow({ key, subject, text, seat, count, accept, refuse }) {
-  const dismiss = () => {
-    dismissed.add(key);
-    redraw();
-  };
   // The second click of a double click would decide the notice that has moved up.
   const button = (style, label, action) =>
     h(
@@ -131,7 +166,9 @@ function noticeRow({ key, subject, text, seat, count, accept, refuse }) {
     { role: "group", "aria-label": `${subject} ${text}`.trim() },
     seat !== undefined && avatar(game.view.players[seat]?.name ?? subject, colorOf(seat)),
     h("p", h("b", subject), ` ${text} `, count && h("span.tag", count)),
-    refuse ? button("plain", refuse[0], refuse[1]) : button("plain", WORDS.dismiss, dismiss),
+    refuse
+      ? button("plain", refuse[0], refuse[1])
+      : button("plain", WORDS.dismiss, () => dismiss(key)),
     accept && button("yes", accept[0], accept[1]),
   );
 }

@@ -9,9 +9,8 @@ import { op, submit } from "../../lib/operations.js";
 import { avatar, colorOf } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import { openStandings } from "../results/results.js";
-import { END_GAME, leave, mayModerate, rebuy, vote } from "./actions.js";
+import { END_GAME, endGame, isNeeded, leave, mayModerate, post, rebuy, remove } from "./actions.js";
 import { openRestore } from "./invite.js";
-import { rejoinSheet } from "./rejoin.js";
 import { TEXT } from "./texts.js";
 
 const WORDS = TEXT.players;
@@ -35,12 +34,12 @@ function withCount(label, removes) {
 }
 
 function playerControls(player, index) {
-  if (player.votes && !game.view.tolerated) return h("small", fill(WORDS.isNeeded, player));
+  const mayRemove = isNeeded(player) ? !game.connectionError : isLive();
   return [
     player.guest && h("button.compact", { onclick: () => openRestore(player.name) }, WORDS.restore),
     h(
       "button",
-      { class: "compact danger", disabled: !isLive(), onclick: () => vote(index) },
+      { class: "compact danger", disabled: !mayRemove, onclick: () => remove(player) },
       withCount(WORDS.remove, index),
     ),
   ];
@@ -90,6 +89,29 @@ function playerRow(player, index) {
   );
 }
 
+/** Return the people whom the owner has removed from the group, or false if there are none. */
+export function removedList(names) {
+  const row = (name) => {
+    const onclick = (event) => void (event.detail > 1 || post("let-back", { name }));
+    const button = { "aria-label": `${WORDS.letBack}: ${name}`, onclick };
+    return h(
+      "li",
+      avatar(name, -1),
+      h("p.who", h("b", name)),
+      h("button.compact", button, WORDS.letBack),
+    );
+  };
+  return (
+    names.length > 0 &&
+    h(
+      "div.removed",
+      h("h3", WORDS.removed),
+      h("small", WORDS.removedHint),
+      h("ul.list", names.map(row)),
+    )
+  );
+}
+
 function tableControls() {
   const control = (symbol, label, onclick, isEnabled = isLive()) =>
     h("button", { onclick, disabled: !isEnabled }, icon(symbol), h("span", label));
@@ -105,9 +127,8 @@ function tableControls() {
       ),
     ],
     control("chart", WORDS.standings, openStandings, true),
-    !isOwner && control("link", WORDS.rejoinCode, () => openSheet(rejoinSheet), true),
     control("leave", WORDS.leave, leave, isOwner || (game.isSeated && isLive())),
-    mayModerate() && control("flag", withCount(WORDS.end, END_GAME), () => vote(END_GAME)),
+    mayModerate() && control("flag", withCount(WORDS.end, END_GAME), endGame),
   ];
 }
 
@@ -119,6 +140,7 @@ function playersSheet() {
   return [
     WORDS.title,
     h("ul.roster", rows),
+    removedList(game.view.removed_names),
     h(
       "div.table-controls",
       mayRebuy && h("button.rebuy", { onclick: rebuy }, fill(WORDS.rebuy, { n: game.rebuy })),

@@ -62,7 +62,7 @@ export function connectBigScreen(onDisconnect) {
   arrangePage();
   [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
   subscribe(
-    () => "",
+    "",
     (state) => {
       const before = state.chain === game?.chain ? game : null;
       const view = { ...state.view, me: -1, join_requests: [] };

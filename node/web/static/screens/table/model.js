@@ -28,6 +28,7 @@ export function buildGame({
   has_shooter_bet: hasShooterBet,
   guest_address: guestAddress,
   guest_invite: guestInvite,
+  backs_up: backsUp,
   site_link: siteLink,
   internet_notice: internetNotice,
   warnings,
@@ -74,6 +75,7 @@ export function buildGame({
     terms,
     guestAddress,
     guestInvite: guestInvite || linkedInvite,
+    backsUp,
     siteLink,
     internetNotice,
     warnings,
@@ -100,7 +102,6 @@ export function buildGame({
     hasPuck,
     hasEnded: view.ended,
     isLocked: view.locked,
-    returningName: view.returning_name,
     cashedOut: view.next_game.cashed_out,
     isRemoved: Boolean(me?.removed),
     isReplaced: view.players.some((player) => player.replaces.includes(view.me)),
@@ -232,10 +233,11 @@ export const lineOddsBet = (game) => (game.myBets.dont && !game.myBets.pass ? "l
 
 // The owner's server is on the same computer, so being unreachable this long means it has exited.
 const EXPIRED_AFTER_MS = 5_000;
+const LOST_AFTER_MS = 15_000; // Enough for a guest's page to try three servers that do not answer.
 
-/** Return true if the owner's server has exited. It uses a new URL when it is started again. */
-export const isExpired = ({ connectionError, disconnectedAt }) =>
-  isOwner &&
-  connectionError &&
-  disconnectedAt !== undefined &&
-  performance.now() - disconnectedAt > EXPIRED_AFTER_MS;
+/** Return "reconnecting", or "expired" or a guest's "lost" once the viewer has to act; else "". */
+export function outageOf({ connectionError, disconnectedAt = Infinity }) {
+  const [limitMs, key] = isOwner ? [EXPIRED_AFTER_MS, "expired"] : [LOST_AFTER_MS, "lost"];
+  if (!connectionError) return "";
+  return performance.now() - disconnectedAt > limitMs ? key : "reconnecting";
+}

@@ -3,7 +3,7 @@
 import { msUntil } from "../../lib/api.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { affordableStake, availableChips, repeatableBets, suggestedStake } from "./amounts.js";
-import { isExpired } from "./model.js";
+import { outageOf } from "./model.js";
 import { rollWaitText } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
@@ -29,6 +29,7 @@ export function blockedReason(game) {
   if (game.connectionError) return TEXT.blocked.disconnected;
   if (game.isRemoved) return TEXT.status[game.isReplaced ? "replaced" : "removed"][0];
   if (game.hasEnded) return TEXT.status.ended[0];
+  if (game.needsApproval) return fill(TEXT.seat.notApproved, game);
   if (game.rolling) return TEXT.blocked.rolling;
   if (game.waitingFor.length)
     return fill(TEXT.blocked.paused, { name: formatList(game.waitingFor) });
@@ -60,16 +61,16 @@ function hasBetToRoll({ hasPuck, point, hasShooterBet, rollAllowedMs, myBets, di
  * @param {number} ui.chip The selected chip value.
  * @param {?string} ui.tool The selected tool, if any.
  * @param {boolean} ui.hasBetSinceRoll Whether the viewer has bet since the last roll.
- * @param {?string} ui.rejoinStep "rejoinCode" while that step should be offered, otherwise null.
  * @returns {Array} [key in `TEXT.step`, placeholder values, key of the secondary step].
  */
 export function nextStep(game, ui) {
   if (ui.tool) return ["tool", { prompt: TEXT.toolPrompt[ui.tool] }];
   if (game.isInOtherTab) return ["playHere"];
-  if (game.isRemoved && !isExpired(game)) return ["removed"];
-  if (game.hasEnded && !isExpired(game)) return ["ended"];
-  if (isExpired(game)) return ["expired"];
-  if (game.connectionError || !game.isMember) return ["reconnecting"];
+  if (outageOf(game) === "expired") return ["expired"];
+  if (game.isRemoved) return ["removed"];
+  if (game.hasEnded) return ["ended"];
+  if (game.connectionError || !game.isMember) return [outageOf(game) || "reconnecting"];
+  if (game.needsApproval) return ["fallback", game];
   if (game.waitingFor.length) return ["paused", { name: formatList(game.waitingFor) }];
   if (game.rolling) return ["rolling"];
   if (!game.isSeated) return ["sit", { n: game.stack }];
@@ -77,7 +78,7 @@ export function nextStep(game, ui) {
 }
 
 /** Like `nextStep`, for a seated player while betting is open. */
-function bettingStep(game, { chip, hasBetSinceRoll, rejoinStep }) {
+function bettingStep(game, { chip, hasBetSinceRoll }) {
   const myBets = game.displayedBets;
   const hasBets = Object.keys(myBets).length > 0;
   const stake = (name) => suggestedStake(game, name, chip);
@@ -100,12 +101,12 @@ function bettingStep(game, { chip, hasBetSinceRoll, rejoinStep }) {
     const text = ([name, n]) => fill(TEXT.placed, { n, bet: describeBet(game, name)[0] });
     return ["repeat", { bets: repeatable.map(text).join(", ") }, skipStep];
   }
-  if (!game.hasPuck && !hasBets) return ["tapBet", {}, rejoinStep || skipStep];
+  if (!game.hasPuck && !hasBets) return ["tapBet", {}, skipStep];
   if (game.hasPuck && !game.point && !myBets.pass && !myBets.dont && stake("pass"))
-    return ["pass", { n: stake("pass") }, (!hasBets && rejoinStep) || skipStep];
+    return ["pass", { n: stake("pass") }, skipStep];
   // With no bets on the layout, the betting timer is stopped and the shooter cannot roll.
   if (game.point && !game.rollAllowedMs && !hasBets && stake("come"))
-    return ["come", { n: stake("come") }, rejoinStep || skipStep];
+    return ["come", { n: stake("come") }, skipStep];
   if (isShooter && allReady) return ["roll"];
   if (game.point && myBets.pass && !myBets.odds && !game.isReady && stake("odds"))
     return ["odds", { n: stake("odds") }, skipStep];
@@ -113,9 +114,9 @@ function bettingStep(game, { chip, hasBetSinceRoll, rejoinStep }) {
   if (isShooter)
     return [game.isShooterTentative ? "mayRollSoon" : "rollSoon", { wait: rollWaitText(game) }];
   if (game.mayPassDice) return ["passDice"];
-  if (game.isReady) return ["waiting", {}, rejoinStep];
+  if (game.isReady) return ["waiting"];
   const isKnown = game.shooter && !game.shooter.me && !game.isShooterTentative;
-  return ["ready", { shooter: isKnown ? fill(TEXT.isShooter, game.shooter) : "" }, rejoinStep];
+  return ["ready", { shooter: isKnown ? fill(TEXT.isShooter, game.shooter) : "" }];
 }
 
 // A tap that was meant for one of these steps is also right for the others.

@@ -1,14 +1,11 @@
 /** @file The rail: the viewer's stack, chips, tools and action buttons. */
 
-import { isOwner } from "../../lib/api.js";
-import { openSheet } from "../../lib/dialog.js";
-import { $, h, patch } from "../../lib/dom.js";
+import { $, h, patch, redraw } from "../../lib/dom.js";
 import { chips, fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
 import { op, submit } from "../../lib/operations.js";
 import { game } from "../../lib/store.js";
 import { openStalled } from "../manage/next_game.js";
-import { rejoinSheet } from "../manage/rejoin.js";
 import { availableChips, chipsInPlay, suggestedStake } from "./amounts.js";
 import { openMyBets } from "./bet_sheets.js";
 import {
@@ -53,13 +50,13 @@ const PASSIVE_STEPS = [
   "ended",
   "removed",
   "expired",
+  "lost",
   "paused",
   "pausedByPlayer",
 ];
 
 export function drawRail() {
-  const rejoinStep = isOwner || guest.hasSeenRejoinCode() ? null : "rejoinCode";
-  const ui = { chip, tool, hasBetSinceRoll, rejoinStep };
+  const ui = { chip, tool, hasBetSinceRoll };
   const [step, values, secondaryStep] = nextStep(game, ui);
   tapGuard = updateTapGuard(tapGuard, [step, secondaryStep], isHandlingTap);
   const guardMs = tapGuard.enabledAt - performance.now();
@@ -147,10 +144,12 @@ export function performStep(step) {
   switch (step) {
     case "playHere":
       return location.reload();
+    case "fallback":
+      guest.approve(game);
+      redraw();
+      return game.isSeated || submit([op.sit()]);
     case "sit":
       return submit([op.sit()]);
-    case "rejoinCode":
-      return openSheet(rejoinSheet);
     case "pass":
     case "come":
     case "odds":

@@ -3,7 +3,7 @@
 import { isBigScreen, msUntil } from "../../lib/api.js";
 import { fill, formatList } from "../../lib/format.js";
 import { stickmanCall } from "./calls.js";
-import { isExpired } from "./model.js";
+import { outageOf } from "./model.js";
 import { TEXT } from "./texts.js";
 
 const AUTO_ROLL_SECONDS = 10; // The automatic roll is counted down only in its last seconds.
@@ -23,11 +23,12 @@ export function statusOf(game) {
   const key = noticeKey(game);
   const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
   // These sentences stay until the viewer's first bet or the first roll of the next game.
-  if (game.cashedOut.length && !game.connectionError && !Object.keys(game.myBets).length) {
+  const isWarning = game.connectionError || game.needsApproval;
+  if (game.cashedOut.length && !isWarning && !Object.keys(game.myBets).length) {
     const sentences = game.isSeated ? game.cashedOut : [hint, ...game.cashedOut];
     return { headline, result: "", hint: sentences.join(" "), net, isCall: false };
   }
-  return { headline, result: game.isPaused ? "" : result, hint, net, isCall: !key };
+  return { headline, result: game.isPaused || isWarning ? "" : result, hint, net, isCall: !key };
 }
 
 const callOf = (game) =>
@@ -60,7 +61,7 @@ function hintOf(game, result) {
 
 /** Return [headline, hint] for a key in `TEXT.status`. */
 function noticeTexts(game, key) {
-  const values = { pausedBy: game.pausedBy, name: formatList(game.waitingFor) };
+  const values = { ...game, name: formatList(game.waitingFor) };
   return TEXT.status[key].map((text) => fill(text, values));
 }
 
@@ -104,8 +105,9 @@ function noticeKey(game) {
   if (game.isInOtherTab) return "otherTab";
   if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
   if (game.hasEnded) return "ended";
-  if (game.connectionError) return isExpired(game) ? "expired" : "reconnecting";
+  if (game.connectionError) return outageOf(game);
   if (!game.isMember && !isBigScreen) return "syncing";
+  if (game.needsApproval) return "fallback";
   if (game.waitingFor.length) return "paused";
   if (game.session < 0) return "empty";
   if (game.rolling) return "";

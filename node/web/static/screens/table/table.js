@@ -50,6 +50,7 @@ export function updateModel() {
     countdownTimer = setTimeout(redraw, Math.min(...remaining.map((ms) => ms % SECOND_MS)) + 1);
   game.displayedBets = withPendingBets(game, pending);
   game.hasBetSinceRoll = hasBetSinceRoll;
+  game.needsApproval = !(isBigScreen || guest.isApproved(game));
 }
 
 export function drawTable() {
@@ -90,7 +91,7 @@ export async function connect(onDisconnect) {
     });
 
   subscribe(
-    () => guest.identity,
+    guest.identity,
     (state) => {
       const hasMoved = game && state.chain !== game.chain;
       // Another group at this address needs another key.
@@ -126,7 +127,6 @@ export async function connect(onDisconnect) {
       if (hasBetSinceRoll) game.winnings = {};
       if (shouldSit && game.isMember && !game.connectionError) {
         shouldSit = false;
-        // A fallback must not be able to open the approval dialog without a tap.
         const maySit = !(game.isSeated || game.hasEnded || game.isRemoved || hasLeft());
         if (maySit && guest.isApproved(game)) performStep("sit");
       }

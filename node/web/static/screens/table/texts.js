@@ -12,6 +12,14 @@ export const TEXT = {
     pausedIdle: ["Paused: nobody was playing.", "Any bet or roll resumes the game."],
     otherTab: ["You’re playing in another tab.", "Your seat and your chips are there."],
     reconnecting: ["Reconnecting…", "Your bets are safe."],
+    lost: [
+      "Can’t find the table.",
+      "Check your connection. If the others play on, ask one for their QR code and enter your name.",
+    ],
+    fallback: [
+      "Play through {host}’s computer?",
+      "Your host is offline. {host} could change which bets you place, and for how much.",
+    ],
     ended: ["Game over.", "The players with computers can continue or start a new game."],
     removed: ["The other players have removed you.", "Your result stays in the standings."],
     replaced: ["Your seat has moved to another device.", "Keep playing there, with your stack."],
@@ -68,7 +76,6 @@ export const TEXT = {
     odds: ["Take odds: {n}", "No house edge"],
     roll: ["Roll the dice", "Everyone is ready"],
     rollAnyway: ["Roll the dice", "Everyone has had time to bet"],
-    rejoinCode: ["Rejoin code"],
     ready: ["Done betting", "{shooter}"],
     passDice: ["Pass the dice", "The next player shoots"],
     waiting: ["You’re ready", "You can still bet"],
@@ -76,6 +83,8 @@ export const TEXT = {
     mayRollSoon: ["You may roll next", "{wait}"],
     paused: ["Waiting for {name}", "See what you can do"],
     reconnecting: ["Reconnecting…", "No need to reload"],
+    lost: ["Not connected", "Your chips are safe. Still trying…"],
+    fallback: ["Play through {host}", "Only if you trust {host}"],
     ended: ["Game over", "Waiting for the next game"],
     removed: ["No seat here", "You can still watch"],
     expired: ["Not connected", "If BitCraps has quit, start it again"],
@@ -301,29 +310,12 @@ export const TEXT = {
   site: {
     trust:
       "You’re playing as {name}’s guest, so their computer shows you the table and decides which bet a tap places. This browser signs your bets and checks that the table signed each roll. The page came from {site}, so you’re trusting that site with your key. Your host can’t take the key without controlling the site.",
-    rejoin:
-      "To use it, open this table’s link and tap “Restore my seat”. Never enter it at another table.",
-    failedOver: "{previous}’s computer went offline. You’re now playing through {name}’s.",
+    failedOver: "{previous}’s computer went offline. You’re now connected to {name}’s.",
   },
-  copy: ["Copy", "Copied."],
   seat: {
-    rejoin: [
-      "Get my rejoin code",
-      "Your seat is saved in this browser only. This code restores your seat, chips and bets in any browser. Save it in case this phone or {host}’s computer goes down.",
-      "Anyone with your code can bet your chips. Don’t share it, and only use it with the computer of someone you trust.",
-      "To use it, open an address below and tap “Restore my seat”.",
-      "{name}’s computer: ",
-    ],
-    withoutFailover:
-      "Your seat is saved in this browser only. This code restores your seat, chips and bets in any browser. Save it in case this phone goes down. It works while {host}’s computer is running.",
-    notSaved:
-      "This browser blocks site data, so it forgets your seat when you reload. Allow site data for this page, or save your rejoin code.",
-    unknownCode: "No seat at this table has that code or name. Check that you entered all of it.",
-    approveFallback:
-      "Play through {name}’s computer until your host is back? It could change which bets you place and for how many chips. Choose OK only if you trust {name}.",
-    notApproved: "Nothing was sent. Wait for your host to return, or tap again and choose OK.",
+    notApproved: "First agree to play through {host}’s computer: tap the gold button.",
     failedOver:
-      "{previous}’s computer went offline. You’re now playing through {name}’s. Don’t reload this page.",
+      "{previous}’s computer went offline. You’re now connected to {name}’s. Don’t reload this page.",
   },
   rollSheet: {
     title: "Roll {n}: {dice}, total {total}",

@@ -1,56 +1,13 @@
-"""What passes from one table to the next: the choice of that table, and the player's seat."""
+"""What passes from one table to the next: the player's seat, and what became of the bets."""
 
-import logging
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Self
 
-import trio
-
 from node.game.cash_out import bet_value
-from node.game.registry import validate_offered_params
 from node.game.session import Phase
 from node.game.state import GameState
-from node.runtime.events import EventDispatcher, NextGameChanged
 from node.runtime.runtime import ProtocolRuntime
-from node.storage.table_file import Table
-
-log = logging.getLogger(__name__)
-
-
-class Succession:
-    """The choice of a table's successor, which the node may found with others or join.
-
-    Attributes:
-        table: The successor, once it is chosen. No other table may then become current.
-        progress: A sentence while the rules of a candidate are being checked, otherwise "".
-    """
-
-    def __init__(self, events: EventDispatcher) -> None:
-        """Start without a successor. Changes of `progress` are published to `events`."""
-        self._events = events
-        self.table: Table | None = None
-        self.progress = ""
-
-    def choose(self, table: Table) -> None:
-        """Make the node go on at `table` once the current table closes.
-
-        `store_new_table` must have stored it, so that a restart also leads there.
-        """
-        assert self.table is None, "a table has one successor"
-        log.info("moving to another table id=%s", table.chain_id.hex())
-        self.table = table
-
-    def validate_params(self, params: bytes) -> str | None:
-        """Run `validate_offered_params`, and show its progress. Call it in a thread."""
-
-        def show_progress(text: str) -> None:
-            self.progress = text
-            self._events.publish(NextGameChanged())
-
-        return validate_offered_params(
-            params, lambda text: trio.from_thread.run_sync(show_progress, text)
-        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,13 +18,11 @@ class Handover:
         cashed_out: For each identity key, a sentence on each bet that was still up.
         was_locked: The table admitted no new players.
         was_seated: The node's player had a seat, and so gets one again.
-        guest_seats: The number of guests that the node admitted, or 0.
     """
 
     cashed_out: Mapping[bytes, tuple[str, ...]]
     was_locked: bool
     was_seated: bool
-    guest_seats: int
 
     @classmethod
     def of(cls, runtime: ProtocolRuntime) -> Self:
@@ -80,7 +35,6 @@ class Handover:
             },
             was_locked=final.membership.is_locked,
             was_seated=slot is not None and final.game.seated_in(slot) is not None,
-            guest_seats=runtime.guest_admission.seats,
         )
 
 

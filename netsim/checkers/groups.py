@@ -1,0 +1,99 @@
+"""The safety invariants of a group (PROTOCOL 15), checked against what each player saw and clicked.
+
+The record of a player is kept apart from the node's roster and lobby, which never read it.
+"""
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
+
+from consensus.crypto.signing import key_id
+from netsim.checkers.invariants import InvariantViolationError
+from node.admission.lobby import Screen
+from node.admission.presence import Terms
+from node.admission.roster import Entry, Roster
+from node.game.params import decode_params
+from node.replica.genesis import Descriptor
+from node.replica.membership import Member
+
+
+def require(condition: object, text: str) -> None:
+    """Raise `InvariantViolationError` unless `condition` holds. `text` starts with the rule."""
+    if not condition:
+        raise InvariantViolationError(text)
+
+
+@dataclass(slots=True)
+class PlayerRecord:
+    """What one honest player has decided.
+
+    Attributes:
+        approved: The devices on which the player has clicked.
+        requests: The join requests on which the player has clicked, with their stacks and seats.
+        removed: The identity keys that the player has removed.
+        click: The screen and the terms of the last click in a lobby, or None.
+        left_out: The identity keys that this click, or an earlier one in that lobby, went without.
+    """
+
+    approved: list[Entry] = field(default_factory=list)
+    requests: list[Member] = field(default_factory=list)
+    removed: list[bytes] = field(default_factory=list)
+    click: tuple[Screen, Terms] | None = None
+    left_out: list[bytes] = field(default_factory=list)
+
+    def press(self, screen: Screen, terms: Terms, without: Collection[bytes]) -> None:
+        """Record a click. To leave someone out of a draft is to refuse the draft."""
+        if self.click is not None and screen.shows_draft and without:
+            screen = self.click[0]
+        else:
+            shown = [computer.identity for computer in screen.computers]
+            self.left_out = [key for key in self.left_out if key not in shown]
+        self.click, self.left_out = (screen, terms), [*self.left_out, *without]
+        kept = (c.member for c in screen.computers if c.identity not in self.left_out)
+        self.approved += (*map(Entry.of, kept), *screen.phones)
+
+    def check_founding(
+        self,
+        descriptor: Descriptor,
+        own: bytes,
+        roster: Roster,
+        stack_of: Callable[[Terms, str], int],
+    ) -> None:
+        """Check a table that the node with the identity key `own` signs, or moves to by itself."""
+        assert self.click is not None, "a node does not sign or move without a click"
+        screen, terms = self.click
+        params, agreed = decode_params(descriptor.params), decode_params(terms.params)
+        rules = replace(params, barred=()), descriptor.keeps_stacks, descriptor.continues
+        is_agreed = rules == (agreed, terms.keeps_stacks, terms.continues)
+        require(is_agreed, "consent: the terms are not those of the click")
+        others = [c for c in screen.computers if c.identity not in {own, *self.left_out}]
+        all_vote = len(descriptor.validators) == len(descriptor.members)
+        for computer in others:
+            name = computer.member.nickname
+            require(computer.member in descriptor.members, f"consent: {name} is no founder")
+            votes = descriptor.members.index(computer.member) in descriptor.validators
+            require(votes == computer.votes or all_vote, f"consent: {name}'s vote has changed")
+        for member, stack in zip(descriptor.members, descriptor.stacks, strict=True):
+            key, name = member.identity, member.nickname
+            is_welcome = Entry.of(member) in self.approved and key not in self.left_out
+            require(is_welcome or key == own, f"consent: {name} is a founder without an approval")
+            stacks = stack_of(terms, name), dict(screen.stacks).get(key)
+            require(stack in stacks, f"consent: nobody saw {name}'s stack of {stack}")
+        for entry in roster.entries:
+            is_seen = entry in screen.barred or key_id(entry.identity) not in params.barred
+            require(is_seen, f"consent: {entry.name} is barred unseen")
+        is_barred = all(key_id(key) in params.barred for key in self.removed)
+        require(is_barred, "barred: the table would admit a key that its founder has removed")
+
+    def check_approval(self, applicant: Member, stack: int, *, is_pending: bool) -> None:
+        """Check an approval that the node submits. `stack` is the one in its results.
+
+        `is_pending` is True if a validator has approved the same request before.
+        """
+        rule = "phone-admission" if applicant.guest else "computer-admission"
+        is_known = Entry.of(applicant) in self.approved or (applicant.guest and is_pending)
+        is_usual = applicant.opening_stack == stack and not applicant.replaces
+        is_approved = applicant in self.requests or (is_known and is_usual)
+        require(is_approved, f"{rule}: no player has approved {applicant.nickname} like this")
+        require(applicant.identity not in self.removed, f"{rule}: a removed key is approved")

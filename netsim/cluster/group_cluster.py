@@ -1,0 +1,365 @@
+"""The computers of one group, with the real `Lobby`, `Desk`, `Roster` and `Membership`.
+
+`GroupNode` stands in for the drivers in `node/lifecycle`. Consensus is abstract: a table is one
+shared `Membership`, and both its lobby and its admissions are open at any time. A link delivers
+presences in order, until it closes and loses them.
+"""
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Collection, Sequence
+from functools import lru_cache
+from random import Random
+
+from msgspec.structs import replace
+
+from consensus.crypto.signing import key_id
+from netsim.checkers.groups import PlayerRecord, require
+from netsim.cluster.genesis import build_signed_table
+from node.admission.desk import Desk, Request, Venue, verified_applicant
+from node.admission.lobby import (
+    GRACE_MS,
+    Lobby,
+    Screen,
+    Situation,
+    continuing_terms,
+    hosting_situation,
+    joining_situation,
+    room_of,
+    with_valid_terms,
+)
+from node.admission.presence import (
+    Computer,
+    Presence,
+    SignedRequest,
+    Terms,
+    parse_presence,
+    presence_frame,
+)
+from node.admission.roster import Entry, Roster
+from node.game.params import GameParams, encode_params
+from node.replica.genesis import MEMBERS_MAX, NONCE_BYTES, Descriptor, Join, lobby_id_of
+from node.replica.membership import (
+    Member,
+    Membership,
+    SetVote,
+    genesis_members,
+    majority,
+    new_member,
+)
+from node.storage.keystore import Keys
+from node.storage.table_file import Table, member_of, params_of, sign_accept, sign_join
+from node.views.lobby import Agreement
+
+GROUP = bytes(NONCE_BYTES)
+FRESH_TERMS = Terms("friday", encode_params(GameParams()))
+STEP_MS = 20
+TURNS_MAX = 30
+REQUEST_MS = 30_000
+
+
+class GroupNode:
+    """One computer. A restart keeps `roster`, `table` and `stacks`.
+
+    Attributes:
+        stacks: The closing stacks in its results, by `name_key`.
+        host: The host of the new table in whose lobby it is, or b"" while it is at `table`.
+        asked: The computer that it asks for a seat, or b"".
+        heard: The latest presence on each open link.
+        lies: Presences that it sends instead of its own, by recipient.
+        player: What its player has decided. It is checked only if the node `is_honest`.
+    """
+
+    def __init__(self, cluster: "GroupCluster", keys: Keys, name: str) -> None:
+        """Start without a table, knowing nobody."""
+        self.cluster, self.keys, self.name = cluster, keys, name
+        self.own = Computer(member_of(keys, name))
+        self.identity, self.roster, self.player = self.own.identity, Roster(), PlayerRecord()
+        self.is_honest = True
+        self.table: Table | None = None
+        self.attended: list[bytes] = []
+        self.stacks: dict[str, int] = {}
+        self.heard: dict[bytes, Presence] = {}
+        self.lies: dict[bytes, Presence] = {}
+        self.enter(None)
+
+    def enter(self, table: Table | None, host: bytes = b"") -> None:
+        """Go to a table, or to the lobby of `host`. Clicks and requests are discarded."""
+        self.table, self.host, self.asked = table, host, host
+        self.lobby, self.desk, self.agreement = Lobby(self.keys, GROUP), Desk(), Agreement()
+        self.desk.guest_seats = 4
+        if table is not None:
+            self.attended.append(table.chain_id)
+
+    def restart(self) -> None:
+        """Crash, and start again at the stored table."""
+        self.cluster.close_links(self, self.cluster.nodes)
+        self.enter(self.table)
+
+    def press(
+        self, terms: Terms | None = None, without: Collection[str] = (), shown: str = ""
+    ) -> None:
+        """Click on the screen `shown`, or the latest. `terms` default to the last click's."""
+        click, screen = self.lobby.click, self.lobby.screen(shown)
+        if screen is None or not (
+            terms := terms or (click.consent.terms if click else screen.terms)
+        ):
+            return
+        if click is None:
+            self.player.click, self.player.left_out = None, []
+        keys = [key for name in without for key in self.lobby.others_named(screen, name)]
+        self.player.press(screen, terms, keys)
+        nonce = self.cluster.random.randbytes(NONCE_BYTES)
+        self.lobby.press(screen, terms, nonce, without=keys, is_proposal=terms != screen.terms)
+
+    def decide(self, request: Request) -> None:
+        """Click on a join request."""
+        self.player.requests.append(request.applicant)
+        self.approve([Entry.of(request.applicant)])
+        self.desk.decide(request, approves=True)
+
+    def approve(self, entries: Sequence[Entry]) -> None:
+        """Put devices on the roster, as earlier clicks would have."""
+        self.player.approved += entries
+        self.roster = self.roster.approve(entries)
+
+    def remove(self, entry: Entry) -> None:
+        """Remove a device from the group."""
+        self.player.removed.append(entry.identity)
+        self.roster = self.roster.remove([entry])
+        self.lobby.cancel()
+
+    def let_back(self) -> None:
+        """Let every removed device ask again."""
+        self.player.removed.clear()
+        for entry in self.roster.removed:
+            self.roster = self.roster.let_back(entry.name)
+
+    def venue(self) -> Venue | None:
+        """Return the lobby or table at which this node takes requests, or None."""
+        if self.host == self.identity:
+            keys = self.own.member.consensus_key, self.own.member.dealing_key
+            alone = Membership.genesis(
+                [new_member(self.identity, self.name, *keys, votes=True)], [0]
+            )
+            return Venue(
+                chain_id=lobby_id_of(GROUP), membership=alone, me=0, params=GameParams(),
+                roster=self.roster, seats=MEMBERS_MAX,
+            )  # fmt: skip
+        if self.host or (table := self.table) is None:
+            return None
+        membership = self.cluster.membership(table)
+        seated = {
+            (m.identity, m.nickname) for m in membership.members if not (m.guest or m.removed)
+        }
+        members = {
+            key: peer
+            for key, peer in self.heard.items()
+            if peer.chain_id == table.chain_id and (key, peer.sender.member.nickname) in seated
+            if not self.roster.is_removed(key)
+        }
+        return Venue(
+            chain_id=table.chain_id, membership=membership, params=params_of(table),
+            me=membership.slot_of(key_id(self.identity)), roster=self.roster, members=members,
+            closing_stacks=self.stacks,
+            keeps_stacks=bool(table.descriptor.keeps_stacks or table.descriptor.continues),
+        )  # fmt: skip
+
+    def _situation(self, venue: Venue | None) -> Situation:
+        own, roster, heard, stacks = self.own, self.roster, self.heard, self.stacks
+        if venue is None:
+            return joining_situation(own, roster, self.host, heard, closing_stacks=stacks)
+        if self.host or self.table is None:
+            asking = [request.applicant for request in self.desk.requests(venue)]
+            return hosting_situation(own, roster, FRESH_TERMS, asking, heard, closing_stacks=stacks)
+        terms = continuing_terms(self.table.descriptor, self.table.chain_id)
+        known = {key: peer for key, peer in heard.items() if roster.has_computer(key)}
+        peers = {key: with_valid_terms(p, terms) for key, p in {**known, **venue.members}.items()}
+        present = Screen(computers=(own, *(peer.sender for peer in venue.members.values())))
+        return Situation(
+            own=own, roster=roster, peers=peers, present=present, closing_stacks=stacks
+        )
+
+    def step(self) -> Presence:
+        """Serve the requests and the lobby, and return this node's presence."""
+        now_ms, venue = self.cluster.now_ms, self.venue()
+        if venue is not None:
+            self._serve_requests(venue)
+        situation, before = self._situation(venue), self.lobby.click
+        if (table := self.lobby.step(situation, now_ms)) is not None:
+            self._move(table, situation)
+            return self.step()
+        self.agreement = self.lobby.view(situation, now_ms)
+        click, screen, roster = self.lobby.click, self.lobby.screen(""), self.roster
+        if click and before and click.consent.accept not in {b"", before.consent.accept}:
+            for draft in (d for peer in self.heard.values() for c in peer.consent for d in c.draft):
+                if sign_accept(self.keys, draft) == click.consent.accept:
+                    self._check_founding(draft, situation)
+        presence = Presence(
+            self.own, removed=roster.removed_ids, consent=(click.consent,) if click else ()
+        )
+        if self.host == self.identity and screen is not None:
+            return replace(presence, room=(room_of(screen, situation, FRESH_TERMS, MEMBERS_MAX),))
+        if self.host or self.table is None:
+            return presence
+        return replace(
+            presence,
+            chain_id=self.table.chain_id,
+            table=(self.table.record,),
+            requests=self.desk.forwarded(roster),
+        )
+
+    def _serve_requests(self, venue: Venue) -> None:
+        membership, now_ms = venue.membership, self.cluster.now_ms
+        self.roster = self.roster.forget(
+            [key_id(m.identity) for m in membership.members if m.removed]
+        )
+        for key, peer in self.heard.items():
+            for signed in peer.requests[:1] if key not in venue.members else ():
+                self.desk.receive(venue, signed, key.hex(), now_ms, REQUEST_MS)
+        self.desk.expire(venue, now_ms)
+        if self.host or self.table is None:
+            return
+        for admit in self.desk.due_approvals(venue):
+            asked = membership.find_applicant(admit.join) or verified_applicant(
+                admit.join, venue.chain_id
+            )
+            if isinstance(asked, Member):
+                applicant = replace(asked, opening_stack=admit.stack, replaces=admit.replaces)
+                if self.is_honest:
+                    is_pending = any(r.member == applicant for r in membership.join_requests)
+                    stack = venue.expected_stack(applicant.nickname)
+                    self.player.check_approval(applicant, stack, is_pending=is_pending)
+                self.cluster.admit(self.table, self.identity, applicant)
+
+    def _check_founding(self, draft: Descriptor, situation: Situation) -> None:
+        if self.is_honest:
+            self.player.check_founding(draft, self.identity, self.roster, situation.expected_stack)
+
+    def _move(self, table: Table, situation: Situation) -> None:
+        require(table.chain_id not in self.attended, "new-table: a node has voted at its new table")
+        require(table.validate() is None, "consent: a founder has not signed the table")
+        self._check_founding(table.descriptor, situation)
+        self.roster = self.lobby.roster_after(table, self.roster)
+        if self.cluster.random.random() < self.cluster.crash_rate:
+            self.restart()  # The roster is stored, and the table is not.
+        else:
+            self.cluster.counts["moves"] += 1
+            self.enter(table)
+
+
+class GroupCluster:
+    """The nodes, their links and their tables.
+
+    Attributes:
+        nodes: The computers, in the order of `names`.
+        cut: The nodes on one side of a partition.
+        crash_rate: The probability of a crash between storing the roster and the table.
+    """
+
+    def __init__(self, random: Random, names: Sequence[str], *, sorts_keys: bool = False) -> None:
+        """Link all nodes. With `sorts_keys`, earlier names get lower identity keys, and so host."""
+        keys = [Keys(random.randbytes(32)) for _ in names]
+        if sorts_keys:
+            keys.sort(key=lambda own: own.identity.public_key)
+        self.random, self.now_ms, self.crash_rate = random, 0, 0.0
+        self.nodes = [GroupNode(self, *pair) for pair in zip(keys, names, strict=True)]
+        self.cut: list[GroupNode] = []
+        self.counts = Counter[str]()
+        self._memberships: dict[bytes, Membership] = {}
+        self._approvers = defaultdict[tuple[bytes, Member], set[bytes]](set)
+        self._links = defaultdict[tuple[bytes, bytes], deque[bytes]](deque)
+        self._sent: dict[tuple[bytes, bytes], Presence] = {}
+
+    def seat(self, nodes: Sequence[GroupNode]) -> None:
+        """Put nodes at a new table of the group, as if their players had founded it."""
+        nodes = sorted(nodes, key=lambda node: node.own.member.consensus_key)
+        params = encode_params(GameParams(bank=10**6 + self.now_ms))  # Makes the table unique.
+        table = build_signed_table(
+            [n.keys for n in nodes], params, nicknames=[n.name for n in nodes]
+        )
+        for node in nodes:
+            node.approve([Entry.of(other.own.member) for other in nodes if other is not node])
+            node.enter(table)
+
+    def membership(self, table: Table) -> Membership:
+        """Return the replicated state of a table."""
+        if table.chain_id not in self._memberships:
+            members, validators = genesis_members(table.descriptor), table.descriptor.validators
+            self._memberships[table.chain_id] = Membership.genesis(members, validators)
+        return self._memberships[table.chain_id]
+
+    def admit(self, table: Table, approver: bytes, applicant: Member) -> None:
+        """Execute a member's approval. An admitted computer gets a vote at once."""
+        membership = self.membership(table)
+        slot = membership.slot_of(key_id(approver))
+        if slot is None or key_id(applicant.identity) in params_of(table).barred:
+            return
+        self._approvers[table.chain_id, applicant].add(approver)
+        if isinstance(admitted := membership.approve(slot, applicant), int):
+            member = membership.members[admitted]
+            is_agreed = len(self._approvers[table.chain_id, member]) >= majority(
+                len(membership.validator_slots)
+            )
+            require(is_agreed, f"majority: too few have approved {member.nickname} like this")
+            self.counts["phones" if member.guest else "computers"] += 1
+            membership.apply(slot, SetVote(1), self.now_ms)
+            if not membership.is_ending:
+                membership.seal(self.now_ms)
+
+    def close_links(self, node: GroupNode, others: Sequence[GroupNode]) -> None:
+        """Lose what is on these links. Unless `cut` prevents it, the next step opens new ones."""
+        for other in others:
+            for sender, recipient in ((node, other), (other, node)):
+                self._links.pop((sender.identity, recipient.identity), None)
+                self._sent.pop((sender.identity, recipient.identity), None)
+                recipient.heard.pop(sender.identity, None)
+
+    def partition(self, cut: Sequence[GroupNode]) -> None:
+        """Separate these nodes from the others, until the next call."""
+        self.cut = list(cut)
+        for node in cut:
+            self.close_links(node, [other for other in self.nodes if other not in cut])
+
+    def step(self, node: GroupNode, delay_rate: float = 0.0) -> None:
+        """Let a node read its links, take a step, and send each presence that has changed."""
+        self.now_ms += STEP_MS
+        for sender in self.nodes:
+            link = self._links[sender.identity, node.identity]
+            while link and self.random.random() >= delay_rate:
+                node.heard[sender.identity] = parse_presence(link.popleft(), sender.identity)
+        presence = node.step()
+        for other in self.nodes:
+            told = presence
+            if other.identity == node.asked and (venue := other.venue()) is not None:
+                told = replace(
+                    told, requests=(signed_request(node.keys, node.name, venue.chain_id),)
+                )
+            self.send(node, other, node.lies.get(other.identity, told))
+
+    def send(self, sender: GroupNode, recipient: GroupNode, presence: Presence) -> None:
+        """Queue a presence, unless the link has carried it already or is cut."""
+        link = sender.identity, recipient.identity
+        is_linked = sender is not recipient and (sender in self.cut) == (recipient in self.cut)
+        if is_linked and self._sent.get(link) != presence:
+            self._sent[link] = presence
+            self.counts["presences"] += 1
+            self._links[link].append(presence_frame(presence))
+
+    def settle(self, nodes: Sequence[GroupNode], wait_ms: int = GRACE_MS) -> None:
+        """Let these nodes take turns until they are silent, and again after `wait_ms`."""
+        for pause_ms in (0, wait_ms):
+            self.now_ms += pause_ms
+            is_silent = False
+            for _ in range(TURNS_MAX):
+                sent = self.counts["presences"]
+                for node in nodes:
+                    self.step(node)
+                if is_silent := sent == self.counts["presences"]:
+                    break
+            require(is_silent, "one-table: presences never stop changing")
+
+
+@lru_cache(maxsize=64)
+def signed_request(keys: Keys, name: str, chain_id: bytes, guest: int = 0) -> SignedRequest:
+    """Return the join request of a computer or phone that has the group's link."""
+    return SignedRequest(sign_join(keys, chain_id, Join(member_of(keys, name), guest)), 1)

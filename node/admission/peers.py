@@ -1,0 +1,239 @@
+"""The computers to which a node has a link, each with its presence (PROTOCOL 15.2).
+
+The links of a table's mesh and group links carry the same message. A peer occupies one presence of
+memory for each link, and its frames are read at a limited rate.
+"""
+
+import logging
+import math
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Protocol, TypeAlias
+
+import trio
+from msgspec.structs import replace
+
+from consensus.encoding import DecodeError
+from node.admission.presence import PRESENCE_BYTES_MAX, Presence, parse_presence, presence_frame
+from node.network.channel import Channel
+from node.network.frames import ServiceFrame
+from node.network.mesh import PAUSE_FACTOR, Mesh
+from node.watched import Watched
+from transport.base import LinkClosed, LinkFault
+from transport.endpoint import NON_MEMBER_LINKS_MAX
+from transport.link import Link
+
+log = logging.getLogger(__name__)
+
+LINKS_PER_PEER = 2
+"""Both ends may dial at once. A further group link closes the oldest, left by a restart."""
+STRANGER_SECONDS = 10
+"""How long an unknown key may keep a group link without asking for a seat."""
+FRAMES_PER_SECOND = 50
+BYTES_PER_SECOND = 1 << 20
+"""The rates at which a group link is read, so that it cannot slow down the table."""
+BURST_SECONDS = 2.0
+"""How much of the pause that their frames have earned is waived for links that were idle."""
+
+Send: TypeAlias = Callable[[bytes], Awaitable[None]]
+
+
+class Session(Protocol):
+    """The exchange of results on one link."""
+
+    async def run(self, send: Send) -> None:
+        """Send frames until cancelled."""
+        ...
+
+    def receive(self, frame: bytes) -> bool:
+        """Handle a frame without blocking. Return False to close the link."""
+        ...
+
+
+class Peer:
+    """One link to another computer.
+
+    Attributes:
+        link: The link.
+        is_member: True for a link of the table's mesh, False for a group link.
+        is_stranger: True for a group link whose key was unknown when it opened.
+        presence: The latest presence from the peer, or None.
+        outgoing: The presence for the peer. It is sent whenever it changes.
+        refusal: Why its join request was refused. It stands until the peer stops asking.
+        scope: A group link closes at the deadline of this scope.
+    """
+
+    def __init__(self, link: Link, *, is_member: bool, is_stranger: bool = False) -> None:
+        """Start without any presence."""
+        self.link, self.is_member, self.is_stranger = link, is_member, is_stranger
+        self.presence: Presence | None = None
+        self.outgoing = Watched[Presence | None](None)
+        self.refusal = ""
+        self.scope = trio.CancelScope()
+
+    async def send_presences(self, send: Send) -> None:
+        """Send each new value of `outgoing`, until cancelled. A slow link skips values."""
+        serial = 0
+        while True:
+            changed = self.outgoing.changed
+            if (presence := self.outgoing.value) is not None:
+                serial += 1
+                await send(presence_frame(replace(presence, serial=serial)))
+            await changed.wait()
+
+
+class _Turns:
+    """Lets several links take turns, and pauses them all in proportion to the work of each turn."""
+
+    def __init__(self) -> None:
+        self._lock, self._resumes_at = trio.Lock(), -math.inf
+
+    async def run(self, work: Callable[[], bool]) -> bool:
+        async with self._lock:
+            await trio.sleep_until(self._resumes_at)
+            started, outcome = time.thread_time(), work()
+            pause = PAUSE_FACTOR * (time.thread_time() - started)
+            self._resumes_at = max(self._resumes_at, trio.current_time() - BURST_SECONDS) + pause
+            return outcome
+
+
+class Peers:
+    """A node's open links in one group. It implements `GroupLinks`."""
+
+    def __init__(
+        self,
+        knows: Callable[[bytes], bool],
+        open_session: Callable[[bytes], Session | None],
+        on_change: Callable[[], None],
+    ) -> None:
+        """Start without links.
+
+        Args:
+            knows: Returns True for a key that may keep a group link without asking for a seat.
+            open_session: Returns the exchange of results with a key, or None if it gets none.
+            on_change: Called when a link opens or closes, and when a presence arrives.
+        """
+        self.knows = knows
+        self._open_session, self._on_change = open_session, on_change
+        self._peers: dict[Link, Peer] = {}  # Oldest first.
+        self._closed = Watched(0)
+        self._strangers_turns, self._known_turns = _Turns(), _Turns()
+
+    def __iter__(self) -> Iterator[Peer]:
+        """Iterate over all links."""
+        return iter(list(self._peers.values()))
+
+    def heard(self) -> dict[bytes, tuple[Peer, Presence]]:
+        """Return each key's newest link that has brought a presence, with that presence."""
+        return {peer.link.peer: (peer, peer.presence) for peer in self if peer.presence is not None}
+
+    def presences(self) -> dict[bytes, Presence]:
+        """Return the presences in `heard`."""
+        return {identity: presence for identity, (_, presence) in self.heard().items()}
+
+    def register(self, mesh: Mesh) -> None:
+        """Exchange presences on each link of `mesh`."""
+
+        def start(nursery: trio.Nursery, channel: Channel) -> None:
+            peer = self._peers[channel.link] = Peer(channel.link, is_member=True)
+            nursery.start_soon(self._run_member, peer, channel)
+
+        mesh.register(
+            ServiceFrame.PRESENCE,
+            lambda _, link, frame: (
+                link not in self._peers or self._receive(self._peers[link], frame)
+            ),
+            on_link=start,
+        )
+
+    async def _run_member(self, peer: Peer, channel: Channel) -> None:
+        try:
+            self._on_change()
+            await peer.send_presences(channel.send_when_free)
+        finally:
+            self._remove(peer)
+
+    async def serve(self, link: Link) -> LinkFault | None:
+        """Run a group link until it ends, and return its fault, if any. The caller closes it."""
+        for old in self._group_links(link.peer)[: 1 - LINKS_PER_PEER]:
+            old.scope.cancel()
+        peer = Peer(link, is_member=False, is_stranger=not self.knows(link.peer))
+        strangers = [other for other in self if other.is_stranger and not other.scope.cancel_called]
+        if peer.is_stranger and len(strangers) + 1 >= NON_MEMBER_LINKS_MAX:
+            # The oldest link without a waiting request frees the listener's last place.
+            for other in [other for other in strangers if other.scope.deadline < math.inf][:1]:
+                other.scope.cancel()
+        self._peers[link] = peer
+        peer.scope.deadline = trio.current_time() + STRANGER_SECONDS
+        session, send = self._open_session(link.peer), partial(_send, link, trio.Lock())
+        fault = None
+        try:
+            self._on_change()
+            with peer.scope:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(link.keep_alive)
+                    nursery.start_soon(peer.send_presences, send)
+                    if session is not None:
+                        nursery.start_soon(session.run, send)
+                    try:
+                        await self._read(peer, session)
+                    except LinkClosed as error:
+                        fault = error.fault
+                    nursery.cancel_scope.cancel()
+        finally:
+            self._remove(peer)
+        return fault
+
+    async def wait_closed(self, identity: bytes) -> bool:
+        """Wait until this node has no group link to a key. Return False if it had none."""
+        had_link = bool(self._group_links(identity))
+        await self._closed.wait_for(lambda _: not self._group_links(identity))
+        return had_link
+
+    def _group_links(self, identity: bytes) -> list[Peer]:
+        return [peer for peer in self if peer.link.peer == identity and not peer.is_member]
+
+    async def _read(self, peer: Peer, session: Session | None) -> None:
+        turns = self._strangers_turns if peer.is_stranger else self._known_turns
+        while True:
+            for frame in await peer.link.receive():
+                if (
+                    frame[0] == ServiceFrame.RESULT
+                ):  # The peer may know this node, and not be known.
+                    is_valid = session is None or session.receive(frame)
+                else:
+                    receive = partial(self._receive, peer, frame)
+                    is_valid = frame[0] == ServiceFrame.PRESENCE and await turns.run(receive)
+                if not is_valid:
+                    log.info("group link closed peer=%s reason=unexpected frame", peer.link.remote)
+                    return
+                await trio.sleep(max(1 / FRAMES_PER_SECOND, len(frame) / BYTES_PER_SECOND))
+
+    def _receive(self, peer: Peer, frame: bytes) -> bool:
+        """Keep a presence unless it is outdated. Return False if it is malformed."""
+        own = peer.outgoing.value
+        may_list_members = not peer.is_member and own is not None and bool(own.requests)
+        if len(frame) > PRESENCE_BYTES_MAX and not may_list_members:
+            return False
+        try:
+            presence = parse_presence(frame, peer.link.peer)
+        except DecodeError as error:
+            log.info("presence refused peer=%s reason=%s", peer.link.remote, error)
+            return False
+        if peer.presence is None or presence.serial > peer.presence.serial:
+            peer.presence = presence
+            self._on_change()
+        return True
+
+    def _remove(self, peer: Peer) -> None:
+        del self._peers[peer.link]
+        self._closed.set(self._closed.value + 1)
+        self._on_change()
+
+
+async def _send(link: Link, lock: trio.Lock, frame: bytes) -> None:
+    async with lock:
+        with suppress(LinkClosed):  # Reading fails too, which ends the link.
+            await link.send([frame])

@@ -1,0 +1,211 @@
+"""The one message of admission and founding: a node's state, as one peer sees it (PROTOCOL 15.2).
+
+A node sends its presence when a link opens, and again whenever it changes. Each presence replaces
+the previous one, and counts only while its link is open. An optional field is a tuple with at most
+one item.
+"""
+
+from functools import lru_cache
+from typing import Annotated
+
+from msgspec import Meta
+
+from consensus.encoding import (
+    DIGEST_BYTES,
+    Bytes32,
+    DecodeError,
+    Record,
+    Uint,
+    decode_as,
+    digest,
+    encode,
+)
+from node.admission.roster import REMOVED_MAX
+from node.game.options import Bit
+from node.game.params import BARRED_MAX, PEOPLE_MAX, PLAYERS_MAX, BarredId, Chips
+from node.network.address_book import AddressEntry
+from node.network.frames import ServiceFrame
+from node.replica.genesis import (
+    ACCEPT_BYTES_MAX,
+    MEMBERS_MAX,
+    SECRET_BYTES,
+    Addresses,
+    Bytes16,
+    Descriptor,
+    MemberKeys,
+    ParamsBytes,
+    Text,
+    validate_members,
+)
+from node.replica.membership import JOIN_BYTES_MAX
+from node.replica.names import validate_name
+from node.storage.table_file import SignedTable, validate_addresses
+from transport.link import NO_CHAIN
+
+PRESENCE_BYTES_MAX = 128 << 10
+"""The largest valid presence takes about 100 KiB, unless it has the members of a table."""
+FORWARDED_MAX = 16
+"""The most join requests that a node passes on at a time. The others follow as these finish."""
+DECLINED_MAX = 64
+LEFT_OUT_MAX = 64
+REFUSAL_CHARS_MAX = 200
+
+_OPTIONAL, _PER_FOUNDER = Meta(max_length=1), Meta(max_length=MEMBERS_MAX)
+
+
+class Terms(Record, frozen=True):
+    """What the players of a table agree to. The fields are those of `Descriptor`.
+
+    `params` has no barred keys and no used rebuys, which depend on the founders.
+    """
+
+    name: Text
+    params: ParamsBytes
+    keeps_stacks: Bit = 0
+    continues: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = b""
+
+    @property
+    def id(self) -> str:
+        """The text by which a client agrees to exactly these terms."""
+        return digest("terms", encode(self)).hex()
+
+
+class Computer(Record, frozen=True):
+    """A node's name and first keys, its addresses, and 1 if it wants to be a validator."""
+
+    member: MemberKeys
+    addresses: Addresses = ()
+    votes: Bit = 1
+
+    @property
+    def identity(self) -> bytes:
+        """The node's identity key."""
+        return self.member.identity
+
+
+class Consent(Record, frozen=True):
+    """The sender's player has clicked to found a table.
+
+    Attributes:
+        terms: The terms of the click.
+        nonce: A random number that the descriptor must contain, so that it cannot be an old one.
+        is_proposal: 1 if the player chose the terms, 0 if the player agreed to an offer.
+        left_out: The identity keys of the computers that the player does not wait for.
+        draft: If the sender hosts, the descriptor that it asks the others to sign.
+        accept: The sender's acceptance of its host's draft, or empty.
+    """
+
+    terms: Terms
+    nonce: Bytes16
+    is_proposal: Bit = 0
+    left_out: Annotated[tuple[Bytes32, ...], Meta(max_length=LEFT_OUT_MAX)] = ()
+    draft: Annotated[tuple[Descriptor, ...], _OPTIONAL] = ()
+    accept: Annotated[bytes, Meta(max_length=ACCEPT_BYTES_MAX)] = b""
+
+
+class Room(Record, frozen=True):
+    """The lobby of a new table, as its host shows it to the computers in it.
+
+    Attributes:
+        terms: The terms.
+        seats: The number of computers with which the game starts by itself.
+        computers: The computers, including the host.
+        stacks: Their opening stacks.
+        people: The names of the computers and of the phones, in order of arrival.
+        barred: The key ids that these computers have removed.
+    """
+
+    terms: Terms
+    seats: Annotated[int, Meta(ge=1, le=MEMBERS_MAX)]
+    computers: Annotated[tuple[Computer, ...], _PER_FOUNDER]
+    stacks: Annotated[tuple[Chips, ...], _PER_FOUNDER]
+    people: Annotated[tuple[Text, ...], Meta(min_length=1, max_length=PEOPLE_MAX)]
+    barred: Annotated[tuple[BarredId, ...], Meta(max_length=BARRED_MAX)] = ()
+
+
+class SignedRequest(Record, frozen=True):
+    """A signed `Join`. `is_invited` is 1 if the forwarding node knows or has invited its sender."""
+
+    envelope: Annotated[bytes, Meta(max_length=JOIN_BYTES_MAX)]
+    is_invited: Bit = 0
+
+
+class Answer(Record, frozen=True):
+    """The state of the recipient's join request.
+
+    `refusal` is worded for the player. `members` is in slot order, and is sent only to a member.
+    """
+
+    approvals: Uint = 0
+    needed: Uint = 0
+    refusal: Annotated[str, Meta(max_length=REFUSAL_CHARS_MAX)] = ""
+    members: Annotated[tuple[AddressEntry, ...], Meta(max_length=PLAYERS_MAX)] = ()
+
+
+class Presence(Record, frozen=True):
+    """What a node plays at, asks for and agrees to.
+
+    Attributes:
+        sender: The node.
+        chain_id: The id of its table, or `NO_CHAIN`.
+        table: That table, unless the recipient is at it.
+        online: For a recipient at another table, the computers at this one if it could play with
+            them; otherwise nothing.
+        house: With `online`, the name of the table's only validator, if it has only one.
+        is_suspended: 1 if the node has stopped voting, because its player has removed a validator.
+        removed: The key ids that its player has removed.
+        room: The lobby that it hosts.
+        consent: Its player's click.
+        requests: Between the members of a table, the requests of those who are asking the sender.
+            On a group link, the sender's own.
+        secret: With its own request, the secret from the recipient's invite, or empty.
+        declined: The ids of the pending requests that its player has declined.
+        answer: The answer to the recipient's request.
+        serial: Grows with each presence on a link, because a slow link sends small frames first.
+    """
+
+    sender: Computer
+    chain_id: Bytes32 = NO_CHAIN
+    table: Annotated[tuple[SignedTable, ...], _OPTIONAL] = ()
+    online: Annotated[tuple[Text, ...], _PER_FOUNDER] = ()
+    house: Annotated[tuple[Text, ...], _OPTIONAL] = ()
+    is_suspended: Bit = 0
+    removed: Annotated[tuple[BarredId, ...], Meta(max_length=REMOVED_MAX)] = ()
+    room: Annotated[tuple[Room, ...], _OPTIONAL] = ()
+    consent: Annotated[tuple[Consent, ...], _OPTIONAL] = ()
+    requests: Annotated[tuple[SignedRequest, ...], Meta(max_length=FORWARDED_MAX)] = ()
+    secret: Annotated[bytes, Meta(max_length=SECRET_BYTES)] = b""
+    declined: Annotated[tuple[Bytes32, ...], Meta(max_length=DECLINED_MAX)] = ()
+    answer: Annotated[tuple[Answer, ...], _OPTIONAL] = ()
+    serial: Uint = 0
+
+
+def presence_frame(presence: Presence) -> bytes:
+    """Encode a presence as a link frame."""
+    return bytes((ServiceFrame.PRESENCE,)) + encode(presence)
+
+
+def parse_presence(frame: bytes, sender: bytes) -> Presence:
+    """Decode a frame from the identity key `sender`, and check every name that may be shown.
+
+    Raises:
+        DecodeError: The frame is malformed, or speaks for another key.
+    """
+    presence = decode_as(frame[1:], Presence)
+    if presence.sender.identity != sender:
+        raise DecodeError("the presence is that of another node")
+    computers, names = [presence.sender], [*presence.online, *presence.house]
+    for room in presence.room:
+        computers += room.computers
+        names += (room.terms.name, *room.people)
+        if len(room.stacks) != len(room.computers):
+            raise DecodeError(f"{len(room.stacks)} stacks for {len(room.computers)} computers")
+    problems = (*map(_validate_computer, computers), *(validate_name("name", n) for n in names))
+    if problem := next(filter(None, problems), None):
+        raise DecodeError(problem)
+    return presence
+
+
+@lru_cache(maxsize=16 * MEMBERS_MAX)
+def _validate_computer(computer: Computer) -> str | None:
+    return validate_members((computer.member,)) or validate_addresses(computer.addresses)

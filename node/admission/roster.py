@@ -1,0 +1,144 @@
+"""The people whom one player has approved or removed in one group (PROTOCOL 15.1).
+
+A node trusts a key only because its own player approved it. Invites, results and the states of
+tables add nobody. Rosters are private and need not agree, because a missing entry only costs a
+click.
+"""
+
+import os
+from collections.abc import Collection, Iterable
+from pathlib import Path
+from typing import Annotated, Self
+
+import msgspec
+from msgspec.structs import replace
+
+from consensus.crypto.signing import key_id
+from consensus.encoding import Bytes32, DecodeError, Record, decode_as, encode
+from node.errors import OperatorError
+from node.game.options import Bit
+from node.replica.genesis import SECRET_BYTES, MemberKeys, Text
+from node.replica.membership import Member
+from node.replica.names import name_key
+from node.storage.files import make_directory, read_checksummed, write_atomic
+
+ENTRIES_MAX = 256
+"""Beyond this, the phone that was approved least recently is dropped, or else such a computer."""
+REMOVED_MAX = 32
+"""The number of removed keys that are remembered. The oldest is dropped first."""
+_FILE_BYTES_MAX = 64 << 10
+_TAG = "roster"
+
+
+class Entry(Record, frozen=True):
+    """One device of a person: its identity key, its name, and 1 if it is a phone."""
+
+    identity: Bytes32
+    name: Text
+    guest: Bit = 0
+
+    @classmethod
+    def of(cls, member: Member | MemberKeys) -> Self:
+        """Return the entry of a member, an applicant or a founder."""
+        guest = member.guest if isinstance(member, Member) else 0
+        return cls(member.identity, member.nickname, guest)
+
+    def has_name(self, name: str) -> bool:
+        """Return True if `name` is this entry's, or is easily mistaken for it."""
+        return name_key(self.name) == name_key(name)
+
+
+class Roster(Record, frozen=True):
+    """The approved and the removed devices, oldest first, and the salt of the invite's secret.
+
+    `declines_phones` is 1 if the player has declined to serve the group's phones.
+    """
+
+    entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=ENTRIES_MAX)] = ()
+    removed: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=REMOVED_MAX)] = ()
+    invite_salt: bytes = b""
+    declines_phones: Bit = 0
+
+    def knows(self, entry: Entry) -> bool:
+        """Return True if the player has approved this key under this name and in this role."""
+        return any(
+            (known.identity, known.guest) == (entry.identity, entry.guest)
+            and known.has_name(entry.name)
+            for known in self.entries
+        )
+
+    def has_computer(self, identity: bytes) -> bool:
+        """Return True if the player has approved this key as a computer."""
+        return any(entry.identity == identity and not entry.guest for entry in self.entries)
+
+    def is_removed(self, identity: bytes) -> bool:
+        """Return True if the player has removed this key, and has not let it back in."""
+        return any(entry.identity == identity for entry in self.removed)
+
+    @property
+    def removed_names(self) -> tuple[str, ...]:
+        """The names of the removed keys, each once."""
+        return tuple(dict.fromkeys(entry.name for entry in self.removed))
+
+    @property
+    def removed_ids(self) -> tuple[bytes, ...]:
+        """The key ids of the removed devices."""
+        return tuple(key_id(entry.identity) for entry in self.removed)
+
+    def approve(self, approved: Iterable[Entry]) -> Self:
+        """Add entries, except removed keys. A computer replaces any other of the same name."""
+        entries = list(self.entries)
+        for new in approved:
+            if not self.is_removed(new.identity):
+                entries = [old for old in entries if not _supersedes(new, old)] + [new]
+        while len(entries) > ENTRIES_MAX:
+            entries.remove(next((entry for entry in entries if entry.guest), entries[0]))
+        return replace(self, entries=tuple(entries))
+
+    def forget(self, key_ids: Collection[bytes]) -> Self:
+        """Drop the entries with these key ids, because a table has removed or barred them."""
+        kept = (entry for entry in self.entries if key_id(entry.identity) not in key_ids)
+        return replace(self, entries=tuple(kept))
+
+    def remove(self, devices: Iterable[Entry]) -> Self:
+        """Mark keys as removed, and drop their entries."""
+        new = {entry.identity: entry for entry in devices}
+        removed = {e.identity: e for e in self.removed if e.identity not in new} | new
+        marked = replace(self, removed=tuple(removed.values())[-REMOVED_MAX:])
+        return marked.forget({*map(key_id, removed)})
+
+    def let_back(self, name: str) -> Self:
+        """Clear the marks on a person's keys. They are then strangers, who need an approval."""
+        return replace(self, removed=tuple(e for e in self.removed if not e.has_name(name)))
+
+
+def _supersedes(new: Entry, old: Entry) -> bool:
+    return new.identity == old.identity or (not (new.guest or old.guest) and old.has_name(new.name))
+
+
+def load_roster(path: Path) -> Roster:
+    """Return a stored roster, or an empty one. Raises `OperatorError` if the file is damaged."""
+    if not path.exists():
+        return Roster()
+    try:
+        return decode_as(read_checksummed(path, _TAG, _FILE_BYTES_MAX), Roster)
+    except (DecodeError, OperatorError):
+        raise OperatorError(
+            f"the list of this group's people is damaged: delete {path}, then approve or remove "
+            "them again"
+        ) from None
+
+
+def save_roster(path: Path, roster: Roster) -> None:
+    """Store a roster atomically. Raises `OperatorError`."""
+    make_directory(path.parent)
+    write_atomic(path, _TAG, encode(roster), replace=True)
+
+
+def clear_roster(path: Path) -> None:
+    """Forget a group's people, and invalidate every invite to it. Raises `OperatorError`.
+
+    Deleting the file instead would make the first invite valid again after it was reset.
+    """
+    if path.exists():
+        save_roster(path, Roster(invite_salt=os.urandom(SECRET_BYTES)))

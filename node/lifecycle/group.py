@@ -1,0 +1,635 @@
+"""The group that a node has open, and the place at which it meets the others (PROTOCOL 15).
+
+An `OpenGroup` lasts for one activity of the node. It owns the roster, the queue of join requests
+and the links. Its `Place` is first a lobby or the way to a table, and then each table in turn. A
+place drives the rules in `node/admission`: each step reads the peers' presences, answers requests,
+advances the lobby protocol, and gives each peer a new presence.
+"""
+
+import hmac
+import logging
+import math
+import os
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from itertools import chain
+
+import trio
+from msgspec.structs import replace
+
+from consensus.crypto.signing import key_id
+from node.admission.desk import (
+    GUEST_SEATS_MAX,
+    Approves,
+    Desk,
+    Request,
+    Standing,
+    Venue,
+    verified_applicant,
+)
+from node.admission.lobby import Lobby, Screen, Situation
+from node.admission.peers import STRANGER_SECONDS, Peer, Peers, Session
+from node.admission.presence import (
+    REFUSAL_CHARS_MAX,
+    Answer,
+    Computer,
+    Presence,
+    SignedRequest,
+    Terms,
+)
+from node.admission.roster import Entry, Roster, load_roster, save_roster
+from node.clock import monotonic_ms
+from node.errors import ErrorCode, OperatorError, printable_line
+from node.game.registry import validate_offered_params
+from node.group.result_store import ResultStore
+from node.lifecycle.notices import Notices
+from node.lifecycle.stored_tables import store_admitted, store_new_table
+from node.network.address_book import AddressEntry
+from node.network.invite import Invite, format_invite
+from node.network.mdns import DiscoveredTable
+from node.network.mesh import PAUSE_FACTOR, LocalLinkFactory
+from node.network.site_link import site_link
+from node.replica.genesis import NONCE_BYTES, RULES_VERSION, Join, MemberKeys, lobby_id_of
+from node.replica.membership import JOIN_BYTES_MAX
+from node.replica.names import normalize_name
+from node.runtime.events import EventDispatcher, GroupChanged
+from node.storage.config import Config, DataDir
+from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings
+from node.storage.keystore import VERSION, Keys
+from node.storage.store import STORE_FILE
+from node.storage.table_file import Table, sign_join
+from node.views.lobby import Agreement, JoinRequestView
+from node.views.versions import OTHER_RULES_REFUSAL, versions_text
+from node.watched import Watched
+from transport.base import BROKER_PATH
+from transport.link import NO_CHAIN
+
+log = logging.getLogger(__name__)
+
+STEP_SECONDS_MIN = 0.02
+TICK_SECONDS = 1.0
+"""The longest time between two steps. Only timers need that, because every change causes a step."""
+HANDOVER_SECONDS = 3.0
+"""How long a founder keeps its links open for the other founders to store the new table."""
+FAREWELL_SECONDS = 1.0
+"""How long the link of a stranger who has no waiting request stays open, to deliver a refusal."""
+LINGER_MS = 5_000
+"""How long the request of an uninvited computer stays listed after its link has closed.
+
+Otherwise a flood of short connections would change the list faster than anyone can read it.
+"""
+PHONE_REQUEST_MS = 30_000
+"""A page repeats its request every second, so this leaves room for a short loss of the Wi-Fi."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocalPlayer:
+    """The player of this computer, and how they take part in a table.
+
+    Attributes:
+        config: The settings to use.
+        votes: Whether the player wants their node to be a validator.
+        approves: Whose join requests count as clicked.
+        confirms: Whether the node agrees to a new table's lobby without a click.
+        internet: Overrides the table's and the player's settings for internet play.
+        bluetooth: Creates Bluetooth links, or is None without Bluetooth.
+        json_log: Whether `node.log` is written as JSON lines.
+    """
+
+    data_dir: DataDir
+    keys: Keys
+    config: Config
+    votes: bool = True
+    approves: Approves = Approves.NOBODY
+    confirms: bool = False
+    internet: InternetOptions = NO_OPTIONS
+    bluetooth: LocalLinkFactory | None = None
+    json_log: bool = False
+
+
+class OpenGroup:
+    """What a node keeps of one group from table to table.
+
+    Attributes:
+        id: The group id.
+        roster: The player's roster. Change it with `set_roster`.
+        desk: The queue of join requests.
+        peers: The links to the other computers.
+        place: Where the node is, or None before it is anywhere.
+        woken: The event that starts the next step.
+    """
+
+    def __init__(
+        self,
+        player: LocalPlayer,
+        group_id: bytes,
+        results: ResultStore,
+        events: EventDispatcher,
+        notices: Notices,
+    ) -> None:
+        """Load the roster. Raises `OperatorError` if that is damaged."""
+        self.player, self.id = player, group_id
+        self.results, self.events, self.notices = results, events, notices
+        self.identity: bytes = player.keys.identity.public_key
+        self.roster = load_roster(player.data_dir.roster(group_id))
+        self.desk = Desk(player.approves)
+        self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
+        self.place: Place | None = None
+        self.woken = trio.Event()
+
+    @property
+    def internet(self) -> InternetSettings | None:
+        """The settings for internet play of the current place, or None."""
+        return None if self.place is None else self.place.internet
+
+    @property
+    def may_open_guest_port(self) -> bool:
+        """False if the player has declined to serve phones, or hides this computer's address."""
+        return not (self.roster.declines_phones or (self.internet and self.internet.relay_only))
+
+    def is_removed(self, identity: bytes) -> bool:
+        """Return True if the player has removed this key."""
+        return self.roster.is_removed(identity)
+
+    def wake(self) -> None:
+        """Cause a step, because something has changed."""
+        self.woken.set()
+
+    def set_roster(self, roster: Roster) -> None:
+        """Store a changed roster, and then use it. Raises `OperatorError`."""
+        if roster != self.roster:
+            save_roster(self.player.data_dir.roster(self.id), roster)
+            self.roster = roster
+            self.wake()
+
+    @property
+    def secret(self) -> bytes:
+        """The secret in this node's invite. It lets its holder ask, and admits nobody."""
+        return self.player.keys.invite_secret(self.id, self.roster.invite_salt)
+
+    def is_secret(self, secret: bytes) -> bool:
+        """Return True if `secret` is that of this node's current invite."""
+        return hmac.compare_digest(secret, self.secret)
+
+    def reset_invite(self) -> None:
+        """Replace the secret. Known keys do not need it. Raises `OperatorError`."""
+        self.set_roster(replace(self.roster, invite_salt=os.urandom(NONCE_BYTES)))
+        self.events.publish(GroupChanged())
+
+    def set_guest_seats(self, seats: int) -> None:
+        """Admit up to `seats` phones, or with 0 decline to serve any. Raises `OperatorError`.
+
+        Those at the table keep their seats.
+        """
+        if not 0 <= seats <= GUEST_SEATS_MAX:
+            raise OperatorError(
+                f"can't offer {seats} guest seats: choose a number from 0 to {GUEST_SEATS_MAX}",
+                ErrorCode.INVALID,
+            )
+        self.set_roster(replace(self.roster, declines_phones=int(not seats)))
+        self.desk.guest_seats = seats
+        self.wake()
+
+    def let_back(self, name: str) -> None:
+        """Let a removed person ask again. Raises `OperatorError` if nobody was removed so."""
+        if (roster := self.roster.let_back(normalize_name(name))) == self.roster:
+            raise OperatorError(f"you have not removed anyone named {name!r}", ErrorCode.NOT_FOUND)
+        self.set_roster(roster)
+
+    def _may_stay_linked(self, identity: bytes) -> bool:
+        is_known = self.place is not None and self.place.knows(identity)
+        return is_known or self.roster.is_removed(identity)
+
+    def _open_session(self, identity: bytes) -> Session | None:
+        if self.place is None or not self._may_stay_linked(identity):
+            return None
+        return self.place.open_session(identity)
+
+
+class Place(ABC):
+    """A lobby, the way to a table, or a table. It lasts until the node has its next table.
+
+    Attributes:
+        internet: The settings for internet play that are in use, or None.
+        next_table: The next table, once it is stored. No other table may then become current.
+        agreement: The state of the lobby protocol after the last step.
+        progress: A sentence while unusual rules are being checked, otherwise "".
+        version_text: A notice that an invited player was refused for their version, or "".
+        is_advertised: Whether nearby computers may ask without an invite.
+        stepped: Counts the steps.
+    """
+
+    def __init__(
+        self,
+        group: OpenGroup,
+        chain_id: bytes,
+        internet: InternetSettings | None,
+        inherited: InternetSettings | None,
+    ) -> None:
+        """Become the place of `group`. The next table is stored with the settings `inherited`."""
+        self.group, self.internet = group, internet
+        self.next_table: Table | None = None
+        self.agreement = Agreement()
+        self.progress = self.version_text = ""
+        self.is_advertised = False
+        self.stepped = Watched(0)
+        self._chain_id, self._inherited = chain_id, inherited
+        self._lobby = Lobby(group.player.keys, group.id)
+        self._asking: tuple[bytes, bytes] | None = None  # A peer, and the secret of its invite.
+        self._checked_params: set[bytes] = set()
+        self._checking = trio.Lock()
+        self._earlier_members = _last_computers(group.results, group.id, before=chain_id)
+        group.place = self
+        group.desk.clear()
+
+    # What differs between places.
+
+    @property
+    @abstractmethod
+    def own(self) -> Computer:
+        """This computer."""
+
+    @abstractmethod
+    def _situation(self) -> Situation:
+        """Return what the lobby protocol needs to know now."""
+
+    @abstractmethod
+    def _update(self, situation: Situation) -> None:
+        """Act on the outcome of a step, and show it."""
+
+    def venue(self) -> Venue | None:
+        """Return the state against which join requests are decided, or None if none are taken."""
+        return None
+
+    def knows(self, identity: bytes) -> bool:
+        """Return True for a computer on the roster, or at the player's last table of the group."""
+        return bool(self._known_name(identity))
+
+    def _known_name(self, identity: bytes) -> str:
+        """Return the name under which the player knows a computer, or "" for any other key."""
+        roster = self.group.roster
+        entries = () if roster.is_removed(identity) else (*roster.entries, *self._earlier_members)
+        return next((e.name for e in entries if e.identity == identity and not e.guest), "")
+
+    def open_session(self, _identity: bytes) -> Session | None:
+        """Return the exchange of results for a new group link, or None if there is none here."""
+        return None
+
+    def _members_for(self, _newcomer: Computer) -> tuple[AddressEntry, ...]:
+        """Return the member list for a member that asks for the table."""
+        return ()
+
+    def _presence_for(self, _peer: Peer, presence: Presence) -> Presence:
+        """Add what this place tells a peer who may watch."""
+        return presence
+
+    # The invite.
+
+    def invite(self) -> Invite:
+        """Return this node's invite to the group."""
+        group = self.group
+        invite = Invite(group.id, group.identity, group.secret, self.own.addresses)
+        return invite.with_internet(self.internet)
+
+    @property
+    def link(self) -> str:
+        """The invite as text, inside a link for phones too if the group has a site."""
+        group = self.group
+        return site_link(self.internet, group.identity, group.secret, format_invite(self.invite()))
+
+    def advertisement(self, name: str, address: str) -> DiscoveredTable | None:
+        """Return what nearby players see of the table `name`, or None if it admits nobody."""
+        venue = self.venue()
+        if venue is None or venue.me is None or venue.membership.admission_refusal():
+            return None
+        if not (venue.seats or venue.params.join_rule):
+            return None
+        invite = Invite(self.group.id, self.group.identity, b"", (address,))
+        return DiscoveredTable(name, self.own.member.nickname, invite, not venue.seats)
+
+    # Requests.
+
+    def join_requests(self) -> tuple[JoinRequestView, ...]:
+        """Return the requests that wait here."""
+        desk, venue = self.group.desk, self.venue()
+        if venue is None or venue.membership.has_ended:
+            return ()
+        return tuple(desk.view(venue, request) for request in desk.requests(venue))
+
+    def decide(self, request_id: str, *, approves: bool) -> None:
+        """Approve or decline one of `join_requests`, and raise `OperatorError` if it is gone."""
+        group, venue = self.group, self.venue()
+        requests = () if venue is None else group.desk.requests(venue)
+        request = next((request for request in requests if request.id == request_id), None)
+        if venue is None or request is None:
+            raise OperatorError(
+                "that player is no longer waiting to join: check the list of players",
+                ErrorCode.NOT_FOUND,
+            )
+        if approves and (venue.me is None or not venue.membership.may_approve(venue.me)):
+            raise OperatorError("only a player whose computer votes can let someone in")
+        if approves:
+            group.set_roster(group.roster.approve([Entry.of(request.applicant)]))
+        group.desk.decide(request, approves=approves)
+        self.step()
+
+    def receive_phone(
+        self, envelope: bytes, source: str, secret: bytes, *, withdraws: bool
+    ) -> Request | str | None:
+        """Handle a phone's request or its repetition, from the IP address `source`.
+
+        Returns:
+            The waiting request, the reason for a refusal, or None if it no longer waits.
+        """
+        group, venue = self.group, self.venue()
+        assert venue is not None, "the caller has checked for which table the request is signed"
+        if len(envelope) > JOIN_BYTES_MAX:
+            return f"the join request has {len(envelope)} bytes; the limit is {JOIN_BYTES_MAX}"
+        applicant = verified_applicant(envelope, venue.chain_id)
+        if isinstance(applicant, str):
+            return applicant
+        if not applicant.guest:
+            return "only a phone can ask here: a computer joins with the table's link"
+        group.wake()
+        if withdraws:
+            group.desk.withdraw(applicant.identity)
+            return None
+        signed = SignedRequest(envelope, int(group.is_secret(secret)))
+        answer = group.desk.receive(venue, signed, source, monotonic_ms(), PHONE_REQUEST_MS)
+        if answer is None or answer.refusal:
+            return None if answer is None else answer.refusal
+        return next(request for request in group.desk.waiting if request.envelope == envelope)
+
+    def _answer(self, peer: Peer, venue: Venue | None) -> Answer | None:
+        """Return the answer to the request on a group link, or None if it has none."""
+        presence = peer.presence
+        if venue is None or peer.is_member or presence is None or not presence.requests:
+            peer.refusal = ""
+            return None
+        if not peer.refusal:
+            answer = self._receive_computer(peer, presence, venue)
+            if not answer.refusal:
+                return answer
+            log.info("newcomer refused peer=%s reason=%s", peer.link.remote, answer.refusal)
+            peer.refusal = answer.refusal[:REFUSAL_CHARS_MAX]
+        return Answer(refusal=peer.refusal)
+
+    def _receive_computer(self, peer: Peer, presence: Presence, venue: Venue) -> Answer:
+        group, link, sender = self.group, peer.link, presence.sender.member
+        envelope, is_invited = presence.requests[0].envelope, self._may_watch(peer)
+        if is_invited and link.peer_version != VERSION:
+            own_name = self.own.member.nickname
+            self.version_text = versions_text(
+                {sender.nickname: link.peer_version, own_name: VERSION}
+            )
+        if link.peer_version[0] != RULES_VERSION:
+            return Answer(refusal=OTHER_RULES_REFUSAL)
+        is_nearby = self.is_advertised and not presence.secret and link.path.name != BROKER_PATH
+        if not (is_invited or is_nearby or group.roster.is_removed(link.peer)):
+            return Answer(refusal="this link is no longer valid: ask for the new one")
+        if not _is_own_request(envelope, presence.sender, venue.chain_id):
+            return Answer(refusal="the join request is not that of this computer")
+        signed, source = SignedRequest(envelope, int(is_invited)), link.remote.rpartition(":")[0]
+        answer = group.desk.receive(venue, signed, source, monotonic_ms(), LINGER_MS)
+        if answer is not None:
+            return answer
+        members = self._members_for(presence.sender)
+        return Answer(members=members) if members else Answer(refusal="this key has a phone's seat")
+
+    def _may_watch(self, peer: Peer) -> bool:
+        """Return True if a peer is a member, is known, or has presented the invite."""
+        if peer.is_member or self.knows(peer.link.peer):
+            return True
+        has_invite = peer.presence is not None and self.group.is_secret(peer.presence.secret)
+        return has_invite and not self.group.roster.is_removed(peer.link.peer)
+
+    # Asking for a seat at a peer's table.
+
+    async def _ask(self) -> None:
+        """Wait for a seat until this node has its next table, or `_asking` changes.
+
+        Raises:
+            OperatorError: The peer refuses, or sends an invalid table.
+        """
+        asking = self._asking
+        assert asking is not None, "the caller has chosen whom to ask"
+        try:
+            self.group.wake()
+            while self.next_table is None and self._asking is asking:
+                changed, heard = self.stepped.changed, self.group.peers.heard().get(asking[0])
+                for answer in heard[1].answer if heard else ():
+                    assert heard is not None, "it has an answer"
+                    if answer.refusal:
+                        name = heard[1].sender.member.nickname
+                        refusal = printable_line(answer.refusal)
+                        raise OperatorError(f"{name}'s computer refused: {refusal}")
+                    if answer.members:
+                        await self._take_seat(heard[1], answer.members)
+                await changed.wait()
+        finally:
+            if self._asking is asking:
+                self._asking = None
+            self.group.wake()
+
+    async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:
+        """Verify and store a table of which a peer says that this node is a member."""
+        for signed in presence.table:
+            table = Table(signed.descriptor, signed.accepts, signed.addresses)
+            if problem := table.validate():
+                raise OperatorError(f"the other computer sent an invalid table: {problem}")
+            if table.descriptor.group != self.group.id:
+                raise OperatorError("the other computer sent a table of another group")
+            data_dir = self.group.player.data_dir
+            if self.next_table is None and self._has_run(table.chain_id):
+                raise OperatorError("the other computer sent a table that you have left")
+            await self._check_params(table.descriptor.params)
+            is_wanted = self._asking is not None and self._asking[0] == presence.sender.identity
+            if self.next_table is None and is_wanted:
+                store_admitted(data_dir, table, members, self.own, internet=self._inherited)
+                self._move_to(table)
+
+    def _has_run(self, chain_id: bytes) -> bool:
+        """Return True if a table has a store here. A crash can leave a table file without one."""
+        return (self.group.player.data_dir.table_dir(chain_id).root / STORE_FILE).exists()
+
+    # The lobby protocol.
+
+    async def press(
+        self,
+        shown: str,
+        terms: Terms | None = None,
+        *,
+        without: Collection[str] = (),
+        is_proposal: bool = False,
+    ) -> None:
+        """Agree to found a table as the screen `shown` describes it, or the current one for "".
+
+        `terms` default to those on the screen, and `without` names the computers to leave out.
+
+        Raises:
+            OperatorError: The screen is outdated, a name is not on it, or the rules are unsound.
+        """
+        self.step()
+        screen = self._screen(shown)
+        if (terms := terms or screen.terms) is None:
+            raise OperatorError("that offer has changed: look at the table and decide again")
+        left_out = [self._lobby.others_named(screen, normalize_name(name)) for name in without]
+        if not all(left_out):
+            raise OperatorError(
+                f"no other computer here is named {' or '.join(without)}", ErrorCode.NOT_FOUND
+            )
+        await self._check_params(terms.params)
+        self._press(screen, terms, [*chain(*left_out)], is_proposal=is_proposal)
+        self.step()
+
+    def _press(
+        self, screen: Screen, terms: Terms, without: Sequence[bytes] = (), *, is_proposal: bool
+    ) -> None:
+        nonce = os.urandom(NONCE_BYTES)
+        self._lobby.press(screen, terms, nonce, without=without, is_proposal=is_proposal)
+        self.group.wake()
+
+    def cancel(self) -> None:
+        """Withdraw the player's click."""
+        self._lobby.cancel()
+        self.step()
+
+    def _screen(self, shown: str = "") -> Screen:
+        if (screen := self._lobby.screen(shown)) is None:
+            raise OperatorError("the list of players has changed: look at it and decide again")
+        return screen
+
+    async def _check_params(self, params: bytes) -> None:
+        """Raise `OperatorError` unless the rules are sound. That can take seconds, in a thread."""
+
+        def show(text: str) -> None:
+            self.progress = text
+            self.step()
+
+        async with self._checking:
+            if params not in self._checked_params:
+                if problem := await trio.to_thread.run_sync(
+                    validate_offered_params,
+                    params,
+                    lambda text: trio.from_thread.run_sync(show, text),
+                ):
+                    raise OperatorError(f"cannot play with these rules: {problem}")
+                self._checked_params.add(params)
+
+    def _move_to(self, table: Table) -> None:
+        log.info("moving to another table id=%s", table.chain_id.hex())
+        self.next_table = table
+        self.group.wake()
+
+    # Steps.
+
+    async def run(self) -> Table:
+        """Take steps until the next table is stored and the other founders have it. Return it.
+
+        Raises:
+            OperatorError: The roster or the table cannot be stored.
+        """
+        while self.next_table is None:
+            await self._step_and_wait()
+        with trio.move_on_after(HANDOVER_SECONDS):
+            while self._lobby.click is not None and self._is_awaited(self.next_table):
+                await self._step_and_wait()
+        return self.next_table
+
+    def _is_awaited(self, table: Table) -> bool:
+        """Return True if a linked founder has not said that it has stored the table."""
+        return any(
+            table.slot_of(identity) is not None and presence.chain_id != table.chain_id
+            for identity, (_, presence) in self.group.peers.heard().items()
+        )
+
+    async def _step_and_wait(self) -> None:
+        woken = self.group.woken = trio.Event()
+        started = time.process_time()
+        self.step()
+        await trio.sleep(max(STEP_SECONDS_MIN, PAUSE_FACTOR * (time.process_time() - started)))
+        with trio.move_on_after(TICK_SECONDS):
+            await woken.wait()
+
+    def step(self) -> None:
+        """Answer the requests, advance the lobby protocol, and update each peer's presence."""
+        group, now_ms = self.group, monotonic_ms()
+        venue = self.venue() if self.next_table is None else None
+        answers = {peer: self._answer(peer, venue) for peer in group.peers}
+        if venue is not None:
+            self._tidy_desk(venue, answers, now_ms)
+        if self.next_table is None:
+            situation = self._situation()
+            if (table := self._lobby.step(situation, now_ms)) is not None:
+                group.set_roster(self._lobby.roster_after(table, group.roster))
+                store_new_table(group.player.data_dir, table, internet=self._inherited)
+                self._move_to(table)
+            else:
+                self.agreement = self._lobby.view(situation, now_ms)
+                self._update(situation)
+        presence = self._presence()
+        for peer, answer in answers.items():
+            peer.outgoing.set(self._address(presence, peer, answer))
+        self.stepped.set(self.stepped.value + 1)
+
+    def _tidy_desk(self, venue: Venue, answers: dict[Peer, Answer | None], now_ms: int) -> None:
+        """Drop the requests of those who have gone, and approve what counts as clicked."""
+        group, desk = self.group, self.group.desk
+        asking = {peer.link.peer for peer, answer in answers.items() if answer is not None}
+        for request in desk.waiting:
+            has_gone = not (request.applicant.guest or request.applicant.identity in asking)
+            if has_gone and request.standing(group.roster) != Standing.UNINVITED:
+                desk.withdraw(request.applicant.identity)
+        desk.expire(venue, now_ms)
+        group.set_roster(group.roster.approve(desk.unattended(venue)))
+
+    def _presence(self) -> Presence:
+        """Return what this node tells every peer who may watch."""
+        click, table = self._lobby.click, self.next_table
+        removed = self.group.roster.removed_ids
+        if table is not None:
+            return Presence(self.own, table.chain_id, (table.record,), removed=removed)
+        consent = () if click is None else (click.consent,)
+        return Presence(self.own, self._chain_id, removed=removed, consent=consent)
+
+    def _address(self, presence: Presence, peer: Peer, answer: Answer | None) -> Presence:
+        """Return the presence for one peer, and decide how long its group link may stay open."""
+        identity, secret = self._asking or (b"", b"")
+        is_asked = identity == peer.link.peer and not peer.is_member
+        if self.next_table is None:
+            presence = self._presence_for(peer, presence)
+        if not (self.knows(peer.link.peer) or (answer and answer.members)):
+            presence = replace(presence, table=())  # It has the addresses of the founders.
+            if not (is_asked or self._may_watch(peer)):
+                removed = tuple({key_id(peer.link.peer)}.intersection(presence.removed))
+                presence = Presence(replace(self.own, addresses=()), removed=removed)
+        if is_asked:
+            chain_id = peer.link.peer_chain_id
+            signed_for = lobby_id_of(self.group.id) if chain_id == NO_CHAIN else chain_id
+            envelope = sign_join(self.group.player.keys, signed_for, Join(self.own.member))
+            presence = replace(presence, requests=(SignedRequest(envelope),), secret=secret)
+        if is_asked or self.group.peers.knows(peer.link.peer) or (answer and not answer.refusal):
+            peer.scope.deadline = math.inf
+        elif self.next_table is None:
+            seconds = STRANGER_SECONDS if peer.presence is None else FAREWELL_SECONDS
+            peer.scope.deadline = min(peer.scope.deadline, trio.current_time() + seconds)
+        return presence if answer is None else replace(presence, answer=(answer,))
+
+
+def _is_own_request(envelope: bytes, sender: Computer, chain_id: bytes) -> bool:
+    """Return True unless a valid request is for a phone, or for other keys or another name."""
+    applicant = verified_applicant(envelope, chain_id)
+    if isinstance(applicant, str):
+        return True  # The desk says what is wrong with it.
+    keys = applicant.identity, applicant.consensus_key, applicant.dealing_key
+    return not applicant.guest and MemberKeys(*keys, applicant.nickname) == sender.member
+
+
+def _last_computers(results: ResultStore, group: bytes, *, before: bytes) -> list[Entry]:
+    """Return the computers at the player's last table of a group, other than the table `before`."""
+    tables = (result.summary.chain_id for result in reversed(results.results(group)))
+    last = next(filter(None, (results.own(table) for table in tables if table != before)), None)
+    players = () if last is None else last.summary.players
+    return [Entry(p.identity, p.name) for p in players if not (p.guest or p.removed)]

@@ -1,0 +1,674 @@
+"""A running table as a place of its group: admissions, removals, and the way to the next table.
+
+A table that has ended or cannot make progress is *stopped*. Only there do Play again and Continue
+open a lobby. A node that cannot play with other computers is also offered the live tables of the
+known computers, unless it has been there before (PROTOCOL 15.5).
+"""
+
+import logging
+import math
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from dataclasses import asdict, replace
+from functools import partial
+
+import trio
+from msgspec import structs
+
+from consensus.crypto.signing import key_id
+from consensus.encoding import DecodeError
+from consensus.protocol.validators import faults_tolerated
+from node.admission.desk import Venue
+from node.admission.lobby import (
+    Screen,
+    Situation,
+    continuing_terms,
+    people_after,
+    rebuys_after,
+    validate_terms,
+    with_valid_terms,
+)
+from node.admission.peers import Peer, Session
+from node.admission.presence import Computer, Presence, Terms
+from node.admission.roster import Entry
+from node.errors import ErrorCode, NoTableError, OperatorError
+from node.game.params import decode_params, encode_params
+from node.game.receipts import describe
+from node.group.standings import progress
+from node.group.summary import PlayerResult, Summary, summarize
+from node.lifecycle.group import OpenGroup, Place
+from node.lifecycle.result_exchange import ResultExchange
+from node.network import mdns
+from node.network.address_book import AddressEntry
+from node.replica.genesis import MEMBERS_MAX, Descriptor
+from node.replica.membership import Member, Membership, Remove
+from node.replica.names import name_key, normalize_name
+from node.runtime.events import GroupChanged
+from node.runtime.reporting import absent_validators, diagnose_table
+from node.runtime.runtime import ProtocolRuntime
+from node.settings.table_rules import change_params, changed_settings
+from node.storage.internet import InternetSettings
+from node.storage.table_file import Table, member_of
+from node.views.diagnosis import TOO_FEW_VALIDATORS, Cause
+from node.views.next_game import NextGameView, OfferView, next_game_text
+from transport.base import parse_address
+
+log = logging.getLogger(__name__)
+
+STALL_SECONDS = 30
+"""How long a table is stalled before `continue` is suggested.
+
+It is also how long a table with a connected quorum must be stuck before `continue` is allowed.
+"""
+SAMPLE_SECONDS = 1.0
+"""Interval between checks whether the table makes progress."""
+ALONE_SECONDS = 7.0
+"""Time without any link before a node founds a table alone.
+
+It lets a node that has just started, or whose peers have just moved on, find their table first. The
+node with the greater key dials only after 5 s (`backoff.DIRECT`).
+"""
+PENDING_ROLL_SECONDS = 10.0
+"""How long a node waits for the dice before it stops voting beside a validator that it removed."""
+RETRY_SECONDS = 1.0
+"""Pause after the table has refused an approval."""
+JOIN_SECONDS = 45.0
+"""How long a node that has accepted an offer waits to be admitted."""
+FAILED_OFFER_SECONDS = 30.0
+"""How long a computer's offers are ignored after one fails, so that it cannot block `continue`."""
+DECLINED_OFFER_SECONDS = 300.0
+"""Likewise after the player declines one: long enough to agree on a next game without it."""
+SEARCH_DELAY_SECONDS = 6.0
+"""The delay before the first search of the LAN for the group, and between two without a quorum."""
+SEARCH_SECONDS = 30.0
+"""The pause between searches for a node whose table has ended, or that plays alone."""
+GAME_IS_LIVE = "this game is still running: end the game for everyone first"
+
+
+class TablePlace(Place):
+    """Serves the group at one table.
+
+    Attributes:
+        next_game: The state of `continue` and `new game`.
+        offer: The best table that the player can join, or None.
+        offer_text: The sentences that describe it, or else why one has just failed, or "".
+    """
+
+    def __init__(
+        self,
+        group: OpenGroup,
+        runtime: ProtocolRuntime,
+        exchange: ResultExchange,
+        inherited: InternetSettings | None,
+    ) -> None:
+        """Serve the table of `runtime`, which has not started yet."""
+        table = runtime.table
+        super().__init__(group, table.chain_id, runtime.mesh.internet, inherited)
+        self.next_game = NextGameView()
+        self.offer: OfferView | None = None
+        self.offer_text = ""
+        self._runtime, self._exchange = runtime, exchange
+        self._same_terms = continuing_terms(table.descriptor, table.chain_id)
+        self._checked_params.add(self._same_terms.params)
+        self._member = member_of(group.player.keys, dict(runtime.book.members)[group.identity])
+        self._summary: Summary | None = None
+        self._height, self._rolls = 0, runtime.progress[1]
+        self._stall_text = self._failure = self._results_warning = ""
+        self._stalled_since = self._linked_at = trio.current_time()
+        self._sampled_at = -math.inf
+        self._suspends_at = math.inf
+        self._continues_when_suspended = False
+        self._warnings: dict[bytes, str] = {}  # By removed key; "" if the player needs none.
+        self._ignored_until: dict[bytes, float] = {}
+        self._published = self._shown()
+        group.peers.register(runtime.mesh)
+
+    async def serve(self) -> None:
+        """Serve the group until cancelled, or until the node has its next table and stops this one.
+
+        Raises:
+            OperatorError: The roster or the next table cannot be stored.
+        """
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._follow_members)
+            nursery.start_soon(self._submit_approvals)
+            nursery.start_soon(self._join_offers)
+            nursery.start_soon(self._search_lan, nursery)
+            try:
+                await self.run()
+            finally:
+                nursery.cancel_scope.cancel()
+        self._withdraw_warnings()
+        self._warn_of_results(0)
+        self._runtime.stop()
+
+    # The table's members.
+
+    @property
+    def own(self) -> Computer:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """This computer, with its name at this table."""
+        runtime, member = self._runtime, self._member_with(self.group.identity)
+        votes = runtime.departure.wants_vote and not (member and member.offence)
+        return Computer(self._member, runtime.book.addresses_of(self.group.identity), int(votes))
+
+    @property
+    def _membership(self) -> Membership:
+        return self._runtime.replica.final.membership
+
+    def _member_with(self, identity: bytes) -> Member | None:
+        slot = self._membership.slot_of(key_id(identity))
+        return None if slot is None else self._membership.members[slot]
+
+    def _known_name(self, identity: bytes) -> str:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Also know the computers at this table, and not the keys that it bars."""
+        if self.group.roster.is_removed(identity):
+            return ""
+        if (member := self._member_with(identity)) is not None:
+            return "" if member.guest or member.removed else member.nickname
+        is_barred = key_id(identity) in self._runtime.replica.setup.params.barred
+        return "" if is_barred else super()._known_name(identity)
+
+    def open_session(self, identity: bytes) -> Session:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Return the exchange of results for a new group link."""
+        return self._exchange.open(identity)
+
+    def _present(self) -> dict[bytes, Presence]:
+        """Return the presences of the known computers at this table that use their names here."""
+        return {
+            identity: presence
+            for identity, (peer, presence) in self.group.peers.heard().items()
+            if peer.is_member and (member := self._member_with(identity)) and self.knows(identity)
+            if member.nickname == presence.sender.member.nickname
+        }
+
+    def venue(self) -> Venue:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Return the table after its last final block."""
+        group, runtime = self.group, self._runtime
+        return Venue(
+            chain_id=self._chain_id, membership=self._membership, me=runtime.replica.player,
+            params=runtime.replica.setup.params, roster=group.roster, members=self._present(),
+            closing_stacks=self._stacks_at(runtime.table.descriptor, self._chain_id),
+            keeps_stacks=True,
+        )  # fmt: skip
+
+    def _stacks_at(self, terms: Terms | Descriptor, chain_id: bytes) -> dict[str, int]:
+        """Return the expected stack of each person in the results, apart from those of `chain_id`.
+
+        Raises:
+            DecodeError: The parameters are malformed.
+        """
+        closing_stacks = partial(self.group.results.closing_stacks, self.group.id, before=chain_id)
+        stacks = closing_stacks()
+        if not terms.keeps_stacks:
+            stacks = dict.fromkeys(stacks, decode_params(terms.params).buy_in)
+        return stacks | closing_stacks(game=terms.continues) if terms.continues else stacks
+
+    def _members_for(self, newcomer: Computer) -> tuple[AddressEntry, ...]:  # type: ignore[explicit-override]  # typing.override is 3.12
+        runtime, member = self._runtime, self._member_with(newcomer.identity)
+        if member is None or member.guest:
+            return ()
+        if not runtime.book.addresses_of(newcomer.identity):
+            runtime.book.add_unsigned(newcomer.identity, newcomer.addresses)
+            runtime.mesh.dial_soon(newcomer.identity)
+        # The other announcements would not fit into one frame, and its first link brings them.
+        return tuple(
+            entry
+            if entry.identity == newcomer.identity
+            else structs.replace(entry, announcement=b"")
+            for entry in runtime.book.entries()
+        )
+
+    def _presence(self) -> Presence:  # type: ignore[explicit-override]  # typing.override is 3.12
+        presence, desk = super()._presence(), self.group.desk
+        if self.next_table is not None:
+            return presence
+        return structs.replace(
+            presence, is_suspended=int(self._runtime.is_suspended),
+            requests=desk.forwarded(self.group.roster), declined=desk.declined,
+        )  # fmt: skip
+
+    def _presence_for(self, peer: Peer, presence: Presence) -> Presence:  # type: ignore[explicit-override]  # typing.override is 3.12
+        if peer.is_member:
+            return presence
+        runtime, members = self._runtime, self._membership.members
+        validators, online = self._membership.validator_slots, list[str]()
+        # A table that has never started may wait for this very founder.
+        is_awaited = not runtime.progress[0] and runtime.table.slot_of(peer.link.peer) is not None
+        if is_awaited or self._is_live:
+            online = sorted(
+                m.nickname for slot, m in enumerate(members) if runtime.mesh.is_up(slot)
+            )
+        return structs.replace(
+            presence, table=(runtime.table.record,), online=tuple(online[:MEMBERS_MAX]),
+            house=(members[validators[0]].nickname,) if len(validators) == 1 else (),
+            requests=(), declined=(),
+        )  # fmt: skip
+
+    async def _follow_members(self) -> None:
+        """Drop the keys that the table removes from the roster, and step after each change."""
+        while True:
+            changed, group = self._runtime.members_changed.changed, self.group
+            removed = {key_id(m.identity) for m in self._membership.members if m.removed}
+            group.set_roster(group.roster.forget(removed))
+            group.wake()
+            await changed.wait()
+
+    async def _submit_approvals(self) -> None:
+        with suppress(NoTableError):
+            while True:
+                await self.stepped.changed.wait()
+                if self._runtime.halted or not (due := self.group.desk.due_approvals(self.venue())):
+                    continue
+                try:
+                    is_refused = any(
+                        result.receipt.code for result in await self._runtime.submit(due)
+                    )
+                except NoTableError:
+                    raise
+                except OperatorError:  # State sync lost the results. The next step looks again.
+                    is_refused = True
+                await trio.sleep(RETRY_SECONDS if is_refused else 0)
+                self.group.wake()
+
+    # Removal.
+
+    def unwelcome(self) -> list[int]:
+        """Return the slots of the members whom the player has removed, and the table has not."""
+        slots = (self._membership.slot_of(key_id(e.identity)) for e in self.group.roster.removed)
+        return [
+            slot for slot in slots if slot is not None and not self._membership.is_removed(slot)
+        ]
+
+    async def remove(self, name: str) -> bool:
+        """Remove all devices of a person from the group, and vote to remove them from this table.
+
+        Returns:
+            True if no vote could remove them, so that this node continues at a new table.
+
+        Raises:
+            OperatorError: Nobody else has that name, or the vote was refused or not finalized.
+        """
+        group, membership, me = self.group, self._membership, self._runtime.replica.player
+        name = normalize_name(name)
+        slots = [
+            slot
+            for slot, member in enumerate(membership.members)
+            if not member.removed and Entry.of(member).has_name(name)
+        ]
+        devices = [e for e in (*self._earlier_members, *group.roster.entries) if e.has_name(name)]
+        devices += (Entry.of(membership.members[slot]) for slot in slots)
+        if me in slots:
+            raise OperatorError("you can't remove yourself: leave the table instead")
+        if not devices:
+            raise OperatorError(f"nobody in this group is named {name!r}", ErrorCode.NOT_FOUND)
+        group.set_roster(group.roster.remove(devices))
+        self._withdraw_warnings(keep=self._warnings.keys() - {d.identity for d in devices})
+        self._warnings.update((device.identity, "") for device in devices)
+        self._lobby.cancel()
+        self._continues_when_suspended = self._must_suspend
+        self.step()
+        if self._must_suspend or membership.has_ended:
+            return self._must_suspend
+        if slots and me is not None and membership.may_approve(me):
+            (result,) = await self._runtime.submit((Remove(slots[0]),))
+            if result.receipt.code:
+                raise OperatorError(describe(result.receipt))
+        return False
+
+    @property
+    def _must_suspend(self) -> bool:
+        """True if this validator's player has removed another, whom no vote can remove."""
+        membership, validators = self._membership, self._membership.validator_slots
+        if membership.has_ended or self._runtime.replica.player not in validators:
+            return False
+        is_needed = not faults_tolerated(len(validators))
+        return is_needed and any(slot in validators for slot in self.unwelcome())
+
+    def _enforce_removals(self) -> None:
+        """Stop voting once no roll is pending, and warn of removed people who are at the table."""
+        runtime, now = self._runtime, trio.current_time()
+        deadline = now + PENDING_ROLL_SECONDS
+        self._suspends_at = min(self._suspends_at, deadline) if self._must_suspend else math.inf
+        is_due = now >= self._suspends_at or not runtime.replica.final.closed
+        runtime.is_suspended = self._must_suspend and (is_due or runtime.is_suspended)
+        unwelcome = [self._membership.members[slot] for slot in self.unwelcome()]
+        self._withdraw_warnings(keep={member.identity for member in unwelcome})
+        for member in unwelcome:
+            if member.identity not in self._warnings:
+                self._warnings[member.identity] = text = (
+                    f"{member.nickname}, whom you have removed, is at this table. Let them back "
+                    "in, remove them again, or leave."
+                )
+                self.group.notices.warn(text)
+
+    def _warn_if_removed(self) -> None:
+        """Say who has removed this player. That stands while their link is down."""
+        notices, own_id = self.group.notices, key_id(self.group.identity)
+        for identity, presence in self.group.peers.presences().items():
+            if name := self._known_name(identity):
+                text = f"{name} has removed you from the group, so the others may play without you."
+                if own_id in presence.removed:
+                    notices.warn(text)
+                elif text in notices.warnings:
+                    notices.withdraw(text)
+
+    def _withdraw_warnings(self, keep: Collection[bytes] = ()) -> None:
+        for identity in self._warnings.keys() - keep:
+            self.group.notices.withdraw(self._warnings.pop(identity))
+
+    # Play again and Continue.
+
+    async def continue_game(self, offer: str, shown: str, without: Collection[str]) -> None:
+        """Agree to the terms with the id `offer` or, if it is "", propose the same game.
+
+        Without `offer`, the node asks for a seat instead if the screen offers another table.
+
+        Raises:
+            OperatorError: The game is running, or as for `press`.
+        """
+        self._require_stopped()
+        if offer:
+            terms = self._screen(shown).terms
+            if terms is None or terms.id != offer:
+                raise OperatorError("that offer has changed: look at the table and decide again")
+            await self.press(shown, terms, without=without)
+        elif inviter := self._screen(shown).offered_by:
+            if inviter not in dict(self._offers()):
+                raise OperatorError("that offer has changed: look at the table and decide again")
+            self._lobby.cancel()
+            self._asking = self._asking or (inviter, b"")
+            self.step()
+        else:
+            await self.press(shown, self._same_terms, without=without, is_proposal=True)
+
+    async def new_game(
+        self, rules: Sequence[str], shown: str, without: Collection[str], *, keeps_stacks: bool
+    ) -> None:
+        """Propose a game whose rules differ from this table's by the `NAME=VALUE` strings.
+
+        Raises:
+            OperatorError: The game is running, a rule is invalid, or as for `press`.
+        """
+        self._require_stopped()
+        params = change_params(decode_params(self._same_terms.params), rules)
+        terms = Terms(self._same_terms.name, encode_params(params), int(keeps_stacks))
+        if problem := validate_terms(terms):
+            raise OperatorError(f"cannot play with these rules: {problem}")
+        await self.press(shown, terms, without=without, is_proposal=True)
+
+    async def start(self, shown: str, without: Collection[str]) -> None:
+        """Leave out computers, by default those that hold up the game. Raises `OperatorError`."""
+        self._require_stopped()
+        if (click := self._lobby.click) is None:
+            raise OperatorError("agree to continue or to a new game first")
+        without = without or self.agreement.waiting_for
+        await self.press(shown, click.consent.terms, without=without, is_proposal=True)
+
+    def cancel(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Without a click, withdraw a request for a seat, and decline the current offers."""
+        if self._lobby.click is None:
+            until = trio.current_time() + DECLINED_OFFER_SECONDS
+            self._ignored_until |= {identity: until for identity, _ in self._offers()}
+            self._failure = ""
+        self._asking = None
+        super().cancel()
+
+    def _require_stopped(self) -> None:
+        if self._runtime.replica.player is None:
+            raise OperatorError("your node is still catching up with this table: try again soon")
+        self.step()
+        if not self._is_stopped:
+            raise OperatorError(GAME_IS_LIVE)
+
+    @property
+    def _lacks_quorum(self) -> bool:
+        """True if too few validators are linked and willing to vote."""
+        runtime, membership = self._runtime, self._membership
+        heard = self.group.peers.heard().values()
+        suspended = {peer.link.peer for peer, presence in heard if presence.is_suspended}
+        voting = sum(
+            runtime.mesh.is_up(slot) and membership.identity_of(slot) not in suspended
+            for slot in membership.validator_slots
+        )
+        return runtime.is_suspended or voting < runtime.replica.validators.q
+
+    @property
+    def _is_live(self) -> bool:
+        """True if this node's player is at a table that has not ended and has a quorum."""
+        membership, me = self._membership, self._runtime.replica.player
+        if self._runtime.halted or me is None or membership.is_removed(me):
+            return False
+        return not (membership.has_ended or self._lacks_quorum)
+
+    @property
+    def _is_stalled_for_long(self) -> bool:
+        return trio.current_time() - self._stalled_since >= STALL_SECONDS
+
+    @property
+    def _is_stopped(self) -> bool:
+        if self._runtime.replica.player is None:
+            return False
+        has_ended = self._membership.has_ended
+        return has_ended or self._lacks_quorum or self._is_stalled_for_long or bool(self._offers())
+
+    def _note_progress(self) -> None:
+        """Restart the stall timer unless the table waits for a computer, and withdraw a click.
+
+        A click that has led to a signature outlasts a short recovery of the table, but not a roll.
+        """
+        runtime, now, click = self._runtime, trio.current_time(), self._lobby.click
+        has_rolled = runtime.progress[1] != self._rolls
+        if has_rolled or now - self._sampled_at >= SAMPLE_SECONDS:
+            diagnosis, height = diagnose_table(runtime), runtime.replica.final.height
+            # A busy table lacks some votes at almost any moment, but it gets them.
+            has_voted = diagnosis.stall is Cause.VOTES and height != self._height
+            self._sampled_at, self._height, self._rolls = now, height, runtime.progress[1]
+            self._stall_text = diagnosis.player
+            if has_rolled or has_voted or not (absent_validators(runtime)[0] or diagnosis.stall):
+                self._stalled_since = now
+        if click is None:
+            return
+        is_alone = len(click.screen.computers) == 1 and click.consent.terms == self._same_terms
+        is_moot = has_rolled or not (self._is_stopped or click.consent.accept)
+        if is_moot or (is_alone and self._offers()):  # The player wanted to play with the others.
+            self._lobby.cancel()
+
+    def _situation(self) -> Situation:  # type: ignore[explicit-override]  # typing.override is 3.12
+        self._enforce_removals()
+        self._note_progress()
+        if self._asking is not None and (self._has_company or not self.knows(self._asking[0])):
+            self._asking = None  # This table has resumed, or the player has removed that one.
+        group, own, present, now = self.group, self.own, self._present(), trio.current_time()
+        if any(peer.is_member and peer.presence for peer in group.peers):
+            self._linked_at = now
+        elsewhere = {
+            identity: presence
+            for identity, (peer, presence) in group.peers.heard().items()
+            if not (peer.is_member or presence.room) and self.knows(identity)
+        }
+        linked = (elsewhere | present).items()
+        peers = {key: with_valid_terms(peer, self._same_terms) for key, peer in linked}
+        situation = Situation(
+            own=own, roster=group.roster, peers=peers, present=Screen(computers=(own,))
+        )
+        click, is_stopped = self._lobby.click, self._is_stopped
+        if click is None and not is_stopped:
+            return situation
+        guests = (m for m in self._membership.members if m.guest and not m.removed)
+        offer = self._lobby.offer(situation)
+        screen = Screen(
+            terms=None if offer is None else offer[0],
+            computers=(own, *(presence.sender for presence in present.values())),
+            phones=tuple(Entry.of(m) for m in guests if not group.roster.is_removed(m.identity)),
+            offered_by=next((identity for identity, _ in self._offers()), b""),
+        )
+        if click is None:
+            return replace(situation, present=screen)
+        players, descriptor = self._players(), self._runtime.table.descriptor
+        is_looking = (
+            len(click.screen.computers) == 1
+            and not present
+            and (self._linked_at < now < self._linked_at + ALONE_SECONDS)
+        )
+        member = self._member_with(group.identity)
+        return replace(
+            situation, present=screen, rebuys=rebuys_after(descriptor, players),
+            closing_stacks=self._stacks_at(click.consent.terms, self._chain_id)
+            | {name_key(player.name): player.stack for player in players},
+            people=people_after(descriptor, players),
+            may_sign=is_stopped and not (is_looking or member is None or member.removed),
+        )  # fmt: skip
+
+    def _players(self) -> tuple[PlayerResult, ...]:
+        """Return the entries of the table's newest result that counts for this node."""
+        runtime = self._runtime
+        if self._summary is None or self._summary.height != runtime.replica.final.height:
+            self._summary = summarize(runtime.table.descriptor, runtime.replica.final)
+        summary, held = self._summary, self.group.results.counting(self._chain_id)
+        if held is not None and held.is_verified:
+            summary = max(held.summary, summary, key=progress)
+        return summary.players
+
+    def _update(self, situation: Situation) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        if self._continues_when_suspended and self._runtime.is_suspended:
+            self._continues_when_suspended = False
+            # The player has not seen this screen, and the removed one may have let anyone in.
+            if not self.agreement.notes:
+                self._press(replace(self._screen(), phones=()), self._same_terms, is_proposal=True)
+                return  # `agreement` lacks this click until the next step.
+        self._warn_if_removed()
+        self._warn_of_results(self.group.results.count_waiting(self.group.id, self._chain_id))
+        self.offer = next((offer for _, offer in self._offers()), None)
+        has_failed = trio.current_time() < max(self._ignored_until.values(), default=-math.inf)
+        failure = self._failure if has_failed and not self._has_company else ""
+        self.offer_text = failure if self.offer is None else self.offer.text
+        self.next_game = self._describe(situation) if self._is_stopped else NextGameView()
+        if (shown := self._shown()) != self._published:
+            self._published = shown
+            self.group.events.publish(GroupChanged())
+
+    def _shown(self) -> tuple[object, ...]:
+        """Return what this place adds to the table's view."""
+        return (
+            self.next_game, self.offer, self.offer_text, self.version_text, self.join_requests(),
+            self.group.roster.removed, self.group.desk.guest_seats,
+        )  # fmt: skip
+
+    def _warn_of_results(self, waiting: int) -> None:
+        """Say how many results the standings lack, as they do on a player's new computer."""
+        text = f"Earlier results to confirm: {waiting}. Open the standings to review them."
+        if (text := text if waiting else "") != self._results_warning:
+            self.group.notices.withdraw(self._results_warning)
+            self._results_warning = text
+            if text:
+                self.group.notices.warn(text)
+
+    def _move_to(self, table: Table) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Also show the click, which may have founded the table before any step could show it."""
+        super()._move_to(table)
+        if (click := self._lobby.click) is not None:
+            offer = click.consent.terms.id
+            self.next_game = replace(
+                self.next_game, offer=offer, has_agreed=True, must_confirm=False
+            )
+
+    def _describe(self, situation: Situation) -> NextGameView:
+        terms, supporters = self._lobby.offer(situation) or (None, [])
+        names = {key: self._known_name(key) for key in situation.peers}
+        names[self.group.identity] = self._member.nickname
+        view = NextGameView(
+            **asdict(self.agreement),
+            is_possible=True,
+            reason=self._reason(),
+            absent=absent_validators(self._runtime)[1],
+            offer="" if terms is None else terms.id,
+            terms="" if terms is None else self._terms_text(terms),
+            supporters=tuple(names[key] for key in supporters),
+        )
+        if self.group.identity not in supporters:  # The others have proposed something else.
+            view = replace(view, has_agreed=False, must_confirm=False, waiting_for=())
+        if self.progress:
+            return replace(view, is_checking=True, text=self.progress)
+        is_removal = self._runtime.is_suspended or (bool(view.without) and self._lacks_quorum)
+        is_suggested = terms is not None or is_removal or self._is_stalled_for_long
+        return replace(view, text=next_game_text(view)) if is_suggested and not self.offer else view
+
+    def _reason(self) -> str:
+        if self._membership.has_ended:
+            return TOO_FEW_VALIDATORS if self._membership.lacks_validators else ""
+        return self._stall_text if self._is_stalled_for_long else ""
+
+    def _terms_text(self, terms: Terms) -> str:
+        """Describe how the terms differ from those of `continue`, or return ""."""
+        if terms == self._same_terms:
+            return ""
+        stacks = "the same stacks" if terms.keeps_stacks else "fresh stacks"
+        changes = changed_settings(*map(decode_params, (self._same_terms.params, terms.params)))
+        return "; ".join((stacks, *changes)) if changes else f"{stacks}, the same rules"
+
+    # The group's other tables.
+
+    @property
+    def _has_company(self) -> bool:
+        """True if this node's table is live, and another computer is at it."""
+        return any(peer.channel for peer in self._runtime.mesh.other_peers) and self._is_live
+
+    def _offers(self) -> list[tuple[bytes, OfferView]]:
+        """Return the tables that the player can join, each with a peer there: large ones first."""
+        offers = []
+        for identity, (peer, presence) in self.group.peers.heard().items():
+            if peer.is_member or not (presence.online and presence.table and self.knows(identity)):
+                continue
+            is_ignored = trio.current_time() < self._ignored_until.get(identity, -math.inf)
+            if is_ignored or self._has_company or self._has_attended(peer.link.peer_chain_id):
+                continue
+            descriptor, is_asking = presence.table[0].descriptor, self._asking is not None
+            with suppress(DecodeError):
+                stack = self._stacks_at(descriptor, peer.link.peer_chain_id).get(
+                    name_key(self._member.nickname), decode_params(descriptor.params).buy_in
+                )
+                # The sender can list any names, and the player must know whom to remove.
+                names = tuple(sorted({*presence.online, self._known_name(identity)}))
+                house = "".join(presence.house)
+                offers.append((identity, OfferView(names, stack, house, is_asking)))
+        return sorted(offers, key=lambda pair: -len(pair[1].names))
+
+    def _has_attended(self, chain_id: bytes) -> bool:
+        """Return True if this node has been at a table, and thus left it for a later one."""
+        return self.group.results.own(chain_id) is not None or self._has_run(chain_id)
+
+    async def _join_offers(self) -> None:
+        while self.next_table is None:
+            if self._asking is None:
+                await self.stepped.changed.wait()
+                continue
+            identity, _ = self._asking
+            try:
+                with trio.move_on_after(JOIN_SECONDS):
+                    await self._ask()
+                    continue
+                reason = "they have not let you in yet; ask them to admit you"
+            except OperatorError as error:
+                reason = str(error)
+            log.warning("cannot join the group's other table reason=%s", reason)
+            self._ignored_until[identity] = trio.current_time() + FAILED_OFFER_SECONDS
+            self._failure = f"You could not rejoin the others: {reason}."
+
+    async def _search_lan(self, nursery: trio.Nursery) -> None:
+        """Dial known computers that advertise a table of the group, whatever their address."""
+        runtime = self._runtime
+        await trio.sleep(SEARCH_DELAY_SECONDS)
+        while True:
+            if not self._has_company and mdns.lan_address(runtime.bound_addresses[0]) is not None:
+                with suppress(OperatorError):
+                    for invite in (found.invite for found in await mdns.browse_tables()):
+                        is_linked = invite.host in self.group.peers.heard()
+                        if (
+                            invite.group == self.group.id
+                            and self.knows(invite.host)
+                            and not is_linked
+                        ):
+                            address = parse_address(invite.addresses[0])
+                            nursery.start_soon(runtime.mesh.dial_group_member, invite.host, address)
+            is_stalled = not (self._is_live or self._membership.has_ended)
+            await trio.sleep(SEARCH_DELAY_SECONDS if is_stalled else SEARCH_SECONDS)

@@ -1,0 +1,76 @@
+/** @file The agreement on a table (PROTOCOL 15.4), for the lobby, Play again and Continue. */
+
+import { h } from "../../lib/dom.js";
+import { fill, formatList } from "../../lib/format.js";
+import { icon } from "../../lib/icons.js";
+import { AGREEMENT as TEXT } from "./texts.js";
+
+export const statusLine = (text) => h("p.consent", { role: "status" }, text);
+
+/** Return who would play, and the notes. Names that the screen has `listed` are not repeated. */
+function facts({ computers: shown, phones, notes, without }, listed) {
+  const computers = shown.filter((name) => !without.includes(name));
+  const names = [...computers, ...phones];
+  const isListed = String(names.sort()) === String([...listed].sort());
+  const devices = (symbol, label, list) =>
+    list.length > 0 && h("span", icon(symbol), h("small", label), " ", formatList(list), " ");
+  return h(
+    "div.agreement",
+    { "aria-live": "polite" },
+    !isListed &&
+      h("p", devices("laptop", TEXT.computers, computers), devices("phone", TEXT.phones, phones)),
+    notes.length > 0 && h("p.remarks", icon("info"), notes.join(" ")),
+  );
+}
+
+/**
+ * Return what a click agrees to, and the buttons. Each click names the screen that it was made on.
+ *
+ * @param {any} agreement An `Agreement` (docs/openapi.json).
+ * @param {object} place
+ * @param {any[][]} place.choices [label, caption, fields of the request] for each way to agree.
+ * @param {(fields: object) => unknown} place.send Sends a click.
+ * @param {() => unknown} place.cancel Withdraws the click.
+ * @param {string} [place.awaiting] The status after a click, if only a host can leave someone out.
+ * @param {string[]} [place.absent] Those who are missing already. The labels name them too.
+ * @param {string[]} [place.listed] The players whom the screen lists elsewhere.
+ */
+export function agreementControls(agreement, place) {
+  const { choices, send, cancel, awaiting, absent = [], listed = [] } = place;
+  const { shown, has_agreed: hasAgreed, must_confirm: mustConfirm } = agreement;
+  const { without = [], disputed = [], waiting_for: awaited = [] } = awaiting ? {} : agreement;
+  // The second click of a double click would land on the button that replaces this one.
+  const button = (style, action, ...label) =>
+    h(`button.${style}`, { onclick: (event) => void (event.detail > 1 || action()) }, label);
+  const labelWithout = (label, names) =>
+    names.length ? fill(TEXT.without, { label, name: formatList(names) }) : label;
+  const agree = (choice, index = 0) => {
+    const [label, caption, fields] = choice;
+    const text = labelWithout(label, hasAgreed ? without : [...absent, ...without]);
+    const click = () => send({ ...fields, shown, without });
+    if (index) return button("secondary", click, text);
+    return button("primary", click, h("strong", text), caption && h("span", caption));
+  };
+  const leaveOut = (names) => {
+    const click = () => send({ ...choices[0][2], shown, without: names });
+    return button("secondary", click, labelWithout(TEXT.start, names));
+  };
+  const name = formatList(awaited);
+  const status = name
+    ? fill(TEXT.waiting, { name })
+    : disputed.length
+      ? TEXT.choose
+      : TEXT.starting;
+  const isWaiting = hasAgreed && !mustConfirm;
+  return [
+    facts(agreement, listed),
+    isWaiting && statusLine(awaiting || status),
+    !hasAgreed && choices.map(agree),
+    mustConfirm && agree([...TEXT.confirm, choices[0][2]]),
+    isWaiting && name && leaveOut(awaited),
+    disputed
+      .filter((other) => other !== (isWaiting ? name : formatList(without)))
+      .map((other) => leaveOut([other])),
+    hasAgreed && button("secondary", cancel, TEXT.cancel),
+  ];
+}

@@ -1,0 +1,48 @@
+"""The rules of a group hold in random runs, and the runs find each planted bug."""
+
+from collections import Counter
+
+import pytest
+from click.testing import CliRunner
+
+from netsim.runner.patcher import Bug
+from netsim.runner.planted_bugs import planted, search_for_bug
+from netsim.runner.planted_group_bugs import GROUP_BUGS
+from netsim.stress.commands import stress
+from netsim.stress.groups import GroupRun
+
+pytestmark = pytest.mark.simulation
+
+
+@pytest.mark.slow
+@pytest.mark.smoke
+@pytest.mark.parametrize("seed", [0, 1])
+def test_run_passes_and_depends_only_on_its_seed(seed: int) -> None:
+    assert GroupRun(seed).run() == GroupRun(seed).run()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", range(0, 200, 50))
+def test_many_runs_pass_and_reach_every_kind_of_event(first: int) -> None:
+    counts = sum((GroupRun(seed).run() for seed in range(first, first + 50)), Counter[str]())
+    assert {"moves", "computers", "phones", "losses", "partitions", "crashes", "backups"} < {
+        *counts
+    }
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bug", GROUP_BUGS, ids=lambda bug: bug.name)
+def test_planted_bug_is_found_within_its_seed_budget(bug: Bug) -> None:
+    finding = search_for_bug(bug)
+    assert finding.is_expected, finding.text
+
+
+@pytest.mark.slow
+def test_command_names_a_failing_seed_and_repeats_it() -> None:
+    [bug] = [bug for bug in GROUP_BUGS if bug.name == "staller-unnamed"]
+    with planted(bug):
+        found = CliRunner().invoke(stress, ["groups", "--seeds", str(bug.seeds)])
+        seed = found.output.removeprefix("seed ").partition(":")[0]
+        again = CliRunner().invoke(stress, ["groups", "--seed", seed])
+    assert (found.exit_code, again.exit_code, again.output) == (1, 1, found.output)
+    assert CliRunner().invoke(stress, ["groups", "--seed", seed]).output.startswith("no violation")
