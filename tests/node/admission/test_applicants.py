@@ -8,6 +8,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from consensus.crypto.signing import key_id
 from node.admission.desk import WAITING_MAX, Standing
 from node.admission.presence import Consent, Presence, SignedRequest, parse_presence
 from node.control.requests import AgreeToLobby, DecideRequest, RemovePlayer, StartGame
@@ -42,11 +43,11 @@ async def waiting(player: Player) -> list[str]:
     return [request.name for request in (await player.node.place()).join_requests()]
 
 
-def assert_has_seen_nothing(peer: RawPeer) -> None:
+def assert_has_seen_nothing(peer: RawPeer, removed: tuple[bytes, ...] = ()) -> None:
     for frame in peer.frames:
         assert frame[0] == ServiceFrame.PRESENCE
         presence = parse_presence(frame, peer.link.peer)
-        bare = Presence(replace(presence.sender, addresses=()))
+        bare = Presence(replace(presence.sender, addresses=()), removed=removed)
         assert replace(presence, answer=(), serial=0) == bare
         assert not any(answer.members for answer in presence.answer)
 
@@ -190,7 +191,7 @@ async def test_phone_gets_no_member_list_and_a_removed_key_sees_no_table(tmp_pat
         mal = await visit(group.nursery, invite, "Mal", KEYS[2])
         assert "has removed you" in await mal.ask(invite)
         mal.frames = [frame for frame in mal.frames if frame[0] != ServiceFrame.RESULT]
-        assert_has_seen_nothing(mal)
+        assert_has_seen_nothing(mal, removed=(key_id(KEYS[2].identity.public_key),))
 
 
 async def test_start_is_withdrawn_if_a_joiner_leaves_and_its_seat_is_free(tmp_path: Path) -> None:

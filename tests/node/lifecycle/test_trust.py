@@ -213,6 +213,25 @@ async def test_player_who_missed_a_newcomer_needs_one_click(tmp_path: Path) -> N
         )
 
 
+async def test_two_halves_of_a_group_meet_with_one_click_each(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        halves = [await group.player(name) for name in ("Ann", "Bob", "Cy", "Dee")]
+        ann, bob, cy, dee = halves
+        plan = NewTable(name="Friday", params=encode_params(PARAMS), group=bytes(range(16)))
+        for host, friend in ((ann, bob), (cy, dee)):
+            friend.join(await host.host(plan))
+            await start(host, friend)
+            for player in (host, friend):
+                await player.go_home()
+        link = await ann.host(plan)
+        for player in (bob, cy, dee):
+            player.join(link)
+        lobby = await dee.lobby(lambda lobby: len(lobby.players) == 4)
+        assert lobby.agreement.notes == ("New to you: Ann and Bob.",)
+        await start(*halves)
+        assert (friends(bob), friends(dee)) == (["Ann", "Cy", "Dee"], ["Ann", "Bob", "Cy"])
+
+
 @pytest.mark.parametrize("copies_id", [False, True])
 async def test_strangers_table_of_the_same_name_is_another_group_or_brings_a_warning(
     tmp_path: Path, copies_id: bool
