@@ -338,15 +338,20 @@ class Desk:
             self._declines_by_source[waiting.source] += 1
 
     def unattended(self, venue: Venue) -> list[Entry]:
-        """Return the applicants whom `approves` adds to the roster, as a click would."""
+        """Return the entries that an unattended node adds to the roster, as a click would.
+
+        An entry that would replace that of another waiting applicant is skipped. Otherwise the two
+        would replace each other, and the roster would be written, at every step.
+        """
         if self.approves == Approves.NOBODY:
             return []
-        return [
-            Entry.of(request.applicant)
-            for request in self.requests(venue)
-            if self.approves == Approves.EVERYONE or request.is_invited
-            if not request.applicant.replaces and request.standing(venue.roster) != Standing.KNOWN
+        requests = [request for request in self.requests(venue) if not request.applicant.replaces]
+        known = [
+            Entry.of(r.applicant) for r in requests if r.standing(venue.roster) == Standing.KNOWN
         ]
+        allowed = (r for r in requests if self.approves == Approves.EVERYONE or r.is_invited)
+        entries = (Entry.of(request.applicant) for request in allowed)
+        return [entry for entry in entries if not any(map(entry.replaces, known))]
 
     def approves_unasked(self, venue: Venue, request: Request) -> bool:
         """Return True if this node approves a request without a click. Nothing else does that.

@@ -47,6 +47,11 @@ class Entry(Record, frozen=True):
         """Return True if `name` is this entry's, or is easily mistaken for it."""
         return name_key(self.name) == name_key(name)
 
+    def replaces(self, old: "Entry") -> bool:
+        """Return True if `old` has the same key, or if both are computers of the same name."""
+        are_computers = not (self.guest or old.guest)
+        return self.identity == old.identity or (are_computers and old.has_name(self.name))
+
 
 class Roster(Record, frozen=True):
     """The approved and the removed devices, oldest first, and the salt of the invite's secret.
@@ -90,7 +95,7 @@ class Roster(Record, frozen=True):
         entries = list(self.entries)
         for new in approved:
             if not self.is_removed(new.identity):
-                entries = [old for old in entries if not _supersedes(new, old)] + [new]
+                entries = [old for old in entries if not new.replaces(old)] + [new]
         while len(entries) > ENTRIES_MAX:
             entries.remove(next((entry for entry in entries if entry.guest), entries[0]))
         return replace(self, entries=tuple(entries))
@@ -110,10 +115,6 @@ class Roster(Record, frozen=True):
     def let_back(self, name: str) -> Self:
         """Clear the marks on a person's keys. They are then strangers, who need an approval."""
         return replace(self, removed=tuple(e for e in self.removed if not e.has_name(name)))
-
-
-def _supersedes(new: Entry, old: Entry) -> bool:
-    return new.identity == old.identity or (not (new.guest or old.guest) and old.has_name(new.name))
 
 
 def load_roster(path: Path) -> Roster:

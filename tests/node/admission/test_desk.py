@@ -525,3 +525,14 @@ def test_source_whose_requests_keep_being_declined_needs_the_invite(ann: Clerk) 
         ann.click(approves=False)
     assert "ask for the table's link" in ann.ask("again", invited=False)
     assert ann.ask("again") == ann.ask("Bob", invited=False, source="another") == ""
+
+
+def test_conflicting_requests_do_not_make_an_unattended_node_change_its_roster_again() -> None:
+    ann = Table("Ann", "Mal").clerks[0]
+    ann.desk.approves = Approves.EVERYONE
+    for envelope in (signed("Gina"), signed("Gina", 1)):
+        applicant = verified_applicant(envelope, CHAIN)
+        assert isinstance(applicant, Member)
+        ann.venue.membership.approve(1, applicant)
+    ann.roster = ann.roster.approve(ann.desk.unattended(ann.venue))
+    assert (len(ann.roster.entries), ann.desk.unattended(ann.venue)) == (1, [])
