@@ -1,1 +1,1 @@
-"""Who plays: the roster, the join requests, and the lobby that founds a table (PROTOCOL 15)."""
+"""Admission: the roster, the join requests, and the lobby that founds a table (PROTOCOL 15)."""

@@ -238,7 +238,7 @@ class Desk:
     def _declined_text(self, venue: Venue, applicant: Member) -> str:
         """Return the sentence for an applicant whose request is declined, otherwise "".
 
-        That takes the local player, or so many validators that the others are no majority.
+        That takes the local player's decline, or enough validators' to make a majority impossible.
         """
         declined, membership = request_id(applicant), venue.membership
         validators = [membership.members[slot] for slot in membership.validator_slots]
@@ -356,9 +356,9 @@ class Desk:
     def approves_unasked(self, venue: Venue, request: Request) -> bool:
         """Return True if this node approves a request without a click. Nothing else does that.
 
-        The player must have approved this key, name and role before. Or the applicant is a phone
-        that a validator whom the player has not removed has proposed, and does not pass for someone
-        whom the player knows.
+        The player must have approved this key, name and role before. A phone is also approved
+        if another validator has proposed it. That validator must not be removed, and the phone must
+        not use the name of a known computer or of a removed key.
         """
         applicant, roster = request.applicant, venue.roster
         if roster.is_removed(applicant.identity) or applicant.replaces:
@@ -431,7 +431,7 @@ def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> str:
     if roster.knows(entry):
         return ""
     if _has_name(roster.removed, entry.name):
-        return "whom you removed"
+        return "removed earlier"
     is_taken = name_key(entry.name) in names or _has_name(roster.entries, entry.name)
     return "on a new device" if is_taken else ""
 

@@ -386,7 +386,7 @@ class Lobby:
     # What the player sees.
 
     def offer(self, situation: Situation) -> tuple[Terms, list[bytes]] | None:
-        """Return the terms with the most consents at a stopped table, and who has consented.
+        """Return the terms with the most consents at a stopped table, and their supporters.
 
         Terms that nobody proposes any longer are not offered, so that bots cannot keep them alive.
         """

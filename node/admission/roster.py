@@ -1,4 +1,4 @@
-"""The people whom one player has approved or removed in one group (PROTOCOL 15.1).
+"""One player's list of approved and removed devices in one group (PROTOCOL 15.1).
 
 A node trusts a key only because its own player approved it. Invites, results and the states of
 tables add nobody. Rosters are private and need not agree, because a missing entry only costs a

@@ -89,7 +89,7 @@ def _request(data_dir: DataDir, request: NextGame, start_after: int | None) -> N
 
 
 async def _confirm(node: NodeAccess, request: NextGame, view: NextGameView) -> None:
-    """Agree to leave out whom the others have left out. Raise `OperatorError` for other changes."""
+    """Leave out the same players as the others. Raise `OperatorError` for other changes."""
     notes = " ".join(view.notes)
     if not view.without:
         raise OperatorError(f"the next game has changed. {notes} To agree, repeat this command")

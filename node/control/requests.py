@@ -246,7 +246,7 @@ class GetInvite(Request, frozen=True):
 
 @ROUTES.add("POST /invite/reset")
 class ResetInvite(Request, frozen=True):
-    """Replace the invite and the QR code. Players whom this node knows do not need the new ones."""
+    """Replace the invite and the QR code. Known players do not need the new ones."""
 
     async def handle(self, caller: Caller) -> InviteReply:
         place = await caller.node.place()

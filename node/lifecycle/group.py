@@ -414,7 +414,7 @@ class Place(ABC):
             OperatorError: The peer refuses, or sends an invalid table.
         """
         asking = self._asking
-        assert asking is not None, "the caller has chosen whom to ask"
+        assert asking is not None, "the caller has chosen the peer"
         try:
             self.group.wake()
             while self.next_table is None and self._asking is asking:

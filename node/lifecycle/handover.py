@@ -1,4 +1,4 @@
-"""What passes from one table to the next: the player's seat, and what became of the bets."""
+"""What passes from one table to the next: the player's seat, and the cashed-out bets."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -81,12 +81,11 @@ class AtHome:
 class Joining:
     """Stage: the node is opening its lobby, or waits for a seat.
 
-    `progress` is a sentence or "", and `nickname` is the player's name in `lobby`.
+    `progress` is a sentence or "".
     """
 
     lobby: LobbyView | None = None
     progress: str = ""
-    nickname: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,7 +215,7 @@ class Node:
             return await join_table(
                 group,
                 invite,
-                lambda lobby, text: self._enter(Joining(lobby, text, config.nickname)),
+                lambda lobby, text: self._enter(Joining(lobby, text)),
             )
 
         self._begin(config, invite.group, find_table, Joining())

@@ -93,7 +93,7 @@ class OpenTable:
     async def run(self) -> None:
         """Take the player's vote and seat, and follow the group to its next table.
 
-        Beside someone whom the player has removed, the node takes neither by itself.
+        The node takes neither while a member of the table is on the player's removed list.
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.place.serve)
@@ -147,7 +147,7 @@ class OpenTable:
     def next_game_view(self, member: bytes = b"") -> NextGameView:
         """Return the state of the agreement, with the cashed-out bets of `member` or the owner."""
         view, handover = self.place.next_game, self._handover
-        if member:  # The notes tell whom the owner knows.
+        if member:  # The notes would reveal the owner's roster.
             view = replace(
                 view, notes=(), text=view.text and next_game_text(replace(view, notes=()))
             )

@@ -273,7 +273,7 @@ class TablePlace(Place):
     # Removal.
 
     def unwelcome(self) -> list[int]:
-        """Return the slots of the members whom the player has removed, and the table has not."""
+        """Return the slots of the table's current members that are on the player's removed list."""
         slots = (self._membership.slot_of(key_id(e.identity)) for e in self.group.roster.removed)
         return [
             slot for slot in slots if slot is not None and not self._membership.is_removed(slot)
@@ -317,7 +317,7 @@ class TablePlace(Place):
 
     @property
     def _must_suspend(self) -> bool:
-        """True if this validator's player has removed another, whom no vote can remove."""
+        """True if the player has removed a validator, and the table is too small to vote on it."""
         membership, validators = self._membership, self._membership.validator_slots
         if membership.has_ended or self._runtime.replica.player not in validators:
             return False
@@ -336,8 +336,8 @@ class TablePlace(Place):
         for member in unwelcome:
             if member.identity not in self._warnings:
                 self._warnings[member.identity] = text = (
-                    f"{member.nickname}, whom you have removed, is at this table. Let them back "
-                    "in, remove them again, or leave."
+                    f"You removed {member.nickname}, but they are at this table. Let them back in, "
+                    "remove them again, or leave."
                 )
                 self.group.notices.warn(text)
 
@@ -627,7 +627,7 @@ class TablePlace(Place):
                 stack = self._stacks_at(descriptor, peer.link.peer_chain_id).get(
                     name_key(self._member.nickname), decode_params(descriptor.params).buy_in
                 )
-                # The sender can list any names, and the player must know whom to remove.
+                # The sender can list any names, so add its own, which Remove needs.
                 names = tuple(sorted({*presence.online, self._known_name(identity)}))
                 house = "".join(presence.house)
                 offers.append((identity, OfferView(names, stack, house, is_asking)))

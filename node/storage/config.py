@@ -144,7 +144,7 @@ class DataDir:
         return self.root / "bitcraps-import"
 
     def roster(self, group: bytes) -> Path:
-        """Return the path of the people whom the player has approved or removed in a group."""
+        """Return the path of a group's roster: the approved and the removed devices."""
         return self.results / f"{group.hex()}.roster"
 
     @property

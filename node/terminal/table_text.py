@@ -57,7 +57,7 @@ COMMAND_HELP = (
     ("table", "show the table again (or just press Enter)"),
 )
 DETAILED_HELP = (
-    ("let back NAME", "let a player whom you removed ask to join again"),
+    ("let back NAME", "let a removed player ask to join again"),
     ("invite reset", "replace the invite and the QR code"),
     ("start without NAME", "start the next game without waiting for a player"),
     ("cancel", "take back your `continue`, or decline to rejoin the others"),

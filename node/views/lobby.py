@@ -46,7 +46,7 @@ class Agreement:
         must_confirm: The table differs from what the player has agreed to, so it takes a new click.
         waiting_for: The players that hold up the agreement, and that Start would leave out.
         disputed: The players who have removed or left out one of the others, and those others.
-        without: Those of `disputed` whom the next click should leave out by default.
+        without: The names in `disputed` that the next click leaves out by default.
     """
 
     shown: str = ""
@@ -82,7 +82,7 @@ class LobbyView:
         players: The host, and then the others in order of arrival.
         invite: On the host's side, the link for computers; otherwise "".
         requests: On the host's side, the uninvited players who wait to be let in.
-        removed_names: The people whom this player has removed from the group.
+        removed_names: The names on this player's removed list.
         warning: Why no relay can be reached, or that players use different versions; or "".
     """
 

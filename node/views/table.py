@@ -197,7 +197,7 @@ class TableView:
             needs it to reach that member's node.
         guest_servers: The name and address of each member that admits browser guests.
         guest_seats: The number of guests up to which this node admits more, or 0 if it hosts none.
-        removed_names: For the owner, the people whom they have removed from the group.
+        removed_names: For the owner, the names on their removed list.
         roll_allowed_ms: From this time, the shooter may roll even if other players are not ready.
         due_ms: At this time, the dice are rolled automatically.
         paused: The timers are stopped (PROTOCOL 12.4).

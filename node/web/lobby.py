@@ -34,8 +34,8 @@ class LobbyState:
         terms: The table's main rules in one line.
         players: The host and then the others, in order of arrival, which gives their colors.
         tolerated: How many of the computers may go offline without pausing the game.
-        agreement: On a computer, what Start or Ready would agree to, and who is awaited.
-        removed_names: On a computer, the people whom its player has removed from the group.
+        agreement: On a computer, what Start or Ready would agree to, and the missing players.
+        removed_names: On a computer, the names on its player's removed list.
         link: The link for phones and computers, or only the invite if phones cannot join.
         address: The guest server's `host:port`, or "" if phones cannot join or use the site.
         qr: The QR code for phones as rows of "0" and "1", without a margin.

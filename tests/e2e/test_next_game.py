@@ -129,7 +129,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
     assert len(data_dir.tables()) == 3
 
 
-def test_continue_command_agrees_to_leave_out_the_player_whom_another_has_left_out(
+def test_continue_command_agrees_to_leave_out_the_same_player_as_the_others(
     nodes: NodeProcesses,  # noqa: F811
 ) -> None:
     nodes.open_table(["anna", "ben", "carla"], bot=())

@@ -367,7 +367,7 @@ def test_one_validator_brings_only_so_many_phones_without_a_second_click() -> No
     assert len(table.settle()) == SECONDED_MAX + 1
 
 
-def test_phone_of_a_validator_whom_the_player_has_removed_needs_a_click() -> None:
+def test_phone_of_a_removed_validator_needs_a_click() -> None:
     table = Table("Mal", "Bob")
     mal, bob = table.clerks
     bob.roster = bob.roster.remove([entry("Mal")])
@@ -482,7 +482,7 @@ def test_unknown_key_under_a_known_name_is_pointed_out(ann: Clerk) -> None:
     for device in ("Bob", "cy#2", "Gina", "Mal#2", "Dee"):
         ann.ask(device)
     notes = [ann.desk.view(ann.venue, request).note for request in ann.requests]
-    assert notes == ["", "on a new device", "on a new device", "whom you removed", ""]
+    assert notes == ["", "on a new device", "on a new device", "removed earlier", ""]
 
 
 # Declines.

@@ -547,7 +547,7 @@ def hosted(*names: str) -> list[GroupNode]:
     return cluster.nodes
 
 
-def test_new_table_has_those_whom_start_showed_and_puts_them_on_every_roster() -> None:
+def test_new_table_has_the_players_shown_at_start_and_puts_them_on_every_roster() -> None:
     nodes = ann, bob, host = hosted("Ann", "Bob", "Hal")
     assert ann.agreement.notes == ("New to you: Bob and Hal.",)
     press(*nodes, terms=None)

@@ -39,11 +39,11 @@ class Host:
 
     def __init__(self, bob: Player) -> None:
         self.bob, self.listener_scope = bob, trio.CancelScope()
-        self.hangs_up = False
+        self.closes_links = False
         self._sender, self._peers = trio.open_memory_channel[RawPeer](100)
 
     async def serve(self, link: Link) -> None:
-        if not self.hangs_up:
+        if not self.closes_links:
             self._sender.send_nowait(peer := RawPeer(link, MAL, "Mal"))
             await peer.run()
 
@@ -139,7 +139,7 @@ async def test_invalid_room_closes_the_link_and_is_never_shown(
         await host.accept()
         await host.peer.send(room=(host.room(**changes),))
         await host.peer.closed.wait()
-        assert host.bob.node.stage.value == Joining(nickname="Bob")
+        assert host.bob.node.stage.value == Joining()
 
 
 @pytest.mark.parametrize(
@@ -251,13 +251,13 @@ async def test_refusal_is_shown_without_control_characters(tmp_path: Path) -> No
         assert error.isprintable()
 
 
-@pytest.mark.parametrize("hangs_up", [False, True])
+@pytest.mark.parametrize("closes_links", [False, True])
 async def test_joiner_gives_up_on_a_host_that_never_answers(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hangs_up: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, closes_links: bool
 ) -> None:
     monkeypatch.setattr("node.lifecycle.seating.ANSWER_SECONDS", 1)
     async with hostile_host(tmp_path) as host:
-        host.hangs_up = hangs_up
+        host.closes_links = closes_links
         with trio.fail_after(20):
             assert "did not respond" in await host.error()
 
@@ -276,7 +276,7 @@ async def test_joiner_gives_up_on_a_host_that_has_left_but_later_if_it_has_signe
         assert trio.current_time() - left_at >= 3 * has_signed
 
 
-async def test_joiner_keeps_dialing_a_host_that_has_fallen_asleep(
+async def test_joiner_keeps_dialing_a_host_that_stops_responding(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.lifecycle.seating.ASLEEP_SECONDS", 3)

@@ -1,4 +1,4 @@
-"""Players are told when their versions of BitCraps differ, and strangers cannot fake that."""
+"""A notice appears when versions of BitCraps differ, and strangers cannot fake that."""
 
 from dataclasses import replace
 from pathlib import Path

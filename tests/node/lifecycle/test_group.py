@@ -181,7 +181,7 @@ async def test_removed_phone_with_a_new_key_needs_a_click_despite_the_old_link(
         assert "has removed you" in str(await ann.ask_as_phone(GINA, "Gina", secret))
         await ann.ask_as_phone(GINA_AGAIN, "Gina", secret)
         (request,) = (await ann.view()).join_requests
-        assert (request.note, request.approved) == ("whom you removed", False)
+        assert (request.note, request.approved) == ("removed earlier", False)
         await ann.control.call(DecideRequest(request.id, "decline"))
         assert "declined" in str(await ann.ask_as_phone(GINA_AGAIN, "Gina", secret))
 

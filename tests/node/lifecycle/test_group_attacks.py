@@ -54,7 +54,7 @@ async def next_lobby(player: Player, buy_in: int = PARAMS.buy_in) -> str:
 
 
 @pytest.mark.parametrize("has_accomplice", [False, True])
-async def test_remove_approves_nobody_whom_the_removed_player_has_let_in(
+async def test_remove_approves_no_device_that_the_removed_player_admitted(
     tmp_path: Path, has_accomplice: bool
 ) -> None:
     async with party(tmp_path) as group:

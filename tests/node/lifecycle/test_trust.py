@@ -145,7 +145,7 @@ async def test_suspension_survives_a_restart_and_ends_with_let_back_in(tmp_path:
         await restart(ann)
         old = await together(ann, cy, mal)
         assert (table_of(ann).runtime.is_suspended, old.removed_names) == (True, ("Mal",))
-        assert "Mal, whom you have removed" in ann.node.notices.warnings[0]
+        assert "You removed Mal" in ann.node.notices.warnings[0]
         await cy.view(lambda view: view.next_game.is_possible)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(cy.control.submit, [SetLocked(1)])
@@ -181,7 +181,7 @@ async def test_beside_a_removed_key_a_newcomer_is_warned_and_takes_no_vote_or_se
         await mal.approve("Ann")
         await together(ann, cy, after=old.chain_id.hex())
         await until(lambda: bool(ann.node.notices.warnings))
-        assert "Mal, whom you have removed, is at this table" in ann.node.notices.warnings[0]
+        assert "You removed Mal, but they are at this table" in ann.node.notices.warnings[0]
         await ann.view(lambda view: not view.next_game.is_seating)
         await trio.sleep(1)
         await ann.control.submit([SetLocked(0)])  # Whatever she submitted before is now final.
@@ -337,7 +337,7 @@ async def test_new_laptop_needs_clicks_and_keeps_its_players_row(tmp_path: Path)
         await together(ann, after=old)
         laptop.join(link)
         (request,) = (await ann.view(lambda view: view.join_requests)).join_requests
-        assert (request.note, request.approved) == ("whom you removed", False)
+        assert (request.note, request.approved) == ("removed earlier", False)
         await ann.approve("Bob")
         await together(ann, laptop)
         rows = (await ann.control.call(GetStandings())).history.players

@@ -78,7 +78,7 @@ async def test_relay_only_node_keeps_brokered_links_although_it_knows_addresses(
             await trio.open_tcp_stream(*peers[hidden].address)
 
 
-async def test_host_and_joiner_are_told_when_no_relay_can_be_reached(tmp_path: Path) -> None:
+async def test_host_and_joiner_see_a_warning_when_no_relay_can_be_reached(tmp_path: Path) -> None:
     relay = f"ws://anna:hunter2@{HOST}:{free_ports(1)[0]}"
     internet = InternetOptions(enabled=True, relays=(relay,), relay_only=True)
     async with party(tmp_path) as group:

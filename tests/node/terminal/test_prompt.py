@@ -71,7 +71,7 @@ class Screen:
 
     def is_raw(self) -> bool:
         if sys.platform == "win32":
-            raise NotImplementedError("Windows has no pseudo-terminals")
+            pytest.skip("Windows has no pseudo-terminals")
         import termios
 
         return not termios.tcgetattr(self.fd)[3] & (termios.ECHO | termios.ICANON | termios.ISIG)

@@ -91,7 +91,7 @@ def test_removed_phone_does_not_come_back_through_the_qr_code(
     expect(ask_for_seat(phone, "Gina").get_by_role("alert")).to_contain_text("has removed you")
 
     shows(ask_for_seat(visit(link), "Gina"), "Waiting for Anna to let you in.")  # A new key.
-    expect(visit(private_party.host).locator("#overlay")).to_contain_text("whom you removed")
+    expect(visit(private_party.host).locator("#overlay")).to_contain_text("removed earlier")
     players = fetch(f"{guest_url}api/v1/table")[1]["view"]["players"]
     assert [player["name"] for player in players] == ["Anna"]
 

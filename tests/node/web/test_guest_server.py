@@ -135,7 +135,7 @@ async def test_removed_phone_needs_a_click_with_its_old_key_or_a_new_one(host: G
     assert "has removed you" in reply["refused"]
     assert (await host.ask(EVE, "Gus", f"invite={host.invite}"))["status"] == "waiting"
     (request,) = host.table.view().join_requests
-    assert (request.note, request.approved) == ("whom you removed", False)
+    assert (request.note, request.approved) == ("removed earlier", False)
 
 
 async def test_invalid_join_request_is_refused_and_never_waits(host: GuestHost) -> None:

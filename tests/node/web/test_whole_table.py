@@ -427,11 +427,11 @@ def test_warnings_at_the_table_take_turns_and_leave_room_for_a_join_request(show
 def test_request_shows_what_is_unusual_and_an_approved_one_shows_nothing(show: Open) -> None:
     known = JoinRequestView(id="1", key="", name="Zoe", stack=9, approvals=1, approved=True)
     gina = JoinRequestView(
-        id="2", key="", name="Gina", guest=True, stack=1_250, note="whom you removed"
+        id="2", key="", name="Gina", guest=True, stack=1_250, note="removed earlier"
     )
     page = show(replace(FULL_TABLE, join_requests=(known, gina)))
     expect(page.locator("#overlay .request p")).to_have_text(
-        ["Gina, whom you removed? Wants to join from a phone, with 1,250 chips"]
+        ["Gina, removed earlier? Wants to join from a phone, with 1,250 chips"]
     )
     assert_accessible(page)
     page.get_by_role("button", name="Approve").click()
@@ -471,7 +471,7 @@ AGREED = replace(NEXT_GAME, has_agreed=True)
     ],
     ids=["offer", "removal", "waiting", "dispute", "changed"],
 )  # fmt: skip
-def test_each_click_names_its_screen_and_leaves_out_whom_its_button_names(
+def test_each_click_names_its_screen_and_leaves_out_the_players_on_its_button(
     show: Open, agreement: NextGameView, buttons: dict[str, list[str] | None]
 ) -> None:
     page = show(replace(FULL_TABLE, next_game=agreement))

@@ -33,7 +33,7 @@ function facts({ computers: shown, phones, notes, without }, listed) {
  * @param {() => unknown} place.cancel Withdraws the click.
  * @param {string} [place.awaiting] The status after a click, if only a host can leave someone out.
  * @param {string[]} [place.absent] Those who are missing already. The labels name them too.
- * @param {string[]} [place.listed] The players whom the screen lists elsewhere.
+ * @param {string[]} [place.listed] The names that the screen lists elsewhere.
  */
 export function agreementControls(agreement, place) {
   const { choices, send, cancel, awaiting, absent = [], listed = [] } = place;

@@ -7,7 +7,7 @@ export const AGREEMENT = {
   start: "Start",
   confirm: ["Confirm", "The table has changed"],
   waiting: "Waiting for {name} to agree.",
-  choose: "Choose whom to leave out.",
+  choose: "Choose a player to leave out.",
   starting: "Starting the game…",
   cancel: "Cancel",
 };

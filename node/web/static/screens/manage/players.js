@@ -89,7 +89,7 @@ function playerRow(player, index) {
   );
 }
 
-/** Return the people whom the owner has removed from the group, or false if there are none. */
+/** Return the list of removed players, or false if it is empty. */
 export function removedList(names) {
   const row = (name) => {
     const onclick = (event) => void (event.detail > 1 || post("let-back", { name }));

@@ -63,7 +63,7 @@ export const TEXT = {
     remove: "Remove",
     restore: "Restore seat",
     removed: "Removed",
-    removedHint: "Someone whom you let back in can ask to join your next table.",
+    removedHint: "After Let back in, a player can ask to join your next table.",
     letBack: "Let back in",
     rebuy: "Rebuy {n}",
     standings: "Standings",
