@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 PYTEST := $(BIN)/python -m pytest -q
 
-.PHONY: demo test test-all test-extended test-fast test-long test-windows programs check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots docs clean
+.PHONY: demo test test-all test-extended test-fast test-long test-windows test-bluetooth programs check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots docs clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
@@ -48,6 +48,10 @@ mypy-product: $(VENV)/.test
 # The suite on Windows CPython under Wine, then a table of Windows and Linux nodes. `ARGS` selects tests.
 test-windows: programs $(VENV)/.wine
 	$(BIN)/python -m tests.windows $(ARGS)
+
+# Games over two real versions of BlueZ, in virtual machines. Needs root. `ARGS` goes to pytest.
+test-bluetooth: $(VENV)/.test
+	$(BIN)/python -m tests.bluetooth_lab $(ARGS)
 
 # The checks are independent, and mypy uses one core, so they run in parallel.
 check: $(VENV)/.dev
@@ -107,6 +111,7 @@ bench: $(VENV)/.dev
 	$(BIN)/python -m bench.former_members
 	$(BIN)/python -m bench.next_game
 	$(BIN)/python -m bench.internet
+	$(BIN)/python -m bench.bluetooth
 	$(BIN)/python -m bench.latency
 	$(BIN)/python -m bench.catch_up --blocks 2500 --processes --json
 	$(BIN)/python -m bench.proofs --json

@@ -77,9 +77,9 @@ class TimedReplica:
         """Start the replica and add the CPU time to `cpu_ns`."""
         return self._timed(lambda: self.replica.start(now))
 
-    def peer_up(self, peer: PeerId, now: Now) -> Sequence[object]:
+    def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> Sequence[object]:
         """Report a newly connected peer to the replica."""
-        return self._timed(lambda: self.replica.peer_up(peer, now))
+        return self._timed(lambda: self.replica.peer_up(peer, now, is_slow=is_slow))
 
     def peer_down(self, peer: PeerId, now: Now) -> Sequence[object]:
         """Report a lost link to the replica."""

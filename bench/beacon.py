@@ -80,10 +80,10 @@ class Members:
         """Return a new beacon context with an empty verification cache."""
         return BeaconContext(CHAIN, 0, self.validators, verify)
 
-    def deal(self, dealer: int) -> Dealing:
-        """Create the dealing of member `dealer`."""
+    def deal(self, dealer: int, batch: int = 0) -> Dealing:
+        """Create a dealing of member `dealer`. All but the first batch have `BATCH` secrets."""
         entropy = digest("entropy", bytes((dealer,)))
-        return Dealing(CHAIN, 0, dealer, 0, t=self.t, n=self.n, entropy=entropy)
+        return Dealing(CHAIN, 0, dealer, batch, t=self.t, n=self.n, entropy=entropy)
 
     def sign_deal(self, dealing: Dealing) -> bytes:
         """Return the header of `dealing`, signed by its dealer."""
@@ -208,7 +208,7 @@ def traffic_bytes(
 ) -> dict[str, object]:
     """Return the message sizes and the bytes that one node receives per roll."""
     n = members.n
-    dealing = members.dealings[0]
+    dealing = members.deal(0, batch=1)
     deal = members.sign_deal(dealing)
     message = dealing.encrypt_for(n - 1, members.box_keys[n - 1], deal)
     assert message is not None
@@ -232,12 +232,12 @@ def dealing_ms(members: Members, dealers_per_roll: int, runs: int) -> dict[str, 
     per_roll = dealers_per_roll / (n * BATCH)
 
     def encrypt_all() -> None:
-        dealing = members.deal(0)
+        dealing = members.deal(0, batch=1)
         deal = members.sign_deal(dealing)
         for holder in range(1, n):
             dealing.encrypt_for(holder, members.box_keys[holder], deal)
 
-    dealing = members.dealings[0]
+    dealing = members.deal(0, batch=1)
     message = dealing.encrypt_for(n - 1, members.box_keys[n - 1], members.sign_deal(dealing))
     assert message is not None
 

@@ -27,6 +27,7 @@ async def play(runtime: ProtocolRuntime, rolls: float) -> None:
         moves = next_moves(lambda _view: ("field 5",), view, rules, rolls_at_last_bet)
         if moves:
             rolls_at_last_bet = view.rolls if "ready" in moves else rolls_at_last_bet
-            await runtime.submit(operations_of(moves, view, rules))
-        else:
-            await wait_for_view(runtime, lambda new: new.height > view.height)
+            results = await runtime.submit(operations_of(moves, view, rules))
+            if results and not results[-1].receipt.code:
+                continue
+        await wait_for_view(runtime, lambda new: new.height > view.height)

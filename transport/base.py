@@ -80,10 +80,16 @@ class PathInfo(NamedTuple):
     """Fraction of sent packets that were retransmitted or lost."""
     datagram_limit: int = 0
     """The UDP payload size in bytes, if the path is known to drop larger datagrams."""
+    forwarder: bytes = b""
+    """The identity key of the linked member through which a forwarded link starts."""
+    starts_over_bluetooth: bool = False
 
 
 class Carrier(Protocol):
     """Ordered, unencrypted channel for frames of up to `RECORD_BYTES_MAX` bytes."""
+
+    bytes_received: int
+    """The bytes received so far, including those of an incomplete frame."""
 
     @property
     def remote(self) -> str:

@@ -446,7 +446,7 @@ class LinkListener:
                 return
             ((network, _),) = counts.most_common(1)
         candidates = [entry for entry in self._half_open.values() if entry.network == network]
-        victim = min(candidates, key=lambda entry: entry.carrier.has_received)
+        victim = min(candidates, key=lambda entry: entry.carrier.bytes_received > 0)
         del self._half_open[victim.carrier]
         victim.scope.cancel()
 

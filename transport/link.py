@@ -3,14 +3,14 @@
 Each handshake payload contains the sender's identity key and its signature of the handshake hash,
 which binds the identity to this connection. After the handshake, encrypted records carry a stream
 of length-prefixed frames. Several small frames share one record, and a large frame spans several
-records.
+records. Each record acknowledges the records that its sender has received.
 """
 
 import contextlib
 import logging
 import os
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -26,6 +26,7 @@ from transport.base import (
     PathInfo,
 )
 from transport.framing import FrameReader, join_frames
+from transport.in_transit import InTransit
 from transport.noise import CipherState, Handshake, NoiseError
 from transport.stream_carrier import StreamCarrier
 from transport.wakeup import Wakeup
@@ -34,16 +35,8 @@ log = logging.getLogger(__name__)
 
 MESSAGE_BYTES_MAX = 1 << 20
 """Maximum size of a link frame. It equals the size limit for protocol messages."""
-RECORD_PLAINTEXT_BYTES_MAX = 16 << 10
-"""Maximum plaintext size of one encrypted record.
-
-Only a complete record resets the idle timeout. A record of this size arrives within that timeout
-even on the slowest supported path (2 kB/s).
-"""
-RECORDS_PER_WRITE = 4
-"""Records per write. The limit keeps a large frame on a slow path from hitting the write
-timeout.
-"""
+RECORD_DATA_BYTES_MAX = 16 << 10
+"""The most bytes of the stream of frames that one encrypted record carries."""
 BATCH_FRAMES_MAX = 100
 HANDSHAKE_TIMEOUT_SECONDS = 5
 PING_SECONDS = 2
@@ -55,13 +48,19 @@ IDLE_TIMEOUT_SECONDS = 8
 A peer that was only busy reconnects immediately.
 """
 WRITE_TIMEOUT_SECONDS = 45
-"""A link closes when a write blocks for this long because the peer is not reading."""
+"""A link closes when writing one record blocks for this long, because the peer is not reading.
+
+The deadline of a frame thus grows with its size, and a link needs only 365 bytes per second.
+"""
 TIMEOUT_POLL_SECONDS = 1
 """Interval between checks of the idle and write timeouts, which may fire this much late."""
 REKEY_RECORDS = 1 << 20
+COUNT_BYTES = 4
+"""Each record starts with the number of records that its sender has received, in this size."""
+_COUNT_MODULUS = 1 << 8 * COUNT_BYTES
 NO_CHAIN = bytes(32)
 """The chain id in the handshake of a link that belongs to no table, such as a link to a lobby."""
-_PAYLOAD_VERSION = b"\x02"
+_PAYLOAD_VERSION = b"\x03"
 _PAYLOAD = struct.Struct(">c32s64s32s4H")
 """Handshake payload: its format, identity key, signature, chain id and software version."""
 
@@ -211,19 +210,18 @@ async def _receive_handshake_message(carrier: Carrier) -> bytes:
 
 
 class _IdleTimer:
-    """Measures how long one direction of a link has been idle.
+    """Measures how long a counter has stood still.
 
-    It samples the cipher's nonce, which avoids reading the clock for every record.
+    Sampling a counter avoids reading the clock for every record.
     """
 
-    def __init__(self, cipher: CipherState) -> None:
-        self._cipher = cipher
-        self._records, self._since = cipher.nonce, trio.current_time()
+    def __init__(self, count: int) -> None:
+        self._count, self._since = count, trio.current_time()
 
-    def seconds(self, now: float) -> float:
+    def seconds(self, count: int, now: float) -> float:
         """Return the idle time. It may be too low by up to the interval between two calls."""
-        if self._records != self._cipher.nonce:
-            self._records, self._since = self._cipher.nonce, now
+        if self._count != count:
+            self._count, self._since = count, now
         return now - self._since
 
 
@@ -253,6 +251,10 @@ class Link:
         """The software version that the peer stated in the handshake."""
         self.has_received = False
         """True once a frame other than a ping has been received."""
+        self.in_transit = InTransit()
+        """The frames that the owner of the link has queued and the peer has yet to receive."""
+        self.idle_timeout_seconds = IDLE_TIMEOUT_SECONDS
+        """How long the link stays open without receiving a byte."""
         self._carrier = carrier
         self._sending, self._receiving = sending, receiving
         self._counters = counters
@@ -286,9 +288,7 @@ class Link:
     def send_probe(self) -> None:
         """Probe the peer immediately, as a last check before it is declared unreachable."""
         if self.path.name == "tcp" and not self.is_sending and self._close_reason is None:
-            self._needs_flush = not self._carrier.send_nowait(
-                self._encrypt_records(join_frames([b""]))
-            )
+            self._needs_flush = not self._carrier.send_nowait([*self._encrypt_records([b""])])
         self._carrier.send_probe()
 
     async def send(self, frames: Sequence[bytes]) -> None:
@@ -323,9 +323,7 @@ class Link:
             assert 0 < len(frame) <= MESSAGE_BYTES_MAX, f"invalid frame size: {len(frame)} bytes"
         if self._close_reason:
             return False
-        stream = join_frames(frames)
-        self._needs_flush = not self._carrier.send_nowait(self._encrypt_records(stream))
-        self._count_write(len(stream))
+        self._needs_flush = not self._carrier.send_nowait([*self._encrypt_records(frames)])
         self._counters.frames_sent += len(frames)
         return not self._needs_flush
 
@@ -383,18 +381,18 @@ class Link:
 
     async def keep_alive(self) -> None:
         """Send keepalive pings and enforce the idle and write timeouts until the link closes."""
-        send_idle, receive_idle = _IdleTimer(self._sending), _IdleTimer(self._receiving)
+        sent = _IdleTimer(self._sending.nonce)
+        received = _IdleTimer(self._carrier.bytes_received)
         async with trio.open_nursery() as nursery:
             while self._close_reason is None:
                 await trio.sleep(TIMEOUT_POLL_SECONDS)
                 now, since = trio.current_time(), self._writing_since
-                if receive_idle.seconds(now) >= IDLE_TIMEOUT_SECONDS:
+                silent = sent.seconds(self._sending.nonce, now)
+                if received.seconds(self._carrier.bytes_received, now) >= self.idle_timeout_seconds:
                     await self._close(LinkClosed(LinkFault.IDLE_TIMEOUT))
                 elif since is not None and now - since >= WRITE_TIMEOUT_SECONDS:
                     await self._close(LinkClosed(LinkFault.STALLED))
-                elif (
-                    send_idle.seconds(now) + TIMEOUT_POLL_SECONDS >= PING_SECONDS and since is None
-                ):
+                elif silent + TIMEOUT_POLL_SECONDS >= PING_SECONDS and since is None:
                     # In a separate task, because the write may block.
                     nursery.start_soon(self._ping)
             nursery.cancel_scope.cancel()
@@ -418,7 +416,8 @@ class Link:
             if self._receiving.nonce % REKEY_RECORDS == 0:
                 self._receiving.rekey()
             self._counters.bytes_received += len(record)
-            frames = self._reader.feed(plaintext)
+            self._on_acknowledgement(int.from_bytes(plaintext[:COUNT_BYTES]))
+            frames = self._reader.feed(plaintext[COUNT_BYTES:])
             for frame in frames:
                 if frame:
                     self._ready.append(frame)
@@ -426,20 +425,25 @@ class Link:
                     self._pings += 1
             # An honest peer fills every record that completes no frame. Count a shorter one as a
             # ping, so that it is throttled too.
-            if not frames and len(plaintext) < RECORD_PLAINTEXT_BYTES_MAX:
+            if not frames and len(plaintext) < COUNT_BYTES + RECORD_DATA_BYTES_MAX:
                 self._pings += 1
 
+    def _on_acknowledgement(self, count: int) -> None:
+        """Expand the low 32 bits of the number of records that the peer has received."""
+        sent = self._sending.nonce
+        self.in_transit.on_acknowledged(sent - (sent - count) % _COUNT_MODULUS)
+
     async def _write(self, frames: Sequence[bytes]) -> None:
-        stream = join_frames(frames)
         async with self._send_lock:
             if self._close_reason:
                 raise LinkClosed(self._close_reason.fault, self._close_reason.detail)
             self._needs_flush = False
-            records = self._encrypt_records(stream)
             try:
-                for start in range(0, len(records) or 1, RECORDS_PER_WRITE):
+                # Without frames, the carrier still has to send what `send_nowait` has left.
+                writes = ([record] for record in self._encrypt_records(frames)) if frames else [[]]
+                for records in writes:
                     self._writing_since = trio.current_time()
-                    await self._carrier.send_frames(records[start : start + RECORDS_PER_WRITE])
+                    await self._carrier.send_frames(records)
             except LinkClosed as error:
                 raise await self._close(error) from None
             except trio.Cancelled:
@@ -449,20 +453,21 @@ class Link:
                 raise
             finally:
                 self._writing_since = None
-        self._count_write(len(stream))
 
-    def _encrypt_records(self, stream: bytes) -> list[bytes]:
-        records = []
-        for start in range(0, len(stream), RECORD_PLAINTEXT_BYTES_MAX):
-            plaintext = stream[start : start + RECORD_PLAINTEXT_BYTES_MAX]
-            records.append(self._sending.encrypt(b"", plaintext))
+    def _encrypt_records(self, frames: Sequence[bytes]) -> Iterator[bytes]:
+        """Yield the records that carry `frames`, each with the acknowledgement of that moment."""
+        self.in_transit.on_sent(frames, self._sending.nonce, RECORD_DATA_BYTES_MAX)
+        stream = join_frames(frames)
+        self._counters.writes += 1
+        self._counters.bytes_sent += len(stream)
+        for start in range(0, len(stream), RECORD_DATA_BYTES_MAX):
+            count = (self._receiving.nonce % _COUNT_MODULUS).to_bytes(COUNT_BYTES)
+            record = self._sending.encrypt(
+                b"", count + stream[start : start + RECORD_DATA_BYTES_MAX]
+            )
             if self._sending.nonce % REKEY_RECORDS == 0:
                 self._sending.rekey()
-        return records
-
-    def _count_write(self, size: int) -> None:
-        self._counters.writes += 1
-        self._counters.bytes_sent += size
+            yield record
 
     async def _close(self, reason: LinkClosed) -> LinkClosed:
         """Close the link if it is still open, and return the reason for the first close."""

@@ -95,8 +95,8 @@ class StreamCarrier:
         self._stop_direct_read: Callable[[], None] = lambda: None
         self._unsent = b""
         self._remote = remote
-        self.has_received = False
-        """True once any data has been received from the peer."""
+        self.bytes_received = 0
+        """The bytes received so far, including those of an incomplete frame."""
 
     @property
     def remote(self) -> str:
@@ -200,7 +200,7 @@ class StreamCarrier:
     def _parse_frames(self, data: bytes) -> list[bytes]:
         if not data:
             raise LinkClosed(LinkFault.BROKEN if self._reader.is_mid_frame else LinkFault.CLOSED)
-        self.has_received = True
+        self.bytes_received += len(data)
         return self._reader.feed(data)
 
     async def read_directly(self, wakeup: Wakeup, on_frames: Callable[[list[bytes]], bool]) -> None:

@@ -35,6 +35,7 @@ from consensus.vss.dealing import (
     Holder,
     LeafScheme,
     ack_payload,
+    batch_size,
     is_field_element,
     read_grid,
     split_digests,
@@ -151,12 +152,12 @@ class PublishedShares(Record, frozen=True):
 
     def cell(self, holder: int, index: int) -> bytes:
         """Return `holder`'s share of secret `index` if published, otherwise the share's hash."""
-        offset = (holder * BATCH + index) * DIGEST_BYTES
+        offset = holder * len(self.roots) + index * DIGEST_BYTES
         return self.grid[offset : offset + DIGEST_BYTES]
 
     def path(self, scheme: LeafScheme, holder: int, index: int) -> tuple[Digest, ...]:
         """Return the Merkle path from `holder`'s share to the root of secret `index`."""
-        row = [self.cell(j, index) for j in range(len(self.grid) // (BATCH * DIGEST_BYTES))]
+        row = [self.cell(j, index) for j in range(len(self.grid) // len(self.roots))]
         for j in self.holders:
             row[j] = scheme.leaf(index, j, row[j])
         return MerkleTree(row).proof(holder)
@@ -172,6 +173,11 @@ class CertifiedDealing:
     batch: int
     root: bytes
     published: PublishedShares
+
+    @property
+    def size(self) -> int:
+        """The number of secrets in the batch."""
+        return batch_size(self.batch)
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,23 +20,30 @@ from consensus.crypto.signing import Domain, Signer, sign_envelope
 from consensus.encoding import encode
 from consensus.protocol.effects import DealCertificateLogged, Effect, LogRecord, Now, Send
 from consensus.protocol.messages import FrameType, SystemItems, frame
+from consensus.protocol.timing import transfer_ms
 from consensus.protocol.validators import ValidatorIndex, bitmap
-from consensus.vss.dealing import BATCH, DealHeader, HeldShares
+from consensus.vss.dealing import BATCH, FIRST_BATCH, DealHeader, HeldShares
 from consensus.vss.keys import DiceKey, OwnDealing
 
 REFILL_SECRETS = BATCH // 2
 """A dealer starts a new batch when at most this many secrets remain. Half a batch lasts until the
 next one is certified.
 """
+QUIET_ROLLS = 2
+"""Until this many rolls of an epoch are settled, a dealer deals only if it has no secret left.
+
+A full dealing would delay the first roll, also at a node that settles it later than the others.
+"""
+PUBLISH_SECRETS = FIRST_BATCH // 2
+"""A dealer publishes the shares of missing holders only when at most this many secrets remain.
+
+Until then a slow or absent holder can still acknowledge them. Published shares make a certificate
+many times larger, and a smaller coalition can reconstruct their secrets.
+"""
 ACK_TIMEOUT_DELTAS = 6
 """Time to wait for all acknowledgements before publishing the missing holders' shares.
 
 The unit is the one-way delay. The value is twice a round trip plus a disk sync.
-"""
-ACK_GRACE_MS_MAX = 5_000
-"""Maximum additional wait for the remaining holders after a quorum has acknowledged.
-
-On a slow link a dealing takes long to arrive, and published shares would enlarge later messages.
 """
 RETRY_DELTAS = 4
 """First retransmission interval, in one-way delays. It covers a round trip and a disk sync."""
@@ -54,9 +61,9 @@ class Backoff:
         self.due_ms = now.mono_ms
         self._interval_ms = RETRY_DELTAS * delta_ms
 
-    def postpone(self, now: Now) -> None:
-        """Schedule the next retransmission and increase the interval."""
-        self.due_ms = now.mono_ms + self._interval_ms
+    def postpone(self, now: Now, size: int = 0) -> None:
+        """Schedule the next retransmission of a message of `size` bytes. Increase the interval."""
+        self.due_ms = now.mono_ms + max(self._interval_ms, transfer_ms(size))
         self._interval_ms = min(self._interval_ms * 8 // 5 + 1, RETRY_MS_MAX)
 
     def restart(self, now: Now, delta_ms: int) -> None:
@@ -75,9 +82,9 @@ class _PendingDealing:
 
     dealing: OwnDealing
     envelope: bytes
-    started_ms: int
+    sent_ms: list[int]  # when each holder's current link was first sent its shares
+    sent_bytes: dict[int, int]
     acks: dict[int, bytes]
-    has_quorum: bool
     ack_deadline_ms: int | None
     share_timer: Backoff
     gossip_timer: Backoff
@@ -108,6 +115,7 @@ class Dealer:
         self._box_keys = tuple(box_keys)
         self._pending: _PendingDealing | None = None
         self._items: dict[int, bytes] = {}
+        self._secrets_left = 0
         self._dealt: dict[int, tuple[OwnDealing, bytes]] = {}  # the results of `recreate`
         for record in logged:
             if record.epoch == context.epoch:
@@ -117,17 +125,20 @@ class Dealer:
         """Handle a finalized state: drop a certified batch of secrets, and deal the next if due.
 
         A new dealing is due if `needed` is True and either few secrets remain or a remaining batch
-        has published shares.
+        has published shares. At the start of an epoch, see `QUIET_ROLLS`.
         """
         batch = state.next_batch(self._me)
         if self._pending is not None and self._pending.dealing.header.batch < batch:
             self._pending = None
         for old in [b for b in self._items if b < batch]:
             del self._items[old]
+        inventory = state.inventory(self._me)
+        self._secrets_left = inventory.secrets
         if not needed or self._pending is not None:
             return
-        inventory = state.inventory(self._me)
         is_due = inventory.secrets <= REFILL_SECRETS or inventory.published
+        if state.next_roll - len(state.pending) < QUIET_ROLLS:
+            is_due = inventory.secrets == 0
         if is_due and state.check_batch(self._me, batch) is None:
             self._start_dealing(batch, now, delta_ms)
 
@@ -172,10 +183,17 @@ class Dealer:
         pending = self._pending
         return pending is not None and pending.item is None and holder not in pending.acks
 
-    def add_ack(self, holder: ValidatorIndex, signature: bytes) -> None:
+    def add_ack(self, holder: ValidatorIndex, signature: bytes, now: Now) -> None:
         """Record a holder's verified acknowledgement of its shares of the batch being dealt."""
-        assert self._pending is not None, "no dealing is in progress"
-        self._pending.acks[holder] = signature
+        pending = self._pending
+        assert pending is not None, "no dealing is in progress"
+        pending.acks[holder] = signature
+        if len(pending.acks) == self._context.validators.q:
+            # Give the remaining holders twice the time that the quorum needed, because published
+            # shares enlarge later messages. Each node also receives as many bytes as it deals.
+            quorum_ms = now.mono_ms - pending.sent_ms[holder]
+            grace_ms = min(2 * quorum_ms, transfer_ms(2 * sum(pending.sent_bytes.values())))
+            pending.ack_deadline_ms = max(pending.ack_deadline_ms or 0, now.mono_ms + grace_ms)
 
     def on_peer_up(
         self, peer: ValidatorIndex, now: Now, delta_ms: int, sends: list[Effect]
@@ -185,6 +203,7 @@ class Dealer:
         The backoff restarts too, because the peer ignores the message if it has yet to catch up.
         """
         if self._pending is not None:
+            self._pending.sent_ms[peer] = now.mono_ms
             self._pending.share_timer.restart(now, delta_ms)
             self._pending.gossip_timer.restart(now, delta_ms)
             self._send_to(self._pending, peer, sends)
@@ -201,10 +220,9 @@ class Dealer:
             self._certify(pending, now, records)
         if pending.item is not None:
             if now.mono_ms >= pending.gossip_timer.due_ms:
-                pending.gossip_timer.postpone(now)
-                sends.append(
-                    Send(None, frame(FrameType.SYSTEM_ITEMS, SystemItems((pending.item,))))
-                )
+                items = frame(FrameType.SYSTEM_ITEMS, SystemItems((pending.item,)))
+                sends.append(Send(None, items))
+                pending.gossip_timer.postpone(now, len(items))
         elif now.mono_ms >= pending.share_timer.due_ms:
             pending.share_timer.postpone(now)
             for holder in self._context.validators.index_of_kid.values():
@@ -219,6 +237,7 @@ class Dealer:
         elif holder not in pending.acks:
             message = pending.dealing.encrypt_for(holder, self._box_keys[holder], pending.envelope)
             if message is not None:
+                pending.sent_bytes[holder] = len(message.box) + len(message.deal)
                 sends.append(Send(holder, frame(FrameType.DEAL, message)))
 
     def recreate(self, state: BeaconState) -> list[tuple[OwnDealing, bytes]]:
@@ -247,9 +266,9 @@ class Dealer:
     def _start_dealing(self, batch: int, now: Now, delta_ms: int) -> None:
         self._pending = _PendingDealing(
             *self._deal(batch),
-            now.mono_ms,
+            [now.mono_ms] * self._context.validators.n,
             {},
-            False,
+            {},
             now.mono_ms + ACK_TIMEOUT_DELTAS * delta_ms,
             Backoff(now, delta_ms),
             Backoff(now, delta_ms),
@@ -265,14 +284,10 @@ class Dealer:
         n = self._context.validators.n
         ackers = sorted(pending.acks)
         missing = [j for j in range(n) if j not in pending.acks]
-        if len(ackers) >= self._context.validators.q and not pending.has_quorum:
-            # Give the remaining holders twice the time that the quorum needed.
-            pending.has_quorum = True
-            grace_ms = min(2 * (now.mono_ms - pending.started_ms), ACK_GRACE_MS_MAX)
-            pending.ack_deadline_ms = max(pending.ack_deadline_ms or 0, now.mono_ms + grace_ms)
         if pending.ack_deadline_ms is not None and now.mono_ms >= pending.ack_deadline_ms:
             pending.ack_deadline_ms = None
-        if missing and pending.ack_deadline_ms is not None:
+        is_urgent = pending.ack_deadline_ms is None and self._secrets_left <= PUBLISH_SECRETS
+        if missing and not is_urgent:
             return
         if check_counts(self._context, ackers, missing) is not None:
             return

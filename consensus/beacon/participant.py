@@ -22,6 +22,7 @@ from consensus.beacon.dealer import Backoff, Dealer
 from consensus.beacon.reconstruction import KnownShares, RollReconstruction
 from consensus.beacon.state import UNUSED_BATCHES_MAX, BeaconState, PendingRoll
 from consensus.crypto.signing import (
+    SIGNATURE_BYTES,
     Domain,
     Envelope,
     Signer,
@@ -67,6 +68,11 @@ EARLY_ROLLS_MAX = 8
 ITEMS_BYTES_MAX = 384 << 10
 """Maximum size of the beacon's items in one block. The largest single item, with 128 validators,
 has 256 KiB.
+"""
+CERTIFICATES_BYTES = 16 << 10
+"""Room for deal certificates in a block, unless one from each dealer needs more for its signatures.
+
+Published shares thus go into several blocks, each of which a slow link can carry within one view.
 """
 
 
@@ -123,6 +129,8 @@ class Beacon:
         """
         self.delta_ms = DELTA_MS_DEFAULT
         """The estimated one-way delay. The owner of the beacon updates it from measurements."""
+        n = context.validators.n
+        self._certificate_room = max(CERTIFICATES_BYTES, 2 * n * n * SIGNATURE_BYTES)
         self._proofs: dict[tuple[ValidatorIndex, OffenceKind], bytes] = {}
         self._context = context
         self._me = me
@@ -242,7 +250,7 @@ class Beacon:
     def _resume(self, now: Now) -> None:
         if self._state is not None and self.journal_is_complete:
             self._dealer.on_finalized(self._state, now, self.delta_ms, needed=self._dealings_needed)
-            self._store_own_shares()
+            self._store_own_shares(now)
 
     def peer_up(self, peer: ValidatorIndex, now: Now) -> None:
         """Resend a reconnected peer the pending and the revealed shares, and restart backoffs."""
@@ -326,7 +334,7 @@ class Beacon:
         room = ITEMS_BYTES_MAX - sum(map(len, settles))
         if settles and certificates and len(certificates[0]) > room:
             return tuple(settles)
-        return (*_take_within(certificates, room), *settles)
+        return (*_take_within(certificates, min(room, self._certificate_room)), *settles)
 
     # Messages.
 
@@ -342,7 +350,7 @@ class Beacon:
             case DealMessage():
                 fault = self._receive_deal(self._state, sender, message, now)
             case Envelope() if frame_type is FrameType.ACK:
-                fault = self._receive_ack(message)
+                fault = self._receive_ack(message, now)
             case Envelope() if frame_type is FrameType.REVEAL:
                 fault = self._receive_reveal(self._state, sender, message, now)
             case GetReveal():
@@ -422,7 +430,7 @@ class Beacon:
             return False
         return 0 <= batch - state.next_batch(dealer) < UNUSED_BATCHES_MAX
 
-    def _receive_ack(self, envelope: Envelope) -> str | None:
+    def _receive_ack(self, envelope: Envelope, now: Now) -> str | None:
         current = self._dealer.current
         if current is None:
             return None
@@ -436,7 +444,7 @@ class Beacon:
             return None
         if not self._is_signed_by(Domain.ACK, holder, envelope):
             return f"ack from holder {holder} has an invalid signature"
-        self._dealer.add_ack(holder, envelope.signature)
+        self._dealer.add_ack(holder, envelope.signature, now)
         return None
 
     def _receive_reveal(
@@ -559,7 +567,7 @@ class Beacon:
 
     # Stored dealings.
 
-    def _store_own_shares(self) -> None:
+    def _store_own_shares(self, now: Now) -> None:
         """Store and acknowledge this node's shares of the secrets that it deals itself, once."""
         current = self._dealer.current
         if current is None or not self._dealer.needs_ack(self._me):
@@ -568,7 +576,7 @@ class Beacon:
         if self._find_shares((self._me, header.batch)) is None:
             shares = self._dealer.own_shares()
             self._store_shares(shares, deal)
-        self._dealer.add_ack(self._me, parse_envelope(self._ack(header)).signature)
+        self._dealer.add_ack(self._me, parse_envelope(self._ack(header)).signature, now)
 
     def _store_shares(self, shares: HeldShares, deal: bytes) -> None:
         header = shares.header

@@ -28,6 +28,7 @@ from consensus.protocol.validators import ValidatorIndex, bitmap
 from consensus.vss.dealing import (
     HeldShares,
     Holder,
+    deal_tree,
     is_dealt,
     is_field_element,
     path_length,
@@ -101,7 +102,7 @@ class _Secret:
             self.proven[held.holder] = (held.reveal_share(index), held.inner_path(index))
         elif dealing.published.holders:
             roots = split_digests(dealing.published.roots)
-            self.root, self.outer = roots[index], MerkleTree(roots).proof(index)
+            self.root, self.outer = roots[index], deal_tree(roots).proof(index)
         for holder in dealing.published.holders:
             # Computing the path needs a whole tree, so defer it until an invalid dealing must be
             # proven.

@@ -286,9 +286,9 @@ class BeaconState:
         for dealing, cursor in zip(
             self._slots[dealer].dealings, self._cursors[dealer], strict=True
         ):
-            if cursor < BATCH:
+            if cursor < dealing.size:
                 batches += 1
-                secrets += BATCH - cursor
+                secrets += dealing.size - cursor
                 published |= bool(dealing.published.holders)
         return DealerInventory(batches, secrets, published)
 
@@ -373,11 +373,8 @@ class BeaconState:
             self._mark_stale(len(self._slots))
 
     def _usable(self) -> list[int]:
-        return [d for d in range(len(self._slots)) if self._is_usable(d)]
-
-    def _is_usable(self, dealer: int) -> bool:
-        """Return True if a dealer is not faulty and has an unused secret."""
-        return not self._slots[dealer].faulty and min(self._cursors[dealer], default=BATCH) < BATCH
+        """Return the dealers that are not faulty and have an unused secret."""
+        return [d for d in range(len(self._slots)) if self._next_dealing(d) is not None]
 
     def _dealers(self, roll: int) -> list[int]:
         usable = self._usable()
@@ -396,7 +393,7 @@ class BeaconState:
         for index, (dealing, cursor) in enumerate(
             zip(slot.dealings, self._cursors[dealer], strict=True)
         ):
-            if cursor < BATCH:
+            if cursor < dealing.size:
                 rank = (len(dealing.published.holders), dealing.batch, index)
                 best = rank if best is None else min(best, rank)
         return None if best is None else best[2]
@@ -430,7 +427,7 @@ class BeaconState:
             remaining = [
                 (dealing, cursor)
                 for dealing, cursor in zip(slot.dealings, cursors[dealer], strict=True)
-                if (dealer, dealing.batch) in needed or not (faulty or cursor == BATCH)
+                if (dealer, dealing.batch) in needed or not (faulty or cursor == dealing.size)
             ]
             if faulty != slot.faulty or len(remaining) != len(slot.dealings):
                 self._set_slot(

@@ -14,6 +14,14 @@ DELTA_MS_DEFAULT = 50
 """Assumed one-way delay to a peer until it has been measured."""
 TIMER_MS_MAX = 60_000
 """Upper bound of every backoff. It is three times the round trip of the slowest link."""
+BYTES_PER_SECOND_MIN = 2_000
+"""The lowest supported rate of a node, sent plus received over all of its links (PROTOCOL 8)."""
+ROUND_TRIP_BYTES = 1_000
+"""About what a node exchanges with each validator while one request makes a round trip.
+
+On a slow link that is far more than the request itself. A sample from a quiet moment would make
+every timer expire in the next busy one, and the retransmissions would keep the link busy.
+"""
 BACKOFF_STEPS_MAX = 30
 """After this many steps (a factor of 1.5**30), even the shortest timer exceeds `TIMER_MS_MAX`."""
 STATUS_REQUESTS_MAX = 2 * VALIDATORS_MAX
@@ -40,6 +48,11 @@ def earliest(first: int | None, *others: int | None) -> int | None:
     return first
 
 
+def transfer_ms(size: int) -> int:
+    """Return how long a node takes to send or receive `size` bytes at the lowest supported rate."""
+    return 1_000 * size // BYTES_PER_SECOND_MIN
+
+
 def backed_off(base_ms: int, steps: int) -> int:
     """Return `base_ms` multiplied by 1.5 for each step, capped at `TIMER_MS_MAX`."""
     if steps == 0:
@@ -59,6 +72,10 @@ class Timing:
         # smoothed round-trip times, multiplied by _SMOOTHING
         self._round_trips: list[int | None] = [None] * validators.n
         self._unlinked_mask = 0
+        self.slow_mask = 0
+        """The validators to which this node's link is known to be slow, one bit for each."""
+        self.expected_bytes = 0
+        """The size of the system items that the next proposal is expected to have."""
         # the time of this node's proposal in the current view, and the validators yet to vote on it
         self._proposed_ms = self._awaited_mask = 0
         self._offsets = [0] * validators.n
@@ -174,9 +191,30 @@ class Timing:
         self._round_trips[peer] = None
         self.delta_ms = self._estimate()
 
+    def set_slow(self, peer: ValidatorIndex, *, is_slow: bool) -> None:
+        """Record whether a link may be as slow as `BYTES_PER_SECOND_MIN`. Ignore followers."""
+        if peer < len(self._round_trips) and is_slow != self.is_slow(peer):
+            self.slow_mask ^= 1 << peer
+            self.delta_ms = self._estimate()
+
+    def is_slow(self, peer: int) -> bool:
+        """Return True if the link to a validator is known to be slow."""
+        return bool(self.slow_mask >> peer & 1)
+
+    def proposal_transfer_ms(self, leader: ValidatorIndex) -> int:
+        """Return the extra time for a leader on a slow link to send its block to everyone.
+
+        A cheater can make its own link seem slow, so more than f links must be.
+        """
+        is_slow = leader == self._me or self.is_slow(leader)
+        if not is_slow or self.slow_mask.bit_count() <= self._f:
+            return 0
+        return transfer_ms(self.expected_bytes * (len(self._round_trips) - 1))
+
     def on_link_lost(self, peer: ValidatorIndex) -> None:
         """Leave a validator out of the estimate, because a quorum must now form without it."""
         self._unlinked_mask |= 1 << peer
+        self.slow_mask &= ~(1 << peer)
         self.delta_ms = self._estimate()
 
     def sample(self, peer: ValidatorIndex, round_trip_ms: int) -> None:
@@ -237,8 +275,12 @@ class Timing:
         return min(leads[(len(leads) - 1) // 2], leads[len(leads) // 2], key=abs)
 
     def _estimate(self) -> int:
+        slow_trip = transfer_ms(ROUND_TRIP_BYTES * len(self._round_trips)) * _SMOOTHING
         trips = sorted(
-            2 * DELTA_MS_DEFAULT * _SMOOTHING if trip is None else trip
+            max(
+                2 * DELTA_MS_DEFAULT * _SMOOTHING if trip is None else trip,
+                slow_trip if self.is_slow(peer) else 0,
+            )
             for peer, trip in enumerate(self._round_trips)
             if peer != self._me and not self._unlinked_mask >> peer & 1
         )

@@ -194,11 +194,13 @@ class Fetcher:
         # two conflicting chains are final, so more than f validators are Byzantine
         self.conflict = False
 
-    def set_target(self, target: BlockHash | None, *, final: bool, leader: ValidatorIndex) -> None:
+    def set_target(
+        self, target: BlockHash | None, *, final: bool, leader: ValidatorIndex, start_ms: int = 0
+    ) -> None:
         """Set the block to fetch, or cancel fetching if `target` is None.
 
-        The first request goes to `leader`. A running fetch of a finalized block is completed before
-        another fetch starts.
+        The first request goes to `leader` at once or, if `start_ms` is given, to the next peer at
+        that time. A running fetch of a finalized block is completed before another fetch starts.
         """
         fetch = self._fetch
         if target is None or (final and fetch is not None and not fetch.final):
@@ -211,6 +213,7 @@ class Fetcher:
             self._fetch = Fetch(target, final=final, height=self._chain.final.height)
             self._timeouts = 0
             self._ask(self._peers.first_from(leader))
+            self.deadline_ms = start_ms
 
     def _ask(self, peer: ValidatorIndex) -> None:
         """Start the turn of `peer`, with a request that is due now."""

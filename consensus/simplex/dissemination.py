@@ -282,7 +282,10 @@ class Dissemination:
             self._retransmit(now)
         if missing is not None or self.fetcher.deadline_ms is not None:
             target, final = missing or (None, False)
-            self.fetcher.set_target(target, final=final, leader=self._validators.leader(view - 1))
+            leader = self._validators.leader(view - 1)
+            # On a slow link, the missing block is probably on its way from the leader.
+            start_ms = now_ms + self.timing.delta_ms if self.timing.is_slow(leader) else 0
+            self.fetcher.set_target(target, final=final, leader=leader, start_ms=start_ms)
             request = self.fetcher.next_request(now_ms, self.timing.delta_ms)
             if request is not None:
                 self._send(request[0], FrameType.GET_BLOCKS, request[1])

@@ -826,17 +826,15 @@ class Engine:
         """Return the time at which to nullify the current view, or None while idle."""
         if self._timers_start_ms is None or not self._leader_is_trusted:
             return self._timers_start_ms
-        deltas = NOTARIZATION_TIMEOUT_DELTAS
+        deltas, leader = NOTARIZATION_TIMEOUT_DELTAS, self._validators.leader(self._views.view)
         if view_state is None or view_state.proposal is None:
-            leader = self._validators.leader(self._views.view)
             if leader != self.me and self._dissemination.peers[leader].is_unresponsive:
                 return self._timers_start_ms
             deltas = PROPOSAL_TIMEOUT_DELTAS
             if not self._dissemination.peers[leader].is_linked:
                 return self._timers_start_ms + deltas * self.timing.delta_ms
-        return self._timers_start_ms + backed_off(
-            deltas * self.timing.delta_ms, self._backoff.steps()
-        )
+        base_ms = deltas * self.timing.delta_ms + self.timing.proposal_transfer_ms(leader)
+        return self._timers_start_ms + backed_off(base_ms, self._backoff.steps())
 
     def _next_deadline(self) -> int | None:
         if self.is_over:

@@ -47,11 +47,13 @@ from consensus.protocol.messages import DealMessage
 from consensus.protocol.validators import VALIDATORS_MAX
 
 BATCH = 64
-"""Number of secrets in one dealing.
+"""Number of secrets in each of a dealer's dealings except the first.
 
 It is small enough that a stolen key exposes few rolls, and large enough that the signatures of a
 dealing cost little per roll.
 """
+FIRST_BATCH = 8
+"""Number of secrets in a dealer's first dealing of an epoch, for which the players have to wait."""
 ENTROPY_BYTES = 32
 OUTER_PATH_LENGTH = BATCH.bit_length() - 1
 """Length of the Merkle path from the root of one secret to the root of the dealing."""
@@ -64,13 +66,22 @@ _NONCE_BYTES = 12
 Holder = Annotated[int, msgspec.Meta(ge=0, lt=VALIDATORS_MAX)]
 
 
+def batch_size(batch: int) -> int:
+    """Return the number of secrets in a dealer's batch with this number."""
+    return BATCH if batch else FIRST_BATCH
+
+
+def deal_tree(roots: Sequence[bytes]) -> MerkleTree:
+    """Return the outer tree of a dealing. Zero roots pad it, so that all paths are equally long."""
+    return MerkleTree((*roots, *[bytes(DIGEST_BYTES)] * (BATCH - len(roots))))
+
+
 class DealHeader(Record, frozen=True):
     """The commitment that a dealer signs. There is one for each (epoch, dealer, batch)."""
 
     epoch: Uint
     dealer: Holder
     batch: Uint
-    size: Annotated[int, msgspec.Meta(ge=BATCH, le=BATCH)]
     root: Bytes32
 
 
@@ -86,8 +97,8 @@ class AckPayload(Record, frozen=True):
 class _BoxPlaintext(Record, frozen=True):
     """The plaintext of a box: the secrets' roots, the holder's shares and their paths."""
 
-    roots: Annotated[bytes, msgspec.Meta(min_length=2048, max_length=2048)]
-    shares: Annotated[bytes, msgspec.Meta(min_length=2048, max_length=2048)]
+    roots: Annotated[bytes, msgspec.Meta(max_length=BATCH * DIGEST_BYTES)]
+    shares: Annotated[bytes, msgspec.Meta(max_length=BATCH * ELEMENT_BYTES)]
     paths: Annotated[bytes, msgspec.Meta(max_length=BATCH * 7 * DIGEST_BYTES)]
 
 
@@ -155,7 +166,7 @@ class HeldShares:
 
     @cached_property
     def _tree(self) -> MerkleTree:
-        return MerkleTree(self.roots)
+        return deal_tree(self.roots)
 
     def reveal_share(self, index: int) -> bytes:
         """Return the share of secret `index`. The caller is about to make it public."""
@@ -190,7 +201,7 @@ def verify_plaintext(
     held = parse_plaintext(header, holder, n, plaintext)
     if isinstance(held, str):
         return held
-    if merkle_root(held.roots) != header.root:
+    if deal_tree(held.roots).root() != header.root:
         return "dealt secret roots do not match the header"
     for k, share in enumerate(held.shares):
         if not is_field_element(share):
@@ -210,9 +221,11 @@ def parse_plaintext(header: DealHeader, holder: int, n: int, plaintext: bytes) -
         box = decode_as(plaintext, _BoxPlaintext)
     except DecodeError as error:
         return f"dealt shares are malformed: {error}"
-    depth = path_length(n, holder)
-    if len(box.paths) != BATCH * depth * DIGEST_BYTES:
-        return f"{len(box.paths)} bytes of paths for {BATCH} shares of depth {depth}"
+    size, depth = batch_size(header.batch), path_length(n, holder)
+    if (len(box.roots), len(box.shares)) != (size * DIGEST_BYTES, size * ELEMENT_BYTES):
+        return f"dealt shares are malformed: batch {header.batch} must have {size} secrets"
+    if len(box.paths) != size * depth * DIGEST_BYTES:
+        return f"{len(box.paths)} bytes of paths for {size} shares of depth {depth}"
     digests = split_digests(box.paths)
     siblings = tuple(digests[level::depth] for level in range(depth))
     return HeldShares(header, holder, split_digests(box.roots), split_digests(box.shares), siblings)
@@ -289,7 +302,7 @@ class Dealing:
         self._identity = epoch, dealer, batch
         self._scheme = LeafScheme.of(chain_id, *self._identity)
         seed = entropy + self._scheme.prefix
-        stream = _expand(b"coefficients", seed, BATCH * t * _COEFFICIENT_BYTES)
+        stream = _expand(b"coefficients", seed, batch_size(batch) * t * _COEFFICIENT_BYTES)
         coefficients = [
             int.from_bytes(stream[i : i + _COEFFICIENT_BYTES], "big") % PRIME
             for i in range(0, len(stream), _COEFFICIENT_BYTES)
@@ -309,7 +322,7 @@ class Dealing:
         self.leaves = [self._scheme.leaves(j, row) for j, row in enumerate(shares)]
         self._trees = MerkleBatch(self.leaves)
         self._roots = tuple(self._trees.roots())
-        self.header = DealHeader(*self._identity, BATCH, merkle_root(self._roots))
+        self.header = DealHeader(*self._identity, deal_tree(self._roots).root())
 
     def shares_for(self, holder: int) -> HeldShares:
         """Return the shares and proofs of `holder`."""
@@ -371,16 +384,16 @@ def read_grid(
 ) -> bytes | str:
     """Verify published shares and the other shares' hashes against the root in `header`.
 
-    A grid has 64 cells of 32 bytes for each holder, in holder order. A cell holds the share itself
-    if the holder is in `published`, and otherwise the share's leaf. Rebuilding all trees from a
-    grid takes fewer bytes than sending Merkle paths.
+    A grid has one cell of 32 bytes for each secret and holder, holder by holder. A cell holds the
+    share itself if the holder is in `published`, and otherwise the share's leaf. Rebuilding all
+    trees from a grid takes fewer bytes than sending Merkle paths.
 
     Returns:
         The concatenated roots of all secrets, or an error message.
     """
-    if len(grid) != n * BATCH * DIGEST_BYTES:
+    size = batch_size(header.batch) * DIGEST_BYTES
+    if len(grid) != n * size:
         return f"{len(grid)} bytes of published shares for {n} holders"
-    size = BATCH * DIGEST_BYTES
     columns: list[Row] = [
         split_digests(grid[offset : offset + size]) for offset in range(0, len(grid), size)
     ]
@@ -391,7 +404,7 @@ def read_grid(
     for j in published:
         columns[j] = scheme.leaves(j, columns[j])
     roots = MerkleBatch(columns).roots()
-    if merkle_root(roots) != header.root:
+    if deal_tree(roots).root() != header.root:
         return "published shares do not match the dealing"
     return b"".join(roots)
 

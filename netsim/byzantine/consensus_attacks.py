@@ -89,9 +89,9 @@ class Adversary:
         """Start the wrapped node."""
         return self._apply_strategy(self.context.node.start(now))
 
-    def peer_up(self, peer: PeerId, now: Now) -> list[object]:
+    def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> list[object]:
         """Notify the wrapped node of a new link to `peer`."""
-        return self._apply_strategy(self.context.node.peer_up(peer, now))
+        return self._apply_strategy(self.context.node.peer_up(peer, now, is_slow=is_slow))
 
     def peer_down(self, peer: PeerId, now: Now) -> list[object]:
         """Notify the wrapped node that the link to `peer` is lost."""

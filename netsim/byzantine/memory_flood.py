@@ -38,7 +38,7 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from consensus.protocol.validators import bitmap
-from consensus.vss.dealing import BATCH, AckPayload, DealHeader
+from consensus.vss.dealing import AckPayload, DealHeader
 from consensus.vss.reveal import RevealPayload
 from netsim.byzantine import consensus_attacks as a
 from netsim.byzantine.consensus_attacks import HonestStrategy
@@ -133,7 +133,7 @@ def _action(adversary: a.Adversary, _to: int) -> Record | bytes:
 def _deal(adversary: a.Adversary, _to: int) -> Record | bytes:
     batch = adversary.rng.randrange(SPREAD)
     root = digest(_JUNK_TAG, encode((batch,)))
-    header = encode(DealHeader(adversary.context.epoch(), adversary.index, batch, BATCH, root))
+    header = encode(DealHeader(adversary.context.epoch(), adversary.index, batch, root))
     return DealMessage(
         _sign(adversary, Domain.DEAL, header), bytes(32), adversary.rng.randbytes(80)
     )

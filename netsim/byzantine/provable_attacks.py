@@ -195,7 +195,7 @@ def _corrupt_dealing(dealing: Dealing) -> Dealing:
     """Zero one holder's share of every secret, and commit to the altered shares."""
     victim = (dealing.header.dealer + 1) % len(dealing.shares)
     dealing.commit(
-        [[bytes(32)] * BATCH if j == victim else row for j, row in enumerate(dealing.shares)]
+        [[bytes(32)] * len(row) if j == victim else row for j, row in enumerate(dealing.shares)]
     )
     return dealing
 

@@ -94,9 +94,9 @@ class NodePair(ABC):
         """Start both twins."""
         return self._run_both(now, lambda node: node.start(now))
 
-    def peer_up(self, peer: PeerId, now: Now) -> list[object]:
+    def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> list[object]:
         """Notify both twins of a new link to `peer`."""
-        return self._run_both(now, lambda node: node.peer_up(peer, now))
+        return self._run_both(now, lambda node: node.peer_up(peer, now, is_slow=is_slow))
 
     def peer_down(self, peer: PeerId, now: Now) -> list[object]:
         """Notify both twins that the link to `peer` is lost."""

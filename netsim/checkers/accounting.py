@@ -27,7 +27,7 @@ CREATE, SIT, LEAVE, PLACE_BET, REDUCE, TAKE_DOWN, WORKING, READY, ROLL, PASS_DIC
 PLACE_BETS, REBUY = 15, 16
 SET_PAUSED = 26
 DONE = 0
-SECRETS_PER_DEALING = 64
+FIRST_DEALING_SECRETS, LATER_DEALING_SECRETS = 8, 64
 OPERATION_COST_MS, BURST_ALLOWANCE_MS = 10, 1_000
 """The rate limit's cost per operation that moves no chips, and its allowance (PROTOCOL 11.9)."""
 LATE_TICK_MS = 30_000
@@ -127,7 +127,7 @@ class AccountingChecker:
         self._sessions: dict[int, _Session] = {}
         self._closes: dict[int, bytes] = {}  # height -> block hash
         self._proofs: dict[tuple[int, int], bytes] = {}
-        self._secrets_used: dict[
+        self._secrets_left: dict[
             tuple[int, int], int
         ] = {}  # (dealer, batch) -> number of secrets used
         self._used_secret_ids: dict[tuple[int, int, int, int], None] = {}
@@ -617,7 +617,9 @@ class AccountingChecker:
         kind, *fields = _decode(item)
         if kind == 1:
             _, dealer, batch, *_ = _decode(parse_envelope(fields[0]).payload)
-            self._secrets_used[dealer, batch] = 0
+            self._secrets_left[dealer, batch] = (
+                LATER_DEALING_SECRETS if batch else FIRST_DEALING_SECRETS
+            )
             self.tally.dealings += 1
         elif kind == 2:
             closed = [s for s in self._sessions.values() if s.closed_at]
@@ -632,19 +634,15 @@ class AccountingChecker:
 
     def new_epoch(self) -> None:
         """Discard all dealt secrets, because they are valid only in their own epoch."""
-        self._secrets_used.clear()
+        self._secrets_left.clear()
 
     def _consume_secrets(self) -> tuple[int, ...]:
         """Consume one secret of every dealer that has one left, and return these dealers."""
-        available = {
-            dealer for (dealer, _), used in self._secrets_used.items() if used < SECRETS_PER_DEALING
-        }
+        available = {dealer for (dealer, _), left in self._secrets_left.items() if left}
         dealers = tuple(sorted(available))
         for dealer in dealers:
-            batches = [
-                b for (d, b), used in self._secrets_used.items() if d == dealer and used < 64
-            ]
-            self._secrets_used[dealer, min(batches)] += 1
+            batches = [b for (d, b), left in self._secrets_left.items() if d == dealer and left]
+            self._secrets_left[dealer, min(batches)] -= 1
         return dealers
 
     def record_proof(self, host: int, serial: int, number: int, proof: bytes) -> None:

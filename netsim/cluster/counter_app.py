@@ -147,8 +147,9 @@ class CounterNode:
         self.engine.start(now)
         return self._step(now)
 
-    def peer_up(self, peer: PeerId, now: Now) -> list[Effect]:
+    def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> list[Effect]:
         """Handle a newly established link to `peer`."""
+        self.engine.timing.set_slow(ValidatorIndex(peer), is_slow=is_slow)
         self.engine.peer_up(ValidatorIndex(peer), now)
         return self._step(now)
 

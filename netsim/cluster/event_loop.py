@@ -26,6 +26,7 @@ from netsim.cluster.version_skew import VersionSkew
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk, DiskError, Host, SimulatedNode
 from netsim.model.network_model import Integrity, Links, NetworkModel, pairs_between
+from netsim.model.topology import Room
 from netsim.model.trace import Trace
 from node.network.mesh import OUTBOX_BYTES_MAX
 from node.replica.effects import PeerId
@@ -208,7 +209,8 @@ class Network:
         if node is not None and self.hosts[peer].node is not None:
             self._open_links[index, peer] = None
             self.trace.input(self.now_ms, index, _PEER_UP, 1)
-            self.perform(index, node.peer_up(PeerId(peer), self.clock(index)))
+            is_slow = isinstance(self.model.topology, Room)
+            self.perform(index, node.peer_up(PeerId(peer), self.clock(index), is_slow=is_slow))
 
     def link_down(self, index: int, peer: int) -> None:
         """Notify a host's node that its link to `peer` has closed, unless it has no such link."""

@@ -47,7 +47,7 @@ class SimulatedNode(Protocol):
         """Start the node after a boot."""
         ...
 
-    def peer_up(self, peer: PeerId, now: Now) -> Sequence[object]:
+    def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> Sequence[object]:
         """Handle a newly established link to `peer`."""
         ...
 

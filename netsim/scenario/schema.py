@@ -118,7 +118,8 @@ class TopologySection(_Section, frozen=True):
     Attributes:
         kind: On a `lan`, only `[link]` applies. `cities` adds the delay of optical fiber between
             cities. In a `room`, phones move and forward frames for each other, and each hop adds
-            the latency and loss of `[link]`. A `room` needs the core tier.
+            the latency and loss of `[link]`. Its nodes use the longer timers of Bluetooth links.
+            A `room` needs the core tier.
         cities: For `cities`: the cities to which the nodes are assigned round-robin.
         area_m: For `room`: its length and width in meters.
         range_m: For `room`: the radio range of a phone in meters.

@@ -30,7 +30,9 @@ from node.group.result_store import ResultStore
 from node.group.standings import standings
 from node.lifecycle.node import AtHome, AtTable, Node
 from node.lifecycle.seating import NewTable, report_version
+from node.network.interfaces import local_addresses
 from node.network.invite import Invite, OtherRulesError, parse_invite
+from node.network.mdns import DiscoveredTable
 from node.network.site_link import internet_notice
 from node.offline.stored_games import StoredGame, find_group, previous_params
 from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
@@ -77,7 +79,9 @@ class Home(OwnerPage):
     async def _run_away_tasks(self) -> None:
         while True:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._nearby.run)
+                nursery.start_soon(
+                    self._nearby.run, self._scan_bluetooth, self._node.uses_bluetooth
+                )
                 nursery.start_soon(self._follow_decisions)
                 away_task = await self._away_tasks.receive()
                 nursery.cancel_scope.cancel()
@@ -93,6 +97,17 @@ class Home(OwnerPage):
             with suppress(OperatorError):
                 update_app_settings(self._data_dir, is_playing=False)
             await self._show_home(message)
+
+    async def _scan_bluetooth(self) -> tuple[DiscoveredTable, ...]:
+        """Scan if a visible tab shows the page. A scan costs power, and slows those who play."""
+        if not self._viewers.value:
+            return ()
+        try:
+            tables, problem = await self._node.adapter.scan(), ""
+        except OperatorError as error:
+            tables, problem = (), as_sentence(str(error))
+        self._update(bluetooth_problem=problem)
+        return tables
 
     async def _follow_decisions(self) -> None:
         """Update the standings on Home after the player decides on a result or renames a device."""
@@ -176,6 +191,17 @@ class Home(OwnerPage):
             stage="joining", progress=progress, error="", groups=(), nearby=(), internet_notice=""
         )
 
+    async def set_bluetooth(self, *, is_on: bool) -> None:
+        """Store whether to use Bluetooth. Turning it on is refused unless the adapter works."""
+        self._require_home()
+        if is_on:
+            await self._node.adapter.check()
+        self._require_home()
+        update_app_settings(self._data_dir, bluetooth=is_on)
+        self._node.uses_bluetooth.set(is_on)
+        self._update(bluetooth_problem="")
+        self._show_stage()
+
     def table_form(self, group: str) -> TableForm:
         """Return the New table form, with this player's settings for internet play.
 
@@ -216,7 +242,8 @@ class Home(OwnerPage):
             keeps_stacks=last is not None and request.keep_stacks,
         )  # fmt: skip
         self._node.host(config, plan)
-        self._leave_home(self._follow_node, "Opening the table…", opens_guests=True)
+        has_network = bool(local_addresses())  # Otherwise the lobby says that phones need one.
+        self._leave_home(self._follow_node, "Opening the table…", opens_guests=has_network)
         self._remember(config.nickname)
 
     def join(self, nickname: str, link: str, nearby: str) -> None:
@@ -366,6 +393,8 @@ def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: byte
         if not stored:
             continue
         rows = standings(summaries.get(table.game, ()), aliases).players
+        players = () if table.summary is None else table.summary.players
+        is_removed = any(player.identity == me and player.removed for player in players)
         games.setdefault(
             table.game,
             EarlierGame(
@@ -374,12 +403,13 @@ def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: byte
                 date_ms=table.time_ms,
                 players=len(rows) or (len(table.table.descriptor.members) if table.table else 0),
                 net=sum(row.net for row in rows if me.hex() in row.devices),
-                can_resume=table.unfinished_table is not None,
+                can_resume=table.unfinished_table is not None and not is_removed,
                 has_result=table.summary is not None,
                 has_unsettled_roll=any(other.has_unsettled_roll for other in stored),
             ),
         )
     own_row = next((index for index, row in enumerate(people) if me.hex() in row.devices), -1)
     return HomeGroup(
-        id=group.hex(), name=tables[0].name, people=people, me=own_row, games=tuple(games.values())
-    )
+        id=group.hex(), name=tables[0].name, people=people, me=own_row, games=tuple(games.values()),
+        results_waiting=results.count_waiting(group, current=b""),
+    )  # fmt: skip

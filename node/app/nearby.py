@@ -1,61 +1,85 @@
 """The list of nearby tables on Home."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
+from typing import TypeAlias
 
 import trio
 
 from consensus.encoding import digest, encode
 from node.errors import ErrorCode, OperatorError
 from node.network.invite import Invite
-from node.network.mdns import DiscoveredTable, browse_tables
-from node.web.lobby import (
-    NearbyTable,
-)
+from node.network.mdns import DiscoveredTable, browse_tables, distinct_games
+from node.watched import Watched
+from node.web.lobby import NearbyTable
 from transport.base import parse_address
 
 BROWSE_PAUSE_SECONDS = 1
 """Pause between two searches for nearby tables."""
 
+Search: TypeAlias = Callable[[], Awaitable[Iterable[DiscoveredTable]]]
+
 
 class NearbyTables:
-    """The tables that are advertised on the local network.
+    """The tables that are advertised on the local network or in Bluetooth range.
 
     An advertisement is not authenticated. Each id is therefore a hash of the whole invite, so that
     a click joins the entry that the player saw, even if a forged one appears at that moment.
     """
 
     def __init__(self, on_change: Callable[[], None]) -> None:
-        """Create an empty list. `on_change` is called whenever `listing` has changed."""
+        """Create an empty list. `on_change` is called whenever `listing` may have changed."""
         self._on_change = on_change
-        self._tables: dict[str, DiscoveredTable] = {}
-        self._latest: dict[str, DiscoveredTable] = {}
+        # The last two searches, by whether they used Bluetooth. A reply can get lost in one.
+        self._searches: dict[bool, list[tuple[DiscoveredTable, ...]]] = {False: [], True: []}
+        self._tables: dict[str, DiscoveredTable] = {}  # In the order in which they appeared.
 
-    async def run(self) -> None:
-        """Search again and again, until cancelled. The list starts empty."""
-        self._tables, self._latest = {}, {}
+    async def run(self, scan: Search, is_on: Watched[bool]) -> None:
+        """Search the network until cancelled, and `scan` Bluetooth while it `is_on`."""
+        self._searches, self._tables = {False: [], True: []}, {}
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._repeat, browse_tables, False)
+            while True:
+                await is_on.wait_for(bool)
+                async with trio.open_nursery() as scanning:
+                    scanning.start_soon(self._repeat, scan, True)
+                    await is_on.wait_for(lambda value: not value)
+                    scanning.cancel_scope.cancel()
+                self._searches[True] = []
+                self.update((), is_bluetooth=True)
+
+    async def _repeat(self, search: Search, is_bluetooth: bool) -> None:
         while True:
             try:
-                self.update(await browse_tables())
+                self.update(await search(), is_bluetooth=is_bluetooth)
             except OperatorError:  # There is no network now, or a firewall blocks the search.
-                self.update(())
+                self.update((), is_bluetooth=is_bluetooth)
             await trio.sleep(BROWSE_PAUSE_SECONDS)
 
-    def update(self, found: Iterable[DiscoveredTable]) -> None:
-        """List the results of this search and of the previous one, since a reply can get lost."""
-        latest = {digest("nearby", encode(table.invite))[:16].hex(): table for table in found}
-        tables, self._latest = self._latest | latest, latest
-        if tables != self._tables:
-            self._tables = tables
-            self._on_change()
+    def update(self, found: Iterable[DiscoveredTable], *, is_bluetooth: bool = False) -> None:
+        """List the results of this search and of the previous one of its kind."""
+        self._searches[is_bluetooth] = [*self._searches[is_bluetooth][-1:], tuple(found)]
+        tables = self._found(is_bluetooth=True) | self._found(is_bluetooth=False)
+        self._tables = {key: tables[key] for key in (*self._tables, *tables) if key in tables}
+        self._on_change()
+
+    def _found(self, *, is_bluetooth: bool) -> dict[str, DiscoveredTable]:
+        searches = self._searches[is_bluetooth]
+        return {_id_of(table): table for search in searches for table in search}
 
     def listing(self) -> tuple[NearbyTable, ...]:
-        """Return the tables, sorted by name."""
+        """Return each game once, sorted by name.
+
+        A game's entry is its oldest advertisement, and one on the network comes before Bluetooth.
+        """
+        on_network = self._found(is_bluetooth=False)
+        tables = sorted(self._tables.values(), key=lambda table: _id_of(table) not in on_network)
         entries = (
             NearbyTable(
-                key, table.name, table.member, parse_address(table.invite.addresses[0]).host,
+                key := _id_of(table), table.name, table.member,
+                parse_address(table.invite.addresses[0]).host if key in on_network else "",
                 started=table.has_started,
             )
-            for key, table in self._tables.items()
+            for table in distinct_games(tables)
         )  # fmt: skip
         return tuple(sorted(entries, key=lambda entry: (entry.table, entry.host, entry.id)))
 
@@ -67,3 +91,7 @@ class NearbyTables:
                 ErrorCode.NOT_FOUND,
             )
         return self._tables[table_id].invite
+
+
+def _id_of(table: DiscoveredTable) -> str:
+    return digest("nearby", encode(table.invite))[:16].hex()

@@ -9,6 +9,7 @@ import trio
 from node.control.api import Route, operation_rate
 from node.errors import NoTableError
 from node.lifecycle.node import AtTable, Hosting, Joining, Node
+from node.network.adapter import bluetooth_notice
 from node.network.site_link import guest_link
 from node.runtime.events import StageChanged, WarningsChanged
 from node.views.lobby import LobbyView
@@ -93,6 +94,7 @@ class OwnerPage:
         """Create the page of `node`. Its server starts in `nursery` when `link` is first called."""
         self._node, self._routes, self._nursery = node, routes, nursery
         self.state = Watched(AppState(stage="joining", has_home=node.options.has_home))
+        self._viewers = Watched(0)
         self.shown = self._own_pages = NodePages(node, routes)
         self._rate = operation_rate()
         self._link = ""
@@ -125,14 +127,17 @@ class OwnerPage:
 
     def _owner(self) -> Owner:
         feed = self.shown.feed
-        return Owner(feed.node, self._rate, feed=feed, app=self.state, page=self)
+        return Owner(
+            feed.node, self._rate, feed=feed, app=self.state, app_viewers=self._viewers, page=self
+        )
 
     def _update(self, **changes: Any) -> None:  # noqa: ANN401  # the fields of `AppState`
         self.state.set(replace(self.state.value, **changes))
 
     def _show_stage(self) -> None:
         """Show the node's stage. While a table is starting or closing, the screen stays."""
-        self._update(warnings=self._node.notices.warnings)
+        notice = bluetooth_notice() if (is_on := self._node.uses_bluetooth.value) else ""
+        self._update(warnings=self._node.notices.warnings, bluetooth=is_on, bluetooth_notice=notice)
         group = self._node.group
         match self._node.stage.value:
             case Hosting(lobby) if self._is_lobby_ready and group is not None:

@@ -57,6 +57,17 @@ class JoinTable(Request, frozen=True):
         return caller.app.value
 
 
+@ROUTES.add("POST /app/bluetooth", body=ALL_FIELDS)
+class SetBluetooth(Request, frozen=True):
+    """Turn Bluetooth on or off for all later games. If it is unavailable, the error says why."""
+
+    on: bool
+
+    async def handle(self, caller: Owner) -> AppState:
+        await _home(caller).set_bluetooth(is_on=self.on)
+        return caller.app.value
+
+
 @ROUTES.add("POST /app/practice", body=ALL_FIELDS)
 class Practice(Request, frozen=True):
     """Open a table with bots, and play there under `nickname` or else as "you"."""

@@ -29,6 +29,7 @@ from node.errors import (
 )
 from node.lifecycle.node import AtTable, Node, NodeOptions, Starting, Stopped
 from node.runtime.events import Event, EventsDropped, Notice, StageChanged
+from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
 from node.storage.files import is_locked
 from node.storage.internet import InternetOptions
@@ -224,7 +225,8 @@ async def run_app(
     """
     from node.app.home import Home
 
-    node = Node(data_dir, NodeOptions(has_home=True, internet=internet), keys)
+    bluetooth = load_app_settings(data_dir).bluetooth
+    node = Node(data_dir, NodeOptions(has_home=True, bluetooth=bluetooth, internet=internet), keys)
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(_printing(node, lambda _change: None))
         while (nursery := await _try_to_run(node, stack)) is None:

@@ -14,10 +14,10 @@ import platformdirs
 import trio
 
 from node import system
-from node.errors import OperatorError
-from node.network.adapter import scan_bluetooth_tables
+from node.errors import OperatorError, unwrap_operator_error
+from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
-from node.network.mdns import DiscoveredTable, browse_tables, lan_address
+from node.network.mdns import DiscoveredTable, browse_tables, distinct_games, lan_address
 from node.storage.config import DataDir, TableDir
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
@@ -169,24 +169,30 @@ def discover_tables(listen: Address, *, bluetooth: bool) -> tuple[DiscoveredTabl
     if not (is_on_lan or bluetooth):
         return ()
     click.echo("Looking for nearby tables...", err=True)
-    tables = trio.run(scan_bluetooth_tables) if bluetooth else ()
+    tables = trio.run(_scan_bluetooth) if bluetooth else ()
     if is_on_lan:
         try:
-            # For a table found twice, the later entry wins, and the LAN is faster than Bluetooth.
-            tables += trio.run(browse_tables)
+            tables = trio.run(browse_tables) + tables  # The LAN is faster than Bluetooth.
         except OperatorError as error:
             click.echo(f"Cannot search this network for tables: {error}.", err=True)
             if not tables:
                 return ()
-    unique_tables = tuple({table.invite.group: table for table in tables}.values())
+    unique_tables = distinct_games(tables)
     if not unique_tables:
-        click.echo(
-            "No tables found. Some networks isolate their devices; if so, ask for an invite.",
-            err=True,
-        )
+        advice = "Some networks isolate their devices; if so, ask for an invite."
+        click.echo(f"No tables found. {bluetooth_notice() if bluetooth else advice}", err=True)
     for number, table in enumerate(unique_tables, 1):
         click.echo(f"{number:3}  {table.name}, with {table.member}", err=True)
     return unique_tables
+
+
+async def _scan_bluetooth() -> tuple[DiscoveredTable, ...]:
+    try:
+        async with Adapter().running() as adapter:
+            # One scan can miss a table whose host is busy with another joiner.
+            return await adapter.scan() or await adapter.scan() or await adapter.scan()
+    except ExceptionGroup as errors:
+        raise unwrap_operator_error(errors) from None
 
 
 def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()) -> Invite:

@@ -77,7 +77,7 @@ guests_option = click.option(
 
 bluetooth_option = click.option(
     "--bluetooth", is_flag=True,
-    help="Also connect to nearby players over Bluetooth, which needs no network.",
+    help="Also connect to nearby players over Bluetooth, without a network. The host needs Linux.",
 )  # fmt: skip
 """Adds the `--bluetooth` flag to a command."""
 

@@ -1,13 +1,13 @@
 """Connectivity checks for `bitcraps doctor`, each with advice for the case that it fails."""
 
-import importlib.util
 import socket
 from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from node.errors import install_hint
+from node.errors import OperatorError
 from node.network import mdns
+from node.network.adapter import Adapter
 from node.network.interfaces import LocalAddress, current_addresses, local_addresses
 from node.network.upnp import find_router
 from node.storage.config import Config
@@ -179,16 +179,10 @@ async def _check_internet(
 
 
 async def _check_bluetooth() -> DiagnosticResult:
-    if importlib.util.find_spec("bleak") is None:
-        message, advice = "Bluetooth support is not installed", install_hint("ble")
-        return DiagnosticResult("Bluetooth", False, message, advice, is_sufficient=True)
-    from transport.asyncio_thread import asyncio_thread
-    from transport.ble.adapter import Bluetooth, NoBluetoothError
-
-    async with asyncio_thread() as thread:
+    async with Adapter().running() as adapter:
         try:
-            await Bluetooth(thread).check()
-        except NoBluetoothError as error:
+            await adapter.check()
+        except OperatorError as error:
             return DiagnosticResult("Bluetooth", False, str(error), is_sufficient=True)
     message = "use --bluetooth to play with nearby players without a network"
     return DiagnosticResult("Bluetooth", True, message, is_sufficient=True)

@@ -26,7 +26,7 @@ from consensus.encoding import DecodeError, Record, decode_as, encode
 from consensus.light_client import FinalHeader, check_final
 from consensus.protocol.effects import Recovered, SealLogged
 from consensus.protocol.messages import BlockFlag, Header, block_hash
-from consensus.vss.dealing import BATCH, DealHeader, HeldShares, verify_plaintext
+from consensus.vss.dealing import DealHeader, HeldShares, verify_plaintext
 from consensus.vss.reveal import RevealPayload
 from node.game.receipts import RollResult
 from node.game.session import Phase
@@ -276,7 +276,7 @@ def _own_shares(
     own: dict[bytes, HeldShares] = {}
     for record in journal.shares:
         if (root := roots.get((record.epoch, record.dealer, record.batch))) is not None:
-            header = DealHeader(record.epoch, record.dealer, record.batch, BATCH, root)
+            header = DealHeader(record.epoch, record.dealer, record.batch, root)
             held = verify_plaintext(
                 context.chain_id, header, holders.index(identity), len(holders), record.shares
             )

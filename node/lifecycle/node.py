@@ -45,7 +45,7 @@ from node.lifecycle.seating import (
     make_current,
 )
 from node.lifecycle.stored_tables import recover_results
-from node.network.adapter import open_bluetooth
+from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import Invite
 from node.offline.inspection import read_lowest_net
 from node.offline.stored_games import StoredGame, delete_empty_games, delete_files, list_games
@@ -124,7 +124,7 @@ class NodeOptions:
         votes: Ask for a vote, so that this node is a validator.
         approves: Whose join requests count as clicked.
         confirms: Agree to the lobby of a new table without a click, as a script must.
-        bluetooth: Also connect to nearby peers over Bluetooth.
+        bluetooth: The first value of `Node.uses_bluetooth`.
         internet: Overrides the stored settings for internet play.
         json_log: Write `node.log` as JSON lines.
     """
@@ -158,6 +158,8 @@ class Node:
         stage: Where the node is in its life cycle. Only the node sets it.
         events: The events of the node and of all of its tables.
         notices: What the node has to tell its player.
+        adapter: The Bluetooth adapter.
+        uses_bluetooth: Whether the player wants Bluetooth. An activity reads it when it begins.
         decisions: How often the player has confirmed or rejected a result, or renamed a device.
     """
 
@@ -168,6 +170,9 @@ class Node:
         self.stage = Watched[Stage](AtHome())
         self.events = EventDispatcher()
         self.notices = Notices(self.events)
+        self.adapter = Adapter(self._show_bluetooth_problem)
+        self._bluetooth_warning = ""
+        self.uses_bluetooth = Watched(options.bluetooth)
         self.decisions = Watched(0)
         self._keys = keys
         self._results: ResultStore | None = None
@@ -185,7 +190,7 @@ class Node:
         """
         with lock_data_dir(self.data_dir.root) as lock:
             try:
-                async with trio.open_nursery() as nursery:
+                async with self.adapter.running(), trio.open_nursery() as nursery:
                     nursery.start_soon(self._run)
                     yield nursery
                     nursery.cancel_scope.cancel()
@@ -311,14 +316,36 @@ class Node:
     async def _play(self, activity: _Activity) -> str:
         """Find a table, and play there and at its successors. Return the last one's name."""
         group = activity.group
-        async with open_bluetooth(self.keys, enabled=self.options.bluetooth) as bluetooth:
-            group.player = replace(group.player, bluetooth=bluetooth)
-            table: Table | None = await activity.find_table(group)
-            name, handover = "", None
-            while table is not None:
-                name = table.descriptor.name
-                table, handover = await self._play_at(group, table, handover)
+        if self.uses_bluetooth.value:
+            await self._check_bluetooth()
+            group.player = replace(group.player, bluetooth=self.adapter.links(self.keys))
+        table: Table | None = await activity.find_table(group)
+        name, handover = "", None
+        while table is not None:
+            name = table.descriptor.name
+            table, handover = await self._play_at(group, table, handover)
         return name
+
+    async def _check_bluetooth(self) -> None:
+        """Fail if a command has asked for Bluetooth in vain. The app's stored switch only warns."""
+        try:
+            await self.adapter.check()
+        except OperatorError as error:
+            if not self.options.has_home:
+                raise
+            self._bluetooth_warning = ""  # The warnings of the last game are gone.
+            self._show_bluetooth_problem(str(error))
+        else:
+            self.notices.tell_once(bluetooth_notice())
+
+    def _show_bluetooth_problem(self, problem: str) -> None:
+        """Warn that Bluetooth does not work, or withdraw that warning if `problem` is ""."""
+        warning = problem and f"{problem}. Until then, this game uses only the network."
+        if warning != self._bluetooth_warning:
+            self.notices.withdraw(self._bluetooth_warning)
+            if warning:
+                self.notices.warn(warning)
+        self._bluetooth_warning = warning
 
     async def _play_at(
         self, group: OpenGroup, table: Table, handover: Handover | None

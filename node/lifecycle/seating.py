@@ -30,6 +30,7 @@ from node.errors import OperatorError, trying_to
 from node.game.params import decode_params
 from node.lifecycle.group import LocalPlayer, OpenGroup, Place
 from node.lifecycle.notices import Notices
+from node.network.adapter import hosting_warning
 from node.network.address_book import AddressEntry, load_address_book
 from node.network.broker_links import open_rendezvous, relay_outage
 from node.network.interfaces import announced_addresses
@@ -219,13 +220,14 @@ class HostedLobby(Place):
             LobbyPlayer(view.name, "phone" if view.guest else "computer", view.id, view.note)
             for view in arrivals
         )
+        bluetooth_warning = hosting_warning() if group.player.bluetooth else ""
         lobby = LobbyView(
             table=self._plan.name, params=self._plan.params, seats=self._plan.seats,
             keeps_stacks=self._plan.keeps_stacks,
             players=(LobbyPlayer(self._own.member.nickname, "computer"), *players),
             agreement=self.agreement, invite=self.link, removed_names=group.roster.removed_names,
             requests=tuple(view for view in self.join_requests() if view.uninvited),
-            warning=self._relay_warning or self.version_text,
+            warning=self._relay_warning or self.version_text or bluetooth_warning,
         )  # fmt: skip
         self._show(lobby, "")
 

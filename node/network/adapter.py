@@ -1,60 +1,102 @@
-"""Opens this computer's Bluetooth adapter, whose packages are optional."""
+"""This computer's Bluetooth adapter, whose packages are optional."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Self
+
+import trio
 
 from node.errors import OperatorError, install_hint
 from node.network.mdns import DiscoveredTable
 from node.storage.keystore import Keys, credentials_of
+from transport.features import HAS_BLUEZ
 
 if TYPE_CHECKING:  # Every command imports this module, and most need neither of these.
     from node.network.mesh import LocalLinkFactory
     from transport.ble.adapter import Bluetooth
 
 
-@asynccontextmanager
-async def open_bluetooth(keys: Keys, *, enabled: bool) -> AsyncIterator["LocalLinkFactory | None"]:
-    """Yield a factory for Bluetooth links, or None if `enabled` is false.
+def bluetooth_notice() -> str:
+    """Return which computers a table needs to be played over Bluetooth, as sentences."""
+    from transport.ble.gatt import CONNECTIONS_MAX
 
-    Raises:
-        OperatorError: Bluetooth is unavailable. The message names what to install or turn on.
-    """
-    if not enabled:
-        yield None
-        return
-    async with _open_adapter() as bluetooth:
-        from node.network.bluetooth import BleLinks
-
-        yield partial(BleLinks, bluetooth, credentials_of(keys))
+    return (
+        "Over Bluetooth, a table needs a Linux computer as its host, because Windows and macOS "
+        f"cannot accept connections. One Linux computer can carry {CONNECTIONS_MAX} others."
+    )
 
 
-async def scan_bluetooth_tables() -> tuple[DiscoveredTable, ...]:
-    """Scan for tables that are advertised over Bluetooth.
+def hosting_warning() -> str:
+    """Return why nobody can reach this computer's lobby over Bluetooth, or "" if they can."""
+    return "" if HAS_BLUEZ else "nobody can join over Bluetooth unless a Linux computer hosts"
 
-    Raises:
-        OperatorError: Bluetooth is unavailable.
-    """
-    async with _open_adapter() as bluetooth:
+
+class Adapter:
+    """The adapter that all scans and links of a node share. It is opened when it is first used."""
+
+    def __init__(self, on_scanned: Callable[[str], None] = lambda _problem: None) -> None:
+        """Create the adapter, which works only within `running`. See `Bluetooth.on_scanned`."""
+        self._on_scanned = on_scanned
+        self._bluetooth: Bluetooth | None = None
+        self._opening, self._closed = trio.Lock(), trio.Event()
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[Self]:
+        """Close the adapter when the context exits. Errors leave it in an exception group."""
+        async with trio.open_nursery() as self._nursery:
+            try:
+                yield self
+            finally:
+                self._closed.set()
+
+    async def _keep_open(self, task_status: "trio.TaskStatus[None]") -> None:
+        from transport.asyncio_thread import asyncio_thread
+        from transport.ble.adapter import Bluetooth
+
+        with trio.CancelScope(shield=True):  # Cancelled links still need the thread to close.
+            async with asyncio_thread() as thread:
+                self._bluetooth = Bluetooth(thread)
+                self._bluetooth.on_scanned = self._on_scanned
+                task_status.started()
+                await self._closed.wait()
+
+    async def check(self) -> "Bluetooth":
+        """Return the adapter if it works now.
+
+        Raises:
+            OperatorError: It does not. The message names what to install, turn on or allow.
+        """
+        try:
+            from transport.ble.adapter import NoBluetoothError
+        except ImportError:
+            raise OperatorError(
+                f"Bluetooth needs a package that is not installed: {install_hint('ble')}"
+            ) from None
+        async with self._opening:
+            if self._bluetooth is None:
+                await self._nursery.start(self._keep_open)
+        assert self._bluetooth is not None, "it has been opened"
+        try:
+            await self._bluetooth.check()
+        except NoBluetoothError as error:
+            raise OperatorError(str(error)) from None
+        return self._bluetooth
+
+    async def scan(self) -> tuple[DiscoveredTable, ...]:
+        """Return the tables in range, which takes 5 s or more. Raises as `check` does."""
+        bluetooth = await self.check()
         from node.network.bluetooth import scan_tables
 
         return await scan_tables(bluetooth)
 
+    def links(self, keys: Keys) -> "LocalLinkFactory | None":
+        """Return a factory for links, or None unless `check` has found the packages.
 
-@asynccontextmanager
-async def _open_adapter() -> AsyncIterator["Bluetooth"]:
-    try:
-        from transport.asyncio_thread import asyncio_thread
-        from transport.ble.adapter import Bluetooth, NoBluetoothError
-    except ImportError:
-        raise OperatorError(
-            f"--bluetooth needs a package that is not installed: {install_hint('ble')}"
-        ) from None
-    async with asyncio_thread() as thread:
-        bluetooth = Bluetooth(thread)
-        try:
-            await bluetooth.check()
-        except NoBluetoothError as error:
-            raise OperatorError(f"Bluetooth is unavailable: {error}") from None
-        yield bluetooth
+        If the adapter is off or missing now, the links begin to work when it is back.
+        """
+        if self._bluetooth is None:
+            return None
+        from node.network.bluetooth import BleLinks
+
+        return partial(BleLinks, self._bluetooth, credentials_of(keys))

@@ -51,7 +51,7 @@ DIRECT =    RetryPolicy(  0,      5,     0.1,     5,     5,   0.5)
 FORWARDED = RetryPolicy(  0.3,    5.3,   0.1,    30,     0,   5)
 PUNCHED =   RetryPolicy(  0,      5,    15,     600,     5,   8)
 BROKERED =  RetryPolicy(  0.2,    1,     0.1,     5,     5,  15, growth=4)
-BLUETOOTH = RetryPolicy(  0,      5,     1,      30,    10,   0)
+BLUETOOTH = RetryPolicy(  0,     10,     1,      30,    10,   0)
 # fmt: on
 DIRECT_RETRY_SECONDS = 15.0
 """Interval between direct dials to a member that has a worse link."""

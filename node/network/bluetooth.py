@@ -3,7 +3,7 @@
 import logging
 import math
 import operator
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -18,20 +18,17 @@ from node.network.invite import format_invite
 from node.network.mdns import Advertise, DiscoveredTable, parse_advertisement
 from node.network.mesh import Mesh
 from transport.base import Address, Counters, LinkFault, LinkRefused
-from transport.ble.adapter import (
-    SERVICE_UUID_PREFIX,
-    TABLE_INFO_BYTES_MAX,
-    Bluetooth,
-    DiscoveredDevice,
-)
+from transport.ble.adapter import TABLE_INFO_BYTES_MAX, Bluetooth, DiscoveredDevice
 from transport.ble.asyncio_bridge import ChunkStream
-from transport.ble.gatt import CONNECTIONS_MAX
+from transport.ble.gatt import CONNECTIONS_MAX, SERVICE_UUID_PREFIX
 from transport.endpoint import LinkListener
 from transport.link import Credentials, Link, open_link
 from transport.stream_carrier import StreamCarrier
 
 log = logging.getLogger(__name__)
 
+DIAL_ATTEMPTS = 3
+"""How often a joiner scans for the inviter and dials it. Radio connections often fail at first."""
 RESERVED_CONNECTIONS = 2
 """Bluetooth connections reserved for members that cannot be reached in any other way.
 
@@ -50,22 +47,22 @@ def advertised_name(prologue: bytes, identity: bytes) -> str:
 
 
 async def scan_tables(bluetooth: Bluetooth) -> tuple[DiscoveredTable, ...]:
-    """Scan for tables in Bluetooth range that accept new players, and return each one once."""
-    tables = dict[bytes, DiscoveredTable]()
+    """Return the advertisement of each node in Bluetooth range whose table accepts players."""
+    tables: list[DiscoveredTable] = []
     for advertisement in await bluetooth.scan_tables():
         with suppress(UnicodeDecodeError, ValueError):
-            invite, name, member = advertisement.decode().split("\n")
-            for table in parse_advertisement(invite, name, member):
-                tables[table.invite.group] = table
-    return tuple(tables.values())
+            invite, name, member, started = advertisement.decode().split("\n")
+            tables += parse_advertisement(invite, name, member, started)
+    return tuple(tables)
 
 
 class BleDialSchedule:
     """Decides which members to dial over Bluetooth, and when. Performs no I/O."""
 
-    def __init__(self, identity: bytes) -> None:
-        """Create the schedule for the local member with identity key `identity`."""
-        self._identity = identity
+    def __init__(self, identity: bytes, *, can_listen: bool = True) -> None:
+        """Create the schedule for the local member. Unless it `can_listen`, it never waits."""
+        self._identity, self._can_listen = identity, can_listen
+        self._members: Collection[bytes] = ()
         # earliest dial time of each member that needs a link
         self._ready_at: dict[bytes, float] = {}
         self._pauses: dict[bytes, Iterator[float]] = {}
@@ -79,6 +76,7 @@ class BleDialSchedule:
             ranks: The quality of the current link to each other member.
             now: Monotonic time in seconds.
         """
+        self._members = ranks.keys()
         links = sum(rank is PathRank.BLUETOOTH for rank in ranks.values())
         worst = (
             PathRank.FORWARDED if links < CONNECTIONS_MAX - RESERVED_CONNECTIONS else PathRank.NONE
@@ -91,13 +89,27 @@ class BleDialSchedule:
         for identity in self._ready_at.keys() - needing_link:
             del self._ready_at[identity]
         for identity in needing_link - self._ready_at.keys():
-            self._ready_at[identity] = now + BLUETOOTH.head_start(self._identity, identity)
+            self._ready_at[identity] = now + self._head_start(identity)
             self._scan_pauses, self._next_scan_at = BLUETOOTH.pauses(), now
         if now < self._next_scan_at:
             return frozenset()
         return frozenset(
             identity for identity, ready_at in self._ready_at.items() if ready_at <= now
         )
+
+    def _head_start(self, other: bytes) -> float:
+        """Return the wait before dialing `other`, which is 0 for one member of each pair.
+
+        An adapter makes one connection at a time, so the members share the dials evenly. They form
+        a ring in the order of their keys, and each dials the half that follows it.
+        """
+        if not self._can_listen:
+            return BLUETOOTH.first_dial
+        ring = sorted({self._identity, other, *self._members})
+        steps = (ring.index(other) - ring.index(self._identity)) % len(ring)
+        if 2 * steps == len(ring):
+            return BLUETOOTH.head_start(self._identity, other)
+        return BLUETOOTH.first_dial if 2 * steps < len(ring) else BLUETOOTH.second_dial
 
     def on_empty_scan(self, now: float) -> None:
         """Double the pause between scans, because the last scan found no member to dial."""
@@ -112,9 +124,12 @@ class BleDialSchedule:
 
         `lifetime` is how long the link lasted in seconds, or 0 if the dial failed.
         """
+        self._ready_at.pop(identity, None)
         pauses = self._pauses.pop(identity, BLUETOOTH.pauses())
         if lifetime < BLUETOOTH.stable:
-            self._pauses[identity], self._ready_at[identity] = pauses, now + next(pauses)
+            # Two simultaneous dials can both fail, so the members must not retry in step.
+            self._ready_at[identity] = now + next(pauses) + self._head_start(identity)
+            self._pauses[identity] = pauses
 
 
 class BleLinks:
@@ -126,13 +141,16 @@ class BleLinks:
         """Use the adapter `bluetooth` for links with this Noise prologue and this chain id."""
         self._bluetooth, self._prologue = bluetooth, prologue
         self._credentials = replace(credentials, chain_id=chain_id)
+        self._name = advertised_name(prologue, credentials.identity)
 
     def advertise(self, listen: Address, advertise: Advertise) -> None:
         """Advertise a table over Bluetooth, or stop if `advertise` returns None."""
         info = b""
         if table := advertise(str(announced_addresses(listen, ())[0])):
-            info = "\n".join((format_invite(table.invite), table.name, table.member)).encode()
-        self._bluetooth.table_info = info if len(info) <= TABLE_INFO_BYTES_MAX else b""
+            fields = format_invite(table.invite), table.name, table.member
+            info = "\n".join((*fields, "yes" if table.has_started else "")).encode()
+        fits = len(info) <= TABLE_INFO_BYTES_MAX
+        self._bluetooth.set_table_info(self._name, info if fits else b"")
 
     async def receive(self, listener: LinkListener) -> None:
         """Pass incoming Bluetooth connections to `listener` until cancelled."""
@@ -141,13 +159,13 @@ class BleLinks:
             def admit(stream: ChunkStream) -> None:
                 nursery.start_soon(listener.accept_bluetooth, StreamCarrier(stream, stream.remote))
 
-            await self._bluetooth.advertise(
-                advertised_name(self._prologue, self._credentials.identity), admit
-            )
+            await self._bluetooth.advertise(self._name, admit)
 
     async def run(self, mesh: Mesh, listener: LinkListener) -> None:
         """Maintain links to the members in Bluetooth range until cancelled."""
-        schedule = BleDialSchedule(self._credentials.identity)
+        schedule = BleDialSchedule(
+            self._credentials.identity, can_listen=self._bluetooth.can_listen
+        )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.receive, listener)
             while True:
@@ -161,27 +179,52 @@ class BleLinks:
                     schedule.on_empty_scan(trio.current_time())
                     continue
                 identity = names[device.service_uuid]
-                schedule.on_dial_started(identity)
-                nursery.start_soon(self._dial_member, mesh, identity, device, schedule)
+                # The member may have dialed this node during the scan.
+                if identity in schedule.due_members(mesh.path_ranks(), trio.current_time()):
+                    await nursery.start(self._dial_member, mesh, identity, device, schedule)
 
     async def _dial_member(
-        self, mesh: Mesh, identity: bytes, device: DiscoveredDevice, schedule: BleDialSchedule
+        self,
+        mesh: Mesh,
+        identity: bytes,
+        device: DiscoveredDevice,
+        schedule: BleDialSchedule,
+        *,
+        task_status: "trio.TaskStatus[None]",
     ) -> None:
-        if (peer := mesh.peers_by_identity.get(identity)) is not None:
-            opening = self._connect(device, identity, mesh.counters)
-            lifetime = await mesh.run_link_attempt(peer, opening, dialed=True)
-            schedule.on_dial_ended(identity, lifetime, trio.current_time())
+        """Run a link to a member. Report the start once the adapter is free for the next scan."""
 
-    async def _connect(self, device: DiscoveredDevice, identity: bytes, counters: Counters) -> Link:
-        stream = await self._bluetooth.connect(device)
+        async def connect() -> Link:
+            try:
+                stream = await self._bluetooth.connect(device)
+            finally:
+                task_status.started()
+            return await self._open_link(stream, identity, mesh.counters)
+
+        schedule.on_dial_started(identity)
+        peer = mesh.peers_by_identity[identity]
+        lifetime = await mesh.run_link_attempt(peer, connect(), dialed=True)
+        schedule.on_dial_ended(identity, lifetime, trio.current_time())
+
+    async def _open_link(self, stream: ChunkStream, identity: bytes, counters: Counters) -> Link:
         return await open_link(
             StreamCarrier(stream, stream.remote), self._credentials, self._prologue,
             partial(operator.eq, identity), counters, initiator=True,
         )  # fmt: skip
 
     async def dial(self, identity: bytes) -> Link:
-        """Scan for the node with this identity key and connect to it. Raises `LinkRefused`."""
-        device = await self._bluetooth.find_device({advertised_name(self._prologue, identity)})
-        if device is None:
-            raise LinkRefused(LinkFault.BROKEN, "not in Bluetooth range")
-        return await self._connect(device, identity, Counters())
+        """Scan for the node with this identity key and connect to it, in up to three attempts.
+
+        Raises:
+            LinkRefused: The node is not in range, or the last connection to it failed.
+        """
+        failure = LinkRefused(LinkFault.BROKEN, "not in Bluetooth range")
+        for _ in range(DIAL_ATTEMPTS):
+            device = await self._bluetooth.find_device({advertised_name(self._prologue, identity)})
+            if device is not None:
+                try:
+                    stream = await self._bluetooth.connect(device)
+                    return await self._open_link(stream, identity, Counters())
+                except LinkRefused as error:
+                    failure = error
+        raise failure

@@ -36,10 +36,11 @@ The limit is low because votes cannot overtake data that has already been writte
 """
 SHORT_QUEUE_BYTES, BUSY_QUEUE_SECONDS = 16 << 10, 0.05
 """A frame that can wait is sent when the queue is this short, which it checks at this interval."""
-PRIORITY_FRAME_BYTES_MAX = 1 << 10
+PRIORITY_FRAME_BYTES_MAX = 8 << 10
 """Frames up to this size are sent before larger ones on a Bluetooth or forwarded link.
 
-Votes are below this size; blocks and dealings are above it.
+Votes and ordinary blocks are below this size, and full dealings are above it. A vote that overtook
+its block would make the peer request that block.
 """
 
 
@@ -88,13 +89,13 @@ class Channel:
         "dialed_by_smaller",
         "is_listen_address",
         "is_punched",
-        "is_slow",
         "link",
         "queued_bytes",
         "queued_frames",
         "rank",
         "scope",
         "send_needed",
+        "sends_small_first",
         "unfinished_bytes",
     )
 
@@ -103,8 +104,8 @@ class Channel:
         self.link = link
         self._opened_at = trio.current_time()
         self.rank = _RANK_BY_TRANSPORT.get(link.path.name, PathRank.DIRECT)
-        # A slow path may be Bluetooth, so duplicate frames are not queued on it.
-        self.is_slow = self.rank is not PathRank.DIRECT
+        # Any other path may use Bluetooth.
+        self.sends_small_first = self.rank is not PathRank.DIRECT
         self.is_punched = False  # True if the link was opened by NAT hole punching
         self.is_listen_address = False  # True if the peer listens on the link's remote address
         self.counters = counters
@@ -151,12 +152,13 @@ class Channel:
 
         It is sent by the next `flush`, or when `run` starts.
         """
+        self.link.in_transit.on_queued(frame)
         self.queued_frames.append(frame)
         self.queued_bytes += len(frame) + FRAME_COST_BYTES
 
     def flush(self) -> None:
         """Send the queued frames inline if that cannot block; otherwise wake the sender task."""
-        inline_bytes_max = SLOW_INLINE_BYTES_MAX if self.is_slow else INLINE_BYTES_MAX
+        inline_bytes_max = SLOW_INLINE_BYTES_MAX if self.sends_small_first else INLINE_BYTES_MAX
         if self.queued_bytes <= inline_bytes_max and not self.link.is_sending:
             frames, self.queued_frames = self.queued_frames, []
             is_sent = self.link.send_nowait(frames)
@@ -177,11 +179,11 @@ class Channel:
     def _take_next_batch(self) -> list[bytes]:
         """Remove and return the frames for the next write.
 
-        On a direct link that is the whole queue. On a slow link it is all small frames, or one
+        On a direct link that is the whole queue. On any other it is all small frames, or one
         large frame if there are no small ones.
         """
         small, large = self.queued_frames, list[bytes]()
-        if self.is_slow:
+        if self.sends_small_first:
             small = []
             for frame in self.queued_frames:
                 # Forwarded records must stay in order, whatever their size.

@@ -7,12 +7,13 @@ so the forwarder cannot read records or alter them undetected.
 
 import enum
 import math
-from collections import deque
-from collections.abc import Callable, Sequence
+from collections import Counter, deque
+from collections.abc import Callable, Mapping, Sequence
 
 import trio
 
 from node.network.frames import ServiceFrame
+from node.network.peer import PeerState
 from transport.base import LinkClosed, LinkFault, PathInfo
 from transport.link import Link
 
@@ -41,6 +42,12 @@ HANDSHAKE_INTERVAL_SECONDS = 0.1
 
 Faster attempts are refused, because their cost is charged to the forwarder.
 """
+FIRST_RECORD_BYTES = 32
+"""The size of the first handshake message, which starts a connection."""
+LOAD_REFUSALS_MAX = 1
+"""The most rounds that a member refuses because it already forwards over Bluetooth."""
+SLOW_ROUND_SECONDS = 8, 45
+"""An initiator whose rounds are this far apart has backed off during an outage, and is accepted."""
 
 
 class Direction(enum.IntEnum):
@@ -70,10 +77,11 @@ class ForwardedCarrier:
         """Send records over `via`, the link to the member `name`, each prefixed with `header`."""
         self.via = via
         self.header = header
+        self.bytes_received = 0
         self._name, self._on_close = name, on_close
         self._unsent: tuple[bytes, ...] = ()
         self._received: deque[bytes] = deque()
-        self._received_bytes = 0
+        self._unread_bytes = 0
         self._close_reason: LinkFault | None = None
         self._changed = trio.Event()
 
@@ -84,8 +92,14 @@ class ForwardedCarrier:
 
     @property
     def path(self) -> PathInfo:
-        """The path type, "forwarded". Its round-trip time and loss are not measured."""
-        return PathInfo("forwarded")
+        """The path type, "forwarded", and what is known of its first hop."""
+        via = self.via.path
+        return PathInfo(
+            "forwarded",
+            via.round_trip,
+            forwarder=via.forwarder or self.via.peer,
+            starts_over_bluetooth=via.starts_over_bluetooth,
+        )
 
     @property
     def idle_seconds(self) -> float:
@@ -125,7 +139,7 @@ class ForwardedCarrier:
             await self._changed.wait()
         frames = list(self._received)
         self._received.clear()
-        self._received_bytes = 0
+        self._unread_bytes = 0
         return frames
 
     def unread(self, frames: Sequence[bytes]) -> None:
@@ -137,10 +151,11 @@ class ForwardedCarrier:
 
         An empty record means that the remote end closed.
         """
-        self._received_bytes += len(record)
+        self.bytes_received += len(record)
+        self._unread_bytes += len(record)
         if not record:
             self.end(LinkFault.CLOSED)
-        elif self._received_bytes > QUEUE_BYTES_MAX:
+        elif self._unread_bytes > QUEUE_BYTES_MAX:
             self.end(LinkFault.STALLED)
         else:
             self._received.append(record)
@@ -164,21 +179,23 @@ class Forwarding:
     """Manages a node's forwarded connections, and forwards the records of other members."""
 
     def __init__(
-        self, send_now: Callable[[bytes, bytes], bool], is_member: Callable[[bytes], bool]
+        self, send_now: Callable[[bytes, bytes], bool], peers: Mapping[bytes, PeerState]
     ) -> None:
         """Create the forwarding state of one node.
 
         Args:
             send_now: Sends a frame to the member with the given identity key. Returns False if
                 there is no link or its queue is full.
-            is_member: Returns True if an identity key belongs to another member.
+            peers: The other members by identity key. The caller keeps it up to date.
         """
-        self._is_member = is_member
+        self._peers = peers
         self.incoming: deque[tuple[bytes, ForwardedCarrier]] = deque()
         """Incoming connections awaiting a handshake, with the initiator's identity key."""
         self._send_now = send_now
         self._carriers: dict[tuple[bytes, bytes, int], ForwardedCarrier] = {}
         self._forwarded_pairs: dict[tuple[bytes, bytes], None] = {}
+        self._refusals = Counter[tuple[bytes, bytes]]()
+        self._asked_at: dict[tuple[bytes, bytes], float] = {}
         self._accepted_at: dict[bytes, float] = {}  # time of each member's last accepted connection
 
     def open(
@@ -214,8 +231,11 @@ class Forwarding:
         cost = len(frame) + FRAME_COST_BYTES
         other, direction, record = frame[1:33], frame[33], frame[HEADER_BYTES:]
         if direction in {Direction.FROM_INITIATOR, Direction.FROM_RESPONDER}:
-            if self._send_now(other, forwarding_frame(Direction(direction + 2), via.peer, record)):
-                self._forwarded_pairs[via.peer, other] = None
+            is_new = direction == Direction.FROM_INITIATOR and len(record) == FIRST_RECORD_BYTES
+            is_new &= (via.peer, other) not in self._forwarded_pairs  # Any record can be that size.
+            onward = forwarding_frame(Direction(direction + 2), via.peer, record)
+            if not (is_new and self._declines(via, other)) and self._send_now(other, onward):
+                self._note_pair(via.peer, other, is_open=bool(record))
             elif record:
                 self._send_now(via.peer, forwarding_frame(Direction(3 - direction), other))
             return cost
@@ -224,8 +244,8 @@ class Forwarding:
         if (
             carrier is None
             and direction == Direction.FORWARDED_FROM_INITIATOR
-            and record
-            and self._is_member(other)
+            and len(record) == FIRST_RECORD_BYTES  # Any other is left over from a closed link.
+            and other in self._peers
         ):
             now = trio.current_time()
             if now < self._accepted_at.get(other, -math.inf) + HANDSHAKE_INTERVAL_SECONDS:
@@ -238,6 +258,37 @@ class Forwarding:
         if carrier is not None:
             carrier.deliver(record)
         return cost
+
+    def _note_pair(self, sender: bytes, recipient: bytes, *, is_open: bool) -> None:
+        if is_open:
+            self._forwarded_pairs[sender, recipient] = None
+        else:
+            self._forwarded_pairs.pop((sender, recipient), None)
+            self._forwarded_pairs.pop((recipient, sender), None)
+
+    def _declines(self, incoming: Link, other: bytes) -> bool:
+        """Return True to refuse a new connection over Bluetooth, because a better route may exist.
+
+        The initiator asks all members in turn, round after round. Each member refuses more rounds
+        the longer the route and the more it already forwards, so the best one accepts first.
+        """
+        peer, pair, now = self._peers.get(other), (incoming.peer, other), trio.current_time()
+        if peer is None or not incoming.path.starts_over_bluetooth:
+            return False
+        pause, self._asked_at[pair] = now - self._asked_at.get(pair, now), now
+        if peer.channel is None:
+            return False
+        source, target = incoming.path.forwarder, peer.channel.link.path.forwarder
+        if (source or incoming.peer) == (target or other):
+            return True  # The route would go back the way it came.
+        load = min(len(self._forwarded_pairs) // 2, LOAD_REFUSALS_MAX)
+        detours = bool(source) + bool(target)
+        self._refusals[pair] += 1
+        is_backed_off = SLOW_ROUND_SECONDS[0] <= pause <= SLOW_ROUND_SECONDS[1]
+        if self._refusals[pair] <= load + detours * (LOAD_REFUSALS_MAX + 1) and not is_backed_off:
+            return True
+        del self._refusals[pair]
+        return False
 
     def on_link_closed(self, via: Link, *, is_disconnected: bool) -> None:
         """Close the forwarded connections that ran over a link that has closed.

@@ -48,15 +48,17 @@ async def dial_inviter(
     with suppress(LinkRefused):
         return await dial_first(attempts, lambda attempt: attempt())
     if bluetooth is not None:
-        try:
+        with suppress(LinkRefused):
             return await bluetooth(invite.group, NO_CHAIN).dial(invite.host)
-        except LinkRefused as error:
-            failures.append(f"Bluetooth: {error.fault}")
-            may_be_host = True
     if rendezvous is not None:
         raise OperatorError(
             relay_outage(rendezvous)
             or "the host is not responding through the relay: ask whether the table is still open"
+        )
+    if bluetooth is not None:
+        raise OperatorError(
+            "the host is not responding over the network or Bluetooth: move closer, and ask "
+            "whether the table is still open"
         )
     addresses = " or ".join(invite.addresses)
     if not may_be_host:

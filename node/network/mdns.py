@@ -10,9 +10,9 @@ import os
 import socket
 import struct
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, TypeAlias
 
@@ -56,6 +56,19 @@ class DiscoveredTable:
 
 Advertise: TypeAlias = Callable[[str], DiscoveredTable | None]
 """Returns what a node with this address advertises, or None if its table accepts no players."""
+
+
+def distinct_games(tables: Iterable[DiscoveredTable]) -> tuple[DiscoveredTable, ...]:
+    """Return the first advertisement of each running game and of each lobby.
+
+    Every member advertises a running game, and can let a newcomer ask for a seat. A lobby has one
+    host, so a second invite to it may be forged, and must not hide the real one.
+    """
+    games: dict[object, DiscoveredTable] = {}
+    for table in tables:
+        key = (table.invite.group, table.name) if table.has_started else table.invite
+        games.setdefault(key, table)
+    return tuple(games.values())
 
 
 async def advertise_table(listen: Address, advertise: Advertise) -> None:
@@ -195,18 +208,19 @@ def _parse_service(info: "ServiceInfo") -> Iterator[DiscoveredTable]:
         (info.properties.get(key) or b"").decode(errors="replace")
         for key in (b"invite", b"table", b"member", b"started")
     )
-    for table in parse_advertisement(invite, name, member):
-        yield replace(table, has_started=bool(started))
+    return parse_advertisement(invite, name, member, started)
 
 
-def parse_advertisement(invite: str, name: str, member: str) -> Iterator[DiscoveredTable]:
+def parse_advertisement(
+    invite: str, name: str, member: str, started: str
+) -> Iterator[DiscoveredTable]:
     """Yield the table described by an advertisement's fields, or nothing if they are invalid."""
     if validate_name("table name", name) or validate_name("nickname", member):
         return
     with suppress(OperatorError):
         # Anyone nearby can advertise, and must not be able to make this node contact a server.
         if (parsed := parse_invite(invite).with_internet(None)).addresses:
-            yield DiscoveredTable(name, member, parsed)
+            yield DiscoveredTable(name, member, parsed, bool(started))
 
 
 def multicast_works() -> bool:

@@ -47,7 +47,7 @@ from transport.broker import mqtt
 from transport.broker.rendezvous import Rendezvous
 from transport.broker.session import ConnectBroker
 from transport.endpoint import LinkListener, dial, dial_first
-from transport.link import MESSAGE_BYTES_MAX, Credentials, DirectReader, Link
+from transport.link import MESSAGE_BYTES_MAX, TIMEOUT_POLL_SECONDS, Credentials, DirectReader, Link
 from transport.wakeup import Wakeup
 
 log = logging.getLogger(__name__)
@@ -303,7 +303,7 @@ class Mesh:
     def take_changes(self) -> Sequence[tuple[PeerId, bool]]:
         """Return the link changes since the last call, in order, as (peer, is_up) pairs.
 
-        A link that replaces another one reports True again.
+        A link reports True again when it replaces another one, and when `is_slow` changes.
         """
         changes, self.changes = self.changes, []
         return changes
@@ -333,7 +333,7 @@ class Mesh:
         """Queue a frame for one peer, or for all connected peers if `to` is None.
 
         The frame is sent by the next `flush`. It is dropped and counted if the peer has no link or
-        its send queue is full.
+        its send queue is full. It is skipped if an equal frame is still on its way to that peer.
         """
         assert 0 < len(frame) <= MESSAGE_BYTES_MAX, f"invalid frame size: {len(frame)} bytes"
         cost = len(frame) + FRAME_COST_BYTES
@@ -344,8 +344,7 @@ class Mesh:
                 peer.counters.dropped_no_link += 1
             elif channel.queued_bytes + cost > OUTBOX_BYTES_MAX:
                 peer.counters.dropped_queue_full += 1
-            # On a slow link, skip a retransmission whose original is still queued.
-            elif not (channel.is_slow and frame in channel.queued_frames):
+            elif frame not in channel.link.in_transit:
                 if not channel.queued_frames:
                     self._unflushed.append(channel)
                 channel.queue(frame)
@@ -415,6 +414,10 @@ class Mesh:
         return peer is not None and (
             peer.channel is not None or peer.identity == self._credentials.identity
         )
+
+    def is_slow(self, slot: int) -> bool:
+        """Return True if the path to the member in `slot` is slow. See `PeerState.is_slow`."""
+        return slot in self._peers and self._peers[slot].is_slow
 
     def statistics(self) -> tuple[PeerStatus, ...]:
         """Return the link status of every member in slot order, including this node itself."""
@@ -638,6 +641,7 @@ class Mesh:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(link.keep_alive)
                     nursery.start_soon(channel.run)
+                    nursery.start_soon(self._watch_speed, peer, channel)
                     nursery.start_soon(self.nat.watch_link, peer, channel)
                     if self.broker_links is not None:
                         nursery.start_soon(self.broker_links.watch_link, peer, channel)
@@ -652,6 +656,17 @@ class Mesh:
                 peer.channel = None
                 self._record_link_change(peer, up=False)
             self.nat.forwarding.on_link_closed(link, is_disconnected=is_disconnected)
+
+    async def _watch_speed(self, peer: PeerState, channel: Channel) -> None:
+        """Report a link as up again each time that it becomes slow or stops being slow."""
+        was_slow = peer.is_slow
+        while True:
+            peer.check_speed(channel)
+            if peer.is_slow != was_slow:
+                was_slow = not was_slow
+                log.info("link speed changed peer=%d slow=%s", peer.index, was_slow)
+                self._record_link_change(peer, up=True)
+            await trio.sleep(TIMEOUT_POLL_SECONDS)
 
     async def _read_link(self, peer: PeerState, link: Link) -> None:
         """Move frames from a link into the peer's inbox until it closes, applying backpressure."""

@@ -33,7 +33,7 @@ UNREACHABLE_SECONDS = 2.0
 
 Forwarders are then used for it until a direct link is established.
 """
-BLUETOOTH_GRACE_SECONDS = 3.0
+BLUETOOTH_GRACE_SECONDS = 7.0
 """Extra delay before forwarding to a never-linked peer, because Bluetooth connects slowly."""
 RESPONSE_TIMEOUT_SECONDS = 3.0
 """How long to wait for a peer to respond with its observed addresses."""
@@ -92,7 +92,7 @@ class NatTraversal:
         stun_servers: Sequence[Address],
     ) -> None:
         """Hand new links to `mesh`. All UDP probes leave through the socket of `listener`."""
-        self.forwarding = Forwarding(mesh.send_now, mesh.peers_by_identity.__contains__)
+        self.forwarding = Forwarding(mesh.send_now, mesh.peers_by_identity)
         self.observed_addresses: tuple[Address, ...] = ()
         """Where peers and STUN servers last saw this node's UDP port, public addresses first."""
         self.stun_servers = stun_servers
@@ -132,13 +132,13 @@ class NatTraversal:
         between rounds.
         """
         own, pauses = self._credentials.identity, backoff.FORWARDED.pauses()
+        if self._mesh.local_links is not None:
+            await trio.sleep(BLUETOOTH_GRACE_SECONDS)
         while not peer.is_forgotten:
             if peer.channel is not None:
                 await peer.wait_unlinked()
                 pauses = backoff.FORWARDED.pauses()
             await trio.sleep(backoff.FORWARDED.head_start(own, peer.identity))
-            if self._mesh.local_links is not None and not peer.counters.links:
-                await trio.sleep(BLUETOOTH_GRACE_SECONDS)
             if trio.current_time() < peer.unreachable_since + UNREACHABLE_SECONDS:
                 continue
             await trio.sleep(max(0.0, peer.banned_until - trio.current_time()))
@@ -227,7 +227,7 @@ class NatTraversal:
         """Attempt NAT hole punching, with exponential backoff, while a peer's link is indirect."""
         policy, pauses = backoff.PUNCHED, backoff.PUNCHED.pauses()
         while not peer.is_forgotten:
-            if peer.rank not in {PathRank.FORWARDED, PathRank.BROKERED}:
+            if not self._may_punch(peer):
                 peer.linked_indirectly = trio.Event()
                 await peer.linked_indirectly.wait()
                 await trio.sleep(policy.head_start(self._credentials.identity, peer.identity))
@@ -248,6 +248,12 @@ class NatTraversal:
                 await trio.sleep(backoff.jittered(next(pauses)))
                 if peer.rank is PathRank.BROKERED:
                     await self._brokered_punches.wait_turn()
+
+    def _may_punch(self, peer: PeerState) -> bool:
+        """Return True if a peer's link is indirect, unless the table may have no network at all."""
+        if peer.channel is None or peer.rank > PathRank.FORWARDED:
+            return False
+        return bool(self.stun_servers) or not peer.channel.link.path.starts_over_bluetooth
 
     async def _answer_punch(self, peer: PeerState) -> None:
         """Answer a peer's hole-punching request: send the local addresses and probe its own.

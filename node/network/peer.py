@@ -11,6 +11,7 @@ from node.network.channel import Channel, PathRank, PeerCounters
 from node.network.dial_schedule import DialSchedule
 from node.replica.effects import PeerId
 from transport.base import Address
+from transport.link import IDLE_TIMEOUT_SECONDS
 from transport.rate_limit import TokenBucket
 
 INBOX_FRAMES_MAX = 200
@@ -22,6 +23,12 @@ STALL_MEMORY_SECONDS = 40
 A handshake succeeded between the two, so the peer is running. On a path that drops large packets,
 a link stalls about every 10 s, or every 15 s if only the second dialer can connect.
 """
+SLOW_ROUND_TRIP_SECONDS = 1.0
+"""A path becomes slow at this smoothed round-trip time, and stays slow at half of it."""
+SLOW_MEMORY_SECONDS = 60
+"""How long a path counts as slow after that. Longer timers shorten its queue, but not its rate."""
+SLOW_IDLE_TIMEOUT_SECONDS = 60
+"""Idle timeout of a link whose pings may wait in a long queue."""
 NEW_LINKS_BURST = 10
 """New links with one peer that are accepted at once. After that, one per second is. Each link makes
 this node send its status, its pending actions and other catch-up messages.
@@ -101,12 +108,31 @@ class PeerState:
     version: tuple[int, ...] = ()
     stalled_at: tuple[float, float] = (-math.inf, -math.inf)
     """When the last two links that stopped delivering data were closed, in order."""
+    slow_until: float = -math.inf
+    """Until when the path counts as slow because of its round-trip time."""
     counters: PeerCounters = field(default_factory=PeerCounters)
 
     @property
     def keeps_stalling(self) -> bool:
         """True if links to the peer open, but then stop delivering data."""
         return trio.current_time() < self.stalled_at[0] + STALL_MEMORY_SECONDS
+
+    @property
+    def is_slow(self) -> bool:
+        """True if the link starts over Bluetooth, or recently had a long queue (PROTOCOL 14)."""
+        is_bluetooth = self.channel is not None and self.channel.link.path.starts_over_bluetooth
+        return is_bluetooth or trio.current_time() < self.slow_until
+
+    def check_speed(self, channel: Channel) -> None:
+        """Update `is_slow` and the idle timeout from the round-trip time of this peer's link."""
+        link = channel.link
+        if link.path.round_trip >= SLOW_ROUND_TRIP_SECONDS / (2 if self.is_slow else 1):
+            self.slow_until = trio.current_time() + SLOW_MEMORY_SECONDS
+        # A queue at a forwarder is not visible, and a direct Bluetooth link has a short one.
+        is_forwarded = channel.rank is PathRank.FORWARDED
+        is_queued = self.is_slow or (is_forwarded and self.keeps_stalling)
+        is_queued &= channel.rank is not PathRank.BLUETOOTH
+        link.idle_timeout_seconds = SLOW_IDLE_TIMEOUT_SECONDS if is_queued else IDLE_TIMEOUT_SECONDS
 
     @property
     def rank(self) -> PathRank:

@@ -74,6 +74,8 @@ class InputKind(enum.IntEnum):
     """A slow write to the disk, dated at its start. The argument is its duration in ms."""
 
 
+SLOW_LINK = b"slow"
+"""The data of a `PEER_UP` input for a slow link. It is empty for any other link."""
 _PEER_KINDS = {InputKind.PEER_UP, InputKind.PEER_DOWN, InputKind.RECEIVE}
 _SINGLE_ARGUMENT_KINDS = {
     InputKind.PEER_UP, InputKind.PEER_DOWN, InputKind.ENTROPY, InputKind.SLOW_SYNC

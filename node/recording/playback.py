@@ -11,6 +11,7 @@ from consensus.protocol.messages import parse_frame
 from consensus.simplex.double_sign_guard import SigningFloor
 from node.game.params import decode_params
 from node.recording.entries import (
+    SLOW_LINK,
     CallResult,
     Input,
     InputKind,
@@ -138,7 +139,8 @@ class Playback:
             case InputKind.START:
                 return replica.start(now)
             case InputKind.PEER_UP:
-                return replica.peer_up(PeerId(arguments[0][0]), now)
+                peer, data = arguments[0]
+                return replica.peer_up(PeerId(peer), now, is_slow=data == SLOW_LINK)
             case InputKind.PEER_DOWN:
                 return replica.peer_down(PeerId(arguments[0][0]), now)
             case InputKind.RECEIVE:

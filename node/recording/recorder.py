@@ -19,6 +19,7 @@ from node.game.params import encode_params
 from node.recording.entries import (
     BARE_INPUT,
     INPUT,
+    SLOW_LINK,
     CallResult,
     InputKind,
     RunStart,
@@ -203,10 +204,10 @@ class RecordedReplica(Replica):
         with self.tape.begin_input(_START, now):
             return super().start(now)
 
-    def peer_up(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
+    def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> list[ReplicaEffect]:
         """Record and handle a new link to a peer."""
-        with self.tape.begin_input(_PEER_UP, now, [(peer, b"")]):
-            return super().peer_up(peer, now)
+        with self.tape.begin_input(_PEER_UP, now, [(peer, SLOW_LINK if is_slow else b"")]):
+            return super().peer_up(peer, now, is_slow=is_slow)
 
     def peer_down(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
         """Record and handle the loss of the link to a peer."""

@@ -11,7 +11,7 @@ from typing import Protocol, TypeVar
 from consensus.crypto.signing import PublicKey, Signer, domain_and_payload
 from consensus.protocol.messages import DealMessage
 from consensus.simplex.chain import LoadBlock
-from consensus.vss.dealing import BATCH, DealHeader, HeldShares, parse_plaintext, redact_plaintext
+from consensus.vss.dealing import DealHeader, HeldShares, parse_plaintext, redact_plaintext
 from consensus.vss.keys import DiceKey, OwnDealing
 from node.replica.key_ring import EpochKeys
 from node.replica.peer_budget import Stopwatch
@@ -144,7 +144,7 @@ class TapedDiceKey:
             dealings.append(self._key.deal(chain_id, epoch, dealer, batch, t, box_keys))
             return dealings[0].header.root
 
-        header = DealHeader(epoch, dealer, batch, BATCH, self._tape.call(bytes, compute))
+        header = DealHeader(epoch, dealer, batch, self._tape.call(bytes, compute))
         return TapedDealing(header, len(box_keys), dealings, self._tape)
 
     def decrypt_shares(

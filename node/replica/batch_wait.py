@@ -3,7 +3,7 @@
 A block has a high fixed cost, and a busy node submits its next action just after the previous one
 is finalized. A leader that proposed as soon as the first such action arrived would leave the others
 for the next block. A node counts as busy only after eight large actions in a row, so human players
-never cause this delay.
+never cause this delay. On a slow network, the leader also waits briefly for the bets after a roll.
 """
 
 from node.game.receipts import BlockResult
@@ -25,18 +25,24 @@ BATCH_WAIT_DELTAS = 2
 """Maximum batching delay, in multiples of Δ̂, counted from when this node saw the parent block. It
 is shorter than the proposal timeout.
 """
+SLOW_DELTA_MS = 1_000
+"""From this Δ̂ on, the leader waits up to Δ̂/2 after a roll for all who acted before that roll.
+
+Players who bet again at once then share one block, where each further block would take longer.
+"""
 
 
 class BatchWait:
     """Tracks the busy players whose next actions the leader briefly waits for."""
 
-    __slots__ = ("_expected_seqs", "_streaks", "_until_ms")
+    __slots__ = ("_expected_seqs", "_next_seqs", "_streaks", "_until_ms")
 
     def __init__(self) -> None:
         """Start with no players whose next action the leader would wait for."""
         # player -> (height of its last action, streak length)
         self._streaks: dict[int, tuple[int, int]] = {}
         self._expected_seqs: dict[int, int] = {}  # player -> expected sequence number
+        self._next_seqs: dict[int, int] = {}  # the same for all who have acted since the last roll
         self._until_ms = 0
 
     def on_parent(self, parent: BlockResult, clock_ms: int, delta_ms: int) -> None:
@@ -58,7 +64,12 @@ class BatchWait:
                 self._streaks[player] = parent.height, count
             if count >= BUSY_STREAK:
                 self._expected_seqs[player] = seq + 1
+            self._next_seqs[player] = seq + 1
         self._until_ms = clock_ms + BATCH_WAIT_DELTAS * delta_ms
+        if parent.rolls:
+            if delta_ms >= SLOW_DELTA_MS:
+                self._expected_seqs, self._until_ms = self._next_seqs, clock_ms + delta_ms // 2
+            self._next_seqs = {}
 
     def until_ms(self, mempool: Mempool) -> int:
         """Return until when the leader waits for expected actions, or 0 if none is missing.

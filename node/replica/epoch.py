@@ -5,7 +5,7 @@ then the other members in slot order. All other code identifies peers by member 
 translates between the two. A follower does not run a beacon.
 """
 
-from collections.abc import Container, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from consensus.beacon.participant import Beacon, RollWaiting
@@ -205,10 +205,12 @@ class Epoch:
 
     # Input methods. Each only records its input; the caller then calls `advance`.
 
-    def start(self, now: Now, linked: Container[int]) -> None:
-        """Start or resume the engine and the beacon. This node has links to the `linked` slots."""
+    def start(self, now: Now, linked: Mapping[int, bool]) -> None:
+        """Start or resume the engine and the beacon. `linked` is as in `Replica`."""
         for slot in self._index:
-            if slot not in linked:
+            if slot in linked:
+                self.set_slow(slot, is_slow=linked[slot])
+            else:
                 self.peer_down(slot)
         self.engine.start(now)
         self.on_finalized(self.execution.final, self.execution.base, now)
@@ -227,6 +229,7 @@ class Epoch:
             items: The system items in the block.
         """
         if self.beacon is not None:
+            self.beacon.delta_ms = self.engine.timing.delta_ms
             self.beacon.finalized(
                 state.beacon, now, block=block, needed=state.game.has_bets(), items=items
             )
@@ -239,6 +242,11 @@ class Epoch:
             if self.beacon is not None and index < self.execution.validators.n:
                 self.beacon.peer_up(index, now)
                 self._send_evidence(index)
+
+    def set_slow(self, peer: int, *, is_slow: bool) -> None:
+        """Record whether the link to a peer is slow. Only links to validators affect the timers."""
+        if (index := self._index.get(peer)) is not None:
+            self.engine.timing.set_slow(index, is_slow=is_slow)
 
     def peer_down(self, peer: int) -> None:
         """Record that this node has no link to a peer."""
@@ -291,6 +299,9 @@ class Epoch:
             is_action_ready or changes != self._processed_changes,
             changes,
         )
+        if timing.slow_mask:
+            items = self._system_items(self.execution.state_of(engine.tip.hash))
+            timing.expected_bytes = sum(map(len, items))
         effects = engine.advance(now, new_input=has_new_input)
         if beacon is not None and engine.sealed is None:
             beacon.delta_ms = engine.timing.delta_ms

@@ -190,8 +190,8 @@ class Replica:
         self._absence = AbsenceWatch()
         self.early_dice = EarlyDice()
         """The dice that this node has reconstructed for rolls that are not settled yet."""
-        self.linked: dict[int, None] = {}
-        """The slots of the peers to which this node has a link, oldest link first."""
+        self.linked: dict[int, bool] = {}
+        """Whether each link is slow, by the slot of its peer, oldest link first."""
         self._transfer = StateTransfer(self._chain_context, recovered, self.linked)
         self.snapshot_height = state.height
         """The height of the newest snapshot, from which a restart executes the blocks again."""
@@ -236,9 +236,13 @@ class Replica:
         self._send_pending(None, now)
         return self._step(now)
 
-    def peer_up(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
-        """Handle a newly connected peer by sending it the messages that it may have missed."""
-        self.linked[peer] = None
+    def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> list[ReplicaEffect]:
+        """Handle a newly connected peer by sending it the messages that it may have missed.
+
+        A link that `is_slow` lengthens the timers (PROTOCOL 8).
+        """
+        self.linked[peer] = is_slow
+        self._epoch.set_slow(peer, is_slow=is_slow)
         self._next_catch_up_ms.pop(peer, None)
         self._transfer.peer_up(peer)
         self._epoch.peer_up(peer, now)

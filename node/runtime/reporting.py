@@ -22,10 +22,10 @@ from node.views.versions import versions_text
 _CONNECTIONS = {
     PathRank.NONE: "",
     PathRank.BROKERED: "relay",
-    PathRank.FORWARDED: "member",
     PathRank.BLUETOOTH: "bluetooth",
     PathRank.DIRECT: "direct",
 }
+"""A forwarded link is missing here, because it describes itself: "through Ben"."""
 
 
 def table_view(
@@ -80,9 +80,13 @@ def table_view(
 
 def _connections(runtime: ProtocolRuntime) -> tuple[str, ...]:
     """Return `TableView.connections`. Guests see it too, so it has no addresses."""
-    ranks = {peer.identity: peer.rank for peer in runtime.mesh.other_peers}
+    paths = {
+        peer.identity: _CONNECTIONS.get(peer.rank, peer.channel.link.remote)
+        for peer in runtime.mesh.other_peers
+        if peer.channel is not None
+    }
     members = runtime.replica.final.membership.members
-    return tuple(_CONNECTIONS[ranks.get(member.identity, PathRank.NONE)] for member in members)
+    return tuple(paths.get(member.identity, "") for member in members)
 
 
 def welcome_text(runtime: ProtocolRuntime, slot: int) -> str:

@@ -368,9 +368,7 @@ class ProtocolRuntime:
             while self.halted is None and not self.replica.is_done:
                 steps += 1
                 self._wakeup.poll()
-                if not (
-                    self.mesh.has_input or self.submissions.queued or self._guest_actions.queued
-                ):
+                if not (self.mesh.has_input or self._can_submit or self._guest_actions.queued):
                     steps = 0
                     await self._wakeup.wait(self.replica.deadline_ms)
                 elif steps % STEPS_WITHOUT_YIELD_MAX == 0:
@@ -415,7 +413,7 @@ class ProtocolRuntime:
             effects += self._handle_link_changes(now)
         if (frames := self.mesh.take(BATCH_FRAMES_MAX)) and not self.is_suspended:
             effects += replica.receive(frames, now)
-        if self.submissions.queued:
+        if self._can_submit:
             effects += self._submit(self.submissions.take(), now)
         if self._guest_actions.queued:
             effects += replica.forward(self._guest_actions.take(), now)
@@ -428,13 +426,18 @@ class ProtocolRuntime:
         self.mesh.throttle(self.replica.budget.postponed)
         self.health.check(self.replica, self.halted)
 
+    @property
+    def _can_submit(self) -> bool:
+        """A newcomer's operations stay queued until its node has caught up with its admission."""
+        return bool(self.submissions.queued) and self.replica.player is not None
+
     def _handle_link_changes(self, now: Now) -> list[ReplicaEffect]:
         """Publish the mesh's link changes, and notify the replica of each."""
         effects: list[ReplicaEffect] = []
         for peer, up in self.mesh.take_changes():
             self.events.publish(LinkChanged(peer, up))
             if up:
-                effects += self.replica.peer_up(peer, now)
+                effects += self.replica.peer_up(peer, now, is_slow=self.mesh.is_slow(peer))
             else:
                 effects += self.replica.peer_down(peer, now)
         return effects
@@ -532,7 +535,7 @@ class ProtocolRuntime:
         effects = self.replica.start(now)
         for slot, peer in enumerate(self.mesh.statistics()):
             if peer.up and slot != self.replica.player:
-                effects += self.replica.peer_up(PeerId(slot), now)
+                effects += self.replica.peer_up(PeerId(slot), now, is_slow=self.mesh.is_slow(slot))
         return effects
 
     @property

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import msgspec
 
-from consensus.encoding import DecodeError, Record, decode_as, encode
+from consensus.encoding import DecodeError, Record, convert_as, decode_as, encode
 from node.errors import OperatorError
 from node.storage.config import DataDir
 from node.storage.files import read_checksummed, write_atomic
@@ -26,6 +26,7 @@ class AppSettings(Record, frozen=True):
         guest_group: The id of the group at whose table the app last served guests.
         guest_port: The guest server's port, or 0. A browser keeps a guest's key for each port.
         table_port: The port that the node picked for its last table, or 0.
+        bluetooth: True if the player has turned on the app's Bluetooth switch.
     """
 
     port: Port = 0
@@ -36,13 +37,14 @@ class AppSettings(Record, frozen=True):
     guest_group: bytes = b""
     guest_port: Port = 0
     table_port: Port = 0
+    bluetooth: bool = False
 
 
 def load_app_settings(data_dir: DataDir) -> AppSettings:
     """Return the stored settings. If they are missing or damaged, the app only needs a new link."""
     try:
         data = read_checksummed(data_dir.app_settings, _TAG, SETTINGS_BYTES_MAX)
-        return decode_as(data, AppSettings)
+        return convert_as(decode_as(data, tuple), AppSettings)  # A newer field has its default.
     except (OperatorError, DecodeError):
         return AppSettings()
 

@@ -83,7 +83,7 @@ class LobbyView:
         invite: On the host's side, the link for computers; otherwise "".
         requests: On the host's side, the uninvited players who wait to be let in.
         removed_names: The names on this player's removed list.
-        warning: Why no relay can be reached, or that players use different versions; or "".
+        warning: A problem with the relays, the players' versions or Bluetooth; or "".
     """
 
     table: str

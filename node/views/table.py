@@ -184,7 +184,7 @@ class TableView:
         quorum_shortfall: How many more validators must connect before a block can be finalized.
         offline: The names of the validators to which this node has no link.
         connections: How this node is connected to each of `players`: `direct`, `bluetooth`,
-            `member` (through another player's node), `relay`, or "" if it has no link.
+            `through NAME` (that player's node forwards), `relay`, or "" if it has no link.
         no_vote_text: The reason why this node is not voting although it is a validator, or "".
         clock_text: A warning that this computer's clock is wrong, or "".
         version_text: A notice that players use different versions of BitCraps, or "".

@@ -22,7 +22,8 @@ class EarlierGame:
         date_ms: When the game was last played, in milliseconds since the Unix epoch.
         players: The number of players.
         net: The chips that this player has won, or lost if negative.
-        can_resume: True if the game has not ended, and this computer still has its table.
+        can_resume: True if the game has not ended, this computer still has its table, and the
+            table has not removed this player.
         has_result: True if a result is stored.
         has_unsettled_roll: True if a roll is pending. Deleting the game then needs `force`.
     """
@@ -47,6 +48,7 @@ class HomeGroup:
         people: The standings of all of its games that count, the biggest winner first.
         me: The index of this player in `people`, or -1.
         games: The games that this player has attended and not deleted, newest first.
+        results_waiting: The number of results that count only once this player confirms them.
     """
 
     id: str
@@ -54,6 +56,7 @@ class HomeGroup:
     people: tuple[PlayerStanding, ...]
     me: int
     games: tuple[EarlierGame, ...]
+    results_waiting: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,7 +74,10 @@ class AppState:
         warnings: The node's warnings for its owner, as complete sentences. In the stage `table`,
             the page shows those of the `PageState` instead.
         lobby: The lobby, in the stage `lobby`.
-        nearby: The tables on the local network, in the stage `home`.
+        bluetooth: Whether the player has turned Bluetooth on.
+        bluetooth_notice: Which computers a table needs over Bluetooth, or "" if that is off.
+        bluetooth_problem: On Home, why Bluetooth does not work although it is on, or "".
+        nearby: The tables on the local network and in Bluetooth range, in the stage `home`.
         groups: The player's groups, the last one played first, in the stage `home`.
     """
 
@@ -84,19 +90,26 @@ class AppState:
     internet_notice: str = ""
     warnings: tuple[str, ...] = ()
     lobby: LobbyState | None = None
+    bluetooth: bool = False
+    bluetooth_notice: str = ""
+    bluetooth_problem: str = ""
     nearby: tuple[NearbyTable, ...] = ()
     groups: tuple[HomeGroup, ...] = ()
 
 
-async def app_events(app: Watched[AppState]) -> AsyncGenerator[bytes, None]:
-    """Yield the whole state as JSON, now and after each change.
+async def app_events(app: Watched[AppState], viewers: Watched[int]) -> AsyncGenerator[bytes, None]:
+    """Yield the whole state as JSON, now and after each change, and count as one of `viewers`.
 
     A slow consumer skips intermediate states. An empty value is a heartbeat.
     """
     sent = None
-    while True:
-        state, changed = app.value, app.changed
-        yield b"" if state == sent else msgspec.json.encode(state)
-        sent = state
-        with trio.move_on_after(HEARTBEAT_SECONDS):
-            await changed.wait()
+    viewers.set(viewers.value + 1)
+    try:
+        while True:
+            state, changed = app.value, app.changed
+            yield b"" if state == sent else msgspec.json.encode(state)
+            sent = state
+            with trio.move_on_after(HEARTBEAT_SECONDS):
+                await changed.wait()
+    finally:
+        viewers.set(viewers.value - 1)

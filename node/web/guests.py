@@ -271,8 +271,8 @@ class GuestServer(BaseServer):
                 "the game has not started: wait for the host", ErrorCode.UNAVAILABLE
             )
         return Guest(
-            self._node, self._rate, feed=self._feed, app=self._app, server=self,
-            address=request.address, is_remote=request.is_remote,
+            self._node, self._rate, feed=self._feed, app=self._app, app_viewers=Watched(0),
+            server=self, address=request.address, is_remote=request.is_remote,
         )  # fmt: skip
 
     def allows_origin(self, origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
@@ -330,9 +330,7 @@ def _lan_host() -> str:
     """Return this computer's best address as the host of a URL, or raise `OperatorError`."""
     addresses = local_addresses()
     if not addresses:
-        raise OperatorError(
-            "this computer is not connected to a network, so guests cannot reach it"
-        )
+        raise OperatorError("phones need Wi-Fi, and this computer is not connected to a network")
     ip = addresses[0].ip
     return f"[{ip}]" if ip.version == 6 else str(ip)
 

@@ -9,6 +9,8 @@ from consensus.protocol.validators import faults_tolerated
 from node.game.params import JoinRule, decode_params
 from node.game.registry import valid_rules
 from node.lifecycle.group import OpenGroup
+from node.network.adapter import hosting_warning
+from node.network.interfaces import local_addresses
 from node.network.site_link import guest_link, internet_notice, site_link
 from node.replica.genesis import lobby_id_of
 from node.settings.new_table import table_summary
@@ -39,8 +41,10 @@ class LobbyState:
         link: The link for phones and computers, or only the invite if phones cannot join.
         address: The guest server's `host:port`, or "" if phones cannot join or use the site.
         qr: The QR code for phones as rows of "0" and "1", without a margin.
+        has_network: False if the host has no IP network, so that its link cannot be sent.
+        bluetooth: Whether computers in the host's Bluetooth range can join.
         requests: The uninvited players who wait for the host's approval.
-        notice: A problem with the relays or versions, or why phones cannot join; otherwise "".
+        notice: The lobby's warning, or why phones cannot join; otherwise "".
         internet_notice: On a computer, which servers internet play uses, or "" if it is off.
     """
 
@@ -58,6 +62,8 @@ class LobbyState:
     link: str = ""
     address: str = ""
     qr: tuple[str, ...] = ()
+    has_network: bool = True
+    bluetooth: bool = False
     requests: tuple[JoinRequestView, ...] = ()
     notice: str = ""
     internet_notice: str = ""
@@ -65,13 +71,13 @@ class LobbyState:
 
 @dataclass(frozen=True, slots=True)
 class NearbyTable:
-    """A table that is advertised on the local network. Anyone there can forge all of the fields.
+    """A table that is advertised nearby. Anyone there can forge all of the fields.
 
     Attributes:
         id: Selects this advertisement in a request to join.
         table: The table's name.
         host: The nickname of the player who advertises it.
-        address: The host name or IP address that joining would dial.
+        address: The host name or IP address that joining would dial, or "" for Bluetooth.
         started: Whether the game is already running.
     """
 
@@ -107,8 +113,11 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
     if not is_host:
         return state
     state = replace(
-        state, is_host=True, players=lobby.players, requests=lobby.requests, link=lobby.invite
-    )
+        state, is_host=True, players=lobby.players, requests=lobby.requests, link=lobby.invite,
+        bluetooth=group.player.bluetooth is not None and not hosting_warning(),
+    )  # fmt: skip
+    if not (guest_address or local_addresses()):
+        return replace(state, has_network=False)
     # Phones do not need the invite, and a smaller code scans from farther away.
     phone_link = site_link(internet, group.identity, group.secret)
     if is_closed or not (phone_link or guest_address):

@@ -45,7 +45,7 @@ class GetApp(Request, frozen=True):
         return caller.app.value
 
     def events(self, caller: Visitor) -> AsyncGenerator[bytes, None]:
-        return app_events(caller.app)
+        return app_events(caller.app, caller.app_viewers)
 
 
 @ROUTES.add("GET /table", callers=Callers.EVERYONE)

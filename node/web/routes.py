@@ -45,6 +45,8 @@ class Visitor(Caller):
 
     feed: TableFeed
     app: Watched[AppState]
+    app_viewers: Watched[int]
+    """The number of open streams of `app`. A hidden tab closes its stream."""
 
     def viewer(self, _key: str) -> bytes:
         """Return the feed's key for a viewer who claims an identity key in hexadecimal."""

@@ -12,6 +12,7 @@ from tests.transport.links import A, B, LinkEnd, credentials
 from transport.base import LinkClosed
 from transport.ble.chunking import ChunkProtocol
 from transport.framing import join_frames
+from transport.link import COUNT_BYTES
 from transport.stream_carrier import StreamCarrier
 
 CHUNK_BYTES = 20
@@ -47,7 +48,8 @@ def _feed_records(attack: LinkBytes, sandbox: Sandbox) -> bool:
             await ours.send_all(attack.before)
             await attacker.open(StreamCarrier(ours, "node"), initiator=True)
             if attacker.link is not None:
-                records = map(attacker.link._encrypt_records, filter(None, attack.plaintexts))
+                encrypt = attacker.link._sending.encrypt
+                records = ([encrypt(b"", bytes(COUNT_BYTES) + data)] for data in attack.plaintexts)
                 with suppress(trio.BrokenResourceError):
                     for data in (*map(join_frames, records), attack.after):
                         await ours.send_all(data)

@@ -25,9 +25,9 @@ class _InputLog:
     def __getattr__(self, name: str) -> Any:
         attribute = getattr(self._replica, name)
 
-        def log_and_call(*arguments: object) -> object:
+        def log_and_call(*arguments: object, **options: object) -> object:
             self._inputs.append((name, arguments))
-            return attribute(*arguments)
+            return attribute(*arguments, **options)
 
         return log_and_call if name in REPLICA_INPUTS else attribute
 

@@ -222,7 +222,7 @@ REASONS: Mapping[str, str] = {
     "consensus/simplex/chain.py Chain.execute: header.parent_view != parent.view": (
         "the parent's certificate already fixes the parent's view"
     ),
-    ("consensus/vss/dealing.py parse_plaintext: len(box.paths) != BATCH * depth * DIGEST_BYTES"): (
+    ("consensus/vss/dealing.py parse_plaintext: len(box.paths) != size * depth * DIGEST_BYTES"): (
         "shorter paths fail verification, and the excess of longer paths is never read"
     ),
     (

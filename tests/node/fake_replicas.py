@@ -71,7 +71,7 @@ class ScriptedReplica:
         timing=SimpleNamespace(clock_lead_ms=None),
     )
     validators = SimpleNamespace(q=0, n=1)
-    player = None
+    player = 0
     is_done = False
     budget = SimpleNamespace(postponed=())
 
@@ -96,7 +96,7 @@ class ScriptedReplica:
     def start(self, now: Now) -> Effects:
         return self._record_call("start", now)
 
-    def peer_up(self, peer: PeerId, now: Now) -> Effects:
+    def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> Effects:
         return self._record_call("peer_up", peer)
 
     def peer_down(self, peer: PeerId, now: Now) -> Effects:

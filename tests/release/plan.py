@@ -9,6 +9,7 @@ from itertools import zip_longest
 
 from netsim.checkers.house_edge import combine_sums
 from netsim.runner.sweep import find_dice_bias
+from tests.bluetooth_lab.images import PROGRAMS as LAB_PROGRAMS
 from tests.release.runner import PRODUCT_CODE, CriterionError, Job, Result, Step
 from tests.windows.wine import REQUIRED_PROGRAMS
 
@@ -49,6 +50,7 @@ SWEEPS = {
     "lifecycle": Seeds(100, 3.2),
     "crashes": Seeds(100, 2.3),
     "equivocator": Seeds(100, 1.4),
+    "slow-links": Seeds(20, 8.0),
     "small-queues": Seeds(100, 1.6),
     "cities": Seeds(40, 1.4),
     "relay": Seeds(60, 3.4),
@@ -253,6 +255,8 @@ STEPS = (
          summarize_both_parts, (NEWEST_PYTHON, *TEST_PROGRAMS)),
     Step("windows", "`make test-windows`", [Job("wine", ("make", "test-windows"))],
          lambda results: find_last("under Wine: (.*)", results[0])[1], tuple(REQUIRED_PROGRAMS)),
+    Step("bluetooth", "`make test-bluetooth`", [Job("lab", ("make", "test-bluetooth"))],
+         lambda results: count_tests(results[0]), tuple(LAB_PROGRAMS)),
     Step("long", "Tests marked `long`, and property tests", long_test_jobs(), summarize_long_tests,
          TEST_PROGRAMS),
     netsim_step("twins", "Twins", on_one_core(*STRESS, "twins")),

@@ -23,6 +23,9 @@ class MemoryCarrier:
     ) -> None:
         """Use `memory_pair` to create connected carriers."""
         self._sending, self._receiving, self._remote = sending, receiving, remote
+        self.bytes_received = 0
+        self.path = PathInfo("memory")
+        """The path that the carrier reports. It has no latency and no loss."""
         self._ready: list[bytes] = []
         self._unsent: tuple[bytes, ...] = ()
 
@@ -30,11 +33,6 @@ class MemoryCarrier:
     def remote(self) -> str:
         """The name of the other end, for log messages."""
         return self._remote
-
-    @property
-    def path(self) -> PathInfo:
-        """The in-memory path, which has no latency and no loss."""
-        return PathInfo("memory")
 
     @property
     def idle_seconds(self) -> float:
@@ -72,7 +70,8 @@ class MemoryCarrier:
         """Wait for the peer's next write and return its frames. Raises `LinkClosed`."""
         if not self._ready:
             try:
-                return list(await self._receiving.receive())
+                self._ready = list(await self._receiving.receive())
+                self.bytes_received += sum(map(len, self._ready))
             except trio.ClosedResourceError:
                 raise LinkClosed(LinkFault.LOCAL) from None
             except trio.EndOfChannel:

@@ -5,6 +5,7 @@ import os
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 import pytest
 import trio
@@ -22,15 +23,18 @@ from tests.transport.links import (
     open_link_pair,
 )
 from tests.transport.memory import MemoryCarrier, memory_pair
-from transport.base import RECORD_BYTES_MAX, Counters, LinkClosed, LinkFault, LinkRefused
+from transport.base import RECORD_BYTES_MAX, Counters, LinkClosed, LinkFault, LinkRefused, PathInfo
 from transport.framing import join_frames
+from transport.in_transit import SENT_BYTES_MAX
 from transport.link import (
     BATCH_FRAMES_MAX,
+    COUNT_BYTES,
     HANDSHAKE_TIMEOUT_SECONDS,
     IDLE_TIMEOUT_SECONDS,
     MESSAGE_BYTES_MAX,
     NO_CHAIN,
     PING_SECONDS,
+    RECORD_DATA_BYTES_MAX,
     REKEY_RECORDS,
     TIMEOUT_POLL_SECONDS,
     WRITE_TIMEOUT_SECONDS,
@@ -38,6 +42,10 @@ from transport.link import (
     open_link,
 )
 from transport.noise import Handshake
+from transport.stream_carrier import StreamCarrier
+
+NO_COUNT = bytes(COUNT_BYTES)
+"""The start of a record that acknowledges nothing."""
 
 
 async def receive(link: Link, count: int) -> list[bytes]:
@@ -236,16 +244,16 @@ async def dial_raw(
     handshake.read((await carrier.receive_frames())[0])
     last = handshake.write(payload)
     sending, _ = handshake.split()
-    records = [sending.encrypt(b"", join_frames([frame])) for frame in frames]
+    records = [sending.encrypt(b"", NO_COUNT + join_frames([frame])) for frame in frames]
     await carrier.send_frames([last, *records])
 
 
 IDENTITY = A.identity.public_key
 PAYLOADS: dict[str, Callable[[bytes], bytes]] = {
     "empty": lambda _: b"",
-    "unknown version": lambda h: b"\x01" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(8),
-    "too short": lambda h: b"\x02" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(7),
-    "too long": lambda h: b"\x02" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(9),
+    "unknown version": lambda h: b"\x02" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(8),
+    "too short": lambda h: b"\x03" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(7),
+    "too long": lambda h: b"\x03" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(9),
 }
 
 
@@ -272,7 +280,7 @@ async def test_records_sent_together_with_the_last_handshake_message_are_deliver
         nursery.start_soon(
             dial_raw,
             other,
-            lambda h: b"\x02" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(8),
+            lambda h: b"\x03" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(8),
             b"one",
             b"two",
         )
@@ -354,7 +362,7 @@ async def test_oversized_length_prefix_closes_the_link_before_the_payload_arrive
     left, right = pair.links
     # Act as a malicious peer that has the session keys but ignores the limit.
     head = (MESSAGE_BYTES_MAX + 1).to_bytes(4, "big")
-    await pair.carriers[0].send_frames([left._sending.encrypt(b"", head)])
+    await pair.carriers[0].send_frames([left._sending.encrypt(b"", NO_COUNT + head)])
     with pytest.raises(LinkClosed) as error:
         await right.receive()
     assert error.value.fault is LinkFault.OVERSIZED
@@ -367,7 +375,7 @@ async def test_ping_frames_are_rate_limited_and_not_delivered_to_the_reader(
     pair = await open_link_pair()
     left, right = pair.links
     stream = join_frames([b""] * 1000 + [b"x"] + [b""] * 1000)
-    await pair.carriers[0].send_frames([left._sending.encrypt(b"", stream)])
+    await pair.carriers[0].send_frames([left._sending.encrypt(b"", NO_COUNT + stream)])
     start = trio.current_time()
     assert await right.receive() == [b"x"]
     assert trio.current_time() - start >= 2, "a flood of pings must be rate-limited"
@@ -380,7 +388,9 @@ async def test_tiny_records_that_complete_no_frame_are_rate_limited_like_pings(
     pair = await open_link_pair()
     left, right = pair.links
     stream = join_frames([bytes(1_000)])
-    records = [*[b""] * 1_003, stream] if empty else [bytes((byte,)) for byte in stream]
+    records = [NO_COUNT + bytes((byte,)) for byte in stream]
+    if empty:  # Most of these records are even too short for their count.
+        records = [*(NO_COUNT[: size % 5] for size in range(1_003)), NO_COUNT + stream]
     await pair.carriers[0].send_frames([left._sending.encrypt(b"", piece) for piece in records])
     start = trio.current_time()
     assert await right.receive() == [bytes(1_000)]
@@ -476,27 +486,119 @@ async def test_link_closes_as_stalled_when_the_peer_pings_but_never_reads(
     assert pair.left.counters.faults == {LinkFault.STALLED: 1}
 
 
-async def test_large_frame_on_a_slow_connection_triggers_no_idle_or_stall_timeout(
+class SlowStream(trio.abc.SendStream):
+    """An unbuffered stream that sends at a fixed rate, with 2 s between the pieces of a write."""
+
+    bytes_per_second = 500
+
+    def __init__(self, stream: trio.abc.SendStream) -> None:
+        self._stream = stream
+
+    async def wait_send_all_might_not_block(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        await self._stream.wait_send_all_might_not_block()
+
+    async def aclose(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        await self._stream.aclose()
+
+    async def send_all(self, data: bytes | bytearray | memoryview) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        for start in range(0, len(data), 2 * self.bytes_per_second):
+            piece = data[start : start + 2 * self.bytes_per_second]
+            await trio.sleep(len(piece) / self.bytes_per_second)
+            await self._stream.send_all(piece)
+
+
+async def open_slow_link(monkeypatch: pytest.MonkeyPatch) -> tuple[LinkEnd, LinkEnd]:
+    """Run a handshake over a pair of `SlowStream`s."""
+    monkeypatch.setattr(StreamCarrier, "path", PathInfo("slow"))
+    ends = LinkEnd(credentials(A)), LinkEnd(credentials(B))
+    async with trio.open_nursery() as nursery:
+        for end, stream in zip(ends, trio.testing.lockstep_stream_pair(), strict=True):
+            slow = trio.StapledStream(SlowStream(stream.send_stream), stream.receive_stream)
+            carrier = StreamCarrier(slow, "peer")
+            nursery.start_soon(partial(end.open, carrier, initiator=end is ends[0]))
+    return ends
+
+
+@pytest.mark.slow
+async def test_largest_frame_crosses_in_both_directions_at_once_at_500_bytes_per_second(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    send_frames = MemoryCarrier.send_frames
+    left, right = (end.link for end in await open_slow_link(monkeypatch))
+    assert left is not None
+    assert right is not None
+    frame = os.urandom(MESSAGE_BYTES_MAX)
 
-    async def send_slowly(carrier: MemoryCarrier, frames: Sequence[bytes]) -> None:
-        for frame in frames:
-            await trio.sleep(len(frame) / 4_000)
-            await send_frames(carrier, [frame])
+    async def expect_frame(link: Link) -> None:
+        assert await link.receive() == [frame]
 
-    pair = await open_link_pair()
-    monkeypatch.setattr(MemoryCarrier, "send_frames", send_slowly)
-    left, right = pair.links
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(left.keep_alive)
-        nursery.start_soon(right.keep_alive)
-        nursery.start_soon(left.send, [bytes(MESSAGE_BYTES_MAX)])
-        nursery.start_soon(LinkReader(left).run)
-        assert await receive(right, 1) == [bytes(MESSAGE_BYTES_MAX)]
-        assert trio.current_time() > 5 * WRITE_TIMEOUT_SECONDS
+        for link in (left, right):
+            nursery.start_soon(link.keep_alive)
+            nursery.start_soon(link.send, [frame])
+        async with trio.open_nursery() as readers:
+            for link in (left, right):
+                readers.start_soon(expect_frame, link)
+        assert trio.current_time() > MESSAGE_BYTES_MAX / 500
         nursery.cancel_scope.cancel()
+
+
+async def test_handshake_that_trickles_in_keeps_its_fixed_deadline(
+    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(SlowStream, "bytes_per_second", 10)
+    ends = await open_slow_link(monkeypatch)
+    assert [end.fault for end in ends] == [LinkFault.HALF_OPEN] * 2
+    assert trio.current_time() == pytest.approx(HANDSHAKE_TIMEOUT_SECONDS)
+
+
+async def test_frame_is_in_transit_until_the_record_with_its_last_byte_is_acknowledged(
+    autojump_clock: MockClock,
+) -> None:
+    pair = await open_link_pair()
+    left, right = pair.links
+    frames = [b"small", bytes(RECORD_DATA_BYTES_MAX), b"unsent"]
+    for frame in frames:
+        left.in_transit.on_queued(frame)
+    await left.send(frames[:2])
+    for delivered in range(3):
+        await right.send([b"reply"])
+        await left.receive()
+        assert [frame for frame in frames if frame in left.in_transit] == frames[delivered:]
+        if delivered < 2:
+            await right.receive()
+
+
+@pytest.mark.parametrize("count", [0, 2, 1 << 31, (1 << 32) - 1])
+async def test_false_count_acknowledges_nothing_and_the_tracked_frames_stay_bounded(
+    count: int, autojump_clock: MockClock
+) -> None:
+    pair = await open_link_pair()
+    left, right = pair.links
+    left.in_transit.on_queued(b"first")
+    await left.send([b"first"])
+    record = right._sending.encrypt(b"", count.to_bytes(COUNT_BYTES) + join_frames([b"x"]))
+    await pair.carriers[1].send_frames([record])
+    assert await left.receive() == [b"x"]
+    assert b"first" in left.in_transit
+    frames = [bytes((number,)) * (SENT_BYTES_MAX // 2) for number in range(3)]
+    for frame in frames:
+        left.in_transit.on_queued(frame)
+    assert left.send_nowait(frames)
+    assert [frame in left.in_transit for frame in frames] == [False, False, True]
+
+
+async def test_acknowledgements_continue_when_their_count_wraps_around(
+    autojump_clock: MockClock,
+) -> None:
+    left, right = (await open_link_pair()).links
+    left._sending.nonce = right._receiving.nonce = (1 << 8 * COUNT_BYTES) - 2
+    for _ in range(4):
+        left.in_transit.on_queued(b"request")
+        await left.send([b"request"])
+        assert b"request" in left.in_transit
+        await right.send(await right.receive())
+        await left.receive()
+        assert b"request" not in left.in_transit
 
 
 async def test_link_times_out_when_its_pings_block_on_a_full_send_buffer(

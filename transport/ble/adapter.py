@@ -7,46 +7,59 @@ characteristic there, because a notification reaches all subscribers of a charac
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection
-from contextlib import AsyncExitStack, suppress
-from dataclasses import dataclass
+import math
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
 from functools import partial
 
 import trio
 from bleak import BleakClient, BleakScanner
-from bleak.backends.client import BaseBleakClient
 from bleak.backends.device import BLEDevice
-from bleak.backends.scanner import BaseBleakScanner
+from bleak.backends.service import BleakGATTService
 from bleak.exc import (
     BleakBluetoothNotAvailableError,
     BleakBluetoothNotAvailableReason as Reason,
+    BleakError,
 )
 
 from transport.asyncio_thread import AsyncioThread
 from transport.base import LinkFault, LinkRefused
-from transport.ble.asyncio_bridge import BleConnection, ChunkStream, drop_connection
+from transport.ble.asyncio_bridge import (
+    DISCONNECT_TIMEOUT_SECONDS,
+    BleConnection,
+    ChunkStream,
+    ConnectedDevice,
+)
 from transport.ble.gatt import (
     CONNECTIONS_MAX,
     LINK_UUIDS,
-    REGISTER_INTERVAL_SECONDS,
+    NAME_BYTES,
+    NAME_UUID,
+    SERVICE_UUID_PREFIX,
     SLOT_UUID,
     TABLE_INFO_UUID,
-    ConnectedCentrals,
-    GattServer,
 )
 from transport.features import HAS_BLUEZ
 
 log = logging.getLogger(__name__)
-SERVICE_UUID_PREFIX = "b9ac6e05-8d1c-4f0e-"
-"""First half of every service UUID that a node advertises. The node chooses the second half."""
 TABLE_INFO_BYTES_MAX = 512
 """Maximum size of a characteristic value."""
 SCAN_SECONDS = 5
-CONNECT_TIMEOUT_SECONDS = 10
-QUERIED_DEVICES_MAX = 16
-"""Maximum number of devices queried in one scan, because an attacker can fake many."""
+START_SECONDS = 30
+"""Limit for starting a scan. Linux first completes a connection attempt, which can take 20 s."""
+CONNECT_TIMEOUT_SECONDS = 20
+"""Limit for connecting to a device, discovering its services and reading from it."""
+QUERY_SECONDS = 15
+"""A scan for tables starts no further read after this long, because a device can stall each."""
+TABLE_DEVICES_MAX = 64
+"""Maximum number of devices that a scan for tables remembers, because an attacker can fake many."""
+DISCONNECTS_PER_DEVICE_MAX = 4
+"""Limits the `bleak` clients that wait for the end of a device's last link. Each has a socket."""
+NO_SIGNAL_DBM = -127
+"""The signal strength that `bleak` reports for a device that is only remembered, not heard."""
 
-
+_UNAVAILABLE = "Bluetooth is unavailable: "
 _UNAVAILABLE_MESSAGES = {
     Reason.NO_BLUETOOTH: "no adapter was found; plug in a Bluetooth adapter",
     Reason.NO_BLE_CENTRAL_ROLE: "the adapter is too old; plug in a Bluetooth Low Energy adapter",
@@ -63,45 +76,42 @@ class NoBluetoothError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class DiscoveredDevice:
-    """Device found by a scan: its advertised service UUID and its `bleak` handle."""
+    """Device found by a scan. Two are equal if their address and their advertisement are.
 
-    service_uuid: str
-    device: BLEDevice
-
-
-@dataclass(frozen=True, slots=True)
-class Backend:
-    """Platform-specific parts of the Bluetooth stack, which tests can replace.
-
-    None selects the `bleak` default for `scanner` and `client`. If `server` is None, the peripheral
-    role is unavailable.
+    Attributes:
+        service_uuid: The UUID of the advertised service.
+        device: The `bleak` handle.
+        address: The device's address.
+        checksum: Changes with the table information, and is empty if the device has none.
     """
 
-    scanner: type[BaseBleakScanner] | None
-    client: type[BaseBleakClient] | None
-    server: GattServer | None
-
-
-def system_backend() -> Backend:
-    """Return the backend for this computer's Bluetooth stack."""
-    if not HAS_BLUEZ:
-        return Backend(None, None, None)
-    from transport.ble.bluez import BluezServer
-
-    return Backend(None, None, BluezServer())
+    service_uuid: str
+    device: BLEDevice = field(compare=False)
+    address: str = ""
+    checksum: bytes = b""
 
 
 class Bluetooth:
-    """Bluetooth LE adapter with a trio interface for scanning, dialing and advertising."""
+    """Bluetooth LE adapter with a trio interface for scanning, dialing and advertising.
 
-    def __init__(self, thread: AsyncioThread, backend: Backend | None = None) -> None:
-        """Use `backend`, or this computer's Bluetooth stack if it is None."""
+    A process needs one object for all its uses of the adapter. Another would not know which devices
+    carry links, and might disconnect them.
+    """
+
+    def __init__(self, thread: AsyncioThread) -> None:
+        """Use this computer's Bluetooth stack, in the event loop of `thread`."""
+        self.can_listen = HAS_BLUEZ
+        self.on_scanned: Callable[[str], None] = lambda _problem: None
+        """Called in the trio thread after each scan, with the reason why it failed or with ""."""
         self._thread = thread
-        self._backend = backend or system_backend()
-        self._connections = set[BleConnection]()
-        self.table_info = b""
-        """Public table information for scanning devices, at most `TABLE_INFO_BYTES_MAX` bytes."""
-        self._adapter_lock = trio.Lock()  # An adapter performs one operation at a time.
+        self._devices: dict[str, ConnectedDevice] = {}
+        self._table_infos: dict[DiscoveredDevice, bytes | None] = {}  # None after a failed read
+        self._adapter_lock = asyncio.Lock()  # An adapter performs one scan or dial at a time.
+        self._server = None
+        if HAS_BLUEZ:
+            from transport.ble.bluez import BluezServer
+
+            self._server = BluezServer(thread, self._devices)
 
     async def check(self) -> None:
         """Check that Bluetooth is usable by starting a scan.
@@ -113,144 +123,174 @@ class Bluetooth:
 
     async def _check(self) -> None:
         try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS), self._scanner([SLOT_UUID]):
+            async with self._scanner():
                 pass
         except BleakBluetoothNotAvailableError as error:
-            raise NoBluetoothError(
-                _UNAVAILABLE_MESSAGES.get(error.reason, _PERMISSION_MESSAGE)
-            ) from error
+            raise NoBluetoothError(_advice_for(error)) from error
         except Exception as error:  # bleak passes on platform-specific exceptions.
             hint = "; on Linux install and start bluez" if HAS_BLUEZ else ""
             raise NoBluetoothError(
-                f"the Bluetooth service does not respond ({error}){hint}"
+                f"{_UNAVAILABLE}the Bluetooth service does not respond ({error}){hint}"
             ) from error
 
-    def _scanner(self, service_uuids: Collection[str]) -> BleakScanner:
-        return BleakScanner(service_uuids=[*service_uuids], backend=self._backend.scanner)
+    @asynccontextmanager
+    async def _scanner(self) -> AsyncIterator[BleakScanner]:
+        """Scan until the context exits.
+
+        The start is not cancelled. BlueZ would go on scanning, and refuse all later scans.
+        """
+        async with self._adapter_lock:
+            scanner = BleakScanner()
+            starting = asyncio.create_task(asyncio.wait_for(scanner.start(), START_SECONDS))
+            try:
+                await asyncio.shield(starting)
+                yield scanner
+            finally:
+                await starting  # If it has failed, there is nothing to stop.
+                await scanner.stop()
+
+    async def _scan(
+        self, is_wanted: Callable[[DiscoveredDevice], bool], count: int
+    ) -> list[DiscoveredDevice]:
+        """Scan until `count` wanted devices are found, for at most 5 s. Log a failure."""
+        found, problem = dict[DiscoveredDevice, None](), ""
+        try:
+            async with self._scanner() as scanner, asyncio.timeout(SCAN_SECONDS):
+                async for device, advertisement in scanner.advertisement_data():
+                    data = advertisement.service_data.get(NAME_UUID, b"")
+                    name, checksum = data[:NAME_BYTES].hex(), data[NAME_BYTES:]
+                    service_uuid = f"{SERVICE_UUID_PREFIX}{name[:4]}-{name[4:]}"
+                    discovered = DiscoveredDevice(service_uuid, device, device.address, checksum)
+                    if advertisement.rssi != NO_SIGNAL_DBM and is_wanted(discovered):
+                        found[discovered] = None
+                        if len(found) == count:
+                            break
+        except TimeoutError:
+            pass
+        except Exception as error:  # noqa: BLE001  (bleak passes on platform-specific exceptions)
+            log.warning("bluetooth scan failed reason=%r", error)
+            if isinstance(error, BleakBluetoothNotAvailableError):
+                problem = _advice_for(error)
+        self._thread.token.run_sync_soon(self.on_scanned, problem)
+        return list(found)
 
     async def find_device(self, service_uuids: Collection[str]) -> DiscoveredDevice | None:
         """Scan for up to 5 s and return the first device that advertises one of `service_uuids`.
 
         Returns None if no such device is found or the scan fails.
         """
-        async with self._adapter_lock:
-            return await self._thread.call(self._find_device(service_uuids))
-
-    async def _find_device(self, service_uuids: Collection[str]) -> DiscoveredDevice | None:
-        try:
-            async with asyncio.timeout(SCAN_SECONDS), self._scanner(service_uuids) as scanner:
-                async for device, advertisement in scanner.advertisement_data():
-                    for service_uuid in advertisement.service_uuids:
-                        if service_uuid in service_uuids:
-                            return DiscoveredDevice(service_uuid, device)
-        except TimeoutError:
-            pass
-        except Exception as error:  # bleak passes on platform-specific exceptions.
-            log.warning("bluetooth scan failed reason=%r", error, exc_info=True)
-        return None
+        found = await self._thread.call(self._scan(lambda d: d.service_uuid in service_uuids, 1))
+        return found[0] if found else None
 
     async def scan_tables(self) -> list[bytes]:
-        """Scan for BitCraps nodes in range and return the table information of each.
+        """Scan for 5 s and return the table information of each node in range that has some.
 
-        The scan takes 5 s. Reading from each device then takes up to 10 s.
+        Only a device with a new advertisement is connected to and read, which takes up to 40 s
+        more for all together. Dials take turns with these reads, and open links stay open.
         """
-        async with self._adapter_lock:
-            return await self._thread.call(self._scan_tables())
+        known = self._table_infos
+        found = await self._thread.call(self._scan(lambda d: bool(d.checksum), TABLE_DEVICES_MAX))
+        deadline = trio.current_time() + QUERY_SECONDS
+        # New devices come first, then those whose last failure is the oldest.
+        failed = [device for device, info in known.items() if info is None and device in found]
+        for discovered in [device for device in found if device not in known] + failed:
+            info = await self._thread.call(self._read_table_info(discovered))
+            known.pop(discovered, None)
+            known[discovered] = info
+            if len(known) > TABLE_DEVICES_MAX:
+                del known[next(iter(known))]
+            if trio.current_time() >= deadline:
+                break
+        return [info for info in map(known.get, found) if info]
 
-    async def _scan_tables(self) -> list[bytes]:
-        devices = dict[str, DiscoveredDevice]()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(SCAN_SECONDS), self._scanner(()) as scanner:
-                async for device, advertisement in scanner.advertisement_data():
-                    for service_uuid in advertisement.service_uuids:
-                        if (
-                            service_uuid.startswith(SERVICE_UUID_PREFIX)
-                            and len(devices) < QUERIED_DEVICES_MAX
-                        ):
-                            devices[service_uuid] = DiscoveredDevice(service_uuid, device)
-        table_infos = []
-        for discovered in devices.values():
-            client = self._client(discovered)
+    async def _read_table_info(self, discovered: DiscoveredDevice) -> bytes | None:
+        try:
+            async with self._client(discovered) as (client, device):
+                _, info = await _read(client, TABLE_INFO_UUID)
+        except Exception:  # The device is out of range, or is not a BitCraps node.
+            log.debug("bluetooth read failed remote=%s", discovered.address, exc_info=True)
+            return None
+        if device.is_disconnecting:  # That would end a dial which follows at once.
+            await asyncio.wait([device.task])
+        return info or None
+
+    @asynccontextmanager
+    async def _client(
+        self, discovered: DiscoveredDevice
+    ) -> AsyncIterator[tuple[BleakClient, ConnectedDevice]]:
+        """Connect to a device, and use it until the context exits, which must be within 20 s."""
+        address = discovered.address
+        async with self._adapter_lock, asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
+            while (old := self._devices.get(address)) and old.is_disconnecting:
+                await asyncio.wait([old.task])
+            device = old or ConnectedDevice(self._devices, address)
+            if len(device.disconnects) >= DISCONNECTS_PER_DEVICE_MAX:
+                raise ConnectionRefusedError("the device is already connected")
+            client = BleakClient(
+                discovered.device, lambda _: device.close_connections(), [discovered.service_uuid],
+                timeout=math.inf, winrt={"use_cached_services": False},
+            )  # fmt: skip
+            # If the peer connects first, BlueZ never completes this call. Cancelling it disconnects
+            # the device, so that has to wait until the peer's link has ended.
+            connecting, settled = asyncio.create_task(client.connect()), asyncio.Event()
+
+            async def disconnect() -> None:
+                connecting.cancel()
+                await asyncio.gather(connecting, return_exceptions=True)
+                await client.disconnect()
+
+            connecting.add_done_callback(lambda _: settled.set())
+            device.on_dialed, device.disconnects[client] = settled.set, disconnect
+            device.users.add(client)
             try:
-                async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS), client:
-                    table_infos.append(bytes(await client.read_gatt_char(TABLE_INFO_UUID)))
-            except Exception:  # The device is out of range, or is not a BitCraps node.
-                log.debug(
-                    "cannot read table information over bluetooth service=%s",
-                    discovered.service_uuid,
-                    exc_info=True,
-                )
-        return table_infos
-
-    def _client(
-        self,
-        discovered: DiscoveredDevice,
-        on_disconnect: Callable[[BleakClient], None] | None = None,
-    ) -> BleakClient:
-        return BleakClient(
-            discovered.device,
-            on_disconnect,
-            [discovered.service_uuid],
-            backend=self._backend.client,
-            winrt={"use_cached_services": False},  # A device's services change with each table.
-        )
+                await settled.wait()
+                if not connecting.done():
+                    raise ConnectionRefusedError("the peer connected first")
+                connecting.result()
+                yield client, device
+            finally:
+                device.release(client)
 
     async def connect(self, discovered: DiscoveredDevice) -> ChunkStream:
         """Connect to a device that was found by a scan, and return a byte stream to it.
 
         Raises:
-            LinkRefused: The connection failed or timed out, or the device has no free slot.
+            LinkRefused: The connection failed or took 20 s, the device has no free slot, or it has
+                dialed this node in the meantime.
         """
-        async with self._adapter_lock:
-            return ChunkStream(await self._thread.call(self._connect_or_refuse(discovered)))
-
-    async def _connect_or_refuse(self, discovered: DiscoveredDevice) -> BleConnection:
         try:
-            return await self._connect(discovered)
+            return ChunkStream(await self._thread.call(self._connect(discovered)))
         except Exception as error:  # bleak passes on platform-specific exceptions.
             raise LinkRefused(LinkFault.BROKEN, f"bluetooth: {error!r}") from error
 
     async def _connect(self, discovered: DiscoveredDevice) -> BleConnection:
-        connection: BleConnection | None = None
-
-        def on_disconnect(_: BleakClient) -> None:
-            if connection is not None:
+        async with self._client(discovered) as (client, device):
+            service, slot = await _read(client, SLOT_UUID)
+            if not slot or (link := service.get_characteristic(LINK_UUIDS[slot[0]])) is None:
+                raise ConnectionRefusedError("the peripheral has no free connection slot")
+            # bleak reports 20 bytes if BlueZ has cached the characteristic without its MTU.
+            chunk_bytes = max(link.max_write_without_response_size, int.from_bytes(slot[1:3]))
+            write = partial(client.write_gatt_char, link, response=False)
+            connection = BleConnection(self._thread, device, chunk_bytes, write)
+            try:
+                await client.start_notify(link, lambda _, chunk: connection.receive(chunk))
+            except BaseException:
                 connection.close()
-
-        client = self._client(discovered, on_disconnect)
-        async with AsyncExitStack() as cleanup, asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
-            cleanup.push_async_callback(
-                drop_connection, self._connections, discovered.device.address, client.disconnect
-            )
-            await client.connect()
-            slot = await client.read_gatt_char(SLOT_UUID)
-            if not slot:
-                raise ConnectionRefusedError("peripheral has no free connection slot")
-            characteristic = client.services.get_characteristic(LINK_UUIDS[slot[0]])
-            if characteristic is None:
-                raise ConnectionRefusedError(
-                    "peripheral has no characteristic for the assigned slot"
-                )
-            connection = BleConnection(
-                self._thread,
-                self._connections,
-                discovered.device.address,
-                characteristic.max_write_without_response_size,
-                partial(client.write_gatt_char, characteristic, response=False),
-                client.disconnect,
-            )
-            cleanup.callback(connection.close)
-            await client.start_notify(characteristic, lambda _, chunk: connection.receive(chunk))
-            cleanup.pop_all()
+                raise
         return connection
+
+    def set_table_info(self, service_uuid: str, table_info: bytes) -> None:
+        """Offer up to `TABLE_INFO_BYTES_MAX` bytes to scanning devices, until `advertise` ends."""
+        if (server := self._server) is not None:
+            self._thread.loop.call_soon_threadsafe(server.set_table_info, service_uuid, table_info)
 
     async def advertise(self, service_uuid: str, on_accept: Callable[[ChunkStream], None]) -> None:
         """Advertise `service_uuid` and pass incoming streams to `on_accept` until cancelled.
 
-        If the platform does not support the peripheral role, this logs a message and waits forever.
+        Several services can be advertised at once. Advertising resumes by itself after the adapter
+        was off. If the platform has no peripheral role, this logs a message and waits forever.
         """
-        server = self._backend.server
-        if server is None:
+        if (server := self._server) is None:
             log.info("cannot accept bluetooth connections: this platform has no peripheral role")
             await trio.sleep_forever()
             return
@@ -260,21 +300,32 @@ class Bluetooth:
             try:
                 accept_sender.send_nowait(connection)
             # The accept queue is full or closed.
-            except (trio.WouldBlock, trio.BrokenResourceError):
+            except (trio.WouldBlock, trio.ClosedResourceError):
                 connection.close_after(0)
 
-        async def serve() -> None:
-            centrals = ConnectedCentrals(
-                self._thread, self._connections, server, enqueue, lambda: self.table_info
-            )
-            while True:
-                try:
-                    await self._thread.call(server.serve(service_uuid, centrals))
-                except Exception as error:  # The adapter may be off temporarily, so retry.
-                    log.warning("bluetooth advertising failed reason=%r", error, exc_info=True)
-                await trio.sleep(REGISTER_INTERVAL_SECONDS)
-
-        async with trio.open_nursery() as nursery, accept_receiver:
-            nursery.start_soon(serve)
+        self._thread.loop.call_soon_threadsafe(server.add_listener, service_uuid, enqueue)
+        try:
             async for connection in accept_receiver:
                 on_accept(ChunkStream(connection))
+        finally:
+            accept_sender.close()
+            with trio.move_on_after(DISCONNECT_TIMEOUT_SECONDS, shield=True):
+                async for connection in accept_receiver:
+                    connection.close_after(0)
+                await self._thread.call(server.remove_listener(service_uuid, enqueue))
+
+
+def _advice_for(error: BleakBluetoothNotAvailableError) -> str:
+    return _UNAVAILABLE + _UNAVAILABLE_MESSAGES.get(error.reason, _PERMISSION_MESSAGE)
+
+
+async def _read(client: BleakClient, uuid: str) -> tuple[BleakGATTService, bytes]:
+    """Read a characteristic, and return its service and its value.
+
+    After BlueZ was killed, `bleak` still lists the services that it knew. Reading from them fails.
+    """
+    for service in client.services:
+        if (characteristic := service.get_characteristic(uuid)) is not None:
+            with suppress(BleakError):
+                return service, bytes(await client.read_gatt_char(characteristic))
+    raise ConnectionRefusedError("the device does not have the advertised service")

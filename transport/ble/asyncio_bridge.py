@@ -7,7 +7,7 @@ bounded queue in each direction, so neither blocks on the other.
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 
 import trio
@@ -22,65 +22,91 @@ QUEUE_CHUNKS_MAX = 4 * WINDOW_CHUNKS
 """Queue limit per direction. An honest peer never has more chunks in flight, ACKs included."""
 LINGER_SECONDS = 2
 """A closed stream keeps sending its buffered data for up to this long."""
-DISCONNECT_TIMEOUT_SECONDS = 2
-"""How long to wait for the operating system to disconnect a device."""
+DISCONNECT_TIMEOUT_SECONDS = 5
+"""How long to wait for the operating system to disconnect a device. BlueZ takes 2 to 3 s."""
 
 
-async def drop_connection(
-    connections: "Collection[BleConnection]",
-    remote: str,
-    disconnect: Callable[[], Awaitable[object]],
-) -> None:
-    """Disconnect the device `remote`, unless one of `connections` still uses it.
+class ConnectedDevice:
+    """A device that this adapter uses. It is disconnected when its last user has released it.
 
-    On Linux, two nodes that dial each other at the same time get two `BleConnection` objects that
-    share one physical connection.
+    Two devices have one physical connection, whoever has dialed. It carries all their links, dials
+    and reads, and disconnecting ends them all. All methods run in the asyncio thread.
+
+    Attributes:
+        address: The MAC address, or on macOS the system's identifier of the device.
+        users: The open `BleConnection` objects, and a token for each dial or read in progress.
+        disconnects: The platform functions that disconnect the device, by their owner.
+        on_dialed: Called when the device has dialed this adapter.
+        task: Ends when the device has been disconnected.
     """
-    if any(_mac_address(connection.remote) == _mac_address(remote) for connection in connections):
-        return
-    with suppress(Exception):  # The device may already be disconnected.
-        async with asyncio.timeout(DISCONNECT_TIMEOUT_SECONDS):
-            await disconnect()
 
+    def __init__(self, devices: "dict[str, ConnectedDevice]", address: str) -> None:
+        """Add the device to `devices` until it has been disconnected."""
+        self.address = address
+        self.users = set[object]()
+        self.disconnects: dict[Hashable, Callable[[], Awaitable[object]]] = {}
+        self.on_dialed: Callable[[], object] = lambda: None
+        self._unused = asyncio.Event()
+        self.task = asyncio.create_task(self._run(devices))
+        devices[address] = self
 
-def _mac_address(remote: str) -> str:
-    """Return the MAC address in `remote`, which is a MAC address or a BlueZ object path."""
-    return remote[-17:].replace("_", ":")
+    @property
+    def is_disconnecting(self) -> bool:
+        """True once the last user has released the device. It then takes no new ones."""
+        return self._unused.is_set()
+
+    def release(self, user: object) -> None:
+        """Remove `user`, and disconnect the device if that was the last one."""
+        self.users.discard(user)
+        if not self.users:
+            self._unused.set()
+
+    def close_connections(self) -> None:
+        """Close all connections to the device, because the physical connection has ended."""
+        for user in self.users:
+            if isinstance(user, BleConnection):
+                user.close()
+
+    async def _run(self, devices: "dict[str, ConnectedDevice]") -> None:
+        try:
+            await self._unused.wait()
+        finally:  # Also at exit, because BlueZ keeps a connection after its program has ended.
+            calls = (disconnect() for disconnect in self.disconnects.values())
+            with suppress(TimeoutError):
+                async with asyncio.timeout(DISCONNECT_TIMEOUT_SECONDS):
+                    # A call fails if the device is already disconnected.
+                    await asyncio.gather(*calls, return_exceptions=True)
+            del devices[self.address]
 
 
 class BleConnection:
-    """Bluetooth LE connection to one device, shared by the asyncio and trio threads."""
+    """Sends and receives the chunks of one stream, shared by the asyncio and trio threads."""
 
-    def __init__(  # noqa: PLR0917  (owner, peer and platform callbacks)
+    def __init__(
         self,
         thread: AsyncioThread,
-        connections: "set[BleConnection]",
-        remote: str,
+        device: ConnectedDevice,
         chunk_bytes: int,
         write: Callable[[bytes], Awaitable[None]],
-        drop_connection: Callable[[], Awaitable[None]],
     ) -> None:
         """Start the connection's task. Must be called in the asyncio thread.
 
         Args:
             thread: The asyncio thread.
-            connections: The adapter's connections. This one is in the set until it closes.
-            remote: The device's MAC address or BlueZ object path.
+            device: The peer. This connection is one of its users until it closes.
             chunk_bytes: The maximum chunk size on this connection.
             write: Platform function that sends one chunk.
-            drop_connection: Platform function that disconnects the device.
         """
-        self.remote, self.chunk_bytes = remote, chunk_bytes
+        self.remote, self.chunk_bytes = device.address, chunk_bytes
         self.incoming: deque[bytes] = deque()
-        self.is_closed = False
+        self.is_closed = self.has_received = False
         self.on_change: Callable[[], None] = lambda: None
         """Called in the trio thread when a chunk has arrived or the connection has closed."""
-        self._thread, self._connections = thread, connections
-        self._write, self._disconnect = write, drop_connection
+        self._thread, self._device, self._write = thread, device, write
         self._outgoing: asyncio.Queue[bytes] = asyncio.Queue(QUEUE_CHUNKS_MAX)
         self._close_requested = asyncio.Event()
         self._task = thread.loop.create_task(self._run())
-        connections.add(self)
+        device.users.add(self)
 
     # Methods that run in the asyncio thread.
 
@@ -89,6 +115,7 @@ class BleConnection:
         if len(self.incoming) >= QUEUE_CHUNKS_MAX:
             self.close()  # The peer ignores flow control.
             return
+        self.has_received = True
         self.incoming.append(bytes(chunk))
         self._notify_trio()
 
@@ -114,9 +141,8 @@ class BleConnection:
         finally:
             writer.cancel()
             self.is_closed = True
-            self._connections.discard(self)
+            self._device.release(self)
             self._notify_trio()
-            await drop_connection(self._connections, self.remote, self._disconnect)
 
     def _enqueue(self, chunk: bytes) -> None:
         try:
@@ -145,7 +171,7 @@ class BleConnection:
 class ChunkStream(trio.abc.AsyncResource):
     """Byte stream for trio tasks over one Bluetooth LE connection."""
 
-    path = PathInfo("bluetooth")
+    path = PathInfo("bluetooth", starts_over_bluetooth=True)
     """Round-trip time and loss are unknown, because chunks are not acknowledged immediately."""
     idle_seconds = 0.0
     """Always 0, because the Bluetooth link layer detects a lost peer itself."""

@@ -1,12 +1,12 @@
 """Split a byte stream into flow-controlled chunks for Bluetooth LE (PROTOCOL 14.4).
 
-This module does no I/O. The Bluetooth link layer delivers packets in order and retransmits lost
-ones, but an overloaded Bluetooth stack drops chunks silently. A sliding window therefore limits the
-number of unread chunks, and a gap in the sequence numbers ends the stream.
+This module does no I/O. The Bluetooth link layer retransmits lost packets, but an overloaded
+Bluetooth stack drops chunks silently, so a sliding window limits the number of unread chunks.
+Enhanced ATT spreads chunks over several channels, so sequence numbers restore their order.
 """
 
-CHUNK_BYTES_MAX = 512
-"""Maximum length of an attribute value at any MTU (Bluetooth Core, Vol 3, Part F, 3.2.9)."""
+CHUNK_BYTES_MAX = 495
+"""Fills two radio packets. BlueZ 5.63 to 5.68 silently drops a write of more than 510 bytes."""
 HEADER_BYTES = 2
 WINDOW_CHUNKS = 8
 """Maximum number of unacknowledged data chunks. Reading half as many triggers an ACK."""
@@ -22,6 +22,7 @@ class ChunkProtocol:
         "_acked",
         "_consumed",
         "_consumed_reported",
+        "_early",
         "_is_finished",
         "_payload_bytes",
         "_ready",
@@ -32,7 +33,7 @@ class ChunkProtocol:
     )  # fmt: skip
 
     def __init__(self, chunk_bytes: int) -> None:
-        """Create an endpoint that sends chunks of up to `chunk_bytes` bytes, capped at 512."""
+        """Create an endpoint that sends chunks of up to `chunk_bytes` bytes, capped at 495."""
         self._payload_bytes = min(chunk_bytes, CHUNK_BYTES_MAX) - HEADER_BYTES
         assert self._payload_bytes > 0, f"chunk size of {chunk_bytes} bytes leaves no room for data"
         self.has_ended = False
@@ -41,6 +42,7 @@ class ChunkProtocol:
         self._is_finished = False
         self._sent = self._acked = 0  # All counters count only chunks that carry data.
         self._ready: list[bytes] = []
+        self._early: dict[int, bytes] = {}  # by position in the stream; empty for its end
         self._received = self._consumed = self._consumed_reported = 0
 
     @property
@@ -87,20 +89,28 @@ class ChunkProtocol:
         Raises:
             ValueError: The chunk violates the protocol. The stream cannot be used afterward.
         """
-        if not chunk or chunk[0] != self._received % _SEQUENCE_MODULUS:
-            raise ValueError("chunk is empty or out of sequence")
-        if len(chunk) < HEADER_BYTES:
-            self.has_ended = True
-            return
-        newly_acked = (chunk[1] - self._acked) % _SEQUENCE_MODULUS
-        if newly_acked > self._sent - self._acked:
-            raise ValueError("peer acknowledged more chunks than were sent")
-        self._acked += newly_acked
+        if not 0 < len(chunk) <= CHUNK_BYTES_MAX:
+            raise ValueError(f"chunk has {len(chunk)} bytes, not 1 to {CHUNK_BYTES_MAX}")
+        if len(chunk) >= HEADER_BYTES:
+            self._receive_ack(chunk[1])
         if len(chunk) == HEADER_BYTES:
             return
-        if self._received - self._consumed_reported >= WINDOW_CHUNKS:
-            raise ValueError(
-                f"peer sent more than {WINDOW_CHUNKS} chunks without waiting for an ACK"
-            )
-        self._received += 1
-        self._ready.append(chunk[HEADER_BYTES:])
+        data = chunk[HEADER_BYTES:]
+        position = self._received + (chunk[0] - self._received) % _SEQUENCE_MODULUS
+        # The end marker may follow a full window.
+        if position + bool(data) > self._consumed_reported + WINDOW_CHUNKS:
+            raise ValueError(f"chunk is outside the window of {WINDOW_CHUNKS} chunks")
+        if position in self._early:
+            raise ValueError(f"chunk {position} arrived twice")
+        self._early[position] = data
+        while self._early.get(self._received):
+            self._ready.append(self._early.pop(self._received))
+            self._received += 1
+        self.has_ended = self._received in self._early
+
+    def _receive_ack(self, consumed: int) -> None:
+        newly_acked = (consumed - self._acked) % _SEQUENCE_MODULUS
+        if newly_acked <= self._sent - self._acked:
+            self._acked += newly_acked
+        elif newly_acked < _SEQUENCE_MODULUS // 2:  # Otherwise, a later ACK has overtaken it.
+            raise ValueError("peer acknowledged more chunks than were sent")

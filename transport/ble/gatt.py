@@ -1,109 +1,114 @@
-"""The GATT service: its UUIDs and the table of connected centrals (PROTOCOL 14.4)."""
+"""The GATT service: its UUIDs, its advertisement and its connected centrals (PROTOCOL 14.4)."""
 
-from collections.abc import Callable
+import zlib
+from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Protocol
+from uuid import UUID
 
 from transport.asyncio_thread import AsyncioThread
-from transport.ble.asyncio_bridge import BleConnection
+from transport.ble.asyncio_bridge import BleConnection, ConnectedDevice
 from transport.ble.chunking import CHUNK_BYTES_MAX
 
 CONNECTIONS_MAX = 6
 """Maximum number of simultaneous connections. Most adapters support seven in either role."""
+SERVICE_UUID_PREFIX = "b9ac6e05-8d1c-4f0e-"
+"""First half of every service UUID. The second half is the name that the node chooses."""
+NAME_BYTES = 8
+NAME_UUID = "b9ac6e05-8d1c-4f0e-9a51-2d6f7c3e0300"
+"""Key of the service data in an advertisement. See `ConnectedCentrals.service_data`.
+
+The advertisement does not list the service UUID, because after one connection to a device, BlueZ
+reports the UUIDs that it has cached instead of the advertised ones.
+"""
 TABLE_INFO_UUID = "b9ac6e05-8d1c-4f0e-9a51-2d6f7c3e0000"
 """Characteristic with the node's public table information, read by scanning devices."""
 SLOT_UUID = "b9ac6e05-8d1c-4f0e-9a51-2d6f7c3e0100"
 """Characteristic that assigns a central its slot, an index into `LINK_UUIDS`.
 
-The value is one byte, or empty if all slots are taken.
+The value is the slot (1 byte) and the chunk size (2 bytes, big-endian), or empty for a refusal.
 """
 LINK_UUIDS = tuple(
     f"b9ac6e05-8d1c-4f0e-9a51-2d6f7c3e02{slot:02x}" for slot in range(CONNECTIONS_MAX)
 )
 ATT_HEADER_BYTES = 3
 """ATT header size: a write or notification carries this many bytes less than the MTU."""
-REGISTER_INTERVAL_SECONDS = 30
-
-
-class GattServer(Protocol):
-    """Platform-specific GATT server that lets Bluetooth centrals connect to this computer."""
-
-    async def serve(self, service_uuid: str, centrals: "ConnectedCentrals") -> None:
-        """Advertise the service and pass GATT requests to `centrals` until cancelled."""
-        ...
-
-    async def notify(self, slot: int, chunk: bytes) -> None:
-        """Send `chunk` as a notification on the link characteristic of `slot`."""
-        ...
-
-    async def drop_connection(self, device: str) -> None:
-        """Disconnect the Bluetooth device `device`."""
-        ...
 
 
 class ConnectedCentrals:
-    """Assigns each connected Bluetooth central a slot with its own link characteristic.
+    """The state of one GATT service, which gives each central a slot with its own characteristic.
 
     All methods run in the asyncio thread.
+
+    Attributes:
+        table_info: The value of the `TABLE_INFO_UUID` characteristic.
+        listeners: The last of these is called in the trio thread with each new connection. Without
+            one, the service is not advertised and assigns no slots.
     """
 
     def __init__(
         self,
         thread: AsyncioThread,
-        connections: set[BleConnection],
-        server: GattServer,
-        on_accept: Callable[[BleConnection], None],
-        table_info: Callable[[], bytes],
+        service_uuid: str,
+        devices: dict[str, ConnectedDevice],
+        notify: Callable[[int, bytes], Awaitable[None]],
     ) -> None:
-        """Create an empty table of slots, each of which can hold one connected Bluetooth device.
+        """Create a service whose slots are free.
 
         Args:
             thread: The asyncio thread.
-            connections: All connections of the adapter, as central and as peripheral.
-            server: The GATT server that sends notifications and disconnects devices.
-            on_accept: Called in the trio thread with each new connection.
-            table_info: Returns the value of the `TABLE_INFO_UUID` characteristic.
+            service_uuid: `SERVICE_UUID_PREFIX` and the node's name.
+            devices: All devices that the adapter uses, as central and as peripheral, by address.
+            notify: Sends a chunk as a notification on the link characteristic of a slot.
         """
-        self.table_info = table_info
-        """Returns the value of the `TABLE_INFO_UUID` characteristic."""
-        self._thread, self._connections = thread, connections
-        self._server, self._on_accept = server, on_accept
+        self.service_uuid, self.table_info = service_uuid, b""
+        self.listeners: list[Callable[[BleConnection], None]] = []
+        self._thread, self._devices, self._notify = thread, devices, notify
         self._slots: dict[int, BleConnection] = {}
 
-    def assign_slot(self, device: str, mtu: int) -> bytes:
-        """Assign a slot to `device` and create its connection, whose ATT MTU is `mtu`.
+    @property
+    def service_data(self) -> bytes:
+        """The name, followed by 2 bytes of a checksum of the table information if there is any."""
+        checksum = zlib.crc32(self.table_info).to_bytes(4)[2:] if self.table_info else b""
+        return UUID(self.service_uuid).bytes[-NAME_BYTES:] + checksum
 
-        Returns:
-            The value of the `SLOT_UUID` characteristic: one byte, or empty if no slot is free.
+    def assign_slot(
+        self, address: str, mtu: int, disconnect: Callable[[], Awaitable[object]]
+    ) -> bytes:
+        """Create a connection for a central, and return the value of `SLOT_UUID` for it.
+
+        A device that has a slot is refused, or it could restart its handshake timeout forever.
+
+        Args:
+            address: The central's MAC address.
+            mtu: The ATT MTU of the physical connection.
+            disconnect: Platform function that disconnects the central.
         """
-        for slot, connection in list(self._slots.items()):
-            # The connection is closed, or the device has reconnected.
-            if connection.is_closed or connection.remote == device:
-                self.release_slot(slot)
-        free = [slot for slot in range(CONNECTIONS_MAX) if slot not in self._slots]
-        if not free or len(self._connections) >= CONNECTIONS_MAX:
+        slots = self._slots = {slot: old for slot, old in self._slots.items() if not old.is_closed}
+        device = self._devices.get(address)
+        is_refused = device.is_disconnecting if device else len(self._devices) >= CONNECTIONS_MAX
+        has_slot = any(connection.remote == address for connection in slots.values())
+        free = [slot for slot in range(CONNECTIONS_MAX) if slot not in slots]
+        if is_refused or has_slot or not free or not self.listeners:
             return b""
-        connection = self._slots[free[0]] = BleConnection(
-            self._thread,
-            self._connections,
-            device,
-            min(mtu - ATT_HEADER_BYTES, CHUNK_BYTES_MAX),
-            partial(self._server.notify, free[0]),
-            partial(self._server.drop_connection, device),
-        )
-        self._thread.token.run_sync_soon(self._on_accept, connection)
-        return bytes(free[:1])
+        device = device or ConnectedDevice(self._devices, address)
+        device.disconnects["server"] = disconnect
+        chunk_bytes = min(mtu - ATT_HEADER_BYTES, CHUNK_BYTES_MAX)
+        notify = partial(self._notify, free[0])
+        slots[free[0]] = BleConnection(self._thread, device, chunk_bytes, notify)
+        device.on_dialed()
+        self._thread.token.run_sync_soon(self.listeners[-1], slots[free[0]])
+        return bytes(free[:1]) + chunk_bytes.to_bytes(2)
 
-    def receive(self, device: str, slot: int, chunk: bytes) -> None:
-        """Deliver a chunk that `device` wrote to `slot`.
-
-        Drop it if the slot is not that device's.
-        """
+    def receive(self, address: str, slot: int, chunk: bytes) -> None:
+        """Deliver a chunk that a central wrote to `slot`, unless the slot is another device's."""
         connection = self._slots.get(slot)
-        if connection is not None and connection.remote == device:
+        if connection is not None and connection.remote == address:
             connection.receive(chunk)
 
-    def release_slot(self, slot: int) -> None:
-        """Free `slot` and close its connection, for example when the central unsubscribes."""
-        if (connection := self._slots.pop(slot, None)) is not None:
+    def on_unsubscribed(self, slot: int) -> None:
+        """Close the connection in `slot`, whose characteristic has lost its last subscriber.
+
+        A central subscribes before it writes. Until then, the one that left was another device.
+        """
+        if (connection := self._slots.get(slot)) is not None and connection.has_received:
             connection.close()

@@ -15,6 +15,7 @@ import trio
 from transport.base import BROKER_PATH, PathInfo
 from transport.broker.envelope import CLOSE, OPEN, RESEND, STREAM_ID_BYTES, Segment, stream_address
 from transport.framing import LENGTH_PREFIX_BYTES
+from transport.link import COUNT_BYTES
 from transport.noise import TAG_BYTES
 
 WINDOW_BYTES = 64 << 10
@@ -32,7 +33,7 @@ OPEN_RETRY_SECONDS = 1
 """Delay before the first repetition of a request for a stream. The second is after 3 s."""
 LINGER_SECONDS = 4
 """How long a closed stream still tries to deliver its last data."""
-PING_BYTES = 2 * LENGTH_PREFIX_BYTES + TAG_BYTES
+PING_BYTES = 2 * LENGTH_PREFIX_BYTES + COUNT_BYTES + TAG_BYTES
 """Size of a link's ping in the stream. Every other write is larger.
 
 A ping waits for the next publish, so that the pings of all links share one heartbeat.

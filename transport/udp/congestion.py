@@ -25,6 +25,11 @@ TICK_SECONDS = 0.001
 """Timer granularity."""
 RTO_SECONDS_MIN = 0.03
 RTO_SECONDS_MAX = 1.0
+"""Limit of the retransmission timeout and its backoff, unless the RTT itself is that long."""
+LONG_QUEUE_SECONDS = 0.1
+"""A path whose packets queue for this long is too slow for any redundant bytes."""
+UNQUEUED_RTT_SECONDS_MAX = 0.8
+"""No distance explains a longer RTT. It shows a queue that has outlasted the minimum RTT."""
 
 
 class CongestionController:
@@ -69,9 +74,17 @@ class CongestionController:
         """Retransmission timeout in seconds, computed from the smoothed RTT and its variation."""
         if not self.smoothed_rtt:
             return INITIAL_RTT_SECONDS
-        return min(
-            max(self.smoothed_rtt + 4 * self._rtt_variation, RTO_SECONDS_MIN), RTO_SECONDS_MAX
-        )
+        return min(max(self.smoothed_rtt + 4 * self._rtt_variation, RTO_SECONDS_MIN), self.rto_max)
+
+    @property
+    def rto_max(self) -> float:
+        """The longest retransmission timeout in seconds."""
+        return max(RTO_SECONDS_MAX, 2 * self.smoothed_rtt)
+
+    @property
+    def has_long_queue(self) -> bool:
+        """True if the smoothed RTT shows that packets wait long on the path."""
+        return self.smoothed_rtt > min(self._min_rtt + LONG_QUEUE_SECONDS, UNQUEUED_RTT_SECONDS_MAX)
 
     def on_rtt_sample(self, rtt: float, now: float) -> None:
         """Update the RTT estimates with one sample, which must exclude the peer's ACK delay."""

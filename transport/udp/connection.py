@@ -271,7 +271,7 @@ class DatagramStream(trio.abc.AsyncResource):
                 if now >= poll_at or self._validated_remote is not None:
                     poll_at = now + ADDRESS_POLL_SECONDS
                     self._migrate(now)
-                    for size in self._reliable.mtu.probe_sizes(now):
+                    for size in self._reliable.probe_sizes(now):
                         probe = (PATH_CHALLENGE + self._prefix[1:]).ljust(size, b"\0")
                         self._socket.send(probe, self._remote)
                 wake_at = min(self._reliable.deadline, poll_at)

@@ -12,9 +12,10 @@ import math
 import struct
 from collections import deque
 from collections.abc import Iterable, Sequence
+from copy import copy
 from dataclasses import dataclass
 
-from transport.udp.congestion import DATAGRAM_BYTES_MAX, RTO_SECONDS_MAX, CongestionController
+from transport.udp.congestion import DATAGRAM_BYTES_MAX, CongestionController
 from transport.udp.path_mtu import DATAGRAM_BYTES_MIN, PathMtu
 from transport.udp.reassembly import ReassemblyBuffer
 
@@ -114,6 +115,8 @@ class ReliableStream:
         # A probe is answered when this packet number or a later one is acknowledged. 0 means no
         # probe.
         self._probe_number = 0
+        # The last packet number before datagrams became small, and the size limit until then.
+        self._before_fallback = (0, PathMtu())
         # Receiving state.
         self._incoming = ReassemblyBuffer()
         self._peer_limit = self._advertised_limit = self._incoming.limit
@@ -150,7 +153,10 @@ class ReliableStream:
     @property
     def unresponsive_at(self) -> float:
         """Earliest time at which the peer can count as unresponsive, or infinity."""
-        return self._waiting_since + UNRESPONSIVE_SECONDS if self._awaits_response else math.inf
+        if not self._awaits_response:
+            return math.inf
+        queue_seconds = self.congestion.rto_max if self.congestion.has_long_queue else 0
+        return self._waiting_since + UNRESPONSIVE_SECONDS + queue_seconds
 
     def is_unresponsive(self, now: float) -> bool:
         """Return True if a response is overdue and packet loss is unlikely to be the cause."""
@@ -164,6 +170,14 @@ class ReliableStream:
             loss_rate ** (self._packet_number - self._packet_number_at_receive)
             < FALSE_ALARM_PROBABILITY
         )
+
+    def probe_sizes(self, now: float) -> Sequence[int]:
+        """Return the sizes of the path MTU probes to send now. Call this at regular intervals.
+
+        Probes are large, so they wait while data is overdue or the path has a long queue.
+        """
+        is_busy = self._retransmits > self._redundant_copies() or self.congestion.has_long_queue
+        return () if is_busy else self.mtu.probe_sizes(now)
 
     def write(self, data: bytes) -> None:
         """Append `data` to the send buffer."""
@@ -316,6 +330,8 @@ class ReliableStream:
         if self._probe_number and largest_acked >= self._probe_number:
             self._probe_number = 0
         if acked_offset > self._acked_offset:
+            if largest_acked <= self._before_fallback[0]:  # The large datagrams were only late.
+                self.mtu = self._before_fallback[1]
             del self._send_buffer[: acked_offset - self._acked_offset]
             self._acked_offset, self._retransmits = acked_offset, 0
             while self._segments and self._segments[0].end <= acked_offset:
@@ -370,6 +386,8 @@ class ReliableStream:
         end = min(self._sent_offset + self._room(), written, self._peer_limit)
         if end <= self._sent_offset:
             return None
+        if self.congestion.has_long_queue:
+            return self._sent_offset, end
         return min(self._sent_offset, max(self._acked_offset, end - self._payload_capacity())), end
 
     def _room(self) -> int:
@@ -408,14 +426,14 @@ class ReliableStream:
         if self._retransmits < copies:
             return self._sent_at + COPY_INTERVAL_SECONDS
         backoff = 1 << min((self._retransmits - copies) // 2, 6)
-        return (
-            self._sent_at + ACK_DELAY_SECONDS + min(backoff * self.congestion.rto, RTO_SECONDS_MAX)
-        )
+        timeout = min(backoff * self.congestion.rto, self.congestion.rto_max)
+        return self._sent_at + ACK_DELAY_SECONDS + timeout
 
     def _redundant_copies(self) -> int:
         """Return how many redundant copies of the latest data to send before an ACK is due."""
         fits_one_datagram = self._sent_offset - self._acked_offset <= self._room()
-        if self.loss_rate < LOSS_MIN or not fits_one_datagram or self.congestion.is_queueing:
+        has_queue = self.congestion.is_queueing or self.congestion.has_long_queue
+        if self.loss_rate < LOSS_MIN or not fits_one_datagram or has_queue:
             return 0
         return min(
             math.ceil(math.log(RESIDUAL_LOSS_TARGET) / math.log(min(self.loss_rate, 0.9))) - 1,
@@ -441,6 +459,8 @@ class ReliableStream:
 
     def _use_smallest_datagrams(self, now: float) -> None:
         """Queue all unacknowledged data again in small segments, in case the path drops others."""
+        if self.mtu.datagram_bytes > DATAGRAM_BYTES_MIN:
+            self._before_fallback = (self._packet_number, copy(self.mtu))
         self.mtu.fall_back()
         self._mark_lost(self._segments, now)
         self._segments = deque(

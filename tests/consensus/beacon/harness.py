@@ -11,6 +11,7 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from consensus.beacon.block_items import BeaconContext, DealCertificate, Opening
+from consensus.beacon.dealer import QUIET_ROLLS
 from consensus.beacon.participant import Beacon
 from consensus.beacon.state import BeaconState, SettledRoll
 from consensus.crypto.signing import (
@@ -372,6 +373,12 @@ class BeaconTable:
         for _ in range(4):
             self.run(600)
             self.add_block()
+
+    def deal_second_batch(self) -> None:
+        """Settle the rolls for which the second dealing waits, and let the nodes deal it."""
+        while len(self.settled) < QUIET_ROLLS:
+            assert self.roll() is not None
+        self.deal_secrets()
 
     def roll(self, ms: int = 200) -> SettledRoll | None:
         """Close betting, run for `ms`, add a block, and return the settled roll if there is one."""

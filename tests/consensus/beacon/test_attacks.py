@@ -20,7 +20,7 @@ from consensus.beacon.block_items import (
     check_counts,
     recompute_seed,
 )
-from consensus.beacon.state import PENDING_ROLLS_MAX, BeaconState, SettledRoll
+from consensus.beacon.state import BeaconState, SettledRoll
 from consensus.crypto.shamir import recover
 from consensus.crypto.signing import Domain, parse_envelope, sign_envelope
 from consensus.encoding import DecodeError, decode_as, digest, encode
@@ -35,7 +35,14 @@ from consensus.protocol.messages import (
     parse_frame,
 )
 from consensus.protocol.validators import quorum
-from consensus.vss.dealing import BATCH, Dealing, decrypt_box, header_hash, verify_plaintext
+from consensus.vss.dealing import (
+    BATCH,
+    FIRST_BATCH,
+    Dealing,
+    decrypt_box,
+    header_hash,
+    verify_plaintext,
+)
 from consensus.vss.reveal import RevealPayload
 from tests.cases import long_cases
 from tests.consensus.beacon.harness import (
@@ -220,6 +227,7 @@ def test_a1_every_honest_node_voids_a_dice_secret_with_inconsistent_shares(bad_h
     table.add_block()
     assert table.state.is_faulty(3)
     # The next roll excludes the faulty dealer and uses the fast path again.
+    table.deal_second_batch()
     table.sent.clear()
     assert table.roll() is not None
     assert sent_frame_types(table) == {FrameType.REVEAL}
@@ -451,18 +459,18 @@ def test_a10_roll_with_closed_betting_can_end_only_by_being_settled() -> None:
     table = make_closed_table(withholding=(2, 3))
     table.needs_secrets = False
     # Further rolls use up all secrets and stay pending too. No pending roll is replaced.
-    for _ in range(PENDING_ROLLS_MAX - 1):
+    for _ in range(FIRST_BATCH - 1):
         assert table.state.can_close()
         table.add_block(close=True)
     assert not table.state.can_close()
     with pytest.raises(AssertionError):
         table.state.fork().close(10_000)
     table.state = BeaconState.from_leaves(table.context, table.state.leaves())
-    assert [roll.roll for roll in table.state.pending] == list(range(PENDING_ROLLS_MAX))
+    assert [roll.roll for roll in table.state.pending] == list(range(FIRST_BATCH))
     table.frame_filter = lambda _recipient, _sender, data: (data,)
     table.run(120_000)
     table.add_block()
-    assert [s.roll for s in table.settled] == list(range(PENDING_ROLLS_MAX))
+    assert [s.roll for s in table.settled] == list(range(FIRST_BATCH))
     assert table.settled[0] == expected
     assert not table.state.can_close()
     assert [table.state.dealings(dealer) for dealer in range(4)] == [()] * 4

@@ -24,7 +24,7 @@ from consensus.protocol.messages import (
     parse_frame,
 )
 from consensus.protocol.validators import ValidatorIndex
-from consensus.vss.dealing import BATCH, ack_payload
+from consensus.vss.dealing import ack_payload
 from consensus.vss.reveal import RevealPayload, SecretId, secrets_digest
 from tests.consensus.beacon.harness import (
     CHAIN,
@@ -297,7 +297,9 @@ def test_committed_share_that_is_not_a_field_element_is_rejected() -> None:
     position, dealing = secret.position, make_dealing(4, 1)
     valid_share, invalid_share = dealing.shares[3][position.index], b"\xff" * 32
     for share in (valid_share, invalid_share):
-        dealing.commit([[share] * BATCH if j == 3 else row for j, row in enumerate(dealing.shares)])
+        dealing.commit(
+            [[share] * len(row) if j == 3 else row for j, row in enumerate(dealing.shares)]
+        )
         secret.dealing = dataclasses.replace(secret.dealing, root=dealing.header.root)
         assert secret.add_proven_share(3, share, dealing.shares_for(3).path(position.index)) is (
             share == valid_share

@@ -8,7 +8,13 @@ import pytest
 
 from consensus.beacon import block_items, participant
 from consensus.beacon.block_items import SETTLE_KIND, DealCertificate, recompute_seed
-from consensus.beacon.dealer import ACK_GRACE_MS_MAX, ACK_TIMEOUT_DELTAS, RETRY_DELTAS, RETRY_MS_MAX
+from consensus.beacon.dealer import (
+    ACK_TIMEOUT_DELTAS,
+    PUBLISH_SECRETS,
+    QUIET_ROLLS,
+    RETRY_DELTAS,
+    RETRY_MS_MAX,
+)
 from consensus.beacon.state import BeaconState, DealerInventory, SettledRoll
 from consensus.crypto.signing import Domain, sign_envelope
 from consensus.encoding import decode_as, encode
@@ -22,8 +28,9 @@ from consensus.protocol.messages import (
     frame,
     parse_frame,
 )
+from consensus.protocol.timing import transfer_ms
 from consensus.protocol.validators import ValidatorIndex, parse_bitmap
-from consensus.vss.dealing import BATCH
+from consensus.vss.dealing import BATCH, FIRST_BATCH
 from tests.cases import long_cases
 from tests.consensus.beacon import harness as beacon_network
 from tests.consensus.beacon.harness import (
@@ -37,7 +44,7 @@ from tests.consensus.beacon.harness import (
     proven_offences,
 )
 
-ONE_FULL_BATCH = DealerInventory(1, BATCH, published=False)
+UNUSED_FIRST_BATCH = DealerInventory(1, FIRST_BATCH, published=False)
 
 
 def sent_certificates(table: BeaconTable) -> dict[tuple[int, int], set[bytes]]:
@@ -76,8 +83,9 @@ def sent_deal_headers(table: BeaconTable) -> dict[tuple[int, int], set[bytes]]:
 def test_all_validators_deal_secrets_and_each_reveals_its_shares_once_per_roll(n: int) -> None:
     table = BeaconTable(n)
     table.deal_secrets()
-    assert [table.state.inventory(i) for i in range(n)] == [ONE_FULL_BATCH] * n
-    for _ in range(5):
+    assert [table.state.inventory(i) for i in range(n)] == [UNUSED_FIRST_BATCH] * n
+    table.deal_second_batch()
+    for _ in range(3):
         table.sent.clear()
         rolled = table.roll()
         assert rolled is not None
@@ -128,7 +136,7 @@ def test_next_batch_of_dice_secrets_is_dealt_when_half_a_batch_remains() -> None
             and len(dealing_rolls) < table.state.next_batch(0) - 1
         ):
             dealing_rolls.append(roll)
-    assert dealing_rolls == [32, 32 + BATCH, 32 + 2 * BATCH]
+    assert dealing_rolls == [QUIET_ROLLS + 1, *range(FIRST_BATCH + BATCH // 2, 3 * BATCH, BATCH)]
     assert_no_peer_faults(table)
 
 
@@ -229,9 +237,9 @@ def test_table_deals_secrets_and_rolls_with_f_validators_offline(n: int) -> None
         table.crash(i)
     table.deal_secrets()
     assert [table.state.inventory(i) for i in range(n - f)] == (
-        [DealerInventory(2, 2 * BATCH, published=True)] * (n - f)
+        [DealerInventory(1, FIRST_BATCH, published=True)] * (n - f)
     )
-    for _ in range(5):
+    for _ in range(2 * FIRST_BATCH):
         assert table.roll() is not None
     assert_no_peer_faults(table)
 
@@ -260,7 +268,7 @@ def test_rolls_prefer_secrets_without_published_shares_once_all_nodes_are_online
     table.run(600)
     table.add_block()
     table.restart(3)
-    table.deal_secrets()
+    table.deal_second_batch()
     assert [table.state.inventory(i).published for i in range(3)] == [True] * 3
     table.add_block(close=True)
     used_batches = {(p.dealer, p.batch) for p in table.state.pending[0].positions}
@@ -285,23 +293,89 @@ def test_no_secret_share_is_published_on_a_slow_network_if_all_validators_are_on
     table = BeaconTable(4, jitter_ms=400)
     table.run(10_000)
     table.add_block()
-    assert [table.state.inventory(i) for i in range(4)] == [ONE_FULL_BATCH] * 4
+    assert [table.state.inventory(i) for i in range(4)] == [UNUSED_FIRST_BATCH] * 4
 
 
-def test_dealer_whose_quorum_was_long_away_waits_only_the_longest_grace_for_the_rest() -> None:
+def test_grace_for_the_last_holder_does_not_count_the_time_that_the_quorum_was_away() -> None:
     table = BeaconTable(4)
     for i in (2, 3):
         table.crash(i)
-    table.run(10 * ACK_GRACE_MS_MAX)
+    table.run(50_000)
     table.restart(2)
     for i in (0, 1):
         table.nodes[i].beacon.peer_up(ValidatorIndex(2), table.now)
         table.perform_effects(i)
-    table.run(ACK_GRACE_MS_MAX)
+    round_trip_ms = 2 * beacon_network.DELAY_MS
+    table.run(round_trip_ms + 2 * round_trip_ms - 1)
     assert (0, 0) not in sent_certificates(table)
-    table.run(100)
+    table.run(1)
+    assert (0, 0) in sent_certificates(table)
+
+
+def test_holder_that_acknowledges_late_extends_the_grace_only_to_the_transfer_time() -> None:
+    table = BeaconTable(4, frame_filter=lambda _to, sender, data: (data,) * (sender < 2))
+    table.run(600_000)
+    sent = {(to, data[0]): data for to, sender, data in table.sent if sender == 0}
+    late = (
+        data for to, sender, data in table.sent if (to, sender, data[0]) == (0, 2, FrameType.ACK)
+    )
+    table.deliver(0, 2, next(late))
+    grace_ms = transfer_ms(2 * 3 * len(sent[3, FrameType.DEAL]))
+    table.run(grace_ms * 9 // 10)
+    assert sent_certificates(table) == {}
+    table.run(grace_ms // 10)
+    assert list(sent_certificates(table)) == [(0, 0)]
+
+
+def test_second_batch_is_dealt_only_after_two_rolls_are_settled() -> None:
+    table = BeaconTable(4)
+    table.deal_secrets()
+    table.roll()
+    table.add_block(close=True)
+    table.run()
+    assert {batch for _, batch in sent_deal_headers(table)} == {0}
     table.add_block()
-    assert table.roll() is not None
+    assert len(table.settled) == 2
+    assert {batch for _, batch in sent_deal_headers(table)} == {0, 1}
+
+
+def test_second_batch_is_dealt_if_unsettled_rolls_have_used_up_the_first() -> None:
+    table = BeaconTable(4)
+    table.deal_secrets()
+    for _ in range(FIRST_BATCH):
+        assert (0, 1) not in sent_deal_headers(table)
+        table.add_block(close=True)
+    assert not table.settled
+    assert (0, 1) in sent_deal_headers(table)
+
+
+@pytest.mark.parametrize("returns", [False, True])
+def test_shares_of_an_absent_holder_are_published_only_when_few_secrets_remain(
+    *, returns: bool
+) -> None:
+    table = BeaconTable(4)
+    table.deal_secrets()
+    table.crash(3)
+    for _ in range(FIRST_BATCH - PUBLISH_SECRETS - 1):
+        assert table.roll(10_000) is not None
+    assert (0, 1) in sent_deal_headers(table).keys() - sent_certificates(table).keys()
+    if returns:
+        table.restart(3)
+        table.run(RETRY_MS_MAX)
+    table.roll()
+    secrets = PUBLISH_SECRETS + BATCH
+    assert table.state.inventory(0) == DealerInventory(2, secrets, published=not returns)
+
+
+def test_certificate_is_not_sent_again_before_a_slow_link_could_have_carried_it() -> None:
+    table = BeaconTable(4)
+    table.crash(3)
+    table.run(ACK_TIMEOUT_DELTAS * table.nodes[0].beacon.delta_ms)
+    first = next(sent for sent in table.sent if sent[2][0] == FrameType.SYSTEM_ITEMS)
+    table.run(transfer_ms(len(first[2])) - 1)
+    assert table.sent.count(first) == 1
+    table.run(1)
+    assert table.sent.count(first) == 2
 
 
 def test_no_secret_share_is_published_before_a_quorum_has_acknowledged_its_shares() -> None:
@@ -454,21 +528,19 @@ def test_disk_rollback_at_any_step_creates_no_evidence_of_cheating(lost: int) ->
 def test_dealer_that_lost_its_journal_and_chain_recreates_identical_secrets_and_shares() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
-    for _ in range(BATCH // 2):
+    for _ in range(QUIET_ROLLS):
         table.roll()
-    assert table.state.next_batch(0) == 2
+    after_first_rolls = table.state
     beacon, recreated = table.make_beacon(0), set[bytes]()
     state = BeaconState.genesis(table.context)
-    for batch in range(2):
+    for _ in range(2):
         beacon.finalized(state.fork(), table.now, block=bytes(32), needed=True)
         for effect in beacon.advance(table.now):
             if isinstance(effect, Send) and effect.frame[0] == FrameType.DEAL:
                 message = parse_frame(effect.frame)[1]
                 assert isinstance(message, DealMessage)
                 recreated.add(message.deal)
-        # A certificate with published shares makes the dealer start its next batch immediately.
-        item = encode(certify(make_dealing(4, 0, batch), 4, (0, 1, 2), (3,)))
-        assert state.add_certificate(item) is None
+        state = after_first_rolls
     assert recreated == sent_deal_headers(table)[0, 0] | sent_deal_headers(table)[0, 1]
 
 
@@ -734,6 +806,17 @@ def test_dice_beacon_block_entries_stay_within_the_size_limit_but_include_at_lea
     assert beacon.items(table.state) == items[:2]
     monkeypatch.setattr(limit_name, 1)
     assert beacon.items(table.state) == items[:1]
+
+
+def test_certificates_with_many_published_shares_are_spread_over_several_blocks() -> None:
+    table = BeaconTable(4)
+    table.deal_secrets()
+    for dealer in (1, 2, 3):
+        item = encode(certify(make_dealing(4, dealer, batch=1), 4, (1, 2, 3), (0,)))
+        table.deliver(0, dealer, frame(FrameType.SYSTEM_ITEMS, SystemItems((item,))))
+    for _ in range(3):
+        assert len(table.nodes[0].beacon.items(table.state)) == 1
+        table.add_block(0)
 
 
 def test_roll_settlements_take_priority_over_secret_sharing_certificates_for_block_space(

@@ -27,7 +27,7 @@ from consensus.beacon.state import (
 from consensus.crypto.shamir import PRIME, recover
 from consensus.encoding import DecodeError, decode_as, digest, encode
 from consensus.protocol.validators import quorum
-from consensus.vss.dealing import BATCH, Dealing
+from consensus.vss.dealing import BATCH, FIRST_BATCH, Dealing
 from tests.consensus.beacon.harness import (
     CHAIN,
     certify,
@@ -236,7 +236,7 @@ def test_dealers_batches_of_secrets_must_be_consecutive_with_at_most_two_unused(
     assert chain.add(make_dealing(4, 0, batch=1)) is None
     error = "dealer 0 has 2 unused batches; the limit is 2"
     assert chain.add(make_dealing(4, 0, batch=2)) == error
-    for height in range(1, BATCH + 1):
+    for height in range(1, FIRST_BATCH + 1):
         assert chain.add(make_dealing(4, 0, batch=2)) == error
         settle_or_fail(chain, chain.close(height))
     assert chain.add(make_dealing(4, 0, batch=2)) is None
@@ -270,6 +270,8 @@ def test_rolls_rotate_through_usable_secret_dealers_with_more_than_31_validators
 ) -> None:
     n, t = 32, quorum(32)
     chain = DealtChain(n, dealers=usable)
+    for dealer in range(usable):
+        assert chain.add(make_dealing(n, dealer, batch=1)) is None
     for height in range(1, 40):
         roll = chain.close(height)
         rotation = [(roll + i) % n for i in range(n) if (roll + i) % n < usable]
@@ -282,7 +284,7 @@ def test_each_secret_is_used_by_exactly_one_roll_in_any_settlement_order() -> No
     for dealer in range(4):
         assert chain.add(make_dealing(4, dealer, batch=1)) is None
     used: set[SecretPosition] = set()
-    for height in range(1, 2 * BATCH + 1):
+    for height in range(1, FIRST_BATCH + BATCH + 1):
         roll = chain.close(height)
         positions = chain.state.pending[-1].positions
         assert used.isdisjoint(positions)
@@ -290,7 +292,10 @@ def test_each_secret_is_used_by_exactly_one_roll_in_any_settlement_order() -> No
         if len(chain.state.pending) > 5:
             settle_or_fail(chain, chain.state.pending[roll % 5].roll)
     assert used == {
-        SecretPosition(d, b, k) for d in range(4) for b in range(2) for k in range(BATCH)
+        SecretPosition(d, b, k)
+        for d in range(4)
+        for b, size in enumerate((FIRST_BATCH, BATCH))
+        for k in range(size)
     }
     assert not chain.state.can_close()
 
@@ -301,11 +306,16 @@ def test_roll_uses_the_batch_of_secrets_with_fewest_published_shares_then_the_ol
         assert chain.add(make_dealing(4, dealer, batch=0), () if dealer else (3,)) is None
         assert chain.add(make_dealing(4, dealer, batch=1)) is None
     batches = []
-    for height in range(1, 2 * BATCH + 1):
+    for height in range(1, FIRST_BATCH + BATCH + 1):
         roll = chain.close(height)
         batches.append(tuple(position.batch for position in chain.state.pending[0].positions))
         settle_or_fail(chain, roll)
-    assert batches == [(1, 0, 0, 0)] * BATCH + [(0, 1, 1, 1)] * BATCH
+    assert (
+        batches
+        == [(1, 0, 0, 0)] * FIRST_BATCH
+        + [(1, 1, 1, 1)] * (BATCH - FIRST_BATCH)
+        + [(0, 1, 1, 1)] * FIRST_BATCH
+    )
 
 
 def test_no_roll_closes_at_the_limit_of_unsettled_rolls_until_one_is_settled() -> None:

@@ -57,6 +57,27 @@ def test_delay_estimate_is_half_the_round_trip_to_the_peer_that_completes_a_quor
     assert node.timing.delta_ms == 60
 
 
+def test_round_trip_on_a_slow_link_counts_as_at_least_half_a_second_per_validator() -> None:
+    node = TimingHarness(4)
+    node.measure({1: 60, 2: 80, 3: 100})
+    estimates = []
+    for peer, is_slow in ((1, False), (9, True), (3, True), (2, True), (2, False)):
+        node.timing.set_slow(ValidatorIndex(peer), is_slow=is_slow)
+        estimates.append(node.timing.delta_ms)
+    assert estimates == [40, 40, 40, 4 * 500 // 2, 40]
+    assert node.timing.slow_mask == 1 << 3
+    node.timing.on_link_lost(ValidatorIndex(3))
+    assert node.timing.slow_mask == 0
+
+
+def test_leader_with_more_than_f_slow_links_allows_time_for_its_own_proposal() -> None:
+    timing = TimingHarness(4).timing
+    timing.expected_bytes = 1_000
+    for peer, extra_ms in ((1, 0), (2, 3 * 500)):
+        timing.set_slow(ValidatorIndex(peer), is_slow=True)
+        assert timing.proposal_transfer_ms(ValidatorIndex(0)) == extra_ms
+
+
 def test_f_slow_or_unresponsive_peers_do_not_increase_the_delay_estimate() -> None:
     slow, unresponsive = TimingHarness(4), TimingHarness(4)
     slow.measure({1: 100, 2: 100, 3: 60_000})

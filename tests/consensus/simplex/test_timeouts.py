@@ -52,6 +52,35 @@ def test_view_times_out_after_3_message_delays_without_proposal_or_5_without_quo
     assert harness.sent_votes() == [(NULLIFY, 1)]
 
 
+@pytest.mark.parametrize(("slow_views", "extra_ms"), [((1, 2), 3 * 500), ((2, 3), 0), ((1,), 0)])
+def test_leader_gets_time_to_send_system_items_only_on_one_of_more_than_f_slow_links(
+    slow_views: tuple[int, ...], extra_ms: int
+) -> None:
+    harness = EngineHarness()
+    for view in slow_views:
+        harness.engine.timing.set_slow(harness.validators.leader(view), is_slow=True)
+    harness.engine.timing.expected_bytes = 1_000
+    harness.add_action()
+    harness.advance(3 * harness.engine.timing.delta_ms + extra_ms - 1)
+    assert harness.sent_votes() == []
+    harness.advance(1)
+    assert harness.sent_votes() == [(NULLIFY, 1)]
+
+
+@pytest.mark.parametrize("is_slow", [False, True])
+def test_missing_block_is_requested_at_once_unless_its_leader_is_on_a_slow_link(
+    *, is_slow: bool
+) -> None:
+    harness = EngineHarness()
+    harness.engine.timing.set_slow(harness.validators.leader(1), is_slow=is_slow)
+    harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, harness.make_block(1).hash))
+    if is_slow:
+        harness.advance(DELTA_MS - 1)
+        assert not harness.sent_frames(FrameType.GET_BLOCKS)
+    harness.advance(1 if is_slow else 0)
+    assert len(harness.sent_frames(FrameType.GET_BLOCKS)) == 1
+
+
 def test_view_timeout_grows_by_half_after_each_failed_view() -> None:
     harness = EngineHarness(n=7)
     harness.add_action(b"z")

@@ -15,15 +15,18 @@ from consensus.encoding import decode_as, encode
 from consensus.protocol.messages import DealMessage
 from consensus.vss.dealing import (
     BATCH,
+    FIRST_BATCH,
     AckPayload,
     DealHeader,
     Dealing,
     HeldShares,
     LeafScheme,
     ack_payload,
+    deal_tree,
     decrypt_box,
     derive_entropy,
     header_hash,
+    is_dealt,
     is_field_element,
     path_length,
     read_grid,
@@ -244,6 +247,40 @@ def test_committed_share_that_is_not_a_field_element_is_rejected() -> None:
     )
     grid = read_grid(CHAIN, dealing.header, N, (2,), dealing.grid((2,)))
     assert grid == "a published share of holder 2 is not a field element"
+
+
+def test_first_batch_has_eight_secrets_and_nothing_can_be_proven_beyond_them() -> None:
+    first = make_dealing(batch=0)
+    held = verify_plaintext(CHAIN, first.header, 2, N, first.shares_for(2).plaintext())
+    assert isinstance(held, HeldShares)
+    assert len(held.shares) == FIRST_BATCH == 8
+    leaf, path = first.leaves[2][0], held.path(0)
+    assert is_dealt(first.header.root, N, 0, 2, leaf, path)
+    for root in (path[0], bytes(32)):
+        beyond = (root, *held.inner_path(0), *deal_tree(held.roots).proof(FIRST_BATCH))
+        assert not is_dealt(first.header.root, N, FIRST_BATCH, 2, leaf, beyond)
+
+
+@pytest.mark.parametrize(("batch", "size"), [(0, 7), (0, 9), (0, BATCH), (1, FIRST_BATCH)])
+def test_batch_with_the_wrong_number_of_secrets_is_rejected(batch: int, size: int) -> None:
+    dealing = make_dealing(batch=batch)
+    dealing.commit([row[:size] for row in DEALING.shares])
+    error = verify_plaintext(CHAIN, dealing.header, 2, N, dealing.shares_for(2).plaintext())
+    assert str(error).endswith(f"batch {batch} must have {BATCH if batch else FIRST_BATCH} secrets")
+    grid = dealing.grid((2,))
+    error = f"{len(grid)} bytes of published shares for {N} holders"
+    assert read_grid(CHAIN, dealing.header, N, (2,), grid) == error
+
+
+def test_first_batch_whose_padding_is_not_zero_is_rejected() -> None:
+    first = make_dealing(batch=0)
+    held = first.shares_for(2)
+    header = DealHeader(0, 1, 0, deal_tree((*held.roots, held.roots[0])).root())
+    error = verify_plaintext(CHAIN, header, 2, N, held.plaintext())
+    assert error == "dealt secret roots do not match the header"
+    grid = first.grid((2,))
+    assert isinstance(read_grid(CHAIN, first.header, N, (2,), grid), bytes)
+    assert read_grid(CHAIN, header, N, (2,), grid) == "published shares do not match the dealing"
 
 
 def test_field_elements_are_32_bytes_below_the_prime() -> None:

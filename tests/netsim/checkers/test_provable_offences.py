@@ -283,7 +283,7 @@ def test_certificates_inside_block_count_once_node_votes_to_notarize_that_block(
 def deal(
     batch: int = 4, root: bytes = A, *, dealer: int = OFFENDER, signer: int = OFFENDER
 ) -> bytes:
-    header = DealHeader(2, dealer, batch, 64, root)
+    header = DealHeader(2, dealer, batch, root)
     return sign_envelope(KEYS[signer], Domain.DEAL, CHAIN, encode(header))
 
 

@@ -63,7 +63,7 @@ class RecordingNode:
         del now
         return ()
 
-    def peer_up(self, peer: PeerId, now: Now) -> Sequence[object]:
+    def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> Sequence[object]:
         del now
         self.connected_peers.append(int(peer))
         return ()

@@ -163,9 +163,10 @@ def test_log_explain_attributes_the_delay_of_a_bet_to_the_phase_in_which_the_tab
     tmp_path: Path, log: LogCommand
 ) -> None:
     # The runs are the same up to the pause, so one of them pauses the leader of the current view.
+    # It must start while no block is being voted on.
     explanations = []
     for player, other, paused in ((0, 3, [2, 3]), (2, 1, [0, 1])):
-        pause = f'[[fault]]\nkind = "pause"\nat = "4s"\nfor = "9s"\nnodes = {paused}\n'
+        pause = f'[[fault]]\nkind = "pause"\nat = "4050ms"\nfor = "9s"\nnodes = {paused}\n'
         table = record_scenario(
             HEALTHY_SCENARIO.replace("9s", "18s") + pause, tmp_path / f"{player}"
         )

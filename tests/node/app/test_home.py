@@ -1,13 +1,19 @@
 """Browser tests of the app's home screen and its New table form."""
 
 from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import Browser, Page, expect
 
+from node.group.result_store import ResultStore, Source
+from node.storage.config import DataDir
+from tests.node.group.summaries import result_of
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import TIMEOUT_SECONDS, App, running_app
-from tests.node.web.conftest import play_one_roll
+from tests.node.web.apps import TIMEOUT_SECONDS, App, roll_once, running_app
+from tests.node.web.conftest import Visit, play_one_roll, store_table
 
 pytestmark = pytest.mark.extended
 
@@ -136,3 +142,32 @@ def test_first_game_of_the_readme_is_a_practice_table_that_can_be_left(
     expect(question).to_contain_text("Practice games are not saved.")
     question.get_by_role("button", name="Leave").click()
     expect(home.get_by_text("You have left the practice table.")).to_be_visible()
+
+
+def test_home_counts_waiting_results_and_does_not_offer_a_game_that_removed_the_player(
+    tmp_path: Path, visit: Visit
+) -> None:
+    data_dirs = {name: tmp_path / name for name in ("Anna", "Ben", "Carla", "Dev")}
+    keys = store_table(data_dirs)
+    with ExitStack() as stack:
+        anna, *others = apps = [stack.enter_context(App(path)) for path in data_dirs.values()]
+        for app in apps:
+            app.call("app/resume", {"id": app.call("app")["groups"][0]["games"][0]["id"]})
+            app.wait_for_stage("table")
+        roll_once({app: {} for app in apps})
+        for app in others:
+            app.call("remove", {"name": "Anna"})
+        (group,) = anna.wait_for_stage("home")["groups"]
+        assert [game["can_resume"] for game in group["games"]] == [False]
+        assert group["results_waiting"] == 0
+
+        anna.stop()
+        missed = result_of("Monday", {"Ben": 5_000})
+        missed = replace(missed, summary=replace(missed.summary, group=bytes.fromhex(group["id"])))
+        store = ResultStore(DataDir(anna.data_dir).results, keys["Anna"].identity.public_key)
+        assert store.add(missed, Source.VERIFIED, keys["Ben"].identity.public_key)
+        anna.start()
+        expect((page := visit(anna.link)).get_by_text("Results to confirm: 1.")).to_be_visible()
+        for label in ("Results of Friday", "Review Monday", "Confirm"):
+            page.get_by_role("button", name=label).click()
+        anna.wait_for(lambda state: not state["groups"][0]["results_waiting"])

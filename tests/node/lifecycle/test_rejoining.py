@@ -12,6 +12,7 @@ from node.admission.roster import Entry, Roster, save_roster
 from node.control.control import Control
 from node.control.requests import NextGame
 from node.errors import OperatorError
+from node.game.operations import Sit
 from node.game.params import GameParams, encode_params
 from node.group.result_store import ResultStore, Source
 from node.group.summary import PlayerResult, Result, Status, Summary
@@ -19,6 +20,7 @@ from node.lifecycle.node import Node, NodeOptions
 from node.lifecycle.open_table import OpenTable
 from node.lifecycle.stored_tables import store_new_table
 from node.network.frames import ServiceFrame
+from node.replica.effects import SubmissionResult
 from node.replica.genesis import RULES_VERSION, build_descriptor
 from node.replica.membership import EndGame, SetLocked
 from node.runtime.events import VIEW_EVENTS
@@ -308,6 +310,27 @@ async def test_member_of_this_table_found_at_a_new_address_is_linked_there(tmp_p
         advertised = Address(HOST, group.ports["Anna"])
         group.nursery.start_soon(carla.runtime.mesh.dial_group_member, identity("Anna"), advertised)
         await wait_for(carla, lambda view: view.me >= 0 and not view.offline)
+
+
+async def test_newcomer_who_sits_before_catching_up_gets_the_seat_afterwards(
+    tmp_path: Path,
+) -> None:
+    async with running_group(tmp_path) as group:
+        await group.start("Anna", table := group.table("Anna"))
+        carla = await group.start("Carla", group.table("Carla", "Anna"))
+        await wait_for(carla, lambda view: view.offer)
+        await group.press_continue("Carla")
+        await carla.runtime.ended.wait()
+        await group.stop("Anna")
+        runtime = (await group.next_table("Carla", carla)).runtime
+        assert runtime.replica.player is None
+        sender, results = trio.open_memory_channel[SubmissionResult | None](1)
+        runtime.submit_nowait(Sit(0), sender.send_nowait)
+        await group.start("Anna", table)
+        result = await results.receive()
+        assert result is not None
+        assert not result.receipt.code, result
+        assert result.height > 0
 
 
 async def test_newcomer_that_has_not_caught_up_can_neither_offer_nor_continue_the_table(

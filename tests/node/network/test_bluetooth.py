@@ -1,24 +1,22 @@
 """Full nodes find, join and play at a table over Bluetooth, without a network (PROTOCOL 14.4)."""
 
-import sys
-from contextlib import AbstractAsyncContextManager, ExitStack, nullcontext
-from functools import partial
 from pathlib import Path
 
 import msgspec
 import pytest
 import trio
 
+pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
+
 from bench.runtimes import play
 from node.cli.main import run_command
 from node.control.requests import DecideRequest
 from node.game.params import encode_params
 from node.lifecycle.seating import NewTable
-from node.network.bluetooth import BleLinks, scan_tables
+from node.network.bluetooth import BleLinks, advertised_name, scan_tables
 from node.network.invite import format_invite
 from node.network.mdns import DiscoveredTable
-from node.network.mesh import LocalLinkFactory
-from node.storage.keystore import Keys, credentials_of
+from node.storage.keystore import credentials_of
 from tests.node.lifecycle.groups import party, start
 from tests.node.network.netns_lan import TerminalPlayer
 from tests.node.runtime.test_runtime_table import (
@@ -28,17 +26,20 @@ from tests.node.runtime.test_runtime_table import (
     wait_for_view,
 )
 from tests.node.tables import make_table
-from tests.transport.ble.virtual_radio import computers
+from tests.node.web.test_waiting_list import INVITE
+from tests.transport.ble.test_bluez import wait_until
+from tests.transport.ble.virtual_radio import computers, virtual_radio
+from tests.transport.links import A, B, credentials
+from transport.base import Counters
+from transport.endpoint import LinkListener
+from transport.link import NO_CHAIN, Link
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.needs("dbus-daemon")]
 
 ROLLS = 3
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(
-    sys.platform != "linux", reason="on other systems this would use the real adapter"
-)
 def test_missing_bluetooth_service_gives_a_one_line_error_with_advice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -62,12 +63,9 @@ async def test_player_in_range_discovers_and_joins_a_lobby_without_a_network(
     monkeypatch.setattr("transport.ble.adapter.SCAN_SECONDS", 1)
     async with computers(2) as (_, (first, second), _), party(tmp_path) as group:
         anna, ben = await group.player("anna"), await group.player("ben")
-        adapters = {anna.keys: first, ben.keys: second}
-
-        def open_adapter(keys: Keys, **_: bool) -> AbstractAsyncContextManager[LocalLinkFactory]:
-            return nullcontext(partial(BleLinks, adapters[keys], credentials_of(keys)))
-
-        monkeypatch.setattr("node.lifecycle.node.open_bluetooth", open_adapter)
+        for player, bluetooth in (anna, first), (ben, second):
+            player.node.adapter._bluetooth = bluetooth
+            player.node.uses_bluetooth.set(True)
         await anna.host(NewTable(name="friday", params=encode_params(GAME_PARAMS), advertises=True))
         discovered: tuple[DiscoveredTable, ...] = ()
         while not discovered:
@@ -81,23 +79,31 @@ async def test_player_in_range_discovers_and_joins_a_lobby_without_a_network(
         await start(anna, ben)
 
 
+@pytest.mark.slow
+async def test_copy_of_a_lobby_with_another_host_does_not_hide_the_original(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("transport.ble.adapter.SCAN_SECONDS", 1)
+    async with computers(3) as (_, (scanner, *hosts), _), trio.open_nursery() as nursery:
+        for bluetooth, key in zip(
+            hosts, (A.identity.public_key, B.identity.public_key), strict=True
+        ):
+            invite = format_invite(msgspec.structs.replace(INVITE, host=key))
+            name = advertised_name(INVITE.group, key)
+            bluetooth.set_table_info(name, f"{invite}\nfriday\nanna\n".encode())
+            nursery.start_soon(bluetooth.advertise, name, lambda _: None)
+        while len(await scanner.scan_tables()) < len(hosts):
+            pass
+        assert len(await scan_tables(scanner)) == len(hosts)
+        nursery.cancel_scope.cancel()
+
+
 @pytest.mark.namespace
 @pytest.mark.slow
 @pytest.mark.needs("dbus-daemon", "namespaces")
-async def test_two_cli_processes_without_a_network_start_a_table_over_bluetooth(
-    tmp_path: Path,
-) -> None:
-    from tests.transport.ble.bluez_daemon import BluezDaemon, system_bus  # only on Linux
-
-    with ExitStack() as stack:
-        async with computers(0) as (air, _, nursery):
-            buses = list[str]()
-            for index, name in enumerate(("first", "second")):
-                (tmp_path / name).mkdir()
-                buses.append(stack.enter_context(system_bus(tmp_path / name)))
-                device = await air.thread.call(air.device(index))
-                nursery.start_soon(air.thread.call, BluezDaemon(device).serve(buses[index]))
-            await trio.to_thread.run_sync(partial(play_over_bluetooth, tmp_path, *buses))
+def test_two_cli_processes_without_a_network_start_a_table_over_bluetooth(tmp_path: Path) -> None:
+    with virtual_radio(2) as radio:
+        play_over_bluetooth(tmp_path, *radio.buses)
 
 
 def play_over_bluetooth(root: Path, first_bus: str, second_bus: str) -> None:
@@ -127,7 +133,7 @@ async def test_five_members_play_when_two_are_out_of_range_and_need_a_forwarder(
     tmp_path: Path,
 ) -> None:
     async with computers(5) as (air, adapters, nursery):
-        air.out_of_range = {frozenset({0, 4})}
+        air.separate(0, 4)
         # No member listens on the address in the table file, so only Bluetooth links work.
         table, keys, _ = make_table(5, params=encode_params(GAME_PARAMS))
         members = [MemberNode(tmp_path, table, keys, [0] * 5, index) for index in range(5)]
@@ -149,3 +155,23 @@ async def test_five_members_play_when_two_are_out_of_range_and_need_a_forwarder(
             "bluetooth",
             "forwarded",
         }
+
+
+async def test_joiner_dials_again_after_a_connection_has_failed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("transport.ble.adapter.CONNECT_TIMEOUT_SECONDS", 2)
+    host, joiner, group = credentials(A), credentials(B), bytes(32)
+    async with computers(2) as (radio, (first, second), nursery):
+        listener = LinkListener(host, group, lambda _: True, Counters(), Link.keep_alive)
+        nursery.start_soon(BleLinks(first, host, group, NO_CHAIN).receive, listener)
+
+        async def answer_the_second_dial() -> None:
+            await wait_until(lambda: radio.daemons[1].dials == 2)
+            radio.daemons[0].is_connectable = True
+
+        radio.daemons[0].is_connectable = False
+        nursery.start_soon(answer_the_second_dial)
+        link = await BleLinks(second, joiner, group, NO_CHAIN).dial(host.identity)
+        assert link.peer == host.identity
+        await link.aclose()

@@ -1,6 +1,7 @@
 """Bluetooth dial schedule: order, backoff and reserved connections (PROTOCOL 14.4)."""
 
 import random
+from itertools import combinations
 
 import pytest
 
@@ -19,12 +20,46 @@ def test_member_with_smaller_key_dials_at_once_and_the_other_after_a_delay() -> 
     assert schedule.due_members(no_links, 100 + BLUETOOTH.second_dial) == {GREATER_KEY, SMALLER_KEY}
 
 
+@pytest.mark.parametrize("count", range(2, 9))
+def test_one_member_of_each_pair_dials_at_once_and_all_share_the_dials_evenly(count: int) -> None:
+    keys = [bytes((i,)) for i in range(count)]
+    dials = {
+        key: BleDialSchedule(key).due_members(dict.fromkeys({*keys} - {key}, PathRank.NONE), 0)
+        for key in keys
+    }
+    assert all((a in dials[b]) != (b in dials[a]) for a, b in combinations(keys, 2))
+    assert max(map(len, dials.values())) == count // 2
+
+
+def test_members_whose_dials_have_failed_together_do_not_retry_together() -> None:
+    retries = []
+    for own, other in ((SMALLER_KEY, GREATER_KEY), (GREATER_KEY, SMALLER_KEY)):
+        schedule, no_link = BleDialSchedule(own), {other: PathRank.NONE}
+        schedule.due_members(no_link, 0)
+        schedule.on_dial_ended(other, 0, 30)
+        retries.append(next(now for now in range(30, 99) if schedule.due_members(no_link, now)))
+    assert retries == [31, 31 + BLUETOOTH.second_dial]
+
+
+def test_member_that_cannot_listen_dials_everyone_at_once() -> None:
+    no_links = dict.fromkeys((SMALLER_KEY, GREATER_KEY), PathRank.NONE)
+    assert BleDialSchedule(LOCAL_KEY, can_listen=False).due_members(no_links, 0) == no_links.keys()
+
+
 def test_member_is_dialed_only_if_it_has_no_link_or_a_forwarded_one() -> None:
     schedule = BleDialSchedule(LOCAL_KEY)
     for rank in PathRank:
         assert schedule.due_members({GREATER_KEY: rank}, 100) == (
             {GREATER_KEY} if rank < PathRank.BLUETOOTH else set()
         )
+
+
+def test_member_is_dialed_again_after_a_link_that_began_and_ended_during_another_dial() -> None:
+    schedule, no_link = BleDialSchedule(LOCAL_KEY), {GREATER_KEY: PathRank.NONE}
+    assert schedule.due_members(no_link, 0) == {GREATER_KEY}
+    schedule.on_dial_started(GREATER_KEY)
+    schedule.on_dial_ended(GREATER_KEY, BLUETOOTH.stable, 15)
+    assert schedule.due_members(no_link, 20) == {GREATER_KEY}
 
 
 def test_empty_scans_back_off_until_another_member_loses_its_link() -> None:
@@ -44,10 +79,9 @@ def test_empty_scans_back_off_until_another_member_loses_its_link() -> None:
         pauses.append(now - start)
     assert pauses == [1, 2, 4, 8, 16, 30, 30, 30]
     schedule.on_empty_scan(now)
-    assert schedule.due_members({GREATER_KEY: PathRank.NONE, other_key: PathRank.NONE}, now) == {
-        GREATER_KEY,
-        other_key,
-    }
+    no_links = {GREATER_KEY: PathRank.NONE, other_key: PathRank.NONE}
+    assert schedule.due_members(no_links, now) == {GREATER_KEY}
+    assert schedule.due_members(no_links, now + BLUETOOTH.second_dial) == no_links.keys()
 
 
 def test_failed_dials_back_off_until_a_link_is_stable() -> None:

@@ -73,12 +73,12 @@ async def test_small_frames_overtake_large_ones_on_a_forwarded_link_and_are_dedu
             await nursery.start(peer.run)
         await peers[0].until_up(2)
         await peers[2].until_up(0)
-        large = [b"%d" % i + bytes(5000) for i in range(3)]
-        peers[0].send(2, large[0], b"vote", *large[1:], b"vote", large[2], b"another")
+        large, block = [b"%d" % i + bytes(8 << 10) for i in range(3)], bytes(8 << 10)
+        peers[0].send(2, large[0], block, b"vote", *large[1:], b"vote", large[2], b"another")
         peers[0].send(2, b"last")
         await peers[2].until(lambda: (0, large[2]) in peers[2].frames)
         frames = [frame for _, frame in peers[2].frames]
-        assert frames == [b"vote", b"another", b"last", *large]
+        assert frames == [block, b"vote", b"another", b"last", *large]
 
 
 class IdleBluetooth:
@@ -147,7 +147,7 @@ async def measure_udp_failover() -> float:
         await peers[2].until_up(0, 1)
         assert peers[0].mesh.statistics()[2].transport == "udp"
         for count in range(100):  # Let both ends measure the path.
-            peers[2].send(0, b"before")
+            peers[2].send(0, b"before %d" % count)
             await peers[0].until_frames(count + 1)
         proxy.loss = 1.0
         start = trio.current_time()
@@ -240,7 +240,7 @@ async def test_flood_of_forwarded_link_requests_does_not_block_the_forwarders_ow
                 forwarding_frame(Direction.FROM_INITIATOR, other, b"hello"),
                 forwarding_frame(Direction.FROM_INITIATOR, other),
             )
-            peers[0].send(1, *open_and_close)
+            peers[0].flood(1, *open_and_close)
         peers[0].send(1, b"marker")
         await peers[1].until_frames(1)
         peers[1].send(2, b"from the forwarder")
@@ -255,7 +255,7 @@ async def test_heavy_forwarded_traffic_does_not_delay_the_forwarders_own_frames(
             await peer.until_up(0, 1, 2, 3, 4)
         other = peers[4].keys.identity.public_key
         for peer in peers[:3]:
-            peer.send(
+            peer.flood(
                 3,
                 *(
                     forwarding_frame(Direction.FROM_RESPONDER, other, bytes(10_000))

@@ -142,7 +142,7 @@ async def test_forged_observed_addresses_cannot_amplify_traffic_to_a_victim(
             )
             assert {len(datagram) for datagram in probes} == {WELCOME_BYTES}
             # These repeats follow the first too soon, so they are ignored.
-            peers[2].send(0, *[forged] * 5, b"marker")
+            peers[2].flood(0, *[forged] * 5, b"marker")
             await peers[0].until(lambda: (2, b"marker") in peers[0].frames)
             with trio.move_on_after(0.3):
                 pytest.fail(f"unexpected extra probe: {await victim.recv(2000)!r}")

@@ -13,7 +13,7 @@ import trio.testing
 from trio.testing import MockClock
 
 from node.errors import OperatorError
-from node.network import backoff, mesh as mesh_module
+from node.network import backoff, mesh as mesh_module, peer as peer_module
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.channel import FRAME_COST_BYTES, INLINE_BYTES_MAX, Channel
 from node.network.mesh import OUTBOX_BYTES_MAX, Contact, Mesh
@@ -23,9 +23,10 @@ from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
 from tests.node.tables import HOST, make_mesh, make_table
 from transport import link as link_module
-from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused
+from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused, PathInfo
 from transport.endpoint import dial
 from transport.link import MESSAGE_BYTES_MAX, Link
+from transport.stream_carrier import StreamCarrier
 from transport.udp.connection import DatagramStream
 from transport.wakeup import Wakeup
 
@@ -84,6 +85,12 @@ class MeshPeer:
         for frame in frames:
             self.mesh.send(None if to is None else PeerId(to), frame)
         self.mesh.flush()
+
+    def flood(self, to: int, *frames: bytes) -> None:
+        """Send frames as an attacker would, without skipping those that are in transit."""
+        for frame in frames:
+            channel_of(self, to).queue(frame)
+        channel_of(self, to).flush()
 
     async def until(self, condition: Callable[[], bool]) -> None:
         while not condition():
@@ -467,9 +474,8 @@ async def test_peer_that_does_not_read_fills_only_its_own_send_queue() -> None:
         peer, reader, _ = peers
         await connect(peers[2].keys, peer)  # never receives
         await peer.until(lambda: peer.is_up(1) and peer.is_up(2))
-        frame = bytes(MESSAGE_BYTES_MAX)
         for count in range(1, 31):
-            peer.send(None, frame)
+            peer.send(None, bytes((count,)) * MESSAGE_BYTES_MAX)
             await reader.until_frames(count)
         status = peer.mesh.statistics()
         assert status[2].queued_bytes <= OUTBOX_BYTES_MAX
@@ -497,18 +503,52 @@ async def test_frames_stay_in_order_across_inline_and_background_writes() -> Non
         while len(received) < len(sent):
             received += await link.receive()
         assert received == sent
+        await trio.testing.wait_all_tasks_blocked()  # The sender counts a write after it has ended.
         assert peer.mesh.statistics()[1].counters.frames_sent == len(sent)
-        await peer.until(lambda: True)
         assert peer.mesh.statistics()[1].queued_bytes == 0
         nursery.cancel_scope.cancel()
+
+
+async def test_frame_in_transit_is_skipped_but_sent_again_if_the_peer_asks_after_delivery() -> None:
+    async with running_meshes(2, start=[0]) as (peers, _nursery):
+        peer = peers[0]
+        link = await connect(peers[1].keys, peer)
+        await peer.until_up(1)
+        assert not peer.mesh.is_slow(1)
+        for count in (1, 2):
+            await link.send([b"request"])
+            await peer.until_frames(count)
+            peer.send(1, b"answer", b"answer")  # The first copy is still queued.
+            peer.send(1, b"answer", b"end %d" % count)  # It is sent, but not acknowledged.
+            received: list[bytes] = []
+            while b"end %d" % count not in received:
+                received += await link.receive()
+            assert received == [b"answer", b"end %d" % count]
+
+
+async def test_link_is_reported_again_when_it_becomes_slow_and_a_while_after_it_has_recovered(
+    mock_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(peer_module, "SLOW_MEMORY_SECONDS", 2)
+    async with running_meshes(2, start=[0]) as (peers, _nursery):
+        peer, slow_flags = peers[0], list[bool]()
+        await connect(peers[1].keys, peer)
+        await peer.until_up(1)
+        for round_trip in (0.9, 1.0, 0.5, 0.5, 0.4, 0.4):
+            monkeypatch.setattr(StreamCarrier, "path", PathInfo("tcp", round_trip))
+            mock_clock.jump(1)
+            await trio.testing.wait_all_tasks_blocked()
+            slow_flags.append(peer.mesh.is_slow(1))
+        assert slow_flags == [False, True, True, True, True, False]
+        assert peer.changes == [(1, True)] * 3
 
 
 async def test_send_queue_limit_counts_a_fixed_overhead_for_each_frame() -> None:
     async with running_meshes(2, start=[0]) as (peers, _nursery):
         await connect(peers[1].keys, peers[0])
         await peers[0].until(lambda: peers[0].is_up(1))
-        capacity = OUTBOX_BYTES_MAX // (1 + FRAME_COST_BYTES)
-        peers[0].send(1, *[b"x"] * (capacity + 5))
+        capacity = OUTBOX_BYTES_MAX // (3 + FRAME_COST_BYTES)
+        peers[0].send(1, *(number.to_bytes(3) for number in range(capacity + 5)))
         assert peers[0].mesh.statistics()[1].counters.dropped_queue_full == 5
 
 
@@ -554,8 +594,8 @@ async def test_link_is_closed_when_a_write_makes_no_progress(
         peer = peers[0]
         await connect(peers[1].keys, peer)
         await peer.until_up(1)
-        for _ in range(12):
-            peer.send(1, bytes(MESSAGE_BYTES_MAX))
+        for count in range(12):
+            peer.send(1, bytes((count,)) * MESSAGE_BYTES_MAX)
             await trio.sleep(0.01)
         await peer.until(lambda: not peer.is_up(1))
 

@@ -8,7 +8,7 @@ from node.game.operations import CreateSession, PlaceBet, Sit
 from node.game.params import GameParams
 from node.game.receipts import DONE, BlockResult
 from node.replica import batch_wait
-from node.replica.batch_wait import BUSY_STREAK, BatchWait
+from node.replica.batch_wait import BUSY_STREAK, SLOW_DELTA_MS, BatchWait
 from node.replica.mempool import Mempool
 
 BET = PlaceBet(0, CrapsBet.FIELD, 0, 1)
@@ -81,6 +81,22 @@ def test_leader_never_waits_for_players_who_submit_one_bet_at_a_time(
     play(table, 40, [1, 1, 1, 0])
     play(table, 20, [0, 0, 1, 0])
     assert table.network.now_ms - started_ms < 10_000
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_leader_waits_after_a_roll_for_its_bettors_only_on_a_slow_network() -> None:
+    table = CrapsCluster(4, seed=1)
+    table.play(1, limit_ms=60_000)
+    roll = next(result for result in table.results if result.rolls)
+    mempool = Mempool(b"", lambda *_: True)
+    mempool.prune([0] * 4)
+    for delta_ms, until_ms in ((SLOW_DELTA_MS - 1, 0), (SLOW_DELTA_MS, SLOW_DELTA_MS // 2)):
+        wait = BatchWait()
+        wait.on_parent(BlockResult(1, 1, ((0, 0, (DONE,)),), (), ()), 0, delta_ms)
+        assert wait.until_ms(mempool) == 0
+        wait.on_parent(roll, 0, delta_ms)
+        assert wait.until_ms(mempool) == until_ms
 
 
 def test_batching_delay_expires_cleanly_for_a_player_with_two_actions_per_block() -> None:

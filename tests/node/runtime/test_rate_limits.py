@@ -103,10 +103,11 @@ async def test_client_over_its_rate_limit_gets_an_error_with_the_limit_and_retry
 
 @pytest.mark.slow
 async def test_peer_that_forwards_many_actions_is_not_blamed() -> None:
-    action = bytes((FrameType.ACTION, 0))
-    machines = [ScriptedReplica(), ScriptedReplica(peer_up=[[Send(FIRST_PEER, action)] * 6_000])]
+    actions = [bytes((FrameType.ACTION,)) + number.to_bytes(2) for number in range(6_000)]
+    sends = [Send(FIRST_PEER, action) for action in actions]
+    machines = [ScriptedReplica(), ScriptedReplica(peer_up=[sends])]
     async with running_table(machines) as runtimes:
         await wait_until_idle()
         received = [frame for (batch,) in machines[0].calls_of("receive") for _, frame in batch]
-        assert received == [action] * 6_000
+        assert received == actions
         assert collect_statistics(runtimes[0]).peer_faults == {}

@@ -139,7 +139,7 @@ async def test_advertisements_neither_reveal_nor_name_a_relay(tmp_path: Path) ->
     assert advertised.secret == b""
     assert (advertised.relays, advertised.stun, advertised.rendezvous) == ((), (), b"")
     hostile = format_invite(LAN_INVITE.with_internet(PRIVATE))
-    assert [table.invite for table in parse_advertisement(hostile, "t", "eve")] == [LAN_INVITE]
+    assert [table.invite for table in parse_advertisement(hostile, "t", "eve", "")] == [LAN_INVITE]
 
 
 @pytest.mark.slow

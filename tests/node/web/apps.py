@@ -143,7 +143,10 @@ def roll_once(bets: Mapping[App, Mapping[str, int]]) -> None:
         placed = [{"bet": bet, "amount": chips} for bet, chips in {"pass": 5, **stakes}.items()]
         (result,) = app.call("operations", {"op": "bets", "bets": placed})
         assert not result["refused"], result
-    views = {app: app.call("table")["view"] for app in bets}
+    # The shooter depends on who has a line bet, so every node must have seen the last one.
+    views = {
+        app: app.wait_for_view(lambda view: view["height"] >= result["height"]) for app in bets
+    }
     (shooter,) = (app for app, view in views.items() if view["shooter"] == view["me"])
     wait_until(lambda: not shooter.call("operations", {"op": "roll"})[0]["refused"])
     for app in bets:

@@ -113,7 +113,7 @@ def store_games(data_dir: DataDir) -> bytes:
 def answer_from_files(data_dir: DataDir, route: Route) -> None:
     """Answer as a node at Home would."""
     node = Node(data_dir, NodeOptions(), Keys(bytes(32)))
-    owner = Visitor(node, feed=TableFeed(node), app=Watched(AppState()))
+    owner = Visitor(node, feed=TableFeed(node), app=Watched(AppState()), app_viewers=Watched(0))
     url = urlsplit(route.request.url)
     request = Request(
         address="", method=route.request.method, path=url.path, query=url.query,

@@ -29,3 +29,26 @@ def test_forged_advertisement_is_listed_beside_the_real_one_and_cannot_take_its_
     nearby.update([forged])
     with pytest.raises(OperatorError, match="no longer nearby"):
         nearby.invite(real.id)
+
+
+def test_running_game_is_listed_once_with_its_oldest_advertisement_on_the_network() -> None:
+    anna, ben, carla = (
+        DiscoveredTable("Friday", name, replace(INVITE, addresses=(f"10.0.0.{n}:1",)), True)
+        for n, name in enumerate(("Anna", "Ben", "Carla"))
+    )
+    nearby = NearbyTables(lambda: None)
+    nearby.update([anna], is_bluetooth=True)
+    (first,) = nearby.listing()
+    assert (first.host, first.address) == ("Anna", "")
+    nearby.update([carla])
+    for _ in range(2):
+        nearby.update([ben, carla])
+    assert [(table.host, table.address) for table in nearby.listing()] == [("Carla", "10.0.0.2")]
+    assert nearby.invite(first.id) == anna.invite
+
+
+def test_lobby_that_is_found_both_ways_is_listed_once() -> None:
+    nearby = NearbyTables(lambda: None)
+    for is_bluetooth in False, True:
+        nearby.update([DiscoveredTable("Friday", "Anna", INVITE)], is_bluetooth=is_bluetooth)
+    assert [table.address for table in nearby.listing()] == ["10.0.0.1"]

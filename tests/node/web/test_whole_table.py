@@ -457,6 +457,10 @@ AGREED = replace(NEXT_GAME, has_agreed=True)
             {"Continue without Carla": ["Carla"], "Start without Ben": ["Ben"]},
         ),
         (
+            replace(NEXT_GAME, notes=("Ben has removed you.",), disputed=("Ben",)),
+            {"Start without Ben": ["Ben"]},
+        ),
+        (
             replace(AGREED, waiting_for=("Ben", "Carla")),
             {"Start without Ben and Carla": ["Ben", "Carla"], "Cancel": None},
         ),
@@ -469,7 +473,7 @@ AGREED = replace(NEXT_GAME, has_agreed=True)
             {"Confirm": [], "Cancel": None},
         ),
     ],
-    ids=["offer", "removal", "waiting", "dispute", "changed"],
+    ids=["offer", "removal", "removed", "waiting", "dispute", "changed"],
 )  # fmt: skip
 def test_each_click_names_its_screen_and_leaves_out_the_players_on_its_button(
     show: Open, agreement: NextGameView, buttons: dict[str, list[str] | None]

@@ -1,169 +1,238 @@
-"""BLE streams through bleak and GATT, on Bumble's virtual controllers (PROTOCOL 14.4)."""
+"""The adapter among devices that misbehave, and at its limits (PROTOCOL 14.4)."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import pytest
 import trio
-import trio.lowlevel
 from bleak import BleakClient
 
-from tests.transport.ble.virtual_radio import computers
+pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
+
+from tests.transport.ble.test_bluez import (
+    NAME,
+    OTHER_NAME,
+    assert_echo,
+    dial,
+    find,
+    listen,
+    read,
+    wait_for_tables,
+    wait_until,
+    wait_until_disconnected,
+)
+from tests.transport.ble.virtual_radio import computers, open_adapter
 from transport.asyncio_thread import asyncio_thread
-from transport.base import LinkClosed, LinkFault
-from transport.ble.adapter import SERVICE_UUID_PREFIX, Bluetooth, DiscoveredDevice
-from transport.ble.asyncio_bridge import QUEUE_CHUNKS_MAX, BleConnection, ChunkStream
-from transport.ble.gatt import LINK_UUIDS, SLOT_UUID
+from transport.base import LinkClosed, LinkFault, LinkRefused
+from transport.ble.adapter import DISCONNECTS_PER_DEVICE_MAX, Bluetooth
+from transport.ble.asyncio_bridge import QUEUE_CHUNKS_MAX, BleConnection, ConnectedDevice
+from transport.ble.gatt import CONNECTIONS_MAX, LINK_UUIDS, SLOT_UUID
 from transport.framing import join_frames
 from transport.stream_carrier import StreamCarrier
 
-pytestmark = pytest.mark.extended
-
-NAME = f"{SERVICE_UUID_PREFIX}9a51-2d6f7c3eabcd"
+pytestmark = [pytest.mark.extended, pytest.mark.needs("dbus-daemon")]
 
 
-async def connect_pair(
-    central: Bluetooth, peripheral: Bluetooth, name: str, nursery: trio.Nursery
-) -> tuple[ChunkStream, ChunkStream]:
-    """Advertise `name` on the peripheral and connect the central. Return both stream ends."""
-    incoming_sender, incoming = trio.open_memory_channel[ChunkStream](1)
-    nursery.start_soon(peripheral.advertise, name, incoming_sender.send_nowait)
-    discovered: DiscoveredDevice | None = None
-    while discovered is None:
-        discovered = await central.find_device([name])
-    return await central.connect(discovered), await incoming.receive()
+@pytest.fixture(autouse=True)
+def _short_scans(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("transport.ble.adapter.SCAN_SECONDS", 0.5)
 
 
-async def read(stream: ChunkStream, size: int) -> bytes:
-    """Read at least `size` bytes from a stream."""
-    received = b""
-    while len(received) < size:
-        data = await stream.receive_some()
-        assert data, f"the stream ended after {len(received)} bytes"
-        received += data
-    return received
-
-
-async def wait_until(condition: Callable[[], bool]) -> None:
-    while not condition():  # noqa: ASYNC110  (the asyncio thread signals no event)
-        await trio.sleep(0.01)
-
-
-async def assert_echo(left: ChunkStream, right: ChunkStream, data: bytes) -> None:
-    """Send `data` from `left` to `right` and back, and check that it is unchanged."""
-
-    async def echo() -> None:
-        await right.send_all(await read(right, len(data)))
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(echo)
-        nursery.start_soon(left.send_all, data)
-        assert await read(left, len(data)) == data
-
-
-@pytest.mark.slow
-async def test_ble_stream_carries_data_both_ways_and_signals_its_close_to_the_peer() -> None:
-    async with computers(2) as (_, (one, two), nursery):
-        left, right = await connect_pair(one, two, NAME, nursery)
-        await assert_echo(left, right, bytes(range(256)) * 200)
-        await left.send_all(b"the last words")
-        await left.aclose()
-        assert await read(right, 14) == b"the last words"
-        assert await right.receive_some() == b""
-        await right.aclose()
-
-
-@pytest.mark.slow
 async def test_two_streams_in_opposite_roles_share_a_connection_and_close_independently() -> None:
-    other = NAME[:-1] + "0"
     async with computers(2) as (radio, (one, two), nursery):
-        left, right = await connect_pair(one, two, NAME, nursery)
-        second, first = await connect_pair(two, one, other, nursery)
-        assert [len(device.connections) for device in radio.devices] == [1, 1]
-        await assert_echo(first, second, bytes(5000))
+        left, right = await dial(one, NAME, listen(two, NAME, nursery))
+        second, first = await dial(two, OTHER_NAME, listen(one, OTHER_NAME, nursery))
+        assert [daemon.dials for daemon in radio.daemons] == [1, 0]
+        await assert_echo(first, second)
         await second.aclose()
         assert await first.receive_some() == b""
         await first.aclose()
         await wait_until(lambda: first._connection.is_closed and second._connection.is_closed)
-        await assert_echo(left, right, bytes(5000))
+        await assert_echo(left, right)
         await left.aclose()
         await right.aclose()
-        await wait_until(lambda: not any(device.connections for device in radio.devices))
+        await wait_until_disconnected(*radio.buses)
 
 
-async def test_disconnect_in_mid_frame_ends_both_sides_and_the_central_can_reconnect() -> None:
+async def test_disconnect_in_mid_frame_breaks_both_sides() -> None:
     async with computers(2) as (radio, (one, two), nursery):
-        left, right = await connect_pair(one, two, NAME, nursery)
+        left, right = await dial(one, NAME, listen(two, NAME, nursery))
         carrier = StreamCarrier(right, "left")
         await left.send_all(join_frames([b"whole", bytes(60_000)])[:3_000])
         assert await carrier.receive_frames() == [b"whole"]
-        nursery.start_soon(one._thread.call, radio.disconnect_all())
+        radio.separate(0, 1)
         with pytest.raises(LinkClosed) as ended:
             await carrier.receive_frames()
         assert ended.value.fault is LinkFault.BROKEN
         assert await left.receive_some() == b""
         with pytest.raises(trio.BrokenResourceError):
             await left.send_all(b"too late")
-        discovered = await one.find_device([NAME])
-        assert discovered is not None
-        new_stream = await one.connect(discovered)
-        await new_stream.send_all(b"here I am")
 
 
 async def write_raw_chunks(
-    adapter: Bluetooth,
-    discovered: DiscoveredDevice,
-    chunks: Sequence[bytes],
-    *,
-    slot: int | None = None,
+    central: Bluetooth, chunks: Sequence[bytes], *, slot: int | None = None
 ) -> None:
-    """Write raw chunks to a link characteristic, bypassing the chunk protocol.
+    """Take a slot at `NAME` and write chunks, without subscribing and without the chunk protocol.
 
     The chunks go to the slot that the peripheral assigned, unless `slot` names another.
     """
-    client = BleakClient(discovered.device, backend=adapter._backend.client)
-    await client.connect()
-    assigned_slot = await client.read_gatt_char(SLOT_UUID)
-    link = LINK_UUIDS[assigned_slot[0] if slot is None else slot]
-    for chunk in chunks:
-        await client.write_gatt_char(link, chunk, response=False)
+    discovered = await find(central, NAME)
+
+    async def write() -> None:
+        client = BleakClient(discovered.device)
+        device = ConnectedDevice(central._devices, "never released")
+        device.disconnects[client] = client.disconnect
+        await client.connect()
+        assigned_slot = await client.read_gatt_char(SLOT_UUID)
+        link = LINK_UUIDS[assigned_slot[0] if slot is None else slot]
+        for chunk in chunks:
+            await client.write_gatt_char(link, chunk, response=False)
+
+    await central._thread.call(write())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("chunks", "reason"),
     [
-        ([b"\0\0fine", b"\2\0one is missing"], "out of sequence"),
+        ([b"\0\0fine", b"\x20\0many are missing"], "outside the window"),
         ([b"\0\1I have read what you never sent"], "more chunks than were sent"),
-        ([bytes((i, 0)) + bytes(510) for i in range(200)], "without waiting"),
+        ([bytes((i, 0)) + bytes(400) for i in range(9)], "outside the window"),
     ],
 )
 async def test_stream_breaks_when_the_bluetooth_central_violates_the_chunk_protocol(
     chunks: Sequence[bytes], reason: str
 ) -> None:
     async with computers(2) as (_, (one, two), nursery):
-        incoming_sender, incoming = trio.open_memory_channel[ChunkStream](1)
-        nursery.start_soon(two.advertise, NAME, incoming_sender.send_nowait)
-        discovered = await one.find_device([NAME])
-        assert discovered is not None
-        nursery.start_soon(one._thread.call, write_raw_chunks(one, discovered, chunks))
+        incoming = listen(two, NAME, nursery)
+        await write_raw_chunks(one, chunks)
         stream = await incoming.receive()
-        while not stream._has_ended:
-            await stream._changed.wait()
+        await wait_until(lambda: stream._has_ended)
         with pytest.raises(trio.BrokenResourceError, match=reason):
             await read(stream, 1 << 20)
 
 
-@pytest.mark.slow
 async def test_bluetooth_writes_to_another_devices_connection_slot_are_ignored() -> None:
     async with computers(3) as (_, (one, two, three), nursery):
-        left, right = await connect_pair(one, two, NAME, nursery)
-        discovered = await three.find_device([NAME])
-        assert discovered is not None
-        await three._thread.call(
-            write_raw_chunks(three, discovered, [b"\0\0not mine", b"\1\0"], slot=0)
-        )
+        left, right = await dial(one, NAME, listen(two, NAME, nursery))
+        await write_raw_chunks(three, [b"\0\0not mine", b"\1\0"], slot=0)
         await assert_echo(left, right, b"as if nothing had happened")
+
+
+async def test_slot_of_a_central_that_left_before_subscribing_is_freed() -> None:
+    async with computers(2) as (radio, (one, two), nursery):
+        incoming = listen(two, NAME, nursery)
+        await write_raw_chunks(one, [])
+        radio.separate(0, 1)
+        assert await (await incoming.receive()).receive_some() == b""
+
+
+async def test_leaving_central_does_not_end_the_stream_that_has_taken_its_slot() -> None:
+    async with computers(3) as (radio, (one, two, three), nursery):
+        incoming = listen(two, NAME, nursery)
+        await dial(two, OTHER_NAME, listen(one, OTHER_NAME, nursery))  # keeps them connected
+        _, old = await dial(one, NAME, incoming)
+        old._connection.close_after(0)
+        await wait_until(lambda: old._connection.is_closed)
+        await write_raw_chunks(three, [])
+        new = await incoming.receive()
+        radio.separate(0, 1)
+        await wait_until(lambda: len(two._devices) == 1)
+        assert not new._connection.is_closed
+
+
+async def test_central_cannot_renew_its_slot_and_repeated_dials_do_not_pile_up() -> None:
+    async with computers(2) as (_, (one, two), nursery):
+        left, right = await dial(one, NAME, incoming := listen(two, NAME, nursery))
+        for attempt in range(1, 10):
+            reason = "no free" if attempt < DISCONNECTS_PER_DEVICE_MAX else "already connected"
+            with pytest.raises(LinkRefused, match=reason):
+                await dial(one, NAME, incoming)
+        await assert_echo(left, right)
+
+
+async def test_peripheral_refuses_a_seventh_central_until_one_has_left() -> None:
+    async with computers(CONNECTIONS_MAX + 2) as (radio, (host, late, *others), nursery):
+        incoming = listen(host, NAME, nursery)
+        for central in others:
+            await dial(central, NAME, incoming)
+        with pytest.raises(LinkRefused, match="no free connection slot"):
+            await dial(late, NAME, incoming)
+        radio.separate(0, 2)
+        await assert_echo(*await dial(late, NAME, incoming))
+
+
+async def test_scan_connects_only_to_a_device_with_new_table_information() -> None:
+    async with computers(3) as (radio, (one, two, three), nursery):
+        listen(two, NAME, nursery)
+        listen(three, OTHER_NAME, nursery)
+        for dials, table_info in enumerate((b"a lobby", b"a table"), 1):
+            two.set_table_info(NAME, table_info)
+            await wait_for_tables(one, table_info)
+            await wait_for_tables(one, table_info)
+            assert radio.daemons[0].dials == dials
+        radio.separate(0, 1)
+        assert await one.scan_tables() == []
+
+
+async def test_devices_that_never_answer_neither_hide_a_table_nor_fill_the_memory(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("transport.ble.adapter.CONNECT_TIMEOUT_SECONDS", 1)
+    monkeypatch.setattr("transport.ble.adapter.QUERY_SECONDS", 0)
+    monkeypatch.setattr("transport.ble.adapter.TABLE_DEVICES_MAX", 4)
+    async with computers(4) as (radio, (one, *others), nursery):
+        for index, other in enumerate(others, 1):
+            radio.daemons[index].is_connectable = False
+            other.set_table_info(NAME, b"table %d" % index)
+            listen(other, NAME, nursery)
+        await find(one, NAME)
+        for scans in range(1, 4):
+            assert await one.scan_tables() == []
+            assert radio.daemons[0].dials == scans
+        radio.daemons[3].is_connectable = True
+        await wait_for_tables(one, b"table 3")
+        for version in range(3):
+            others[2].set_table_info(NAME, b"version %d" % version)
+            await wait_for_tables(one, b"version %d" % version)
+        assert len(one._table_infos) == 4
+
+
+async def test_device_that_bluez_only_remembers_is_not_found() -> None:
+    async with computers(2) as (radio, (one, two), _):
+        async with trio.open_nursery() as table:
+            await dial(one, NAME, listen(two, NAME, table))
+            table.cancel_scope.cancel()
+
+        async def disconnect_during_the_scan() -> None:
+            await trio.sleep(0.25)
+            radio.separate(0, 1)
+
+        await wait_until(lambda: not radio.daemons[1]._advertisements)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(disconnect_during_the_scan)
+            assert await one.find_device([NAME]) is None
+
+
+async def test_services_that_bleak_knew_before_bluez_was_killed_do_not_hide_new_ones() -> None:
+    async with computers(2) as (radio, (one, _), _):
+        for _ in range(3):
+            async with open_adapter(radio.buses[1]) as two, trio.open_nursery() as table:
+                left, right = await dial(one, NAME, listen(two, NAME, table))
+                await assert_echo(left, right)
+                await radio.restart_bluetoothd(0, "KILL")
+                await left.aclose()
+                await wait_until(lambda: not one._devices)
+                table.cancel_scope.cancel()
+
+
+async def test_system_without_a_peripheral_role_can_dial(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with computers(2) as (_, (one, two), nursery):
+        monkeypatch.setattr("transport.ble.adapter.HAS_BLUEZ", False)
+        laptop = Bluetooth(one._thread)
+        laptop.set_table_info(OTHER_NAME, b"a table")
+        listen(laptop, OTHER_NAME, nursery)
+        await assert_echo(*await dial(laptop, NAME, listen(two, NAME, nursery)))
+        assert await two.find_device([OTHER_NAME]) is None
 
 
 @pytest.mark.parametrize("direction", ["in", "out"])
@@ -171,7 +240,7 @@ async def test_ble_connection_closes_when_its_send_or_receive_queue_overflows(
     direction: str,
 ) -> None:
     async with asyncio_thread() as thread:
-        changed, disconnects = trio.Event(), []
+        disconnects = []
 
         async def create_connection() -> BleConnection:
             async def send_forever(_: bytes) -> None:
@@ -180,24 +249,22 @@ async def test_ble_connection_closes_when_its_send_or_receive_queue_overflows(
             async def drop_connection() -> None:
                 disconnects.append(True)
 
-            connection = BleConnection(
-                thread, connections, "somebody", 100, send_forever, drop_connection
-            )
-            connection.on_change = changed.set
+            device = ConnectedDevice(devices, "somebody")
+            device.disconnects["test"] = drop_connection
+            connection = BleConnection(thread, device, 100, send_forever)
             if direction == "in":
                 for _ in range(1000):
                     connection.receive(b"chunk")
             return connection
 
-        connections = set[BleConnection]()
+        devices = dict[str, ConnectedDevice]()
         connection = await thread.call(create_connection())
         if direction == "out":
             for _ in range(1000):
                 connection.send(b"chunk")
         with trio.fail_after(5):
-            while connections or not disconnects:
-                await changed.wait()
-                await trio.sleep(0.001)
+            await wait_until(lambda: not devices)
+        assert disconnects
         assert connection.is_closed
         assert len(connection.incoming) == (QUEUE_CHUNKS_MAX if direction == "in" else 0)
         assert connection._outgoing.qsize() <= QUEUE_CHUNKS_MAX

@@ -1,6 +1,7 @@
-"""BLE chunking: in-order delivery, loss detection and the flow-control window (PROTOCOL 14.4)."""
+"""BLE chunking: reordering, invalid chunks and the flow-control window (PROTOCOL 14.4)."""
 
 from collections import deque
+from contextlib import suppress
 
 import pytest
 from hypothesis import given, strategies as st
@@ -15,7 +16,7 @@ from transport.ble.chunking import (
 
 
 class ChunkConnection:
-    """Two `ChunkProtocol` ends joined by a connection that delivers chunks in order."""
+    """Two `ChunkProtocol` ends joined by a connection on which chunks can overtake."""
 
     def __init__(self, chunk_bytes: int) -> None:
         self.ends = (ChunkProtocol(chunk_bytes), ChunkProtocol(chunk_bytes))
@@ -33,6 +34,7 @@ class ChunkConnection:
 STEPS = st.one_of(
     st.tuples(st.just("write"), st.integers(0, 1), st.integers(0, 6000)),
     st.tuples(st.just("deliver"), st.integers(0, 1), st.integers(0, 10)),
+    st.tuples(st.just("overtake"), st.integers(0, 1), st.integers(1, 10)),
     st.tuples(st.just("read"), st.integers(0, 1), st.just(0)),
 )
 
@@ -52,6 +54,8 @@ def test_chunked_data_arrives_in_order_and_never_exceeds_the_window(
             connection.ends[end].write(data)
         elif action == "deliver":
             connection.deliver(end, amount)
+        elif action == "overtake":
+            connection.in_flight[end].rotate(amount)
         else:
             received[end] += connection.ends[end].read()
         for other in (0, 1):
@@ -59,7 +63,8 @@ def test_chunked_data_arrives_in_order_and_never_exceeds_the_window(
             chunks = connection.in_flight[other]
             assert all(len(chunk) <= min(chunk_bytes, CHUNK_BYTES_MAX) for chunk in chunks)
             unread = [chunk for chunk in chunks if len(chunk) > HEADER_BYTES]
-            assert len(unread) + len(connection.ends[other]._ready) <= WINDOW_CHUNKS
+            buffered = *connection.ends[other]._ready, *connection.ends[other]._early
+            assert len(unread) + len(buffered) <= WINDOW_CHUNKS
 
     for step in steps:
         apply(*step)
@@ -77,6 +82,7 @@ def test_end_of_stream_is_delivered_after_all_written_data() -> None:
     received = 0
     while not connection.ends[1].has_ended:
         connection.send(0)
+        connection.in_flight[1].reverse()
         connection.deliver(1)
         received += len(connection.ends[1].read())
         connection.send(1)
@@ -96,35 +102,46 @@ def test_chunk_protocol_is_full_once_its_backlog_exceeds_the_limit() -> None:
 @pytest.mark.parametrize(
     ("chunk", "reason"),
     [
-        (b"", "is empty"),
-        (b"\x01\x00lost", "out of sequence"),
-        (b"\x01", "out of sequence"),
-        (b"\xff\x00", "out of sequence"),
+        (b"", "has 0 bytes, not 1 to 495"),
+        (bytes(496), "has 496 bytes, not 1 to 495"),
+        (b"\x08\x00far ahead", "outside the window"),
+        (b"\x09", "outside the window"),
+        (b"\xff\x00behind", "outside the window"),
+        (b"\x03\x00again", "arrived twice"),
         (b"\x00\x01", "more chunks than were sent"),
-        (b"\x00\xffx", "more chunks than were sent"),
+        (b"\x00\x7fx", "more chunks than were sent"),
     ],
 )
-def test_empty_out_of_sequence_or_over_acknowledging_chunk_is_rejected(
+def test_invalid_repeated_or_over_acknowledging_chunk_is_rejected(
     chunk: bytes, reason: str
 ) -> None:
+    end = ChunkProtocol(100)
+    end.receive(b"\x03\x00early")
     with pytest.raises(ValueError, match=reason):
-        ChunkProtocol(100).receive(chunk)
+        end.receive(chunk)
 
 
 def test_chunk_beyond_the_flow_control_window_is_rejected() -> None:
     end = ChunkProtocol(100)
     for number in range(WINDOW_CHUNKS):
         end.receive(bytes((number, 0)) + b"x")
-    with pytest.raises(ValueError, match="more than 8 chunks"):
+    with pytest.raises(ValueError, match="outside the window of 8 chunks"):
         end.receive(bytes((WINDOW_CHUNKS, 0)) + b"x")
 
 
-@given(st.lists(st.binary(max_size=600), max_size=40))
-def test_receiver_never_buffers_more_chunks_than_its_window(chunks: list[bytes]) -> None:
+def test_end_marker_may_follow_a_full_window_and_overtake_it() -> None:
+    end = ChunkProtocol(100)
+    end.receive(bytes((WINDOW_CHUNKS,)))
+    for number in reversed(range(WINDOW_CHUNKS)):
+        assert not end.has_ended
+        end.receive(bytes((number, 0, number)))
+    assert (end.read(), end.has_ended) == (bytes(range(WINDOW_CHUNKS)), True)
+
+
+@given(st.permutations(range(2 * WINDOW_CHUNKS)))
+def test_receiver_never_buffers_more_chunks_than_its_window(numbers: list[int]) -> None:
     end = ChunkProtocol(512)
-    for number, chunk in enumerate(chunks):
-        try:
-            end.receive(bytes((number % 256, 0)) + chunk)
-        except ValueError:
-            break
-    assert len(end._ready) <= WINDOW_CHUNKS
+    for number in numbers:
+        with suppress(ValueError):
+            end.receive(bytes((number, 0)) + b"x")
+    assert len(end._ready) + len(end._early) == WINDOW_CHUNKS

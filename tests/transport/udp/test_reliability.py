@@ -47,6 +47,8 @@ class SimulatedPath:
         self.ends = (ReliableStream(PREFIX, 0.0), ReliableStream(PREFIX, 0.0))
         self.sent = [0, 0]
         self.mtu = DATAGRAM_BYTES_MAX
+        self.queue_seconds = 0.1
+        self.bytes_sent = 0
         self.loss, self.duplication, self.jitter, self.rate = loss, duplication, jitter, rate
         self._link_free_at = [0.0, 0.0]
         self._rng = random.Random(seed)
@@ -61,6 +63,7 @@ class SimulatedPath:
         for datagram in self.ends[end].datagrams_to_send(self.now):
             assert len(datagram) <= DATAGRAM_BYTES_MAX
             self.sent[end] += 1
+            self.bytes_sent += len(datagram)
             for _ in range(1 + (self._rng.random() < self.duplication)):
                 if self._rng.random() >= self.loss and len(datagram) <= self.mtu:
                     self._transmit(1 - end, datagram)
@@ -73,7 +76,7 @@ class SimulatedPath:
 
     def _transmit(self, end: int, datagram: bytes) -> None:
         starts_at = max(self._link_free_at[end], self.now)
-        if starts_at - self.now > 0.1:
+        if starts_at - self.now > self.queue_seconds:
             return  # the bottleneck's queue is full
         self._link_free_at[end] = starts_at + len(datagram) / self.rate
         delay = ONE_WAY_SECONDS + self._rng.random() * self.jitter
@@ -370,3 +373,26 @@ def test_reassembly_drops_segments_beyond_its_range_count_and_window_limits() ->
     assert len(reassembly.ranges) == RANGES_MAX
     assert not reassembly.put(reassembly.limit, b"x")
     assert WINDOW_BYTES_MAX <= RECEIVE_WINDOW_BYTES_MAX
+
+
+def test_path_with_a_long_queue_carries_few_redundant_bytes_and_is_not_given_up() -> None:
+    path, received, size = SimulatedPath(rate=2_000), bytearray(), 100_000
+    path.queue_seconds = math.inf
+    sender = path.ends[0]
+    sender.write(b"x")
+    path.flush(0)
+    path.run(seconds=1)
+    sender.write(bytes(size - 1))
+    path.flush(0)
+
+    def is_complete() -> bool:
+        read_all(path, 1, received)
+        if len(received) > size // 10:
+            assert sender.unresponsive_at > path.now
+            assert not sender.probe_sizes(path.now)
+        return len(received) == size
+
+    path.run(is_complete)
+    assert len(received) == size
+    assert path.bytes_sent < 1.2 * size
+    assert sender.mtu.datagram_bytes == DATAGRAM_BYTES_MAX

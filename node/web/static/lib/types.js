@@ -72,6 +72,9 @@
  * @property {string[]} warnings
  * @property {any} lobby
  * @property {boolean} [isOffline] Added by the page while it cannot reach the lobby.
+ * @property {boolean} bluetooth
+ * @property {string} bluetooth_notice
+ * @property {string} bluetooth_problem
  * @property {any[]} nearby
  * @property {any[]} groups
  */

@@ -27,7 +27,7 @@ export function showError(place = "", text = "") {
  * @param {string} [fallback] Shown if no part has an error.
  */
 export function errorLine(place, fallback = "") {
-  const text = error.place === place ? error.text : error.text ? "" : fallback;
+  const text = error.text ? (error.place === place ? error.text : "") : fallback;
   return h("p.error", { role: "alert" }, text && capitalize(text).replace(/[^.?!]$/, "$&."));
 }
 
@@ -48,4 +48,19 @@ export async function send(place, path, body) {
   const hasFailed = "error" in reply && !("stage" in reply);
   showError(place, hasFailed ? reply.error || HOME.offline : "");
   return hasFailed ? null : reply;
+}
+
+/** Return the Bluetooth switch. It shows the app's state, so it stays off if that is refused. */
+export function bluetoothSwitch({ bluetooth: on, bluetooth_problem: problem }) {
+  const onclick = () => send("bluetooth", "bluetooth", { on: !on });
+  return h(
+    "div.bluetooth",
+    h(
+      "button",
+      { type: "button", role: "switch", "aria-checked": String(on), onclick },
+      h("span.who", h("b", HOME.bluetooth), h("small", HOME.bluetoothHint)),
+      h("i.switch"),
+    ),
+    errorLine("bluetooth", problem),
+  );
 }

@@ -6,7 +6,7 @@ import { fill, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
 import { openResult } from "../results/results.js";
-import { errorLine, send, showError } from "./actions.js";
+import { bluetoothSwitch, errorLine, send, showError } from "./actions.js";
 import { openForm, renderForm } from "./new_table.js";
 import { HOME } from "./texts.js";
 
@@ -109,15 +109,17 @@ function nearbyTables(app, nickname) {
   const rows = app.nearby.map(({ id, table, host, address, started }) => {
     const join = withName(nickname, (name) => send("join", "join", { nickname: name, nearby: id }));
     const details = [
-      host && fill(HOME.hostedBy, { name: host }),
+      host && fill(started ? HOME.through : HOME.hostedBy, { name: host }),
       started ? HOME.started : HOME.inLobby,
-      address,
+      address || HOME.bluetooth,
     ];
     return row(`nearby-${id}`, table, details, rowButton(HOME.join, HOME.joinNamed, table, join));
   });
   return [
     h("h3", h("i.dot"), HOME.nearby),
     rows.length ? h("ul.list", rows) : h("p.note", HOME.noneNearby),
+    bluetoothSwitch(app),
+    h("p.note", app.bluetooth_notice),
   ];
 }
 
@@ -149,6 +151,8 @@ function groupCard(group, nickname) {
     { id: `group-${id}`, role: "group", "aria-label": name },
     h("header", h("h3", name), rowButton(HOME.nextGame, HOME.nextGameNamed, name, nextGame)),
     h("ul.people", { "aria-label": HOME.standings }, people.map(person)),
+    group.results_waiting > 0 &&
+      h("p.note", fill(HOME.resultsWaiting, { n: group.results_waiting })),
     h(
       "ul.list",
       shown.map((game) => gameRow(game, isExpanded)),

@@ -3,7 +3,7 @@
 import { $, h, redraw } from "../../lib/dom.js";
 import { chips, fill } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
-import { errorLine, isBusy, send, showError } from "./actions.js";
+import { bluetoothSwitch, errorLine, isBusy, send, showError } from "./actions.js";
 import { NEW_TABLE as TEXTS } from "./texts.js";
 
 /** @type {any} The node's description of the form, or null before it is first opened. */
@@ -109,6 +109,7 @@ export function renderForm(app) {
           "div.reach",
           radioGroup("internet", TEXTS.reach, TEXTS.reaches, (internet) => update({ internet })),
           values.internet && h("p.note", icon("info"), form.internet_notice),
+          bluetoothSwitch(app),
         ),
         h(
           "details",

@@ -61,11 +61,12 @@ export function agreementControls(agreement, place) {
     : disputed.length
       ? TEXT.choose
       : TEXT.starting;
+  const mustChoose = disputed.length > 0 && !without.length; // These cannot all play together.
   const isWaiting = hasAgreed && !mustConfirm;
   return [
     facts(agreement, listed),
     isWaiting && statusLine(awaiting || status),
-    !hasAgreed && choices.map(agree),
+    !hasAgreed && !mustChoose && choices.map(agree),
     mustConfirm && agree([...TEXT.confirm, choices[0][2]]),
     isWaiting && name && leaveOut(awaited),
     disputed

@@ -24,7 +24,7 @@ export let hasShownLobby = false;
 export function render({ app }) {
   if (!isOwner) return renderJoining();
   if (app.stage === "table") return null;
-  return app.lobby ? renderLobby(app.lobby, app.progress) : renderProgress(app);
+  return app.lobby ? renderLobby(app) : renderProgress(app);
 }
 
 /** Return the screen of a computer that is opening a lobby, or waiting to be let into one. */
@@ -43,7 +43,7 @@ const renderProgress = ({ progress, internet_notice: notice }) =>
     h("footer.wood", h("button.secondary", { onclick: () => post("app/home") }, TEXT.cancel)),
   );
 
-function renderLobby(lobby, progress) {
+function renderLobby({ lobby, progress, bluetooth_notice: bluetoothNotice }) {
   hasShownLobby = true;
   const { has_agreed: hasAgreed, must_confirm: mustConfirm } = lobby.agreement;
   const leave = async () => {
@@ -82,6 +82,7 @@ function renderLobby(lobby, progress) {
         "footer",
         lobby.notice && h("p.warning", { role: "alert" }, h("strong", lobby.notice)),
         lobby.internet_notice && h("p.note", icon("info"), lobby.internet_notice),
+        lobby.bluetooth && h("p.note", icon("info"), bluetoothNotice),
         h("p.note", icon("info"), toleranceText(lobby)),
         progress && h("p.awaiting", { role: "status" }, progress),
         !progress && h("div.choices", startControls(lobby)),
@@ -106,7 +107,12 @@ function declineButton({ name, request }) {
   return h("button.icon-button", { "aria-label": `${TEXT.decline} ${name}`, onclick }, "×");
 }
 
-const invitation = ({ address, link, qr }) => [
+const invitation = (lobby) =>
+  lobby.has_network
+    ? linkAndCode(lobby)
+    : [dice(), statusText(lobby.bluetooth ? "hostOverBluetooth" : "hostWithoutNetwork")];
+
+const linkAndCode = ({ address, link, qr }) => [
   statusText(qr.length ? "host" : "hostWithoutPhones"),
   qr.length > 0 && qrCode(qr),
   h(

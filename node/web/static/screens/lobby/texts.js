@@ -17,6 +17,14 @@ export const TEXT = {
   status: {
     host: ["Scan to grab a seat.", "No app, no account."],
     hostWithoutPhones: ["Invite your friends.", "They paste your link into Join."],
+    hostOverBluetooth: [
+      "Invite friends nearby.",
+      "They turn on Bluetooth in BitCraps, and pick this table under Found nearby. Phones need Wi-Fi.",
+    ],
+    hostWithoutNetwork: [
+      "Nobody can join yet.",
+      "Phones need Wi-Fi, and computers need Wi-Fi or Bluetooth. Close this table, connect, and open it again.",
+    ],
     joined: ["You’re in, {name}.", "The table opens here when {host} starts the game."],
     invited: ["Welcome, {name}.", "Check the rules and the players, and press Ready."],
     changed: ["Still in, {name}?", "Check what has changed, and press Confirm."],

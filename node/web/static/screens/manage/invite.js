@@ -6,7 +6,7 @@ import { h } from "../../lib/dom.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { isOnSite, shareLink } from "../../lib/site.js";
-import { game } from "../../lib/store.js";
+import { app, game } from "../../lib/store.js";
 import { qrSource } from "../table/model.js";
 import { TEXT as TABLE_TEXT } from "../table/texts.js";
 import { ask, mayModerate, post } from "./actions.js";
@@ -91,6 +91,7 @@ function inviteSheet() {
     game.isFull && [h("p.warning", WORDS.full), goldButton(WORDS.addSeat, addSeat)],
     game.siteLink ? h("p", WORDS.scanAnywhere) : game.guestAddress && h("p", WORDS.scan),
     qrCode(),
+    app.bluetooth && !app.practice && h("p", WORDS.bluetooth),
     linkSection(),
     [...localAdvice, game.internetNotice].map((text) => text && h("small", text)),
     game.guestAddress &&

@@ -3,7 +3,7 @@
 import { isOwner } from "../../lib/api.js";
 import { openSheet } from "../../lib/dialog.js";
 import { h, redraw } from "../../lib/dom.js";
-import { chips, fill, signed } from "../../lib/format.js";
+import { capitalize, chips, fill, signed } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { op, submit } from "../../lib/operations.js";
 import { avatar, colorOf } from "../../lib/player.js";
@@ -52,7 +52,8 @@ function playerRow(player, index) {
     ? WORDS.cheated
     : view.offline.includes(player.name) && WORDS.offline;
   const role = index === view.shooter ? WORDS.shooter : !player.seated && WORDS.away;
-  const connection = WORDS.connections[view.connections[index]];
+  const path = view.connections[index];
+  const connection = path && (WORDS.connections[path] ?? capitalize(path));
   const state = problem || [role, connection].filter(Boolean).join(" · ");
   const summary = [
     avatar(player.name, colorOf(index)),

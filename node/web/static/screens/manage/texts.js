@@ -51,7 +51,6 @@ export const TEXT = {
     connections: {
       direct: "Direct",
       bluetooth: "Bluetooth",
-      member: "Via a player",
       relay: "Via relay",
     },
     shooter: "Shooter",
@@ -179,6 +178,7 @@ export const TEXT = {
     ended: "The game is over. You can invite players to the next one.",
     full: "All seats for phones are taken.",
     addSeat: "Add a seat",
+    bluetooth: "Friends who turn on Bluetooth in BitCraps can pick this table under Found nearby.",
     sameNetwork: "Can’t connect? Join the same Wi-Fi as this computer, not a guest network.",
     failover: "If this computer goes offline, your guests can play on through {name}.",
     noFailover:

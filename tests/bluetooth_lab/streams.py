@@ -1,0 +1,30 @@
+"""The tests of `tests/transport/ble/test_bluez.py`, with real daemons instead of fake ones."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from tests.bluetooth_lab.conftest import OpenRoom
+from tests.transport.ble import test_bluez
+from tests.transport.ble.virtual_radio import Computers, Radio, open_adapters
+from transport.ble.adapter import Bluetooth
+
+globals().update(
+    {name: test for name, test in vars(test_bluez).items() if name.startswith("test_")}
+)
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture
+def computers(open_room: OpenRoom) -> Computers:
+    @asynccontextmanager
+    async def computers(count: int) -> AsyncIterator[tuple[Radio, list[Bluetooth], trio.Nursery]]:
+        async with open_room(count) as room:
+            with trio.fail_after(240):
+                async with open_adapters(room) as (adapters, nursery):
+                    yield room, adapters, nursery
+
+    return computers
