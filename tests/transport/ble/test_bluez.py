@@ -10,6 +10,8 @@ from contextlib import suppress
 import pytest
 import trio
 
+from node.network.bluetooth import DIAL_ATTEMPTS
+
 pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 
 from tests.transport.ble import virtual_radio
@@ -195,8 +197,12 @@ async def test_link_survives_when_both_computers_dial_at_once(computers: Compute
         async with trio.open_nursery() as dials:
             dials.start_soon(try_to_dial, one, found_two, at_two)
             dials.start_soon(try_to_dial, two, found_one, at_one)
-        if not links:  # Linux stops advertising while it dials, so both dials can fail.
-            links.append(await dial(one, NAME, at_two))
+        # Linux stops advertising while it dials, so both dials can fail. As at a table, one of the
+        # two then dials alone. Its first attempt can meet what is left of the cancelled ones.
+        for _ in range(DIAL_ATTEMPTS):
+            if not links:
+                await try_to_dial(one, await find(one, NAME), at_two)
+        assert links
         await trio.sleep(2.5 * adapter.CONNECT_TIMEOUT_SECONDS)  # BlueZ's own timeout is 40 s.
         for left, right in links:
             await assert_echo(left, right)
