@@ -121,10 +121,22 @@ def decode_as(data: bytes, schema: type[T], *, is_trusted: bool = False) -> T:
     Raises:
         DecodeError: `data` is not the canonical encoding of a value of that type.
     """
-    record = convert_as(_load(data, is_trusted=is_trusted), schema)
-    if _has_optional(schema) and encode(record) != data:  # type: ignore[arg-type]  # it is hashable
+    value = _load(data, is_trusted=is_trusted)
+    record = convert_as(value, schema)
+    if _has_optional(schema) and not _is_complete(value, record):  # type: ignore[arg-type]  # hashable
         raise DecodeError("the record omits optional fields, which is not its canonical encoding")
     return record
+
+
+def _is_complete(value: object, record: object) -> bool:
+    """Return True if the decoded `value` spells out every field of `record`.
+
+    Every action is checked, so this compares MessagePack, which is much faster to write than CBOR.
+    """
+    try:
+        return msgspec.msgpack.encode(value) == msgspec.msgpack.encode(record)
+    except OverflowError:
+        raise DecodeError(f"an integer is outside 0..{INT_MAX}") from None
 
 
 @functools.cache

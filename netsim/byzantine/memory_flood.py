@@ -125,7 +125,7 @@ def _action(adversary: a.Adversary, _to: int) -> Record | bytes:
     key = adversary.context.player_key
     assert key is not None, "this attack requires a player key"
     payload = encode(
-        (adversary.rng.randrange(2, SPREAD), ((4, 0, 16, 0, adversary.rng.randrange(1, 2**40)),))
+        (adversary.rng.randrange(2, SPREAD), ((4, 0, 16, 0, adversary.rng.randrange(1, 2**40), 0),))
     )
     return sign_envelope(key, Domain.ACTION, adversary.context.chain_id, payload)
 

@@ -42,7 +42,7 @@ FLOOD_FRAMES = 10
 """The size of a flooder's burst. A higher rate would only slow down the simulation."""
 HOUR_MS = 3_600_000
 INVALID_BETS_PER_ACTION = 400
-"""Invalid bets per action. About 3,500 would fit, but would only slow down the simulation."""
+"""Invalid bets per action. Up to 2,800 would fit, but would only slow down the simulation."""
 _CENTER_STAKE, _NUMBER_STAKE = 1_000, 1_980
 """Large stakes that the default table limits allow. Six number bets exceed the default buy-in."""
 """A player's initial stack."""
@@ -175,7 +175,7 @@ class DoubleBettor(HonestStrategy):
             return ()
         seq = _account(adversary).seq + 1
         left, right = (
-            _action_frame(adversary, seq, [[2, 0], [4, 0, kind, 0, _CENTER_STAKE]])
+            _action_frame(adversary, seq, [[2, 0], [4, 0, kind, 0, _CENTER_STAKE, 0]])
             for kind in (_FIELD, _ANY_SEVEN)
         )
         left_peers, right_peers = adversary.random_halves()
@@ -193,9 +193,9 @@ class Overspender(HonestStrategy):
         if data[0] not in a.BLOCK_FRAME_TYPES or adversary.rng.random() < 0.7:
             return ()
         seq = _account(adversary).seq
-        stakes = [[4, 0, _PLACE, number, _NUMBER_STAKE] for number in (4, 5, 6, 8, 9, 10)]
-        stakes += [[4, 0, _FIELD, 0, _NUMBER_STAKE], [4, 0, _ANY_SEVEN, 0, _CENTER_STAKE]]
-        bets = [[2, 0], *stakes, [4, 0, _FIELD, 0, 2**53 - 1]]
+        stakes = [[4, 0, _PLACE, number, _NUMBER_STAKE, 0] for number in (4, 5, 6, 8, 9, 10)]
+        stakes += [[4, 0, _FIELD, 0, _NUMBER_STAKE, 0], [4, 0, _ANY_SEVEN, 0, _CENTER_STAKE, 0]]
+        bets = [[2, 0], *stakes, [4, 0, _FIELD, 0, 2**53 - 1, 0]]
         seqs = seq + 1, seq + adversary.rng.randrange(2, 60)
         return a.send_to_all(
             adversary.others, *(_action_frame(adversary, number, bets) for number in seqs)

@@ -26,7 +26,9 @@ CREATE, SIT, LEAVE, PLACE_BET, REDUCE, TAKE_DOWN, WORKING, READY, ROLL, PASS_DIC
 )
 PLACE_BETS, REBUY = 15, 16
 SET_PAUSED = 26
-DONE = 0
+DONE, TOO_LATE = 0, 57
+SHORT_WINDOW_MS = 3_000
+"""The time to bet if all who are not ready sit out (PROTOCOL 12.4)."""
 FIRST_DEALING_SECRETS, LATER_DEALING_SECRETS = 8, 64
 OPERATION_COST_MS, BURST_ALLOWANCE_MS = 10, 1_000
 """The rate limit's cost per operation that moves no chips, and its allowance (PROTOCOL 11.9)."""
@@ -222,6 +224,8 @@ class AccountingChecker:
             if player != caller and player not in session.departed and player not in session.ready
         ]
         needed_ms = self._params.betting_min_ms if waiting else 0
+        if all(player in session.sitting_out for player in waiting):
+            needed_ms = min(needed_ms, SHORT_WINDOW_MS)
         if caller is None:
             needed_ms = self._params.betting_max_ms
         if (open_ms := self._time_ms - session.since_ms) < needed_ms:
@@ -381,6 +385,8 @@ class AccountingChecker:
     ) -> None:
         if code != DONE:
             self.tally.refusals += 1
+            if code == TOO_LATE and player in (late := self._sessions[operation[1]]).seats:
+                self._record_activity(player, late, ROLL, time_ms)  # Like a roll, it keeps `ready`.
             return
         tag, *rest = operation
         removed = self.lifecycle.on_operation(player, operation, time_ms)

@@ -64,7 +64,8 @@ class PlayerRecord:
         assert self.click is not None, "a node does not sign or move without a click"
         screen, terms = self.click
         params, agreed = decode_params(descriptor.params), decode_params(terms.params)
-        rules = replace(params, barred=()), descriptor.keeps_stacks, descriptor.continues
+        chosen = replace(params, barred=(), minutes_played=0)
+        rules = chosen, descriptor.keeps_stacks, descriptor.continues
         is_agreed = rules == (agreed, terms.keeps_stacks, terms.continues)
         require(is_agreed, "consent: the terms are not those of the click")
         others = [c for c in screen.computers if c.identity not in {own, *self.left_out}]

@@ -109,7 +109,7 @@ LIFECYCLE_BUGS = (
 )
 LIFECYCLE_SCENARIOS = {
     "short-lifecycle": 'duration = "15s"\n[nodes]\ncount = 4\n'
-    "[workload]\nmanage_per_min = 15.0\npause_per_min = 5.0\n"
+    "[workload]\nmanage_per_min = 40.0\npause_per_min = 5.0\n"
     '[[fault]]\nkind = "remove"\nat = "6s"\nnodes = [3]\n[[fault]]\nkind = "end-game"\nat = "12s"\n'
     '[expect]\ncounters = ["rebuys", "table_pauses", "locks", "removals", "endings"]\n',
     "one-of-two-leaves": 'duration = "25s"\n[nodes]\ncount = 2\n'

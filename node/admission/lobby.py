@@ -49,6 +49,8 @@ GRACE_MS = 2_000
 """How long a draft may go unsigned before that is shown. A node may be a block behind its host."""
 SCREENS_KEPT = 32
 """The number of recent screens on which a click still counts."""
+MINUTES_APART_MAX = 1
+"""How far a draft's minutes may differ from a node's own. One block can start another minute."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,6 +64,7 @@ class Screen:
         barred: The entries of the roster that other founders have removed.
         stacks: The opening stacks by identity key, if the host has named them.
         rebuys: The host's `GameParams.rebuys_used`, if it has named them.
+        minutes_played: The host's `GameParams.minutes_played`, likewise.
         offered_by: The identity key of the computer whose table the player can join instead.
     """
 
@@ -71,6 +74,7 @@ class Screen:
     barred: tuple[Entry, ...] = ()
     stacks: tuple[tuple[bytes, int], ...] = ()
     rebuys: tuple[tuple[bytes, int], ...] | None = None
+    minutes_played: int | None = None
     offered_by: bytes = b""
 
     @property
@@ -81,7 +85,8 @@ class Screen:
     @property
     def id(self) -> str:
         """The text by which a click names this screen."""
-        named = (() if value is None else (value,) for value in (self.terms, self.rebuys))
+        optional = self.terms, self.rebuys, self.minutes_played
+        named = (() if value is None else (value,) for value in optional)
         fields = (self.computers, self.phones, self.barred, self.stacks, self.offered_by, *named)
         return digest("screen", encode(fields))[:16].hex()
 
@@ -98,6 +103,7 @@ class Situation:
         host: The identity key of a new table's host. If it is empty, the lowest key hosts.
         closing_stacks: Each person's last closing stack in this node's results, by `name_key`.
         rebuys: `GameParams.rebuys_used` for a table that continues the game.
+        minutes_played: `GameParams.minutes_played` for such a table.
         people: Names in the order of their colors.
         may_sign: False while the old table can still play, or a node alone looks for the others.
     """
@@ -109,6 +115,7 @@ class Situation:
     host: bytes = b""
     closing_stacks: Mapping[str, int] = field(default_factory=dict)
     rebuys: tuple[tuple[bytes, int], ...] = ()
+    minutes_played: int = 0
     people: Sequence[str] = ()
     may_sign: bool = True
 
@@ -315,8 +322,8 @@ class Lobby:
         nonces = {key: consent.nonce for key, consent in consents.items()}
         stacks = {c.identity: situation.expected_stack(terms, c.member.nickname) for c in computers}
         barred = {*situation.roster.removed_ids}.union(*(peer.removed for peer in peers))
-        rebuys = situation.rebuys if terms.continues else ()
-        params = _params_for(terms, stacks.values(), tuple(sorted(barred)), rebuys)
+        used = (situation.rebuys, situation.minutes_played) if terms.continues else ((), 0)
+        params = _params_for(terms, stacks.values(), tuple(sorted(barred)), *used)
         if params is None:
             return None
         draft = build_descriptor(
@@ -378,6 +385,9 @@ class Lobby:
                 texts.append(f"{name} starts with {stack:,}.")
         if params.rebuys_used not in {situation.rebuys if terms.continues else (), screen.rebuys}:
             texts.append("The count of rebuys differs from yours.")
+        played, expected = params.minutes_played, situation.minutes_played if terms.continues else 0
+        if abs(played - expected) > MINUTES_APART_MAX and played != screen.minutes_played:
+            texts.append(f"The game has {params.minutes - played} min left.")
         barred = _entries_among(situation.roster, params.barred)
         return texts + [
             f"{entry.name} is barred." for entry in barred if entry not in screen.barred
@@ -453,7 +463,8 @@ class Lobby:
             return Screen(
                 terms=self.click.consent.terms, computers=_sorted(founders), phones=present.phones,
                 barred=_entries_among(roster, params.barred), stacks=tuple(stacks),
-                rebuys=params.rebuys_used, offered_by=present.offered_by,
+                rebuys=params.rebuys_used, minutes_played=params.minutes_played,
+                offered_by=present.offered_by,
             ), differences  # fmt: skip
         computers = {computer.identity: computer for computer in present.computers}
         if self.click is not None and situation.host in {b"", self._identity}:
@@ -515,7 +526,9 @@ class Lobby:
             else:
                 strangers.append(entry.name)
         if strangers:
-            texts.append(f"New to you: {join_names(sorted(strangers))}.")
+            # At a table, these may be players of the game that has just ended.
+            label = "New to you" if situation.host else "Not yet approved by you"
+            texts.append(f"{label}: {join_names(sorted(strangers))}.")
         voters = [computer.member.nickname for computer in screen.computers if computer.votes]
         if len(voters) == 1 < len(screen.computers):
             texts.append(f"Only {voters[0]}'s computer votes, so {voters[0]} is the house.")
@@ -604,7 +617,8 @@ def with_valid_terms(presence: Presence, continuing: Terms) -> Presence:
 
 def continuing_terms(descriptor: Descriptor, chain_id: bytes) -> Terms:
     """Return the terms of Continue at a table: the same game, with its rules and its stacks."""
-    params = structs.replace(decode_params(descriptor.params), barred=(), rebuys_used=())
+    params = decode_params(descriptor.params)
+    params = structs.replace(params, barred=(), rebuys_used=(), minutes_played=0)
     game = descriptor.continues or chain_id
     return Terms(descriptor.name, encode_params(params), descriptor.keeps_stacks, game)
 
@@ -615,7 +629,8 @@ def has_rules(descriptor: Descriptor, terms: Terms) -> bool:
         params = decode_params(descriptor.params)
     except DecodeError:
         return False
-    return params == _params_for(terms, descriptor.stacks, params.barred, params.rebuys_used)
+    used = params.rebuys_used, params.minutes_played
+    return params == _params_for(terms, descriptor.stacks, params.barred, *used)
 
 
 def rebuys_after(
@@ -644,7 +659,7 @@ def validate_terms(terms: Terms) -> str | None:
         params = decode_params(terms.params)
     except DecodeError as error:
         return f"they cannot be decoded: {error}"
-    if terms.continues or params.rebuys_used or params.barred:
+    if terms.continues or params.rebuys_used or params.minutes_played or params.barred:
         return "they continue another game"
     if params.buy_in < 1:
         return "the buy-in must be at least 1, or nobody could bet"
@@ -721,11 +736,14 @@ def _params_for(
     stacks: Collection[int],
     barred: tuple[bytes, ...],
     rebuys: tuple[tuple[bytes, int], ...],
+    minutes_played: int,
 ) -> GameParams | None:
     """Return the parameters of a table on these terms, or None if its chips exceed the limits."""
     params = decode_params(terms.params)
     bank = min(params.bank, CHIPS_MAX - sum(stacks))
-    params = structs.replace(params, bank=bank, barred=barred, rebuys_used=rebuys)
+    params = structs.replace(
+        params, bank=bank, barred=barred, rebuys_used=rebuys, minutes_played=minutes_played
+    )
     return None if bank < 0 or validate_params(params, len(stacks)) else params
 
 

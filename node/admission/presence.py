@@ -56,7 +56,7 @@ _OPTIONAL, _PER_FOUNDER = Meta(max_length=1), Meta(max_length=MEMBERS_MAX)
 class Terms(Record, frozen=True):
     """What the players of a table agree to. The fields are those of `Descriptor`.
 
-    `params` has no barred keys and no used rebuys, which depend on the founders.
+    `params` has no barred keys and no used rebuys or minutes, which depend on the founders.
     """
 
     name: Text

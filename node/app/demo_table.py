@@ -160,9 +160,10 @@ def practice_plan(
 ) -> DemoPlan:
     """Return the plan of a table of bots and one person, who is "you" without a `nickname`."""
     you = nickname or YOU
-    bots = [name for name in NAMES if name_key(name) != name_key(you)][: nodes - 1]
+    others = [name for name in NAMES if not name_key(you).startswith(name_key(name))]
+    bots = [f"{name.title()} (bot)" for name in others[: nodes - 1]]
     return DemoPlan(
-        root=root, names=(*bots, you), you=you, rolls=None,
+        root=root, names=(*bots, you), you=you, rolls=None, table="Practice",
         rules=SLOW_RULES, game=game, pace_seconds=PACE_SECONDS,
     )  # fmt: skip
 

@@ -44,8 +44,8 @@ from node.terminal.console import tell
 from node.terminal.status_text import as_sentence
 from node.web.app_state import EarlierGame, HomeGroup
 
-AwayTask: TypeAlias = Callable[[], Awaitable[str]]
-"""Runs while the page is away from Home, and returns a sentence for Home, or ""."""
+AwayTask: TypeAlias = Callable[[], Awaitable[None]]
+"""Runs while the page is away from Home. Home shows the error that it raises."""
 
 GAMES_LISTED = 100
 """Number of earlier games on Home. `bitcraps tables` lists all of them."""
@@ -88,7 +88,7 @@ class Home(OwnerPage):
             message = ""
             try:
                 with self._away_task_scope:
-                    message = await away_task()
+                    await away_task()
             except Exception as error:  # noqa: BLE001  # The page must outlive a failed table.
                 message = _report(unwrap_operator_error(error))
             # If the app is stopping, this wait does not end, and the app resumes the game later.
@@ -117,13 +117,12 @@ class Home(OwnerPage):
                 self._require_home()
                 self._update(groups=self._load_groups())
 
-    async def _follow_node(self) -> str:
-        """Wait until the node is at Home again, and say why it is."""
+    async def _follow_node(self) -> None:
+        """Wait until the node is at Home again. Raise the failure that sent it there, if any."""
         while not isinstance(stage := self._node.stage.value, AtHome):
             await self._node.stage.changed.wait()
         if stage.error is not None:
-            return _report(stage.error)
-        return stage.left and f"You have left {stage.left}."
+            raise stage.error
 
     async def _serve_activity(self) -> None:
         """Open the guest server if it is wanted, and save what is needed to resume the game."""
@@ -307,9 +306,9 @@ class Home(OwnerPage):
                 nickname = parse_nickname(nickname)
             self._remember(nickname)
 
-        async def play() -> str:
+        async def play() -> None:
             with demo_directory(None) as root:
-                return await self._practice(practice_plan(root, nickname))
+                await self._practice(practice_plan(root, nickname))
 
         self._leave_home(play, "Seating the bots…")
 
@@ -319,7 +318,7 @@ class Home(OwnerPage):
 
     async def _practice(
         self, plan: DemoPlan, also_run: Callable[[NodePages], Awaitable[None]] | None = None
-    ) -> str:
+    ) -> None:
         self._update(practice=True)
         async with practice_table(plan) as node, trio.open_nursery() as nursery:
             self.shown = NodePages(node, self._routes)
@@ -333,7 +332,6 @@ class Home(OwnerPage):
             finally:
                 self.shown = self._own_pages
             nursery.cancel_scope.cancel()
-        return "You have left the practice table."
 
     async def go_home(self) -> None:
         """Close the lobby or the table, and wait until the page shows Home. The seat is kept."""
@@ -354,7 +352,7 @@ def _parse_link(text: str) -> Invite:
         return parse_invite(text)
 
 
-async def _refuse_version(nickname: str, error: OtherRulesError, *, is_hidden: bool) -> str:
+async def _refuse_version(nickname: str, error: OtherRulesError, *, is_hidden: bool) -> None:
     """Let the host know that a player with another version has tried to join, then fail."""
     if not is_hidden:
         await report_version(nickname, error.invite)

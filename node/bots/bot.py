@@ -44,9 +44,8 @@ def next_moves(
     if view.shooter != view.me or view.paused_by:
         return ()
     not_ready = [player for player in view.players if player.seated and not player.ready]
-    # Players who sit out are not waited for, but they still get the minimum betting time.
     may_roll = not not_ready or (
-        view.clock_ms >= view.roll_allowed_ms and all(player.sits_out for player in not_ready)
+        view.clock_ms >= view.roll_allowed_ms and not any(player.is_awaited for player in not_ready)
     )
     return ("roll",) if may_roll or not wait_for_ready else ()
 

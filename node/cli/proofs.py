@@ -47,7 +47,7 @@ from node.proofs.verifier import ProvedBet, VerifiedBundle
 from node.replica.membership import Admit, EndGame, Remove, SetLocked, SetVote
 from node.storage.config import DataDir
 from node.storage.store import FinalBlock
-from node.storage.table_file import load_table, rules_of
+from node.storage.table_file import Table, load_table, rules_of
 from node.system import is_terminal
 from node.views.wording import plural
 
@@ -105,6 +105,7 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
     Needs no network. The only thing to trust is the table id, so compare the one printed with your
     own. Use `-` to read a proof from standard input. For a data directory (by default your own),
     every block of its current table, or of the one given with --table, is re-executed.
+    The last line says what this cannot show, such as that a sole computer's dice were fair.
 
     Exit code: 0 proved, 1 refuted, 2 inconclusive.
     """
@@ -255,6 +256,16 @@ def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, o
     return EXIT_INCONCLUSIVE, {"verdict": "inconclusive", "reason": printable_line(reason)}
 
 
+def _limits_to_dict(table: Table, sole_rolls: int) -> dict[str, object]:
+    """Return the name of the table's first validator if it was alone, and its number of rolls.
+
+    A table that has had two validators never has only one, so nobody else can have rolled alone.
+    """
+    first, *others = table.descriptor.validators
+    house = "" if others else table.descriptor.members[first].nickname
+    return {"house": house, "house_rolls": sole_rolls}
+
+
 def _audit_to_dict(audit: AuditResult) -> dict[str, object]:
     return {
         "table": audit.table.descriptor.name,
@@ -264,6 +275,7 @@ def _audit_to_dict(audit: AuditResult) -> dict[str, object]:
         "actions": audit.actions,
         "rolls": audit.rolls,
         "payouts": audit.payouts,
+        **_limits_to_dict(audit.table, audit.sole_rolls),
         "chips": audit.chips,
         "ended": audit.has_ended,
         "signatures": audit.signatures,
@@ -279,6 +291,7 @@ def _proof_to_dict(proof: VerifiedBundle) -> dict[str, object]:
         "table": proof.table.descriptor.name,
         "table_id": proof.table.chain_id.hex(),
         "epochs": proof.epochs,
+        **_limits_to_dict(proof.table, proof.sole_rolls),
         "rolls": [
             {
                 "number": roll.result.number,
@@ -357,7 +370,18 @@ def _result_text(result: dict[str, Any]) -> str:
             lines.append("ended   the last block ended the game")
         case _:
             pass
-    return "\n".join(lines)
+    return "\n".join([*lines, f"limit   {_limit_text(result['house'], result['house_rolls'])}"])
+
+
+def _limit_text(house: str, rolls: int) -> str:
+    """Say what a successful verification cannot show."""
+    if rolls:
+        return (
+            f"this cannot show that the dice were fair: {house}'s computer made "
+            f"{plural(rolls, 'roll')} alone, and could have chosen the dice"
+        )
+    founder = f", or that {house}, who began alone, did not invent the others" if house else ""
+    return f"this cannot show that the voting computers did not collude{founder}"
 
 
 def _roll_text(roll: dict[str, Any], session: object) -> str:

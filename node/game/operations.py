@@ -1,15 +1,23 @@
 """Wire format of the game operations that a player can submit (PROTOCOL 11)."""
 
 from collections.abc import Sequence
-from typing import Annotated, TypeAlias, final
+from typing import Annotated, TypeAlias, TypeVar, final
 
 import msgspec
+from msgspec.structs import replace
 
 from consensus.encoding import Record
 
+_AnyRecord = TypeVar("_AnyRecord", bound=Record)
 Session = Annotated[int, msgspec.Meta(ge=0, le=1023)]
 BetKind = Annotated[int, msgspec.Meta(ge=0, le=255)]
 Amount = Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)]
+RollNumber = Annotated[int, msgspec.Meta(ge=0, le=2**32 - 1)]
+"""The roll of its session for which an operation was made, counted from 1, or 0 for any roll.
+
+The operation is refused once betting for that roll has closed (PROTOCOL 12.4).
+"""
+STAY_READY, STOP_STAYING_READY = 1, 2
 PARTS_MAX = 64
 """The most bets in one `PlaceBets` operation; equal to the default limit per seat."""
 
@@ -39,6 +47,7 @@ class PlaceBet(Record, frozen=True, tag=4):
     kind: BetKind
     number: BetKind
     amount: Amount
+    roll: RollNumber = 0
 
 
 class Reduce(Record, frozen=True, tag=5):
@@ -48,6 +57,7 @@ class Reduce(Record, frozen=True, tag=5):
     kind: BetKind
     number: BetKind
     amount: Amount
+    roll: RollNumber = 0
 
 
 @final
@@ -57,6 +67,7 @@ class TakeDown(Record, frozen=True, tag=6):
     session: Session
     kind: BetKind
     number: BetKind
+    roll: RollNumber = 0
 
 
 class Working(Record, frozen=True, tag=7):
@@ -66,24 +77,32 @@ class Working(Record, frozen=True, tag=7):
     kind: BetKind
     number: BetKind
     working: Annotated[int, msgspec.Meta(ge=0, le=2)]
+    roll: RollNumber = 0
 
 
 class Ready(Record, frozen=True, tag=8):
-    """Declare that the player has finished betting for the next roll."""
+    """Declare that the player has finished betting for the next roll, if `stay` is 0.
+
+    `STAY_READY` asks the table not to wait for that before each roll, until `STOP_STAYING_READY`.
+    """
 
     session: Session
+    stay: Annotated[int, msgspec.Meta(ge=0, le=2)] = 0
+    roll: RollNumber = 0
 
 
 class Roll(Record, frozen=True, tag=9):
     """Roll the dice, which closes the betting. Only the shooter may do this (R7)."""
 
     session: Session
+    roll: RollNumber = 0
 
 
 class PassDice(Record, frozen=True, tag=10):
     """Pass the dice to the next player, if the rules allow the shooter to do so now (R5)."""
 
     session: Session
+    roll: RollNumber = 0
 
 
 class Tick(Record, frozen=True, tag=11):
@@ -106,6 +125,7 @@ class PlaceBets(Record, frozen=True, tag=15):
         tuple[tuple[BetKind, BetKind, Amount], ...],
         msgspec.Meta(min_length=2, max_length=PARTS_MAX),
     ]
+    roll: RollNumber = 0
 
 
 class Rebuy(Record, frozen=True, tag=16):
@@ -147,6 +167,11 @@ def weight(operation: object) -> int:
 def total_weight(operations: Sequence[object]) -> int:
     """Return the total `weight` of the operations."""
     return sum(map(weight, operations)) if PlaceBets in map(type, operations) else len(operations)
+
+
+def for_roll(operation: _AnyRecord, roll: int) -> _AnyRecord:
+    """Return the operation for this `RollNumber`, or unchanged if its kind names no roll."""
+    return replace(operation, roll=roll) if hasattr(operation, "roll") else operation
 
 
 def place(session: int, bets: Sequence[tuple[tuple[int, int], int]]) -> PlaceBet | PlaceBets:

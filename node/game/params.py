@@ -31,9 +31,11 @@ RESERVE_BP_MAX = 100 * BASIS
 RAKE_BP_MAX = 1_000
 """The rake is limited to 10% of a win, which is enough for a game among friends."""
 TIMER_MS_MAX = 24 * 60 * 60 * 1_000
+MINUTES_MAX = 24 * 60
 
 Chips = Annotated[int, msgspec.Meta(ge=0, le=CHIPS_MAX)]
 Timer = Annotated[int, msgspec.Meta(ge=0, le=TIMER_MS_MAX)]
+Minutes = Annotated[int, msgspec.Meta(ge=0, le=MINUTES_MAX)]
 
 PEOPLE_MAX = 64
 """The number of people whose colors and rebuys a table passes on to the next one."""
@@ -135,6 +137,16 @@ class GameParams(Record, frozen=True):
     """At a table that continues a game: each `name_id` with its rebuys at the earlier tables."""
     barred: Annotated[tuple[BarredId, ...], msgspec.Meta(max_length=BARRED_MAX)] = ()
     """The key ids that the table never admits, because a founder has removed them."""
+    minutes: Annotated[
+        Minutes,
+        RuleHelp(
+            "Length",
+            "minutes",
+            "Minutes of play until the last shooter, from the first bet; 0 is open-ended (R32).",
+        ),
+    ] = 0
+    minutes_played: Minutes = 0
+    """At a table that continues a game: how many of `minutes` the earlier tables have used."""
 
 
 def encode_params(params: GameParams) -> bytes:
@@ -159,4 +171,6 @@ def validate_params(params: GameParams, players: int) -> str | None:
             f"betting_max_ms is {params.betting_max_ms}, but the automatic roll cannot come before "
             f"the minimum betting time: raise it, or lower betting_min_ms ({params.betting_min_ms})"
         )
+    if params.minutes_played > params.minutes:
+        return f"{params.minutes_played} minutes played; the game has only {params.minutes}"
     return None

@@ -65,6 +65,7 @@ class ReceiptCode(enum.IntEnum):
     REBUY_NOT_NEEDED = 51
     TOO_MANY_CHIPS = 52
     STACK_TOO_LARGE = 54
+    TOO_LATE = 57
     CHEATED = 60
     KEYS_FOR_WRONG_EPOCH = 62
     KEYS_IN_USE = 63
@@ -212,6 +213,7 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.ALREADY_SEATED: "you already have a seat: place a bet, or leave first",
     ReceiptCode.NOT_SEATED: "you have no seat: sit down first",
     ReceiptCode.NO_MORE_BETS: "no more bets: the dice are out, so wait for the roll",
+    ReceiptCode.TOO_LATE: "too late for that roll: check the table, and try again",
     ReceiptCode.INVALID_AMOUNT: "{} is not a valid amount: bet 1 to {} chips",
     ReceiptCode.NOT_ENOUGH_CHIPS: "you need {} chips but have only {}: bet less",
     ReceiptCode.BANK_CANNOT_COVER: (
@@ -229,7 +231,7 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.NOT_SHOOTER: "player {} is the shooter: wait for your turn",
     ReceiptCode.SHOOTER_NEEDS_BET: "you can't roll yet: the shooter needs {needs} first",
     ReceiptCode.TOO_EARLY: (
-        "the other players have {} ms left to bet: roll after that, or once everyone is ready"
+        "the other players have {wait} left to bet: roll after that, or once everyone is ready"
     ),
     ReceiptCode.NO_DICE: "the dice are not ready yet: roll again in a moment",
     ReceiptCode.NO_BETS_PLACED: "there are no bets on the table: place a bet to roll",
@@ -241,7 +243,7 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.NO_OTHER_SHOOTER: (
         "no other player can take the dice: roll, or wait for someone to join"
     ),
-    ReceiptCode.NOT_DUE: "no timer has expired in this session: the next one expires in {} ms",
+    ReceiptCode.NOT_DUE: "no timer has expired in this session: the next one expires in {wait}",
     ReceiptCode.NO_TIMER: "no timer is running: timers run only while there are bets",
     ReceiptCode.PAUSED: "the table is paused: wait until a voting player resumes it",
     ReceiptCode.NOT_PAUSED: "the table is not paused: keep playing",
@@ -251,7 +253,7 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.PAUSE_NEEDS_VOTE: "only voting players can pause or resume: ask one of them",
     ReceiptCode.NOT_EMPTY: "the session is in use: it has {} occupied seats and {} chips in bets",
     ReceiptCode.NOT_IDLE: (
-        "only the player who opened this session can end it now; anyone can in {} ms"
+        "only the player who opened this session can end it now; anyone can in {wait}"
     ),
     ReceiptCode.NO_REBUYS_LEFT: (
         "you have no rebuys left, as this table allows {}: start a new game for more chips"
@@ -337,4 +339,6 @@ def describe(receipt: Receipt, rules: GameRules | None = None) -> str:
             return rules.describe(Refusal(receipt.code, receipt.values))
         return f"refused by the rules of the game (code {receipt.code})"
     needs = "a qualifying bet" if rules is None else rules.shooter_requirement
-    return _MESSAGES[receipt.code].format(*receipt.values, needs=needs)
+    seconds = -(-sum(receipt.values) // 1000)  # The only value of a wait is in milliseconds.
+    wait = "1 second" if seconds == 1 else f"{seconds:,} seconds"
+    return _MESSAGES[receipt.code].format(*receipt.values, needs=needs, wait=wait)

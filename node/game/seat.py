@@ -21,6 +21,9 @@ _SIX_FIELDS = array_head(6)
 
 _Call = Annotated[int, msgspec.Meta(ge=0, le=2)]
 """A bet's on or off call. It is part of a key in the rules' caches, so it must be bounded."""
+_BetFields = tuple[Uint, Uint, Uint, Uint, _Call, Uint]
+_Readiness = Annotated[int, msgspec.Meta(ge=0, le=3)]
+"""1 for `Seat.ready`, plus 2 for `Seat.stays_ready`."""
 
 
 class Position:
@@ -48,20 +51,22 @@ class Seat(msgspec.Struct, gc=False):
     riding: bool = False
     ready: bool = False
     sitting_out: bool = False
-    """True if the player missed a betting window, so the dice skip them
-    (PROTOCOL 12.4).
+    """True if the player missed a betting window, so the dice skip them and the table does not
+    wait for them (PROTOCOL 12.4).
     """
     bets: dict[BetKey, Bet] = {}
     position: Position | None = None
     """The interned position of `bets`, or None after an uncached change."""
     reserved: int | None = None
     """Cached total by which the bets' prizes exceed their stakes; None after a change."""
+    stays_ready: bool = False
+    """True if the player has asked not to be waited for. Unlike `ready`, it outlasts a roll."""
 
     def leaf(self) -> bytes:
         """Encode the seat as its leaf in the session's Merkle tree, with bets in key order."""
-        bets, position = self.bets, self.position
+        bets, position, readiness = self.bets, self.position, self.ready + 2 * self.stays_ready
         leaf = _encode_header(
-            self.player, self.last_ms, self.riding, self.ready, self.sitting_out, len(bets)
+            self.player, self.last_ms, self.riding, readiness, self.sitting_out, len(bets)
         )
         for key, prefix, suffix in (
             _encode_bet_parts(bets) if position is None else _cached_bet_parts(position)
@@ -99,15 +104,16 @@ def parse_seat(leaf: bytes) -> Seat | None:
     """Decode a seat from its Merkle leaf, or None if the seat is free; raises `DecodeError`."""
     if not leaf:
         return None
-    player, last_ms, riding, ready, sitting_out, bets = decode_as(
+    player, last_ms, riding, readiness, sitting_out, bets = decode_as(
         leaf,
-        tuple[Uint, Uint, Bit, Bit, Bit, tuple[tuple[Uint, Uint, Uint, Uint, _Call, Uint], ...]],
+        tuple[Uint, Uint, Bit, _Readiness, Bit, tuple[_BetFields, ...]],
     )
     return Seat(
         player,
         last_ms,
         bool(riding),
-        bool(ready),
+        bool(readiness & 1),
         bool(sitting_out),
         {BetKey(kind, number): Bet(*values) for kind, number, *values in bets},
+        stays_ready=bool(readiness & 2),
     )

@@ -42,6 +42,11 @@ from node.game.stakes import StakeChange
 from node.game.state_machine import StateMachine, Transition, Transitions
 
 NOBODY = -1
+SHORT_WINDOW_MS = 3_000
+"""The time to bet for a player who sits out or stays ready, unless `betting_min_ms` is shorter.
+
+It is enough to see the payout and tap a bet (PROTOCOL 12.4).
+"""
 
 
 class Phase(enum.IntEnum):
@@ -133,10 +138,10 @@ def guard_qualifying_bet(context: GuardContext) -> Refusal | None:
 
 
 def guard_min_betting_time(context: GuardContext) -> Refusal | None:
-    """Refuse the roll until the minimum betting time is over or all others are ready (R7)."""
+    """Refuse the roll until the others have had their time to bet, or are all ready (R7)."""
     session = context.session
-    wait_ms = session.since_ms + context.params.betting_min_ms - context.time_ms
-    if wait_ms <= 0 or session.all_ready(except_seat=context.seat):
+    wait_ms = session.roll_allowed_ms(context.seat, context.params) - context.time_ms
+    if wait_ms <= 0 or not session.seats_not_ready(context.seat):
         return None
     return Refusal(ReceiptCode.TOO_EARLY, (wait_ms,))
 
@@ -357,10 +362,11 @@ class GameSession(msgspec.Struct, gc=False):
     def _move_dice(self, _context: GuardContext) -> None:
         self._give_dice(self.next_seat(self.shooter_seat()))
 
-    def _sit_out_idle(self, _context: GuardContext) -> None:
+    def _sit_out_idle(self, context: GuardContext) -> None:
         """Make the players who did nothing in this betting window sit out (R5).
 
         A slow shooter keeps the dice, and sits out only after a second such window in a row.
+        Staying ready excuses every player but the shooter, for whom the table would keep waiting.
         """
         missed_before, self.missed = self.missed, False
         for index, seat in enumerate(self.seats):
@@ -368,7 +374,10 @@ class GameSession(msgspec.Struct, gc=False):
                 continue
             if seat.sitting_out or seat.ready or seat.riding:
                 continue
-            if index == self.dice and not missed_before:
+            if seat.stays_ready and index != self.dice:
+                if seat.bets:  # A player who watches their bets is not absent.
+                    self.writable_seat(index).last_ms = context.time_ms
+            elif index == self.dice and not missed_before:
                 self.missed = True
             else:
                 self.writable_seat(index).sitting_out = True
@@ -441,7 +450,7 @@ class GameSession(msgspec.Struct, gc=False):
             self.end_hand()
         removable = [key for key in seat.bets if not self.rules.is_contract(self.board, key)]
         refunded = [self.remove(seat, key) for key in removable]
-        seat.riding, seat.ready, seat.sitting_out = True, False, False
+        seat.riding, seat.ready, seat.stays_ready, seat.sitting_out = True, False, False, False
         self.idle_ms = time_ms
         self.free_if_done(index)
         return refunded
@@ -479,12 +488,13 @@ class GameSession(msgspec.Struct, gc=False):
         """Return the number of occupied seats and the total chips on the layout."""
         return sum(seat is not None for seat in self.seats), self.layout
 
-    def all_ready(self, except_seat: int) -> bool:
-        """Return True if every seated player, other than in `except_seat`, is ready."""
-        return all(
-            seat is None or seat.riding or seat.ready or index == except_seat
+    def seats_not_ready(self, shooter: int) -> list[Seat]:
+        """Return the seated players, other than in seat `shooter`, not ready for this roll."""
+        return [
+            seat
             for index, seat in enumerate(self.seats)
-        )
+            if not (seat is None or seat.riding or seat.ready or index == shooter)
+        ]
 
     # Dice.
 
@@ -659,6 +669,18 @@ class GameSession(msgspec.Struct, gc=False):
         return removed
 
     # Timers.
+
+    def roll_allowed_ms(self, shooter: int, params: GameParams) -> int:
+        """Return the block time from which seat `shooter` may roll although others are not ready.
+
+        Those who sit out or stay ready get `SHORT_WINDOW_MS`, which restarts whenever they act.
+        """
+        full_ms = self.since_ms + params.betting_min_ms
+        others = self.seats_not_ready(shooter)
+        if not (others and all(seat.sitting_out or seat.stays_ready for seat in others)):
+            return full_ms
+        last_ms = max(self.since_ms, *(seat.last_ms for seat in others))
+        return min(full_ms, last_ms + SHORT_WINDOW_MS)
 
     def window_over_ms(self, params: GameParams) -> int | None:
         """Return the block time of the automatic roll, or None if no timers are running."""

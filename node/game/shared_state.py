@@ -15,6 +15,7 @@ from msgspec.structs import astuple, replace
 
 from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import DecodeError, Digest, Uint, decode_as, encode_values
+from node.game.game_clock import CLOCK_STEP_MS_MAX, CLOCK_TICK_MS, GameClock
 from node.game.params import CHIPS_MAX, PLAYERS_MAX, Chips, GameParams, validate_params
 from node.game.pause import Pause
 from node.game.players import Account, parse_account
@@ -46,6 +47,7 @@ class SharedState:
         "_touched_sessions",
         "accounts",
         "can_close",
+        "clock",
         "failures",
         "height",
         "params",
@@ -70,7 +72,7 @@ class SharedState:
         self.treasury = treasury
         self.height = self.time_ms = 0
         self.can_close = False
-        self.pause = Pause()
+        self.pause, self.clock = Pause(), GameClock()
         self.failures: list[str] = []
         """Exceptions raised by game rules in this block, formatted for the local log."""
         self._operation_counts: dict[int, int] = {}
@@ -108,7 +110,7 @@ class SharedState:
         clone: Self = type(self).__new__(type(self))
         clone.params, clone._games = self.params, self._games
         clone.accounts, clone.sessions = list(self.accounts), list(self.sessions)
-        clone.treasury, clone.pause = self.treasury.fork(), self.pause
+        clone.treasury, clone.pause, clone.clock = self.treasury.fork(), self.pause, self.clock
         clone.height, clone.time_ms, clone.can_close = self.height, self.time_ms, False
         clone.failures, clone._operation_counts, clone._seqs = [], {}, self._seqs
         clone._account_tree, clone._session_tree = self._account_tree, self._session_tree
@@ -191,11 +193,14 @@ class SharedState:
     def due(self, *, can_close: bool = True) -> tuple[int, int] | None:
         """Return the deadline and session slot of the next timer, or None if none is running.
 
-        If `can_close` is False, the table cannot roll, so the automatic roll is ignored.
+        If `can_close` is False, the table cannot roll, so the automatic roll is ignored. The game
+        clock is reported as slot 0. It needs only a block, so its tick may well be refused.
         """
         if self.pause.is_paused:
             return None
         params, earliest = self.params, None
+        if self._is_clock_running():
+            earliest = self.time_ms + CLOCK_TICK_MS - self.clock.played_ms % CLOCK_TICK_MS, 0
         for slot, session in enumerate(self.sessions):
             if session is not None and session.layout:
                 due_ms = session.due_ms(params) if can_close else session.first_absent_ms(params)
@@ -231,6 +236,35 @@ class SharedState:
         """Return the rules of the session in `slot`, or None if there is no such session."""
         session = self.sessions[slot] if 0 <= slot < len(self.sessions) else None
         return None if session is None else session.rules
+
+    # The game clock (R32).
+
+    def _is_clock_running(self) -> bool:
+        if not self.params.minutes or self.pause.is_paused or self.clock.is_over(self.params):
+            return False
+        return self.clock.played_ms > 0 or self.has_bets()
+
+    def _run_clock(self, time_ms: int) -> None:
+        """Count the play until a new block at `time_ms`, and update the last hands.
+
+        They are the hands that have bets when time runs out. A payout can empty the layout in the
+        middle of a hand, so a last hand lapses only after a whole betting window without bets.
+        """
+        if not self._is_clock_running():
+            return
+        params, hands = self.params, self.clock.last_hands
+        step_ms = max(0, time_ms - self.time_ms)  # A sole validator can forge the state's time.
+        clock = GameClock(self.clock.played_ms + min(step_ms, CLOCK_STEP_MS_MAX))
+        if clock.is_up(params) and not self.clock.is_up(params):
+            hands = tuple(slot for slot, s in enumerate(self.sessions) if s and s.layout)
+        lapsed_ms, resumed_ms = time_ms - params.betting_max_ms, self.pause.resumed_ms
+        live = (
+            slot
+            for slot in hands
+            if (session := self._session(slot))
+            and (session.layout or max(session.since_ms, resumed_ms) > lapsed_ms)
+        )
+        self.clock = replace(clock, last_hands=tuple(live))
 
     # Copy-on-write access.
 
@@ -313,10 +347,11 @@ class SharedState:
         return self._session_tree.root()
 
     def leaf(self) -> bytes:
-        """Encode the treasury leaf: height, time, bank, minted chips, vig, rake and pause state."""
+        """Encode the treasury leaf: height, time, the bank's totals, the pause and the clock."""
         treasury = self.treasury
         totals = treasury.bank, treasury.minted, treasury.vig, treasury.rake
-        return encode_values((self.height, self.time_ms, *totals, astuple(self.pause)))
+        timers = astuple(self.pause), astuple(self.clock)
+        return encode_values((self.height, self.time_ms, *totals, *timers))
 
     def leaves(self) -> GameLeaves:
         """Serialize the whole state. `from_leaves` restores an identical state from the result."""
@@ -343,15 +378,15 @@ class SharedState:
         Raises:
             DecodeError: A leaf is malformed, or the chips do not add up to the minted total.
         """
-        height, time_ms, bank, minted, vig, rake, pause = decode_as(
-            leaves.treasury, tuple[Uint, Uint, Chips, Chips, Uint, Uint, Pause]
+        height, time_ms, bank, minted, vig, rake, pause, clock = decode_as(
+            leaves.treasury, tuple[Uint, Uint, Chips, Chips, Uint, Uint, Pause, GameClock]
         )
         treasury = TreasuryManager(bank, minted, params.reserve_bp)
         treasury.vig, treasury.rake = vig, rake
         loaded = _load_position_caches(params, games)
         rules = {number: game.rules for number, game in loaded.items()}
         state = cls(params, loaded, [parse_account(leaf) for leaf in leaves.accounts], treasury)
-        state.height, state.time_ms, state.pause = height, time_ms, pause
+        state.height, state.time_ms, state.pause, state.clock = height, time_ms, pause, clock
         for slot, (leaf, seats) in enumerate(leaves.sessions):
             session = parse_session(rules, leaf, seats) if leaf else None
             state._put_session(slot, session)

@@ -1,9 +1,11 @@
 """Apply player operations and dice rolls to a table's game state (PROTOCOL 12).
 
-Operations are atomic: a refused operation changes nothing.
+Operations are atomic: a refused operation changes nothing, except that one that came too late for
+its roll shows that the player is awake.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from operator import attrgetter
 from typing import Any, ClassVar, TypeAlias, get_args
 
 from msgspec.structs import replace
@@ -37,6 +39,7 @@ BANK_SHARES_MIN = 2
 _OPEN, _CLOSING, _CLOSED = Phase.OPEN, Phase.CLOSING, Phase.CLOSED
 _BET, _EMPTIED = SessionEvent.BET, SessionEvent.EMPTIED
 _STAKE_OPERATIONS = frozenset(get_args(op.StakeOperation))
+_ROLL_OF = attrgetter("roll")
 
 _NOT_SEATED = Receipt(ReceiptCode.NOT_SEATED)
 _NO_MORE_BETS = Receipt(ReceiptCode.NO_MORE_BETS)
@@ -58,14 +61,12 @@ class GameState(SharedState):
 
     def begin_block(self, height: int, time_ms: int, can_close: bool) -> None:
         """Start a block with its height and time. `can_close` is True if dice can be generated."""
+        self._run_clock(time_ms)
         self.height, self.time_ms, self.can_close = height, time_ms, can_close
         self._operation_counts = {}
 
     def apply(self, player: int, operation: Record, index: int) -> Receipt:
-        """Apply a player's operation at `index` in the block, and return its receipt.
-
-        A refused operation changes nothing.
-        """
+        """Apply a player's operation at `index` in the block, and return its receipt."""
         handler = self._HANDLERS.get(type(operation))
         if handler is None:
             return Receipt(ReceiptCode.UNKNOWN_OPERATION)
@@ -77,6 +78,8 @@ class GameState(SharedState):
         if count >= self.params.operations_per_block:
             return Receipt(ReceiptCode.TOO_MANY_OPERATIONS, (self.params.operations_per_block,))
         self._operation_counts[player] = count + 1
+        if getattr(operation, "roll", 0) and self._note_if_late(player, operation):
+            return Receipt(ReceiptCode.TOO_LATE)
         receipt = handler(self, player, operation, index)
         if self.pause.automatic_rolls and not receipt.code and type(operation) is not op.Tick:
             self._end_automatic_pause()
@@ -94,13 +97,16 @@ class GameState(SharedState):
 
         Returns:
             One receipt per operation. None, with nothing applied, if any operation is not a
-            `StakeOperation`, a block limit would be exceeded, or the last roll was automatic.
+            `StakeOperation` or names its roll, a block limit would be exceeded, or the last roll
+            was automatic.
         """
         if self.pause.automatic_rolls:
             return None
         count = self._operation_counts.get(player, 0) + len(operations)
         fits = count <= self.params.operations_per_block and first + len(operations) <= INDEX_MAX
         if not (fits and _STAKE_OPERATIONS.issuperset(map(type, operations))):
+            return None
+        if any(map(_ROLL_OF, operations)):
             return None
         self._operation_counts[player] = count
         return self._change_stakes(player, operations, first)
@@ -149,6 +155,20 @@ class GameState(SharedState):
         if session.phase >= _CLOSED:
             return _NO_MORE_BETS
         return _OWN_ROLL if session.caller == index else (session, index, seat)
+
+    def _note_if_late(self, player: int, operation: Any) -> bool:  # noqa: ANN401  (it has a `roll`)
+        """Return True if the roll that an operation names is not open for betting.
+
+        That counts as acting, so the table waits for the player again (PROTOCOL 12.4).
+        """
+        session = self._session(operation.session)
+        if session is None or (operation.roll == session.rolls + 1 and session.phase < _CLOSED):
+            return False
+        index = session.seat_of.get(player)
+        if index is not None and session.is_seated(index):
+            seat = self._writable_session(operation.session).writable_seat(index)
+            seat.sitting_out, seat.last_ms = False, self.time_ms
+        return True
 
     def _mark_active(self, seat: Seat) -> None:
         """Record a player's activity, and clear the seat's ready and sitting-out flags."""
@@ -484,7 +504,10 @@ class GameState(SharedState):
         session, index = self._writable_session(slot), seat_or_refusal[1]
         seat = session.writable_seat(index)
         self._mark_active(seat)
-        seat.ready = True
+        if operation.stay:
+            seat.stays_ready = operation.stay == op.STAY_READY
+        else:
+            seat.ready = True
         return DONE
 
     def _roll(self, player: int, operation: op.Roll, _index: int) -> Receipt:
@@ -668,6 +691,8 @@ class GameState(SharedState):
             self._touched_accounts, self._touched_sessions[slot] = touched, None
             return self._void_roll(slot, dice_roll, error)
         self._touched_accounts.update(touched)
+        if result.hand_ended:
+            self.clock = self.clock.without_hand(slot)
         return result
 
     def _settle(self, slot: int, before: GameSession, dice_roll: DiceRoll) -> RollResult:

@@ -118,13 +118,14 @@ class _Course:
         if not start and history.gaps[:1] == [0] and history.samples:
             samples[0] = history.samples[0]  # After a gap, the values at position 0 are unknown.
         samples[history.rolls] = table.nets
+        rows = {slot: row for slot, row in enumerate(table.rows) if row is not None}
         for position, sample in samples.items():
             nets = list(opening)  # A player's line stays level until they come.
-            for row, net in zip(table.rows, sample, strict=False):
-                nets[row] += net
+            for slot, net in enumerate(sample):
+                if slot in rows:  # A live history can be ahead of the result.
+                    nets[rows[slot]] += net
             self.nets[start + position] = tuple(nets)
         self.rolls += history.rolls
-        rows = dict(enumerate(table.rows))  # A live history can be ahead of the result.
         self.rebuys += [(rows[slot], start + at) for slot, at in history.rebuys if slot in rows]
         self.gaps += [start + position for position in history.gaps]
         if (hand := history.longest) is not None and hand.shooter in rows:

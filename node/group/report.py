@@ -64,10 +64,13 @@ class ResultView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GameTable:
-    """One table of a game. For each slot, it has the member's row in the game and their net."""
+    """One table of a game. For each slot, it has the member's row in the game and their net.
+
+    A member who has not played in the game has the row None.
+    """
 
     result: ResultView
-    rows: tuple[int, ...]
+    rows: tuple[int | None, ...]
     nets: tuple[int, ...]
 
 
@@ -189,7 +192,7 @@ def _game_table(
     names = (aliases.get(player.identity, player.name) for player in summary.players)
     return GameTable(
         result=result,
-        rows=tuple(rows[name_key(name)] for name in names),
+        rows=tuple(rows.get(name_key(name)) for name in names),
         nets=tuple(player.net for player in summary.players),
     )
 

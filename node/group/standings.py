@@ -241,6 +241,8 @@ def standings(
 ) -> Standings:
     """Add up the summaries of different tables by name, compared as nicknames are.
 
+    A table does not count for a member who has not played at it.
+
     Args:
         summaries: The summaries, in the order of play.
         aliases: The name under which a device counts instead of its own, by identity key.
@@ -249,6 +251,8 @@ def standings(
     previous: dict[tuple[bytes, str], PlayerResult] = {}  # A person's last entry in each game.
     for summary in summaries:
         for player in summary.players:
+            if not player.has_played:
+                continue
             name = (aliases or {}).get(player.identity, player.name)
             key = name_key(name)
             row = rows.get(key, PlayerStanding(name=name))

@@ -19,6 +19,8 @@ ENTRIES_MAX = 1_024
 """The most players or validators in a summary."""
 EVIDENCE_BYTES_MAX = 4 << 20
 """Size limit of a result's evidence, most of which is one snapshot."""
+NO_COLOR = 2 * ENTRIES_MAX - 1
+"""The color of a computer that only serves phones, such as a table screen. It is not a player."""
 
 _Name = Annotated[str, msgspec.Meta(min_length=1, max_length=96)]
 _Flag = Annotated[int, msgspec.Meta(ge=0, le=1)]
@@ -42,7 +44,7 @@ class PlayerResult(Record, frozen=True):
         bought_in: The opening stack plus the rebuys at this table, in chips.
         stack: The closing stack.
         rebuys: The number of rebuys in the whole game so far.
-        color: The number of the member's color.
+        color: The number of the member's color, or `NO_COLOR`.
     """
 
     identity: Bytes32
@@ -58,6 +60,11 @@ class PlayerResult(Record, frozen=True):
     def net(self) -> int:
         """The chips that the player has won, or lost if negative."""
         return self.stack - self.bought_in
+
+    @property
+    def has_played(self) -> bool:
+        """False for a member whom the standings leave out. No summary can hide a net that way."""
+        return self.color != NO_COLOR or self.net != 0
 
 
 class Summary(Record, frozen=True):
@@ -133,6 +140,11 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
     game, membership = state.game, state.membership
     members, closing = membership.members, cash_out(game)
     colors = colors_of(descriptor, [member.nickname for member in members])
+    if any(member.guest for member in members):
+        seated = {slot for session in game.sessions if session for slot in session.seat_of}
+        for slot, (member, account) in enumerate(zip(members, game.accounts, strict=True)):
+            if not (member.guest or slot in seated or account.rolls or account.rebuys):
+                colors[slot] = NO_COLOR
     status = Status.ENDED if membership.has_ended else Status.OPEN
     if any(session is not None and session.phase == Phase.CLOSED for session in game.sessions):
         status = Status.ROLL_PENDING

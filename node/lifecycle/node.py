@@ -67,13 +67,8 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class AtHome:
-    """Stage: the node has no lobby or table.
+    """Stage: the node has no lobby or table. `error` is the failure that ended the last one."""
 
-    `left` is the name of the table that the player has just left, and `error` is the
-    failure that has ended the last activity.
-    """
-
-    left: str = ""
     error: BaseException | None = None
 
 
@@ -287,7 +282,8 @@ class Node:
                 activity = await self._activity.wait_for(bool)
                 assert activity is not None, "it was awaited"
                 try:
-                    home = AtHome(left=await self._carry_out(activity))
+                    await self._carry_out(activity)
+                    home = AtHome()
                 except Exception as error:
                     if not self.options.has_home:
                         raise
@@ -305,26 +301,24 @@ class Node:
             self._enter(Stopped())
             self.events.close()
 
-    async def _carry_out(self, activity: _Activity) -> str:
-        """Return what `_play` does, or "" after `go_home`. Raise the error of a failed service."""
+    async def _carry_out(self, activity: _Activity) -> None:
+        """Run `_play` until it ends or `go_home` stops it. Raise the error of a failed service."""
         with activity.scope:
-            return await self._play(activity)
+            await self._play(activity)
+            return
         if activity.failures:
             raise activity.failures[0]
-        return ""
 
-    async def _play(self, activity: _Activity) -> str:
-        """Find a table, and play there and at its successors. Return the last one's name."""
+    async def _play(self, activity: _Activity) -> None:
+        """Find a table, and play there and at its successors."""
         group = activity.group
         if self.uses_bluetooth.value:
             await self._check_bluetooth()
             group.player = replace(group.player, bluetooth=self.adapter.links(self.keys))
         table: Table | None = await activity.find_table(group)
-        name, handover = "", None
+        handover = None
         while table is not None:
-            name = table.descriptor.name
             table, handover = await self._play_at(group, table, handover)
-        return name
 
     async def _check_bluetooth(self) -> None:
         """Fail if a command has asked for Bluetooth in vain. The app's stored switch only warns."""

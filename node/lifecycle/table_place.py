@@ -510,9 +510,10 @@ class TablePlace(Place):
             and not present
             and (self._linked_at < now < self._linked_at + ALONE_SECONDS)
         )
-        member = self._member_with(group.identity)
+        member, game = self._member_with(group.identity), self._runtime.replica.final.game
         return replace(
             situation, present=screen, rebuys=rebuys_after(descriptor, players),
+            minutes_played=game.clock.minutes_played(game.params),
             closing_stacks=self._stacks_at(click.consent.terms, self._chain_id)
             | {name_key(player.name): player.stack for player in players},
             people=people_after(descriptor, players),

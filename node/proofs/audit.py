@@ -73,13 +73,17 @@ class Conviction:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuditResult:
-    """Result of a successful data directory audit: counts of everything that was verified."""
+    """Result of a successful data directory audit: counts of everything that was verified.
+
+    `sole_rolls` counts the rolls that a single validator made, and so could have chosen.
+    """
 
     table: Table
     blocks: int
     epochs: int
     actions: int
     rolls: int
+    sole_rolls: int
     payouts: int
     chips: int
     has_ended: bool
@@ -211,7 +215,7 @@ class _Audit:
         self._store, self._table, self._context, self._chain = store, table, context, chain
         self._counting_verify = counting_verify
         self._rolls: dict[tuple[int, int], tuple[int, bytes]] = {}
-        self._actions = self._payouts = 0
+        self._actions = self._payouts = self._sole_rolls = 0
         self._epochs: dict[int, TrustedEpoch] = {}
         self._convictions: list[Conviction] = []
 
@@ -237,6 +241,7 @@ class _Audit:
             epochs=len(self._epochs),
             actions=self._actions,
             rolls=len(self._rolls),
+            sole_rolls=self._sole_rolls,
             payouts=self._payouts,
             chips=last.state.game.minted,
             has_ended=last.state.membership.has_ended,
@@ -250,6 +255,7 @@ class _Audit:
         self._actions += len(block.body.actions)
         for result, proof in zip(state.result.rolls, state.rolls, strict=True):
             self._payouts += len(result.bets)
+            self._sole_rolls += block.trusted.validators.n == 1
             self._rolls[result.serial, result.number] = (height, proof.proof)
         for old, new in zip(
             block.before.membership.members, state.membership.members, strict=False

@@ -3,27 +3,28 @@
 from contextlib import closing
 from pathlib import Path
 
-from consensus.crypto.merkle import MerkleTree
-from consensus.encoding import encode
+from consensus.crypto.merkle import MerkleTree, leaf_digest
+from consensus.encoding import decode_as, encode
 from consensus.protocol.effects import SealLogged
+from consensus.protocol.messages import Body, body_leaves
 from node.errors import OperatorError
 from node.game.receipts import BlockResult
 from node.proofs.replay import StoredChain, finality_of
 from node.replica.epoch_change import Leaf
-from node.replica.genesis import Descriptor
 from node.replica.state import receipt_leaves
 from node.storage.store import Store
 
 
 def prove_block(
-    data_dir: Path, descriptor: Descriptor, result: BlockResult
-) -> tuple[bytes, tuple[bytes, ...], bytes, tuple[bytes, ...]]:
+    data_dir: Path, result: BlockResult
+) -> tuple[tuple[bytes, ...], bytes, tuple[bytes, ...]]:
     """Return the data that a light client needs to verify the results of one block.
 
     Returns:
-        The encoded table descriptor, the epoch change proof of each seal, the block proof, and the
-        roll proof of each roll that the block settled. The block proof is `[final-header, [leaf,
-        ...]]`, with every leaf under the block's receipts root.
+        The epoch change proof of each seal, the block proof, and the roll proof of each roll that
+        the block settled. The block proof is `[final-header, [leaf, ...], [digest, ...]]`, with
+        every leaf under the block's receipts root. The digests are those of the body's leaves,
+        among which a guest finds its own action.
 
     Raises:
         OperatorError: The store lacks one of the block's rolls, or a certificate that shows that
@@ -37,21 +38,17 @@ def prove_block(
             block=store.block,
             seals={seal.epoch: seal.certificate for seal in seals},
         )
-        final = finality_of(chain, result.height)
+        final, stored = finality_of(chain, result.height), store.final(result.height)
         stored_rolls = [store.roll(roll.serial, roll.number) for roll in result.rolls]
     rolls = [roll.proof for roll in stored_rolls if roll is not None]
     if len(rolls) < len(stored_rolls):
         raise OperatorError(f"a roll of block {result.height} is missing from the store")
-    if final is None:
+    if final is None or stored is None:
         raise OperatorError(f"no stored certificate shows that block {result.height} is final")
     leaves = receipt_leaves(result)
     tree = MerkleTree(leaves)
     proved_leaves = [
         Leaf(len(leaves), index, leaf, tree.proof(index)) for index, leaf in enumerate(leaves)
     ]
-    return (
-        encode(descriptor),
-        tuple(seal.step for seal in seals),
-        encode([final, proved_leaves]),
-        tuple(rolls),
-    )
+    digests = [*map(leaf_digest, body_leaves(decode_as(stored.body, Body)))]
+    return tuple(seal.step for seal in seals), encode([final, proved_leaves, digests]), tuple(rolls)

@@ -173,8 +173,8 @@ def operation_text(operation: AnyOperation, rules: GameRules, names: Mapping[int
         case Working(working=working):
             setting = ("back to its default", "on", "off")[working]
             return f"call {_bet_name(operation, rules)} {setting}"
-        case Ready():
-            return "be ready"
+        case Ready(stay=stay):
+            return ("be ready", "stay ready", "stop staying ready")[stay]
         case SetPaused(paused):
             return "pause the table" if paused else "resume play"
         case SetLocked(locked):

@@ -145,7 +145,8 @@ class ProvedOperation:
 class VerifiedBundle:
     """The facts that a valid proof bundle establishes, and the table they belong to.
 
-    `times_ms` maps the height of each block in the bundle to its block time.
+    `times_ms` maps the height of each block in the bundle to its block time. `sole_rolls` counts
+    the rolls that a single validator made, and so could have chosen.
     """
 
     table: Table
@@ -153,6 +154,7 @@ class VerifiedBundle:
     epochs: int
     times_ms: Mapping[int, int]
     rolls: tuple[ProvedRoll, ...]
+    sole_rolls: int
     bet: ProvedBet | None
     operation: ProvedOperation | None
 
@@ -224,6 +226,7 @@ class _BundleVerifier:
         self._chain_id = chain_id_of(bundle.descriptor)
         self._params, self._rules = read_table_params(bundle.descriptor)
         self._times_ms: dict[int, int] = {}
+        self._sole_rolls = 0
 
     def run(self) -> VerifiedBundle:
         bundle = self._bundle
@@ -250,6 +253,7 @@ class _BundleVerifier:
             epochs=len(self._epochs),
             times_ms=self._times_ms,
             rolls=rolls,
+            sole_rolls=self._sole_rolls,
             bet=bet,
             operation=None if bet else operation,
         )
@@ -305,6 +309,7 @@ class _BundleVerifier:
                 f"the session had ended in block {proved.height}, which closed its roll"
             )
         self._check_result(proved.slot, proved.session, seed, result)
+        self._sole_rolls += trusted.validators.n == 1
         return ProvedRoll(height=settle.height, result=result, proved=proved)
 
     def _check_seed(self, part: RollPart, trusted: TrustedEpoch, settle: Header) -> bytes:

@@ -29,6 +29,7 @@ from node.game.operations import (
 )
 from node.game.params import OPENING_STACK_MAX, JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
+from node.game.session import SHORT_WINDOW_MS
 from node.replica.batch_wait import BatchWait
 from node.replica.genesis import rebuys_used
 from node.replica.membership import (
@@ -194,11 +195,12 @@ class Execution:
         for slot in state.result.closed:
             session = state.game.sessions[slot]
             assert session is not None, f"session {slot} closed betting but does not exist"
-            # otherwise all players were ready
-            if state.time_ms >= session.since_ms + betting_min_ms:
+            open_ms = state.time_ms - session.since_ms
+            needed_ms = betting_min_ms if open_ms >= betting_min_ms else SHORT_WINDOW_MS
+            if open_ms >= needed_ms:  # Otherwise all players were ready.
                 seen_ms = self._execution_time_ms(block, session.since_ms)
                 if seen_ms is not None:
-                    early_ms = max(early_ms, seen_ms + betting_min_ms - self._now_ms)
+                    early_ms = max(early_ms, seen_ms + needed_ms - self._now_ms)
         return early_ms
 
     def _execution_time_ms(self, block: BlockHash, time_ms: int) -> int | None:
@@ -417,6 +419,8 @@ class _Transition:
         game = self.game
         if self._rolls:
             self._finish_removals()
+        if game.clock.is_over(game.params):
+            self.membership.end()
         # Decide this after the last system item, because any settlement can remove a dealer.
         game.can_close = self.beacon.can_close() and not self._is_validator_change_due()
         players = {action.player: None for action in actions}

@@ -189,8 +189,9 @@ def validate_descriptor(descriptor: Descriptor) -> str | None:
         return error
     if len(descriptor.continues) not in {0, DIGEST_BYTES}:
         return f"the id of the continued game has {len(descriptor.continues)} bytes"
-    if _read_params(descriptor.params).rebuys_used and not descriptor.continues:
-        return "a new game cannot start with used rebuys"
+    params = _read_params(descriptor.params)
+    if (params.rebuys_used or params.minutes_played) and not descriptor.continues:
+        return "a new game cannot start with used rebuys or minutes"
     keys = [member.consensus_key for member in members]
     if keys != sorted(keys):
         return "the members are not sorted by consensus key"
@@ -198,10 +199,10 @@ def validate_descriptor(descriptor: Descriptor) -> str | None:
         return f"{len(descriptor.stacks)} opening stacks for {len(members)} members"
     if len(descriptor.nonces) != len(members):
         return f"{len(descriptor.nonces)} nonces for {len(members)} members"
-    barred = _read_params(descriptor.params).barred
+    barred = params.barred
     if founder := next((member for member in members if key_id(member.identity) in barred), None):
         return f"{founder.nickname} is barred from the table"
-    if (total := _read_params(descriptor.params).bank + sum(descriptor.stacks)) > CHIPS_MAX:
+    if (total := params.bank + sum(descriptor.stacks)) > CHIPS_MAX:
         return f"{total} chips in total; a table can have at most {CHIPS_MAX}"
     validators = descriptor.validators
     if list(validators) != sorted(dict.fromkeys(validators)) or validators[-1] >= len(members):

@@ -294,8 +294,8 @@ class _EpochLeaf(Record, frozen=True):
 
     `start_ms` is the block time at which the epoch started. `vote_owed_ms` is the state of
     `TABLE_VOTE_REQUESTS`. `validators_min` is the size below which the table ends. `must_end` is 1
-    once a majority has approved `EndGame`, and `ended` is 1 after the terminal seal. `must_renew`
-    is 1 once a validator has asked for a new epoch.
+    once a majority has approved `EndGame` or the game's time is over, and `ended` is 1 after the
+    terminal seal. `must_renew` is 1 once a validator has asked for a new epoch.
     """
 
     epoch: Uint
@@ -713,14 +713,18 @@ class Membership:
             if isinstance(motion, Remove):
                 self._remove(motion.slot)
             else:
-                self._must_end = True
-                self._drop_approvals(motion)
+                self.end()
             return
         valid = self._valid_approvals(time_ms)
         own = [other for other in valid if other.approver == slot and other.motion != motion]
         kept = own[-(APPROVALS_PER_VALIDATOR - 1) :]
         others = [other for other in valid if other.approver != slot or other in kept]
         self.approvals = (*others, Approval(slot, motion, time_ms))
+
+    def end(self) -> None:
+        """Make the terminal seal due, because a majority wants that or the game's time is over."""
+        self._must_end, self._root = True, None
+        self._drop_approvals(EndGame())
 
     def _remove(self, slot: int) -> None:
         self._replace(slot, msgspec.structs.replace(self.members[slot], wants_vote=0, removed=1))
@@ -840,7 +844,7 @@ class Membership:
 
     @property
     def is_ending(self) -> bool:
-        """True if the next seal is terminal: a majority wants that, or too few validators stay."""
+        """True if the next seal is terminal: `end` was called, or too few validators stay."""
         return self._must_end or not self._cached_next_validators()[1]
 
     def is_change_due(self, time_ms: int, *, in_play: bool) -> bool:

@@ -33,8 +33,8 @@ from node.game.operations import Operation, total_weight
 from node.game.players import Account
 from node.replica.membership import MemberOperation
 
-OPERATIONS_PER_ACTION_MAX = 3_500
-"""Maximum operations under one signature. At up to 18 bytes each, they fit the action size
+OPERATIONS_PER_ACTION_MAX = 2_800
+"""Maximum operations under one signature. At up to 23 bytes each, they fit the action size
 limit.
 """
 ACTIONS_AHEAD_MAX = 16

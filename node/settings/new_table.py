@@ -35,7 +35,7 @@ TABLE_SUFFIX = "'s table"
 """Follows the host's nickname in the default name of a table."""
 BUY_IN_MAX = 1_000_000_000
 """Keeps the bank and all buy-ins of a full table far below `CHIPS_MAX`."""
-_TABLE_RULES_SHOWN = ("rebuys_max", "join_rule")
+_TABLE_RULES_SHOWN = ("minutes", "rebuys_max", "join_rule")
 """The rules of `GameParams` in the form. The pace sets the timers, and the rest is for servers."""
 _RULE_REFERENCE = re.compile(r" \(R\d+(, R\d+)*\)")
 
@@ -226,7 +226,8 @@ def _with_labels(problem: str, game: str) -> str:
 
 
 def table_summary(params: GameParams, rules: GameRules) -> str:
-    """Return one line with a table's game, its main bet limits and its buy-in."""
+    """Return one line with a table's game, its main bet limits, its buy-in and any length."""
     limits = next(iter(stake_limits(rules.options).values()))
     bets = f"Bets {limits.minimum:,}-{limits.maximum:,}"
-    return f"{game_title(rules)} · {bets} · Buy-in {params.buy_in:,}"
+    length = f" · {params.minutes} min" if params.minutes else ""
+    return f"{game_title(rules)} · {bets} · Buy-in {params.buy_in:,}{length}"

@@ -55,6 +55,8 @@ def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
                 text = rule.choices[value]
             elif rule.unit == "ms":
                 text = f"{value / 1_000:g} s"
+            elif rule.unit == "minutes":
+                text = f"{value} min" if value else "open-ended"
             else:
                 text = format_rule_value(name, value, formats) or "none"
             settings.append(f"{rule.label}: {text}{' to 1' if rule.unit == 'to 1' else ''}")

@@ -22,6 +22,8 @@ from node.control.requests import (
     SetGuestSeats,
 )
 from node.game.operations import (
+    STAY_READY,
+    STOP_STAYING_READY,
     CreateSession,
     Finish,
     Leave,
@@ -207,6 +209,9 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
             return Play((Leave(view.session),))
         case ["ready"]:
             return Play((Ready(view.session),))
+        case ["ready", "always" | "manually" as word]:
+            stay = STAY_READY if word == "always" else STOP_STAYING_READY
+            return Play((Ready(view.session, stay),))
         case ["roll"]:
             return Play((Roll(view.session),))
         case ["decline"]:

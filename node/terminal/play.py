@@ -5,6 +5,7 @@ the node publishes an event, and does not poll.
 """
 
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import TypeAlias
 
 import msgspec
@@ -25,6 +26,7 @@ from node.control.requests import (
     SetGuestSeats,
 )
 from node.errors import ErrorCode, NoTableError, OperatorError, TableClosedError
+from node.game.operations import for_roll
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.rules import GameRules
 from node.runtime.events import VIEW_EVENTS, EventSource
@@ -113,7 +115,8 @@ class Terminal:
             read_line: Returns the next input line, or "" at the end of input.
             first: A command to run before reading any input.
             sequential: Wait for each command, and any roll in progress, to finish before reading
-                the next line. Use this for piped input.
+                the next line. Use this for piped input. Otherwise a person is typing, and each
+                command counts only for the roll on the screen.
 
         Raises:
             NoTableError: The node has closed the table, to stop or to move to another one.
@@ -126,6 +129,10 @@ class Terminal:
             while True:
                 if line:
                     command = parse_line(line, self._view, self._rules)
+                    if isinstance(command, Play) and not sequential:
+                        roll = self._view.rolls + 1
+                        named = tuple(for_roll(op, roll) for op in command.operations)
+                        command = replace(command, operations=named)
                     if not isinstance(command, Quit):
                         self._was_warned = False
                         self._dispatch(line.strip(), command, nursery)

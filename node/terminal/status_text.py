@@ -107,7 +107,7 @@ def leave_text(reply: LeaveReply, *, override: str) -> str:
 
 
 def table_notices(view: TableView) -> list[str]:
-    """Return the notices about a sole validator, a locked table and open motions."""
+    """Return the notices about a sole validator, a lock, the last hand and open motions."""
     if view.ended:
         return []
     texts = []
@@ -118,6 +118,9 @@ def table_notices(view: TableView) -> list[str]:
         )
     if view.locked:
         texts.append("The table is locked: nobody can join until a voting player types `unlock`.")
+    if view.minutes_left == 0:  # In a game without a board, every roll is a whole hand.
+        call = "Last shooter! The game ends with this hand." if view.board else "Last roll!"
+        texts.append(f"Time is up. {call}")
     return texts + [motion_text(motion, view) for motion in view.motions]
 
 

@@ -57,6 +57,7 @@ COMMAND_HELP = (
     ("table", "show the table again (or just press Enter)"),
 )
 DETAILED_HELP = (
+    ("ready always", "stay ready for every roll; `ready manually` ends that"),
     ("let back NAME", "let a removed player ask to join again"),
     ("invite reset", "replace the invite and the QR code"),
     ("start without NAME", "start the next game without waiting for a player"),
@@ -67,6 +68,7 @@ DETAILED_HELP = (
     ("start", "begin the next game without those who have not agreed"),
 )
 """Entries that only `help NAME` shows, so that the list of commands fits on one screen."""
+MINUTES_ANNOUNCED = (30, 10, 5, 1)
 
 
 def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDTH) -> str:
@@ -184,7 +186,7 @@ def turn_text(view: TableView) -> str:
     not_ready = [
         player.name
         for index, player in enumerate(view.players)
-        if player.seated and not (player.ready or player.sits_out) and index != view.shooter
+        if player.is_awaited and index != view.shooter
     ]
     if view.shooter_tentative and not view.own.sits_out:
         if view.shooter == view.me and view.may_shoot:
@@ -192,7 +194,7 @@ def turn_text(view: TableView) -> str:
                 "You're the shooter, unless a player ahead of you bets too. Type `roll` "
                 f"when betting is done. Not ready: {join_names(not_ready)}."
             )
-        if view.own.ready:
+        if not view.own.is_awaited:
             return f"You're ready. Not ready: {join_names(not_ready)}."
         return (
             f"The next player with {view.shooter_requirement} shoots. "
@@ -212,7 +214,7 @@ def turn_text(view: TableView) -> str:
     if view.own.sits_out:
         return "You're sitting out. Bet or type `ready` to rejoin."
     shooter = view.players[view.shooter].name
-    if view.own.ready:
+    if not view.own.is_awaited:
         return f"You're ready. {shooter} is the shooter."
     return f"{shooter} is the shooter. Place your bets, then type `ready`."
 
@@ -230,6 +232,8 @@ def wrap_lines(text: str, columns: int) -> str:
 
 def _header(view: TableView, width: int) -> list[str]:
     right = f"roll {view.rolls} · block {view.height}"
+    if view.minutes_left and not view.ended:
+        right = f"{view.minutes_left} min left · {right}"
     return [*_justify(f"  {view.table}", right, width), f"  {'─' * (width - 2)}"]
 
 
@@ -257,7 +261,8 @@ def _players(view: TableView, columns: int) -> list[str]:
         dice = "*" if index == view.shooter and not view.shooter_tentative else " "
         you = ">" if index == view.me else " "
         state = "" if player.seated else "removed" if player.removed else "watching"
-        state = "sits out" if player.sits_out else "ready" if player.ready else state
+        is_ready = player.ready or player.stays_ready
+        state = "sits out" if player.sits_out else "ready" if is_ready else state
         label = f" {dice}{you} {player.name:<{width}}  {chips[index]}  {state:<8}  "
         lines += _wrap_labeled(label, _bets_text(player.bets), columns)
     return [*lines, ""]
@@ -341,6 +346,8 @@ def describe_changes(
     lines += [f"  {text}" for text in waiting_changes(before, after)]
     if before.paused and not after.paused:
         lines.append("  Play resumes.")
+    if before.minutes_left != after.minutes_left and after.minutes_left in MINUTES_ANNOUNCED:
+        lines.append(f"  {after.minutes_left} min left.")
     concerns_me = after.shooter == after.me or not after.betting
     shooter_decided = before.shooter_tentative and not after.shooter_tentative
     shows_prompt = not (after.quorum_shortfall or is_quitting)

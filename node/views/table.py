@@ -51,7 +51,9 @@ class PlayerView:
 
     Attributes:
         stack: The player's chips, not counting bets.
-        sits_out: This player is passed over as shooter (PROTOCOL 12.4).
+        ready: The player has finished betting for this roll.
+        stays_ready: The player has asked not to be waited for before each roll.
+        sits_out: This player is passed over as shooter, and is not waited for (PROTOCOL 12.4).
         inactive: A quorum reports the player's node as absent, or it lost its vote for that.
         offence: A description of the proven offence, if `cheated` is set.
         removed: The validators have removed the player, or restored the seat on another device.
@@ -70,6 +72,7 @@ class PlayerView:
     stack: int
     seated: bool = False
     ready: bool = False
+    stays_ready: bool = False
     sits_out: bool = False
     bets: tuple[BetView, ...] = ()
     votes: bool = True
@@ -86,6 +89,11 @@ class PlayerView:
     net: int = 0
     rebuy: int = 0
     reserved: int = 0
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether the player can hold up the roll for the whole betting time."""
+        return self.seated and not (self.ready or self.stays_ready or self.sits_out)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -203,6 +211,8 @@ class TableView:
         paused: The timers are stopped (PROTOCOL 12.4).
         paused_by: The name of the player who paused the table. It is "" if the table has paused by
             itself, in which case any bet or roll resumes it.
+        minutes_left: The minutes of play that are left, rounded up, or None in an open-ended game.
+            At 0, time is up and the last hand is being played (R32).
         clock_ms: The table's clock when this view was built.
     """
 
@@ -258,6 +268,7 @@ class TableView:
     due_ms: int = 0
     paused: bool = False
     paused_by: str = ""
+    minutes_left: int | None = None
     clock_ms: int = field(default=0, compare=False)
 
     @property
@@ -412,6 +423,7 @@ def build_view(
         pending=tuple(_bet_texts(pending, state)),
         paused=state.pause.is_paused,
         paused_by="" if state.pause.paused_by is None else names[state.pause.paused_by],
+        minutes_left=state.clock.minutes_left(state.params),
         clock_ms=clock_ms,
     )
     if session is None or rules is None:
@@ -451,7 +463,7 @@ def _with_session(view: TableView, state: GameState, session: GameSession) -> Ta
         shooter_tentative=_shooter_may_change(session),
         roll_allowed_ms=0
         if window_end_ms is None
-        else session.since_ms + state.params.betting_min_ms,
+        else session.roll_allowed_ms(session.shooter_seat(), state.params),
         due_ms=0 if view.paused else window_end_ms or 0,
     )
 
@@ -465,7 +477,7 @@ def _shooter_may_change(session: GameSession) -> bool:
     if session.can_shoot(holder) or (session.held and holder == session.dice):
         order = order[: order.index(holder)]
     seats = (session.seats[index] for index in order if index != holder)
-    return any(seat and not (seat.riding or seat.sitting_out or seat.ready) for seat in seats)
+    return any(s and not (s.riding or s.sitting_out or s.ready or s.stays_ready) for s in seats)
 
 
 def _recent_rolls(
@@ -527,6 +539,7 @@ def _with_seat(player: PlayerView, seat: Seat, rules: GameRules, reserved: int) 
         player,
         seated=not seat.riding,
         ready=seat.ready,
+        stays_ready=seat.stays_ready,
         sits_out=seat.sitting_out,
         bets=bets,
         reserved=reserved,

@@ -42,7 +42,7 @@ from node.web.proofs import BlockReply, TableProofs
 
 BATCH_SECONDS = 0.2
 """Longest time for which updates are batched before they are sent. A roll is sent immediately."""
-HEARTBEAT_SECONDS = 5
+HEARTBEAT_SECONDS = 2
 """Interval between heartbeats on an idle event stream, so that a browser can detect a dead one."""
 NODE_STOPPED = "the table is not running on this computer: wait, or start BitCraps there again"
 RECENT_ROLLS = 24
@@ -56,6 +56,8 @@ class PageState:
     Attributes:
         host: The name of the player who runs the node.
         chain: The table id in hexadecimal. Every signature covers it.
+        descriptor: The table's descriptor in hexadecimal, whose hash is the table id. A guest's
+            page takes the limits and the first validators from it.
         group: The group id in hexadecimal. A guest has one key for each group.
         terms: The table's rules as `Label: value`. A page compares them with the last game's.
         view: The table from the viewer's seat.
@@ -82,6 +84,7 @@ class PageState:
 
     host: str
     chain: str
+    descriptor: str = ""
     group: str = ""
     terms: tuple[str, ...] = ()
     view: TableView
@@ -312,6 +315,7 @@ class TableFeed:
             host=""
             if own_slot is None or own_slot >= len(view.players)
             else view.players[own_slot].name,
+            descriptor=proofs.descriptor,
             group=descriptor.group.hex(),
             terms=_terms(descriptor.params, table.rules),
             guest_address=self.guest_address,

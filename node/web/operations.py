@@ -23,6 +23,7 @@ OPERATIONS_MAX = 64
 """Maximum operations per request: more than the number of bets in any repeated layout."""
 _BET_NAME_CHARS_MAX = 40
 _WORKING = {"default": 0, "on": 1, "off": 2}
+_STAY = {None: 0, True: game.STAY_READY, False: game.STOP_STAYING_READY}
 
 BetName = Annotated[
     str,
@@ -48,6 +49,15 @@ class _InSession(_Named, frozen=True, kw_only=True):
     ] = None
 
 
+class _ForRoll(_InSession, frozen=True, kw_only=True):
+    """Base class of the operations that can be limited to one roll."""
+
+    roll: Annotated[
+        game.RollNumber,
+        Meta(description="The view's `rolls` + 1, to be refused after that roll. 0 is any roll."),
+    ] = 0
+
+
 class SitOperation(_InSession, frozen=True, tag="sit"):
     """Take a seat. If no session is open, this opens one."""
 
@@ -56,7 +66,7 @@ class LeaveOperation(_InSession, frozen=True, tag="leave"):
     """Give up the seat. Contract bets stay up, and all other bets return to the stack."""
 
 
-class BetOperation(_InSession, frozen=True, tag="bet"):
+class BetOperation(_ForRoll, frozen=True, tag="bet"):
     """Make a bet, or add chips to a bet that is already up."""
 
     bet: BetName
@@ -70,35 +80,40 @@ class BetPart(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     amount: Chips
 
 
-class BetsOperation(_InSession, frozen=True, tag="bets"):
+class BetsOperation(_ForRoll, frozen=True, tag="bets"):
     """Make several bets, such as the parts of a combination. Either all are accepted or none."""
 
     bets: Annotated[tuple[BetPart, ...], Meta(min_length=1, max_length=game.PARTS_MAX)]
 
 
-class TakeDownOperation(_InSession, frozen=True, tag="take_down"):
+class TakeDownOperation(_ForRoll, frozen=True, tag="take_down"):
     """Take `amount` chips off a bet. Without `amount`, take down the whole bet."""
 
     bet: BetName
     amount: Chips | None = None
 
 
-class CallOperation(_InSession, frozen=True, tag="call"):
+class CallOperation(_ForRoll, frozen=True, tag="call"):
     """Call a bet on or off for the coming rolls, or restore the game's default."""
 
     bet: BetName
     working: Literal["on", "off", "default"]
 
 
-class ReadyOperation(_InSession, frozen=True, tag="ready"):
-    """Declare that the player has finished betting for the next roll."""
+class ReadyOperation(_ForRoll, frozen=True, tag="ready"):
+    """Declare that the player has finished betting for the next roll.
+
+    With `stay`, turn on or off instead that the player stays ready for every roll.
+    """
+
+    stay: bool | None = None
 
 
-class RollOperation(_InSession, frozen=True, tag="roll"):
+class RollOperation(_ForRoll, frozen=True, tag="roll"):
     """Roll the dice, which closes the betting. Only the shooter may do this."""
 
 
-class PassDiceOperation(_InSession, frozen=True, tag="pass_dice"):
+class PassDiceOperation(_ForRoll, frozen=True, tag="pass_dice"):
     """Pass the dice to the next player."""
 
 
@@ -163,7 +178,8 @@ def to_protocol(operation: NamedOperation, rules: GameRules, default_session: in
     """
     if isinstance(operation, _InSession):
         session = default_session if operation.session is None else operation.session
-        return _session_operation(operation, rules, session)
+        roll = operation.roll if isinstance(operation, _ForRoll) else 0
+        return game.for_roll(_session_operation(operation, rules, session), roll)
     return _table_operation(operation, rules)
 
 
@@ -186,8 +202,8 @@ def _session_operation(
             return game.Reduce(session, *key, amount)
         case CallOperation(bet=bet, working=working):
             return game.Working(session, *_key_of(bet, rules), _WORKING[working])
-        case ReadyOperation():
-            return game.Ready(session)
+        case ReadyOperation(stay=stay):
+            return game.Ready(session, _STAY[stay])
         case RollOperation():
             return game.Roll(session)
         case PassDiceOperation():

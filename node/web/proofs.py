@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 import trio
 
+from consensus.encoding import encode
 from node.errors import ErrorCode, OperatorError
 from node.game.receipts import BlockResult
 from node.lifecycle.open_table import OpenTable
@@ -36,7 +37,8 @@ class BlockReply:
         height: The height of the block.
         descriptor: The table's `descriptor`, whose hash is the table id.
         epoch_steps: One `epoch-step` for each completed epoch.
-        block: `[final-header, [leaf, ...]]`, with all leaves under the block's receipts root.
+        block: `[final-header, [leaf, ...], [digest, ...]]`, with all leaves under the block's
+            receipts root, and the digests of all leaves of its body.
         rolls: The rolls that the block settled.
     """
 
@@ -63,12 +65,14 @@ class TableProofs:
 
     Attributes:
         table: The table.
+        descriptor: Its encoded descriptor, in hexadecimal.
         latest: The proof of the latest block with a roll, as of the last `prove_latest_roll`.
     """
 
     def __init__(self, table: OpenTable) -> None:
         """Offer proofs of all stored rolls, and of the blocks that `add` receives from now on."""
         self.table = table
+        self.descriptor = encode(table.runtime.table.descriptor).hex()
         self.latest: BlockReply | None = None
         self._table_dir = table.player.data_dir.table_dir(table.runtime.table.chain_id)
         self._first_height = table.runtime.replica.final.height + 1
@@ -125,15 +129,13 @@ class TableProofs:
             raise OperatorError(str(error), ErrorCode.UNAVAILABLE) from None
 
     def _prove(self, result: BlockResult) -> BlockReply:
-        descriptor, steps, block, proofs = prove_block(
-            self._table_dir.root, self.table.runtime.table.descriptor, result
-        )
+        steps, block, proofs = prove_block(self._table_dir.root, result)
         rolls = tuple(
             RollReply(roll.serial, roll.number, result.height, roll.dice, proof.hex())
             for roll, proof in zip(result.rolls, proofs, strict=True)
         )
         epoch_steps = tuple(step.hex() for step in steps)
-        return BlockReply(result.height, descriptor.hex(), epoch_steps, block.hex(), rolls)
+        return BlockReply(result.height, self.descriptor, epoch_steps, block.hex(), rolls)
 
     async def prove_latest_roll(self) -> None:
         """Bring `latest` up to date. If that fails, each page requests the proof itself."""

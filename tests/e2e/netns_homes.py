@@ -231,7 +231,7 @@ def play_with_a_phone(internet: Internet, servers: Servers) -> None:
             phone.locator("#bet-field").click()
             annabel.wait_for_view(lambda view: view.players[1].bets != before)
             shooter.play("roll")
-            expect(phone.locator("#history li.verified")).to_have_count(number)
+            expect(phone.locator("#history li[title^='Rolled by']")).to_have_count(number)
             (*_, settled) = annabel.call(ControlClient.view).recent_rolls
             expect(phone.locator("#history li").last).to_have_text(str(sum(settled.dice)))
             assert any(payout.player == 1 for payout in settled.payouts), settled

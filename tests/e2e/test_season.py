@@ -25,6 +25,7 @@ from tests.e2e.test_game_night import (  # noqa: F401  (`room` is a fixture)
     Room,
     downloaded_csv,
     join_from_phone,
+    rebuy,
     room,
 )
 from tests.node.tables import free_ports
@@ -267,9 +268,7 @@ def first_night(season: Season) -> None:
     season.seat(anna, ben, carla, gina, hugo)
     season.roll()
     loser = min((anna, ben), key=lambda player: tally.chips_of(player.name))
-    loser.press("Players", "Rebuy", "Rebuy")
-    expect(loser.button("Rebuy")).to_have_count(0)
-    loser.press("Close")
+    assert rebuy(loser)
     tally.rebuy(loser.name)
     while not tally.point:
         season.roll()
@@ -288,10 +287,9 @@ def first_night(season: Season) -> None:
     carla.press("Continue without Anna")
     tally.close_table()
     season.seated = [ben, carla, gina]
-    with clicks(1, gina):
-        for player, count in ((ben, 2), (carla, 2), (gina, 3)):  # Gina only watches so far.
-            expect(player.page.locator("#players li")).to_have_count(count)
-        gina.press("Play through")
+    with clicks(0, gina):
+        for player in season.seated:
+            expect(player.page.locator("#players li")).to_have_count(3)
         season.expect_stacks()
     season.roll()
     season.end_game(ben, carla)

@@ -93,6 +93,7 @@ AREAS = {
         (
             "tests/node/game/test_dice.py",
             "tests/node/game/test_pause.py",
+            "tests/node/game/test_game_clock.py",
             "tests/node/game/test_sitting_out.py",
             "tests/node/game/test_sessions.py",
             "tests/node/game/test_rebuy.py",

@@ -186,7 +186,7 @@ def test_member_at_its_vote_limit_causes_no_more_epochs_and_still_returns_after_
     network.boot(4)
     network.run(network.now_ms + 10_000)
     assert table.submit_and_wait(4, SetVote(1)).code == ReceiptCode.VOTE_REQUESTED_TOO_OFTEN
-    height = table.replicas[0].final.height
+    height = table.replicas[4].final.height  # Others may finalize that block a moment later.
     network.run(interval_ms - 1_000)
     assert (table.replicas[0].final.height, table.validator_slots) == (height, [0, 1, 2, 3])
     network.run(interval_ms + 10_000)

@@ -1,1 +1,1 @@
-"""Craps as a `GameRules` implementation. R1 to R31 cite the rules in `docs/craps.md`."""
+"""Craps as a `GameRules` implementation. R1 to R32 cite the rules in `docs/craps.md`."""

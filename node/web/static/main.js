@@ -1,25 +1,36 @@
 /** @file Entry point of the web UI. Chooses the screen from the state of the app and the game. */
 
-import { isBigScreen, isOwner, watchApp } from "./lib/api.js";
+import {
+  hasControls,
+  isBigScreen,
+  isOwner,
+  isTableScreen,
+  setTableScreen,
+  watchApp,
+} from "./lib/api.js";
 import { keepAwake } from "./lib/cues.js";
-import { refreshSheet } from "./lib/dialog.js";
-import { $, onRedraw, patch } from "./lib/dom.js";
+import { refreshSheet, toast } from "./lib/dialog.js";
+import { $, keepUntranslated, onRedraw, patch } from "./lib/dom.js";
 import { formatList } from "./lib/format.js";
 import { isLinkSupported } from "./lib/link.js";
 import { isOnSite, linkedTable } from "./lib/site.js";
 import { app, game, setApp } from "./lib/store.js";
 import * as home from "./screens/home/home.js";
+import { closeForm } from "./screens/home/new_table.js";
 import * as lobby from "./screens/lobby/lobby.js";
 import { greeting, guestScreen } from "./screens/lobby/parts.js";
 import * as manage from "./screens/manage/manage.js";
 import { warningList } from "./screens/manage/notices.js";
+import { TEXT } from "./screens/manage/texts.js";
 import * as results from "./screens/results/results.js";
-import { connectBigScreen } from "./screens/table/big_screen.js";
+import { arrangeBigScreen, connectBigScreen } from "./screens/table/big_screen.js";
 import { connect, drawTable, updateModel } from "./screens/table/table.js";
 
 function draw() {
   if (!app) return;
+  $("advice")?.remove();
   if (game) updateModel();
+  game?.names.forEach(keepUntranslated);
   const state = { app, game };
   const isHome = app.stage === "home" && app.has_home;
   const screen = results.render(state) || (isHome ? home : lobby).render(state);
@@ -29,7 +40,7 @@ function draw() {
     if (!isBigScreen) patch($("bar"), manage.render(state));
     drawTable();
   }
-  if (!isBigScreen) {
+  if (hasControls) {
     patch($("warnings"), warningList(state));
     patch($("overlay"), manage.renderOverlay(state));
   }
@@ -41,10 +52,14 @@ function onApp(next) {
   const wasAtTable = app?.stage === "table";
   // A guest keeps the result until the host opens another table.
   if (game?.hasEnded && !isOwner && ["home", "joining"].includes(next.stage)) return;
+  if (isTableScreen && next.stage === "home") return setTableScreen(false);
   // A reload drops everything that belongs to the table.
   if (wasAtTable && next.stage !== "table") return location.reload();
   setApp(next);
-  if (!wasAtTable && next.stage === "table") (isBigScreen ? connectBigScreen : connect)(followApp);
+  if (!wasAtTable && next.stage === "table") {
+    if (isBigScreen) arrangeBigScreen();
+    (hasControls ? connect : connectBigScreen)(followApp);
+  }
   draw();
 }
 
@@ -58,15 +73,39 @@ async function followApp() {
   isFollowing = false;
 }
 
-/** On a static site, say which relays the page contacts, or why it cannot reach a table. */
-async function openLink() {
-  const key = !linkedTable ? "noLink" : (await isLinkSupported()) ? "searching" : "unsupported";
+/** Of the features that the page needs, these came last to Chrome, Firefox and Safari. */
+const isBrowserSupported = () =>
+  CSS.supports("height: 1dvh") &&
+  CSS.supports("selector(:has(a))") &&
+  "inert" in HTMLElement.prototype;
+
+/** Follow the app, or say why the page cannot. On a static site, say which relays it contacts. */
+async function start() {
+  const isSupported = isBrowserSupported() && (!linkedTable || (await isLinkSupported()));
+  if (isSupported && !isOnSite) return followApp();
+  const key = !isSupported ? "unsupported" : linkedTable ? "searching" : "noLink";
   const relays = formatList(linkedTable?.relayHosts ?? []);
   patch($("screen"), guestScreen("", greeting(key, { relays })));
+  $("advice").remove();
   $("table").hidden = true;
   if (key === "searching") followApp();
 }
 
+/** Add the history entry that Back removes. Browsers skip one that was added before any click. */
+function catchBack() {
+  if (!history.state) history.pushState("open", "");
+}
+
+/** Close the dialog or form that is on top. If there is none, the next Back leaves the page. */
+function onBack() {
+  if (history.state) return; // The player has pressed Forward.
+  const dialog = [$("confirm"), $("sheet")].find((each) => each.open);
+  dialog?.close();
+  if (dialog || closeForm()) catchBack();
+  else toast(TEXT.back);
+}
+
+addEventListener("click", catchBack, true);
+addEventListener("popstate", onBack);
 onRedraw(draw);
-if (isOnSite) openLink();
-else followApp();
+start();

@@ -378,6 +378,46 @@ def test_other_count_of_rebuys_takes_a_click() -> None:
     assert not consent_of(ann).accept
 
 
+def timed_draft(host: GroupNode, node: GroupNode, played: int, *, continues: bool = True) -> None:
+    """Let `node` click for an hour's game, and `host` draft it with this many minutes played."""
+    assert node.table is not None
+    params = GameParams(minutes=60)
+    game = node.table.chain_id if continues else b""
+    press(node, terms=(terms := Terms("friday", encode_params(params), 0, game)))
+    drafted = encode_params(replace(params, minutes_played=played))
+    draft = draft_for(host, node, params=drafted, continues=game)
+    lie(host, [node], consent=(Consent(terms, GROUP, draft=(draft,)),))
+
+
+def at_timed_table() -> list[GroupNode]:
+    """Return two nodes at a stopped table of an hour's game, of which nothing has been played."""
+    nodes = seated("Mal", "Ann")
+    press(*nodes, terms=Terms("friday", encode_params(GameParams(minutes=60))))
+    founded(*nodes)
+    settle(*nodes)
+    return nodes
+
+
+def test_host_that_is_a_block_ahead_may_carry_one_minute_less() -> None:
+    mal, ann = at_timed_table()
+    timed_draft(mal, ann, 1)
+    assert consent_of(ann).accept
+
+
+def test_larger_difference_in_minutes_takes_a_click() -> None:
+    mal, ann = at_timed_table()
+    timed_draft(mal, ann, 2)
+    assert (ann.agreement.notes, consent_of(ann).accept) == (("The game has 58 min left.",), b"")
+    press(ann, terms=consent_of(ann).terms)
+    assert consent_of(ann).accept
+
+
+def test_new_game_must_have_its_full_length() -> None:
+    mal, ann = at_timed_table()
+    timed_draft(mal, ann, 1, continues=False)
+    assert not consent_of(ann).accept
+
+
 def test_draft_must_bar_every_removed_key() -> None:
     mal, ann, max_ = seated("Mal", "Ann", "Max", apart=1)
     ann.remove(Entry.of(max_.own.member))

@@ -49,7 +49,7 @@ def test_two_apps_meet_in_a_lobby_and_one_leaves_the_game(start_app: StartApp) -
 
     assert "error" not in ben.call("leave", {})
     home = ben.wait_for_stage("home")
-    assert (home["error"], home["nickname"]) == ("You have left Friday.", "Benny")
+    assert (home["error"], home["nickname"]) == ("", "Benny")
     (group,) = home["groups"]
     assert [(game["name"], game["players"]) for game in group["games"]] == [("Friday", 2)]
     assert group["people"][group["me"]]["name"] == "Benny"
@@ -291,7 +291,7 @@ def test_encrypted_key_without_a_terminal_still_allows_practice(start_app: Start
     app.call("app/practice", {"nickname": "Anna"})
     assert app.wait_for_stage("table")["practice"]
     names = {player["name"] for player in app.call("table")["view"]["players"]}
-    assert names == {"Anna", "ben", "carla", "dmitri"}
+    assert names == {"Anna", "Ben (bot)", "Carla (bot)", "Dmitri (bot)"}
     home = app.call("app/home", {})
     assert (home["stage"], home["practice"], home["groups"]) == ("home", False, [])
     assert not psutil.Process(app.process.pid).children()

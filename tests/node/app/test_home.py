@@ -1,5 +1,6 @@
 """Browser tests of the app's home screen and its New table form."""
 
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -11,8 +12,9 @@ from playwright.sync_api import Browser, Page, expect
 from node.group.result_store import ResultStore, Source
 from node.storage.config import DataDir
 from tests.node.group.summaries import result_of
+from tests.node.processes import wait_until
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import TIMEOUT_SECONDS, App, roll_once, running_app
+from tests.node.web.apps import TIMEOUT_SECONDS, App, State, roll_once, running_app
 from tests.node.web.conftest import Visit, play_one_roll, store_table
 
 pytestmark = pytest.mark.extended
@@ -49,6 +51,14 @@ def press(page: Page, name: str) -> None:
 
 def expect_alert(page: Page, text: str) -> None:
     expect(page.get_by_role("alert").filter(has_text=text)).to_be_visible()
+
+
+def test_back_returns_from_the_form_to_home(home: Page) -> None:
+    home.get_by_label("Your name").fill("Anna")
+    press(home, "New table")
+    expect(home.get_by_label("Table name")).to_be_visible()
+    home.go_back()
+    expect(home.get_by_role("button", name="New table")).to_be_focused()
 
 
 def test_home_explains_a_missing_name_and_an_invalid_link(home: Page) -> None:
@@ -103,6 +113,57 @@ def test_next_game_of_a_group_starts_from_its_last_rules(home: Page, app: App) -
     assert (lobby["group"], lobby["terms"]) == (last["group"], last["terms"])
 
 
+@pytest.mark.long
+def test_game_with_a_length_calls_the_last_shooter_and_ends_with_that_hand(
+    home: Page, app: App
+) -> None:
+    press(home, "New table")
+    expect(home.get_by_role("radio", name="Open-ended")).to_be_checked()
+    home.get_by_role("radio", name="1 hour").check()
+    home.get_by_role("radio", name="Friendly").check()
+    expect(home.get_by_text("Last shooter after 60 min of play")).to_be_visible()
+    home.get_by_role("radio", name="Relaxed").check()
+    home.get_by_text("Advanced rules").click()
+    home.locator("#rule-minutes").fill("1")
+    expect(home.get_by_role("radio", name="1 hour")).not_to_be_checked()
+    press(home, "Create table")
+    assert app.wait_for_stage("lobby")["lobby"]["terms"].endswith(" · 1 min")
+    app.start_game()
+    with home.expect_popup() as opened:
+        press(home, "Open the big screen")
+    pages = home, opened.value
+    for page in pages:
+        expect(page.locator("#clock")).to_have_text("1 min left")
+
+    def roll() -> State:
+        """Bet on the Field, and on Pass if it is open. Roll, and return the next view."""
+        rolls = app.call("table")["view"]["rolls"]
+        app.call(
+            "operations", [{"op": "bet", "bet": name, "amount": 5} for name in ("pass", "field")]
+        )
+        wait_until(lambda: not app.call("operations", {"op": "roll"})[0]["refused"])
+        return app.wait_for_view(lambda view: view["rolls"] > rolls)
+
+    # The first bet starts the clock. A later one keeps the automatic roll from hiding the call.
+    bet = {"op": "bet", "bet": "field", "amount": 5}
+    for operation in {"op": "sit"}, bet, {"op": "take_down", "bet": "field"}:
+        app.call("operations", operation)
+    home.wait_for_timeout(30_000)
+    assert not app.call("operations", bet)[0]["refused"]
+    for page in pages:
+        expect(page.locator("#headline")).to_have_text("Last shooter!", timeout=2 * TIMEOUT_MS)
+        expect(page.locator("#clock")).to_have_text("Last shooter")
+    assert_accessible(home)
+    while not (view := roll())["ended"]:
+        pass
+    assert sum(view["recent_rolls"][-1]["dice"]) == 7
+    for page in pages:
+        expect(page.locator("#results h1")).to_have_text(re.compile("Anna wins|breaks even"))
+    press(home, "Keep stacks and continue")
+    later = app.wait_for_view(lambda later: later["chain"] != view["chain"])
+    assert (later["minutes_left"], later["players"][0]["stack"]) == (1, view["players"][0]["stack"])
+
+
 def test_form_offers_internet_play_and_says_why_it_is_unavailable(home: Page) -> None:
     press(home, "New table")
     expect(home.get_by_role("radio", name="This Wi-Fi")).to_be_checked()
@@ -133,6 +194,7 @@ def test_first_game_of_the_readme_is_a_practice_table_that_can_be_left(
 ) -> None:
     home.get_by_label("Your name").fill("Anna")
     press(home, "Practice with bots")
+    expect(home.locator("#bar .table strong")).to_have_text("Practice", timeout=TIMEOUT_MS)
     home.locator("#bet-field").click()
     home.locator("#bet-field .my-chip").wait_for()
     play_one_roll(app.link, home)
@@ -141,7 +203,8 @@ def test_first_game_of_the_readme_is_a_practice_table_that_can_be_left(
     question = home.get_by_role("alertdialog")
     expect(question).to_contain_text("Practice games are not saved.")
     question.get_by_role("button", name="Leave").click()
-    expect(home.get_by_text("You have left the practice table.")).to_be_visible()
+    expect(home.get_by_role("button", name="New table")).to_be_visible()
+    expect(home.locator(".error:not(:empty)")).to_have_count(0)
 
 
 def test_home_counts_waiting_results_and_does_not_offer_a_game_that_removed_the_player(

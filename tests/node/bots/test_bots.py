@@ -207,3 +207,5 @@ def test_bot_waits_only_the_minimum_betting_time_for_a_player_who_sits_out() -> 
 
     sitting_out = replace(BEN, sits_out=True)
     assert (moves(BEN, 5), moves(sitting_out, 4), moves(sitting_out, 5)) == ((), (), ("roll",))
+    staying = replace(BEN, stays_ready=True)
+    assert (moves(staying, 4), moves(staying, 5)) == ((), ("roll",))

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from consensus.crypto.merkle import merkle_root
 from consensus.encoding import Digest, decode_as, digest
+from node.game.game_clock import GameClock
 from node.game.operations import CreateSession, Operation, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams
 from node.game.pause import Pause
@@ -64,8 +65,10 @@ def roots(state: GameState) -> Roots:
 
 
 def treasury_totals(leaf: bytes) -> tuple[object, ...]:
-    """Return the bank, minted chips, vig, rake and pause state stored in a treasury leaf."""
-    _height, _time_ms, *totals = decode_as(leaf, tuple[int, int, int, int, int, int, Pause])
+    """Return the bank, minted chips, vig, rake, pause and clock stored in a treasury leaf."""
+    _height, _time_ms, *totals = decode_as(
+        leaf, tuple[int, int, int, int, int, int, Pause, GameClock]
+    )
     return tuple(totals)
 
 

@@ -1,5 +1,7 @@
 """Player-facing messages for receipts, and the encoding of block results."""
 
+import re
+
 import pytest
 
 from consensus.encoding import decode_as, encode
@@ -35,10 +37,7 @@ VALUES: dict[ReceiptCode, tuple[int, ...]] = {
     ReceiptCode.EXCEEDS_STAKE: (30, 20),
     ReceiptCode.INVALID_CALL: (3,),
     ReceiptCode.NOT_SHOOTER: (2,),
-    ReceiptCode.TOO_EARLY: (1_200,),
-    ReceiptCode.NOT_DUE: (700,),
     ReceiptCode.NOT_EMPTY: (2, 50),
-    ReceiptCode.NOT_IDLE: (9_000,),
 }
 
 
@@ -51,6 +50,12 @@ def test_every_receipt_code_has_a_message_that_includes_its_values(code: Receipt
     assert message[0].islower() or message[0].isdigit()
     # Every refusal has two parts: the reason, and what to do about it.
     assert code == ReceiptCode.DONE or ": " in message or ", " in message or "; " in message
+
+
+@pytest.mark.parametrize("code", [ReceiptCode.TOO_EARLY, ReceiptCode.NOT_DUE, ReceiptCode.NOT_IDLE])
+def test_wait_is_given_in_seconds_and_rounded_up(code: ReceiptCode) -> None:
+    assert " 15 seconds" in describe(Receipt(code, (14_192,)))
+    assert re.search(r" 1 second\b", describe(Receipt(code, (1,))))
 
 
 def test_shared_receipt_codes_are_below_the_game_specific_range() -> None:

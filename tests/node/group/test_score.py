@@ -3,11 +3,13 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from node.errors import OperatorError
 from node.group.game_report import build_game_report
 from node.group.report import StandingsReport, build_report
 from node.group.result_store import ResultStore, Source
+from node.group.summary import NO_COLOR
 from node.terminal.standings_text import standings_csv, standings_text
 from node.views.history import GameHistory, Hand
 from tests.node.group.summaries import key_of, result_of
@@ -147,3 +149,17 @@ def test_keys_in_a_later_result_do_not_make_invented_games_count(store: ResultSt
     store.add(planted, Source.VERIFIED, key_of("Mal"))
     store.add(result_of("invented", {"Mal": 999, "Puppet": 0}, height=10), Source.VERIFIED, BEN)
     assert (nets_of(store)["Mal"], states_of(store)) == (0, ["verified", "waiting"])
+
+
+def test_member_without_a_color_is_left_out_unless_that_would_hide_a_net(
+    store: ResultStore,
+) -> None:
+    result = result_of("party", {"Ann": 0, "Ben": 0, "Cy": -30})
+    ann, ben, cy = result.summary.players
+    players = (replace(ann, color=NO_COLOR), ben, replace(cy, color=NO_COLOR))
+    store.add(replace(result, summary=replace(result.summary, players=players)), Source.OWN)
+    assert nets_of(store) == {"Ben": 0, "Cy": -30}
+    history = GameHistory(height=1, rolls=2, dice=2, totals={7: 2}, samples=[(0, 5, -10)])
+    charts = build_game_report(report_of(store), lambda _: history).charts
+    assert charts is not None
+    assert charts.bankrolls == ((0, 5, 0), (0, -10, -30))

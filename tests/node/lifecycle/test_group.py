@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from node.control.requests import (
     AgreeToLobby,
@@ -14,6 +15,8 @@ from node.control.requests import (
     ResetInvite,
     StartGame,
 )
+from node.game.craps.bets import CrapsBet
+from node.game.operations import PlaceBet, Sit
 from node.game.params import encode_params
 from node.lifecycle.node import NodeOptions
 from node.lifecycle.seating import NewTable
@@ -92,6 +95,21 @@ async def test_everyone_presses_play_again_at_once(tmp_path: Path) -> None:
         for player in players:
             await player.control.call(NextGame(action="new"))
         await together(*players, after=old)
+
+
+async def test_continue_carries_the_whole_minutes_and_play_again_has_all(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob = await group.player("Ann"), await group.player("Bob")
+        params = encode_params(replace(PARAMS, minutes=30))
+        bob.join(await ann.host(NewTable(name="Friday", params=params)))
+        await start(ann, bob)
+        for minutes in (29, 28):
+            await ann.control.submit((Sit(0), PlaceBet(0, CrapsBet.FIELD, 0, 5)))
+            old = await end_game(ann, bob)
+            await ann.control.call(NextGame())
+            await bob.agree()
+            assert (await together(ann, bob, after=old)).minutes_left == minutes
+        assert (await play_again(bob, ann)).minutes_left == 30
 
 
 async def test_first_link_leads_to_the_third_game(tmp_path: Path) -> None:

@@ -74,7 +74,7 @@ async def test_remove_approves_no_device_that_the_removed_player_admitted(
         place.step()
         if has_accomplice:
             assert not place.next_game.has_agreed
-            assert "New to you: Eve." in place.next_game.notes
+            assert "Not yet approved by you: Eve." in place.next_game.notes
         else:
             await until(lambda: place.next_table is not None)
         assert place.group.roster.entries == ()

@@ -149,12 +149,11 @@ async def test_continued_game_has_one_score_and_one_limit_on_rebuys(tmp_path: Pa
 def check_one_game(report: StandingsReport) -> None:
     assert (report.group.games, len(report.results), len(report.tables)) == (1, 1, 2)
     assert report.history == report.game
-    assert [row.color for row in report.game.players] == [0, 2, 1, 3]
+    # The other two computers never took a seat, so they are not listed.
+    assert [row.color for row in report.game.players] == [1, 3]
     columns = ("name", "games", "rebuys", "bought_in", "stack", "net")
     rows = csv.DictReader(standings_csv(report).splitlines())
-    assert [[row[column] for column in columns] for row in rows if row["scope"] == "game"][:5] == [
-        ["player 0", "1", "0", "1000", "1000", "0"],
-        [BEN, "1", "0", "1000", "1000", "0"],
+    assert [[row[column] for column in columns] for row in rows if row["scope"] == "game"][:3] == [
         [ANNA, "1", "1", "2000", "1060", "-940"],
         [GINA, "1", "1", "2000", "1000", "-1000"],
         ["", "", "", "", "", "1940"],

@@ -203,7 +203,7 @@ async def test_player_who_missed_a_newcomer_needs_one_click(tmp_path: Path) -> N
         old = await end_game(ann, bob, cy, dee, eve)
         voters = "Only Ann, Bob, Cy and Dee vote."
         assert (await ann.view()).next_game.notes == (voters,)
-        assert (await cy.view()).next_game.notes == ("New to you: Eve.", voters)
+        assert (await cy.view()).next_game.notes == ("Not yet approved by you: Eve.", voters)
         for player in (ann, bob, cy, dee, eve):
             await player.control.call(NextGame(action="new"))
         await together(ann, bob, cy, dee, eve, after=old)

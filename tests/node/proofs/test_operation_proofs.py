@@ -95,7 +95,9 @@ def test_refused_bet_is_proved_with_the_reason(
 def test_ended_table_is_verified(
     ended: tuple[SignedTable, Path], capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:
-    assert b"ended the game" in run(capsysbinary, ended[1], "verify")
+    output = run(capsysbinary, ended[1], "verify")
+    assert b"ended the game" in output
+    assert b"cannot show that the dice were fair: player 0's computer made" in output
 
 
 def test_accepted_bet_cannot_be_proved_without_its_outcome(

@@ -19,7 +19,16 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from consensus.simplex.engine import genesis
-from node.game.operations import CreateSession, PlaceBet, Ready, Rebuy, Roll, SetPaused, Sit
+from node.game.operations import (
+    CreateSession,
+    PlaceBet,
+    Ready,
+    Rebuy,
+    Roll,
+    SetPaused,
+    Sit,
+    TakeDown,
+)
 from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.game.receipts import ReceiptCode
@@ -131,7 +140,7 @@ def test_leader_includes_all_protocol_entries_and_fills_the_rest_of_a_block_with
     # Real items of this size would need a hundred validators. Their content is irrelevant here.
     monkeypatch.setattr(_Transition, "apply_item", lambda _transition, _item: None)
     items = (bytes(10 << 10),) * (kib // 10)
-    bets = [PlaceBet(1023, 255, 255, 2**53 - 1)] * OPERATIONS_PER_ACTION_MAX
+    bets = [PlaceBet(1023, 255, 255, 2**53 - 1, 2**32 - 1)] * OPERATIONS_PER_ACTION_MAX
     actions = [sign_action(key, CHAIN, player, 1, bets) for player, key in enumerate(KEYS)]
     _, body = ExecutionHarness(PLAYERS, items).build(*actions)
     assert body.system == items
@@ -384,6 +393,16 @@ def test_no_block_is_valid_after_the_terminal_seal() -> None:
     assert validator.execute(header, body) == "the table has ended"
 
 
+def test_table_ends_in_the_block_in_which_its_time_runs_out() -> None:
+    validator = ExecutionHarness(1, params=GameParams(minutes=1))
+    for operation in (Sit(0), PlaceBet(0, 1, 0, 10), TakeDown(0, 1, 0)):
+        assert validator.apply(0, operation) == ReceiptCode.DONE
+    for time_ms in (30_000, 60_000, 61_999, 62_000):
+        assert not validator.execution.final.membership.has_ended
+        assert validator.execute(*validator.build(time_ms=time_ms)) is None
+    assert validator.execution.final.membership.has_ended
+
+
 def test_removal_returns_removable_bets() -> None:
     params = GameParams()
     validator = ExecutionHarness(2, params=params, validators=1)
@@ -492,6 +511,23 @@ def test_roll_during_a_change_of_validators_is_refused_with_that_reason() -> Non
     assert validator.execute(*validator.build(action, time_ms=EPOCH_MS_MIN)) is None
     ((_, _, (_, receipt)),) = validator.execution.final.result.actions
     assert receipt.code == ReceiptCode.VALIDATORS_CHANGING
+
+
+@pytest.mark.parametrize(
+    ("open_ms", "needed_ms"), [(2_999, 0), (3_000, 3_000), (14_999, 3_000), (15_000, 15_000)]
+)
+def test_validator_measures_the_betting_time_that_a_block_claims_on_its_own_clock(
+    open_ms: int, needed_ms: int
+) -> None:
+    validator = ExecutionHarness(4)
+    execution = validator.execution
+    validator.execute(*validator.build(bet(0, 1), time_ms=1_000))
+    execution.set_clocks(100, 1_100, 50)
+    validator.execute(*validator.build(time_ms=1_000 + open_ms))
+    # This harness has no dice, so a block of it cannot close betting by itself.
+    state = execution.final
+    execution._states[validator.tip] = replace(state, result=replace(state.result, closed=(0,)))
+    assert execution.early_ms(validator.tip) == max(0, needed_ms - 100)
 
 
 def test_evidence_alone_is_no_work_and_an_ended_table_has_none() -> None:

@@ -12,7 +12,7 @@ from consensus.crypto.signing import (
     sign_envelope,
     verify,
 )
-from consensus.encoding import _has_optional, digest, encode
+from consensus.encoding import digest, encode
 from consensus.protocol.messages import ACTION_BYTES_MAX
 from node.game.operations import PlaceBet, PlaceBets, Ready, Roll
 from node.game.players import BURST_ALLOWANCE_MS, Account
@@ -107,8 +107,9 @@ def test_malformed_or_oversized_action_is_rejected() -> None:
     for payload in (
         encode((1, ((99, 0),))),
         encode((1, ())),
-        encode((0, ((9, 0),))),
-        encode((1, ((9, 0, 0),))),
+        encode((0, ((9, 0, 0),))),
+        encode((1, ((9, 0, 0, 0),))),
+        encode((1, ((9, 0),))),  # The roll number has a default, but must be spelled out.
         encode(ActionBody(1, (Ready(0),) * (OPERATIONS_PER_ACTION_MAX + 1))),
     ):
         envelope = sign_envelope(KEYS[0], Domain.ACTION, CHAIN, payload)
@@ -120,7 +121,7 @@ def test_malformed_or_oversized_action_is_rejected() -> None:
 
 
 def test_largest_action_of_bets_fits_within_the_byte_limit() -> None:
-    operations = [PlaceBet(1023, 255, 255, 2**53 - 1)] * OPERATIONS_PER_ACTION_MAX
+    operations = [PlaceBet(1023, 255, 255, 2**53 - 1, 2**32 - 1)] * OPERATIONS_PER_ACTION_MAX
     assert len(sign_action(KEYS[0], CHAIN, 0, 2**62, operations).envelope) <= ACTION_BYTES_MAX
 
 
@@ -195,13 +196,13 @@ def test_full_blocks_serve_the_player_who_has_waited_longest_at_any_height(heigh
 def test_next_actions_respects_block_limits_but_returns_at_least_one_action() -> None:
     pool, _ = make_pool()
     for seq in range(1, 6):
-        admit(pool, action(0, seq, operations=3_000).envelope)
+        admit(pool, action(0, seq, operations=2_800).envelope)
     sizes = [
         len(action.operations)
         for action in pool.next_actions([0] * 4, 1, 1 << 20, is_eligible=always_eligible)
     ]
     assert sum(sizes) <= OPERATIONS_PER_BLOCK_MAX
-    assert len(sizes) == OPERATIONS_PER_BLOCK_MAX // 3_000
+    assert len(sizes) == OPERATIONS_PER_BLOCK_MAX // 2_800
     assert len(pool.next_actions([0] * 4, 1, 10, is_eligible=always_eligible)) == 1
 
 
@@ -216,7 +217,7 @@ def test_earliest_inclusion_follows_the_rate_limit_of_players_with_a_next_action
 def test_player_with_many_actions_leaves_room_in_each_block_for_other_players() -> None:
     pool, _ = make_pool()
     for seq in range(1, 9):
-        admit(pool, action(0, seq, operations=3_000).envelope)
+        admit(pool, action(0, seq, operations=2_800).envelope)
     for player in (1, 2):
         for seq in range(1, 4):
             admit(pool, action(player, seq, operations=100).envelope)
@@ -225,7 +226,7 @@ def test_player_with_many_actions_leaves_room_in_each_block_for_other_players() 
         sizes = dict.fromkeys(range(4), 0)
         for entry in selected:
             sizes[entry.player] += len(entry.operations)
-        assert sizes == {0: 6_000, 1: 300, 2: 300, 3: 0}, height
+        assert sizes == {0: 5_600, 1: 300, 2: 300, 3: 0}, height
         assert [(entry.player, entry.seq) for entry in selected] == [
             (player, seq)
             for player in rotation(range(3), height)
@@ -252,7 +253,7 @@ def test_each_part_of_a_multi_part_bet_counts_toward_action_and_block_limits() -
     fault = admit(pool, sign_action(KEYS[0], CHAIN, 0, 1, [multi_part] * 71).envelope)
     assert fault == f"action has 3550 operations; the limit is {OPERATIONS_PER_ACTION_MAX}"
     for seq in (1, 2, 3):
-        assert admit(pool, sign_action(KEYS[0], CHAIN, 0, seq, [multi_part] * 60).envelope) is None
+        assert admit(pool, sign_action(KEYS[0], CHAIN, 0, seq, [multi_part] * 56).envelope) is None
     assert len(pool.next_actions([0] * 4, 1, 1 << 20, is_eligible=always_eligible)) == 2
 
 
@@ -273,11 +274,6 @@ def test_action_from_a_stored_block_returns_to_the_mempool_without_verification(
     assert pool.verify_and_add(stored.envelope, ROSTER, trusted=True) == stored
     assert (len(pool), verifier.calls) == (1, 0)
     assert pool.next_actions([0] * 4, 1, ACTION_BYTES_MAX, is_eligible=always_eligible) == [stored]
-
-
-def test_no_operation_has_a_default_field() -> None:
-    """`decode_as` would encode every action again, which costs 7% in `bench.commit`."""
-    assert not _has_optional(ActionBody)
 
 
 def test_block_gets_no_more_actions_of_one_player_than_validators_accept() -> None:

@@ -54,9 +54,9 @@ def submit_lost_action(table: CrapsCluster) -> None:
 def test_rate_limited_action_does_not_keep_another_from_being_resent(
     table: CrapsCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    send_action(table, 1, 3_000)
+    send_action(table, 1, 2_800)
     table.network.run(table.network.now_ms + 1_000)
-    parked = send_action(table, 1, 3_000)
+    parked = send_action(table, 1, 2_800)
     monkeypatch.setattr(rebroadcast, "RESEND_BYTES_MAX", len(parked))
     table.network.run(table.network.now_ms + 1_000)
     submit_lost_action(table)

@@ -46,6 +46,7 @@ def test_every_preset_gives_a_table_with_the_default_limits(preset: str, game: s
     [
         *(TableRequest("", preset=preset.id) for preset in table_form().presets),
         TableRequest("", preset="friendly", buy_in=300, min_bet=2, max_bet=50, pace="relaxed"),
+        TableRequest("", rules={"minutes": "45"}),
         TableRequest("", rules=SKIP_EDGES | {"odds": "10x", "field": "1-20", "rebuys_max": "1"}),
     ],
 )
@@ -63,6 +64,7 @@ def test_limits_and_pace_become_rules_and_other_rules_override_them() -> None:
         "Center bet limits: 1-300",
         "Bonus bet limits: 1-100",
         "Time to bet: 5 s",
+        "Length: open-ended",
         "Buy and lay vig: On wins only",
         "Field 2 pays: 2 to 1",
     }

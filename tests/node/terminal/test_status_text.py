@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from node.app.demo_table import DemoPlan, NodeProcess, open_table, prepare
 from node.control.control import NodeAccess
@@ -149,6 +150,21 @@ async def test_terminal_prints_an_invite_on_one_line(data_dir: DataDir) -> None:
         driver.type("invite")
         await driver.expect(INVITE_PREFIX)
         assert parse_invite(INVITE_PREFIX + driver.text.splitlines()[0]).addresses
+
+
+async def test_typed_bet_counts_only_for_the_roll_on_the_screen(data_dir: DataDir) -> None:  # noqa: F811
+    async with solo_client(data_dir) as client, open_terminal(client) as driver:
+        await client.submit([Sit(0), PASS])
+        await driver.expect("pass 10")
+        screen = driver._terminal._view
+        while (await client.submit([Roll(0)]))[0].receipt.code:  # noqa: ASYNC110  (no dice yet)
+            await trio.sleep(0.05)
+        while driver._terminal._view.rolls == 0:  # noqa: ASYNC110  (it has no event)
+            await trio.sleep(0.05)
+        await trio.testing.wait_all_tasks_blocked(0.1)
+        driver._terminal._view = screen  # The news of the roll has not reached this terminal.
+        driver.type("field 5")
+        await driver.expect("field 5: too late for that roll")
 
 
 async def test_terminal_prints_standings_on_request_and_when_the_game_ends(

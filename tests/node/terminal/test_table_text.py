@@ -152,6 +152,8 @@ def test_turn_text_describes_the_next_step_for_each_table_state(
     [
         ("roll", (Roll(0),)),
         ("  READY ", (Ready(0),)),
+        ("ready always", (Ready(0, 1),)),
+        ("ready manually", (Ready(0, 2),)),
         ("leave", (Leave(0),)),
         ("decline", (PassDice(0),)),
         ("rebuy", (Rebuy(),)),
@@ -564,3 +566,13 @@ def test_removed_player_is_neither_counted_nor_told_to_sit() -> None:
     view = replace(TABLE, players=(removed, BEN, CARLA, DMITRI), me=0)
     assert "`sit`" not in "".join(describe_changes(replace(TABLE, me=0), view))
     assert "With 3 players, the game pauses" in render_table(replace(view, tolerated=0), ())
+
+
+def test_time_left_is_shown_and_the_last_shooter_is_called() -> None:
+    six, five, four, up = (replace(TABLE, minutes_left=minutes) for minutes in (6, 5, 4, 0))
+    assert "6 min left · roll 17" in render_table(six)
+    assert (describe_changes(six, five), describe_changes(five, four)) == (["  5 min left."], [])
+    call = "  Time is up. Last shooter! The game ends with this hand."
+    assert describe_changes(four, up) == [call]
+    assert call in render_table(up)
+    assert "Time is up. Last roll!" in render_table(replace(up, board=()))

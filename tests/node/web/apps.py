@@ -95,7 +95,7 @@ class App:
                 if line.startswith(b"data:") and condition(state := json.loads(line[5:])):
                     return state
                 heartbeats += line.startswith(b":")
-                if heartbeats > 5:
+                if heartbeats > 14:
                     break
         raise AssertionError(f"the app stays in the state {state}")
 

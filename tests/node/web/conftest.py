@@ -39,6 +39,8 @@ PHONE: ViewportSize = {"width": 390, "height": 760}
 BITCRAPS = (sys.executable, "-m", "node")
 GUEST_INVITES: dict[str, str] = {}
 """The guest invite of each guest server that a fixture has started, by the server's URL."""
+ROLLED_BY_ANNA = "Rolled by Anna’s computer"
+"""The title of a verified roll in the history of a table whose only validator is Anna."""
 UNTIMED = GameParams(betting_min_ms=200, betting_max_ms=TIMER_MS_MAX, absent_ms=TIMER_MS_MAX)
 """No timer rolls the dice or takes a seat away, however slowly a test runs."""
 
@@ -290,8 +292,9 @@ def static_page(browser: Browser) -> Iterator[Page]:
 
     def serve(route: Route) -> None:
         name = urlsplit(route.request.url).path.strip("/") or "index.html"
-        # Blank out the entry point, so that only the code that a test calls runs.
-        body = "" if name == "main.js" else (files / name).read_text("utf-8")
+        # Replace the entry point, so that only the code that a test calls runs.
+        entry_point = 'document.getElementById("advice").remove()'
+        body = entry_point if name == "main.js" else (files / name).read_text("utf-8")
         route.fulfill(body=body, content_type=guess_type(name)[0])
 
     with browser.new_page(viewport=PHONE, reduced_motion="reduce") as page:

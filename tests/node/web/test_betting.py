@@ -86,7 +86,7 @@ def sent_by(target: Locator) -> Any:
 
 
 def operation(name: str, **fields: object) -> dict[str, object]:
-    return {"op": name, "session": TABLE.session, **fields}
+    return {"op": name, "session": TABLE.session, "roll": TABLE.rolls + 1, **fields}
 
 
 def test_guest_signs_what_the_node_signs_for_the_same_named_operation(show: Show) -> None:
@@ -98,14 +98,15 @@ def test_guest_signs_what_the_node_signs_for_the_same_named_operation(show: Show
             op.sit(), op.leave(), op.bet("odds 8", 5), op.bets([["yo", 1], ["hop 1 2", 2]]),
             op.reduce("place 6", 6), op.takeDown("come 8"), op.call("hard 4", true),
             op.call("hard 4", false), op.passDice(), op.ready(), op.roll(), op.rebuy(),
-            op.endGame(),
+            op.stayReady(true), op.stayReady(false), op.endGame(),
             op.setLocked(true), op.setLocked(false), op.setPaused(true), op.setPaused(false),
           ];
-          return [JSON.stringify(named), named.slice(0, 12).map(toProtocol)];
+          return [JSON.stringify(named), named.slice(0, 14).map(toProtocol)];
         }"""
     )
     operations = translate(json.loads(named), session=0)
-    assert json.loads(msgspec.json.encode(operations[:12])) == signed
+    assert json.loads(msgspec.json.encode(operations[:14])) == signed
+    assert {operation[-1] for operation in signed[2:11]} == {TABLE.rolls + 1}
 
 
 def test_tap_on_a_traveled_bet_offers_odds_and_the_second_tap_bets_the_maximum(show: Show) -> None:

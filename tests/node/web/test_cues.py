@@ -73,7 +73,7 @@ def open_page(browser: Browser) -> Iterator[Open]:
 
 def test_every_cue_is_audible_does_not_clip_and_lasts_at_most_a_second(open_page: Open) -> None:
     rendered = open_page().evaluate(RENDER_JS)
-    assert rendered.keys() == {"bet", "tick", "turn", "roll", "win", "sevenOut", "request"}
+    assert rendered.keys() == {"bet", "tick", "turn", "throw", "roll", "win", "sevenOut", "request"}
     for name, (peak, seconds) in rendered.items():
         assert 0.05 < peak < 1, name
         assert seconds <= 1, name

@@ -133,9 +133,8 @@ def test_press_undo_take_down_and_explain_tools_work_on_bets(page: Page) -> None
     page.locator("#tool-down").click()
     expect(toast_after_tap(page, "pass")).to_contain_text("it stays up until it is decided")
     page.locator(".trust").click()
-    expect(sheet).to_contain_text(
-        re.compile(r"\d+ on Odds, placed before roll \d+\.✓ Verified on this device")
-    )
+    # The owner's node signs, so this page has no action of its own to verify.
+    expect(sheet).to_contain_text(re.compile(r"\d+ on Odds, placed before roll \d+\.$"))
 
 
 def test_hand_can_be_played_with_keyboard_only(page: Page) -> None:
@@ -246,7 +245,7 @@ def test_earlier_roll_can_be_opened_and_verified(page: Page) -> None:
     page.get_by_role("button", name="Earlier").click()
     expect(sheet.locator("h2")).not_to_have_text(title)
     page.get_by_role("button", name="Verify this roll").click()
-    expect(sheet.locator(".verify-result")).to_contain_text("The roll checks out.")
+    expect(sheet.locator(".verify-result")).to_contain_text("one computer made it")
 
 
 def test_sic_bo_can_be_played_and_verified_in_the_browser(visit: Visit, tmp_path: Path) -> None:
@@ -261,5 +260,5 @@ def test_sic_bo_can_be_played_and_verified_in_the_browser(visit: Visit, tmp_path
         expect(page.locator("#hint")).to_contain_text(re.compile("You (won|lost|broke even)"))
         page.locator("#history button").click()
         page.get_by_role("button", name="Verify this roll").click()
-        expect(page.locator(".verify-result")).to_contain_text("The roll checks out.")
+        expect(page.locator(".verify-result")).to_contain_text("one computer made it")
         page.close()

@@ -9,10 +9,10 @@ import pytest
 from playwright.sync_api import Page
 
 from consensus.beacon.block_items import recompute_seed
-from consensus.crypto.merkle import MerkleTree
+from consensus.crypto.merkle import MerkleTree, leaf_digest
 from consensus.encoding import decode_as, encode
 from consensus.light_client import FinalHeader
-from consensus.protocol.messages import BlockFlag, Certificate, Header, VoteKind
+from consensus.protocol.messages import BlockFlag, Certificate, Header, VoteKind, body_leaves
 from netsim.byzantine.consensus_attacks import read_vote
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.proofs.replay import ReplayedBlock, StoredChain, chain_of_records, finality_of, replay
@@ -82,22 +82,27 @@ def cluster(request: pytest.FixtureRequest) -> CrapsCluster:
     return table
 
 
-def block_proof(chain: StoredChain, block: ReplayedBlock) -> tuple[FinalHeader, list[Leaf]]:
+def block_proof(
+    chain: StoredChain, block: ReplayedBlock
+) -> tuple[FinalHeader, list[Leaf], list[bytes]]:
     final = finality_of(chain, block.header.height)
     assert final is not None
     leaves = receipt_leaves(block.state.result)
     tree = MerkleTree(leaves)
-    return final, [
+    proved = [
         Leaf(len(leaves), index, leaf, tree.proof(index)) for index, leaf in enumerate(leaves)
     ]
+    return final, proved, [*map(leaf_digest, body_leaves(block.body))]
 
 
 def expected_result(block: ReplayedBlock) -> dict[str, object]:
     """Return the result that `readBlock` should produce for a block."""
-    accepted: dict[str, int] = {}
-    for player, _, receipts in block.state.result.actions:
-        count = sum(not receipt.code for receipt in receipts)
-        accepted[str(player)] = accepted.get(str(player), 0) + count
+    actions = {
+        leaf_digest(b"a" + envelope).hex(): [receipt.code for receipt in receipts]
+        for envelope, (_, _, receipts) in zip(
+            block.body.actions, block.state.result.actions, strict=True
+        )
+    }
     rolls = []
     for roll, proved in zip(block.state.result.rolls, block.state.rolls, strict=True):
         chips: dict[str, int] = {}
@@ -113,7 +118,7 @@ def expected_result(block: ReplayedBlock) -> dict[str, object]:
                 "seed": recompute_seed(proved.proof).hex(),
             }
         )
-    return {"height": block.header.height, "rolls": rolls, "accepted": accepted}
+    return {"height": block.header.height, "rolls": rolls, "actions": actions}
 
 
 def mutations(data: bytes) -> list[str]:
@@ -144,12 +149,13 @@ def with_bad_certificates(final: FinalHeader) -> Iterator[FinalHeader]:
         yield msgspec.structs.replace(final, certificate=encode(other))
 
 
-def notarized_header(blocks: list[ReplayedBlock]) -> FinalHeader:
-    """Return a header with a valid notarization in place of a finalization certificate."""
+def notarized_block(blocks: list[ReplayedBlock]) -> list[object]:
+    """Return a block proof with a valid notarization in place of a finalization certificate."""
     for block, child in pairwise(blocks):
         certificate = child.body.parent_cert
         if certificate and decode_as(certificate, Certificate).kind == VoteKind.NOTARIZE:
-            return FinalHeader(block.final.header, (), certificate)
+            digests = [*map(leaf_digest, body_leaves(block.body))]
+            return [FinalHeader(block.final.header, (), certificate), [], digests]
     raise AssertionError("no block carries a notarization of its parent")
 
 
@@ -178,20 +184,24 @@ def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
         for block in (with_rolls[-1], with_actions[0])
         for data in mutations(encode([*block_proof(chain, block)]))
     ]
-    proof, leaves = block_proof(chain, with_rolls[0])
-    forged += [(0, encode([other, leaves]).hex()) for other in with_bad_certificates(proof)]
+    proof, leaves, body = block_proof(chain, with_rolls[0])
+    forged += [(0, encode([other, leaves, body]).hex()) for other in with_bad_certificates(proof)]
     # Checked against the wrong epoch's validators.
-    forged.append((1, encode([proof, leaves]).hex()))
-    forged.append((0, encode([notarized_header(blocks), []]).hex()))
-    forged.append((0, encode([proof, leaves]).hex(), with_rolls[0].header.height + 1))
-    forged.append((0, encode([proof, [*leaves, leaves[0]]]).hex()))
+    forged.append((1, encode([proof, leaves, body]).hex()))
+    forged.append((0, encode(notarized_block(blocks)).hex()))
+    forged.append((0, encode([proof, leaves, body]).hex(), with_rolls[0].header.height + 1))
+    forged.append((0, encode([proof, [*leaves, leaves[0]], body]).hex()))
+    forged += [(0, encode([proof, leaves, other]).hex()) for other in (body[1:], body[::-1], [])]
     bad_index = msgspec.structs.replace(leaves[0], index=len(leaves))
     long_path = msgspec.structs.replace(leaves[0], path=(*leaves[0].path, bytes(32)))
     array_index = [len(leaves), [], *msgspec.structs.astuple(leaves[0])[2:]]
-    forged += [(0, encode([proof, [leaf]]).hex()) for leaf in (bad_index, long_path, array_index)]
+    forged += [
+        (0, encode([proof, [leaf, *leaves[1:]], body]).hex())
+        for leaf in (bad_index, long_path, array_index)
+    ]
     child = msgspec.structs.replace(proof, header=blocks[0].final.header, path=(proof.header,))
     assert blocks[1] is not with_rolls[0], "the first block must not be the roll's parent"
-    forged.append((0, encode([child, []]).hex()))
+    forged.append((0, encode([child, [], block_proof(chain, blocks[0])[2]]).hex()))
 
     cases = [(block.header.epoch, encode([*block_proof(chain, block)]).hex()) for block in honest]
     results, steps = static_page.evaluate(

@@ -57,11 +57,11 @@ async def test_block_proof_is_retried_until_finality_is_stored(
     requested: list[int] = []
     tries = 1 + round(late_ms / DEFER_MS_MAX)
 
-    def prove(_directory: Path, _descriptor: object, result: BlockResult) -> object:
+    def prove(_directory: Path, result: BlockResult) -> object:
         requested.append(result.height)
         if len(requested) < tries:
             raise OperatorError("the finalization certificate is not stored yet")
-        return b"terms", (), b"block", ()
+        return (), b"block", ()
 
     monkeypatch.setattr("node.web.proofs.prove_block", prove)
     async with hosting_table(tmp_path) as host:
@@ -134,10 +134,6 @@ def wait_for_fallbacks(phone: Page, count: int) -> None:
     phone.wait_for_function(FRAME_IS_LOADED_JS)
 
 
-def agree_to_fallback(phone: Page) -> None:
-    phone.locator("#primary", has_text="Play through").click()
-
-
 def test_guest_fails_over_when_serving_node_is_killed(
     visit: Visit, four_nodes: FourNodeTable
 ) -> None:
@@ -155,14 +151,15 @@ def test_guest_fails_over_when_serving_node_is_killed(
     proof.write_bytes(
         binary_output("prove", "--data", four_nodes.data_dirs["Dora"], "--bet", match[1])
     )
-    assert "Ben" in run_checked("verify", "--data", four_nodes.data_dirs["Emil"], proof)[0]
+    verified = run_checked("verify", "--data", four_nodes.data_dirs["Emil"], proof)[0]
+    assert "Ben" in verified
+    assert verified.rstrip().endswith("cannot show that the voting computers did not collude")
 
     wait_for_fallbacks(phone, 3)
     with phone.expect_request("**/actions"):
         phone.locator("#bet-field").click()
     four_nodes.nodes["Anna"].kill()  # The bet in flight must be applied exactly once.
     expect(phone.locator(".toast")).to_contain_text("Anna’s computer went offline")
-    agree_to_fallback(phone)
     expect(phone.locator("#bet-field .my-chip")).to_have_class(
         re.compile(r"^my-chip p[0-7]( striped)?$")
     )
@@ -172,6 +169,9 @@ def test_guest_fails_over_when_serving_node_is_killed(
     phone.locator(".trust").click()
     expect(phone.locator("#sheet")).to_contain_text(re.compile("as (Carl|Dora|Emil)’s guest"))
     expect(phone.locator("#sheet")).to_contain_text("this page came from Anna’s computer")
+    expect(phone.locator(".secrets")).to_contain_text(re.compile("(Carl|Dora|Emil)’s secret"))
+    phone.get_by_role("button", name="Verify this roll").click()
+    expect(phone.locator(".verify-result")).to_contain_text("The roll checks out.")
 
 
 @pytest.mark.posix("Wine does not list the listening sockets of another process")
@@ -198,9 +198,10 @@ def test_computer_says_that_it_serves_phones_and_remembers_a_refusal(
     ben.start()
     ben.wait_for_stage("table")
     ben.wait_for_view(lambda view: not view["offline"])
-    # A heartbeat comes after 5 s, in which the node has looked at Anna's address several times.
+    # Three heartbeats take 6 s, in which the node has looked at Anna's address several times.
     with urlopen(ben.request("app", Accept="text/event-stream")) as events:
-        assert any(line.startswith(b":") for line in events)
+        for _ in range(3):
+            assert any(line.startswith(b":") for line in events)
     assert port not in listening_ports(ben.process.pid)
     run_checked("guests", "--data", ben.data_dir, 4)
     wait_until(lambda: served() == ["Anna", "Ben"])
@@ -260,7 +261,7 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_part
     totals = [str(sum(roll["dice"])) for roll in recent]
     expect(phone.locator("#history")).to_have_text(re.compile(r"\s*".join([*totals, "$"])))
     expect(phone.locator("#players .me:not(.watching)")).to_contain_text("You")
-    expect(phone.locator("#history li:not(.verified)")).to_have_count(0)
+    expect(phone.locator("#history li:not([title^='Rolled by Anna'])")).to_have_count(0)
 
 
 def test_phone_at_another_address_gets_its_seat_and_stack_after_one_approval(
@@ -280,4 +281,4 @@ def test_phone_at_another_address_gets_its_seat_and_stack_after_one_approval(
     expect(phone.locator("#players .me")).to_contain_text("You")
     expect(phone.locator("#rail .stack strong")).to_have_text("10,000")
     standings = fetch(f"{own_party.guest_url}api/v1/report")[1]["standings"]
-    assert sorted(row["name"] for row in standings["game"]["players"]) == ["Anna", "Gina"]
+    assert [row["name"] for row in standings["game"]["players"]] == ["Gina"]

@@ -17,6 +17,7 @@ from tests.node.tables import free_ports
 from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.conftest import (
     GUEST_INVITES,
+    ROLLED_BY_ANNA,
     Party,
     Visit,
     play_one_roll,
@@ -174,7 +175,7 @@ def test_page_requests_no_proof_of_a_block_from_before_a_restart(
     with node_with_guests(data_dir) as guest_url:
         phone = sit_down(visit, guest_url, "Ben")
         play_one_roll(guest_url, phone)
-        expect(phone.locator("#history li").last).to_have_class(re.compile("verified"))
+        expect(phone.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)
         phone.goto("about:blank")
     with node_with_guests(data_dir):
         requested: list[str] = []
@@ -186,4 +187,4 @@ def test_page_requests_no_proof_of_a_block_from_before_a_restart(
         assert not [url for url in requested if "/blocks/" in url]
         phone.locator("#sheet .close").click()
         play_one_roll(guest_url, phone)
-        expect(phone.locator("#history li").last).to_have_class(re.compile("verified"))
+        expect(phone.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)

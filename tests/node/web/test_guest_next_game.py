@@ -18,7 +18,6 @@ from tests.node.web.conftest import (
     table_with_guests,
 )
 from tests.node.web.test_guest_failover import (
-    agree_to_fallback,
     ask_to_restore,
     bet_on_field,
     start_together,
@@ -61,7 +60,7 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         play_one_roll(guest_url, phone)
         phone.locator("#history button").click()
         phone.get_by_role("button", name="Verify this roll").click()
-        shows(phone, "#sheet", "The roll checks out.")
+        shows(phone, "#sheet", "one computer made it")
         run_checked("end", *data)
         run_checked("new-game", *data, "--rule", "buy_in=500")
         shows(phone, "#lobby", "Changed: Buy-in: 500")
@@ -74,7 +73,7 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
 
 @pytest.mark.parametrize("is_silent", [False, True], ids=["host quits", "host stops answering"])
 @pytest.mark.posix("It suspends a process")
-def test_phone_is_back_after_one_tap_when_the_others_continue_without_its_host(
+def test_phone_is_back_when_the_others_continue_without_its_host(
     visit: Visit, start_app: Callable[[str], App], *, is_silent: bool
 ) -> None:
     anna, *others = map(start_app, ("Anna", "Carl", "Dora"))
@@ -97,11 +96,9 @@ def test_phone_is_back_after_one_tap_when_the_others_continue_without_its_host(
     finally:
         anna.process.kill()
         anna.process.communicate()
-    # Each stream that gets no answer would add 5 s to the 10 s in which silence is noticed.
+    # The page asks its host once more. Each further stream without an answer would add 5 s.
     streams = [url for url in requests if "/table?as=" in url]
-    assert [url.startswith(phone.url) for url in streams] == [True] * (not is_silent) + [False]
-    shows(phone, "#hint", "could change which bets you place")
-    agree_to_fallback(phone)
+    assert [url.startswith(phone.url) for url in streams] == [True, False]
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     shows(phone, "#hint", "Your field bet of 5 was cashed out for 5.")
     bet_on_field(phone, 5)
@@ -118,12 +115,13 @@ def test_phone_leaves_a_fallback_that_the_others_have_left_behind(
     )
     for name in ("Anna", absent):
         four_nodes.nodes[name].kill()
-    shows(phone, "#primary", f"Play through {first}")
+    store = phone.evaluate_handle("import('/lib/store.js')")
+    phone.wait_for_function(f"({{ game }}) => game.host === {first!r}", arg=store)
     url, data = four_nodes.guest_urls[last], ("--data", four_nodes.data_dirs[last])
     wait_until(lambda: fetch(f"{url}api/v1/table")[1]["view"]["next_game"]["is_possible"])
     run_checked("continue", *data, "--start-after", 0)
-    shows(phone, "#primary", f"Play through {last}")
-    agree_to_fallback(phone)
+    is_back = f"({{ game }}) => game.host === {last!r} && !game.names.includes('Anna')"
+    phone.wait_for_function(is_back, arg=store)
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     bet_on_field(phone, 5)
 

@@ -24,6 +24,7 @@ from node.storage.table_file import member_of, sign_join
 from tests.node.processes import wait_until
 from tests.node.web.conftest import (
     GUEST_INVITES,
+    ROLLED_BY_ANNA,
     Party,
     Visit,
     listening_ports,
@@ -235,13 +236,13 @@ def test_four_browsers_on_one_node_play_and_verify_a_full_hand(
         total = sum(dice) if point else 0
     # Each browser has verified the dice and payouts against the signatures.
     for page in everybody.values():
-        expect(page.locator("#history li").last).to_have_class(re.compile("verified"))
+        expect(page.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)
     guests["Ben"].locator(".trust").click()
     expect(guests["Ben"].locator("#sheet")).to_contain_text("Anna is the house here.")
     for warning in ("Anna could choose the dice", "could change it to bet your chips"):
         expect(guests["Ben"].locator("#sheet")).to_contain_text(warning)
     guests["Ben"].get_by_role("button", name="Verify this roll").click()
-    expect(guests["Ben"].locator(".verify-result")).to_contain_text("The roll checks out.")
+    expect(guests["Ben"].locator(".verify-result")).to_contain_text("one computer made it")
 
     guests["Ben"].reload()
     expect(guests["Ben"].locator("#players .me")).to_contain_text("You")

@@ -2,7 +2,7 @@
 
 import json
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -14,9 +14,14 @@ import pytest
 import trio
 from playwright.sync_api import Page, expect
 
+from consensus.crypto.signing import parse_envelope
+from consensus.encoding import decode_as
 from node.admission.desk import Approves
 from node.app.servers import Servers
+from node.game.craps.bets import CrapsBet
+from node.game.operations import bets_of
 from node.lifecycle.node import Node, NodeOptions
+from node.replica.mempool import ActionBody
 from node.storage.config import DataDir, read_config
 from node.storage.table_file import load_table
 from tests.node.web.conftest import (
@@ -28,7 +33,7 @@ from tests.node.web.conftest import (
     wait_for_table,
 )
 from tests.node.web.test_browser_limits import SET_HIDDEN_JS
-from tests.node.web.test_guest_failover import FRAME_IS_LOADED_JS, agree_to_fallback, bet_on_field
+from tests.node.web.test_guest_failover import FRAME_IS_LOADED_JS, bet_on_field
 from tests.node.web.test_guests import fetch, sit_down
 
 pytestmark = pytest.mark.extended
@@ -41,6 +46,7 @@ class HostileServer(ThreadingHTTPServer):
 
     Attributes:
         forged_view: Fields that replace those of the real view. With None, it sends no state.
+        forge: Changes the rest of the state in place.
         reply: The answer to each POST. With None, it never answers.
         posts: The target of each POST that it has received.
         streams: The target of each event stream that it has started.
@@ -51,6 +57,7 @@ class HostileServer(ThreadingHTTPServer):
         self.guest_url = guest_url
         self.address = f"127.0.0.1:{self.server_port}"
         self.forged_view: dict[str, Any] | None = {}
+        self.forge: Callable[[Any], object] = lambda _state: None
         self.reply: object = None
         self.posts: Queue[str] = Queue()
         self.streams: Queue[str] = Queue()
@@ -73,6 +80,7 @@ class HostileHandler(BaseHTTPRequestHandler):
                 state = fetch(self.server.guest_url + self.path[1:])[1]
                 state["host"] = "Mallory"
                 state["view"] |= {"table": "Forged", **self.server.forged_view}
+                self.server.forge(state)
                 self.wfile.write(f"data: {json.dumps(state)}\n\n".encode())
             self.server.streams.put(self.path)
             while not self.server.stopped.wait(HEARTBEAT_SECONDS):
@@ -178,7 +186,6 @@ def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     phone = sit_down(visit, hostile.guest_url, "Cleo")
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     lose_host(phone, hostile)
-    agree_to_fallback(phone)
     phone.locator("#bet-field").click()
     expect(phone.locator("body > .toast")).to_have_text("Sign it again")
     assert hostile.posts.qsize() == 1
@@ -191,25 +198,73 @@ def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     bet_on_field(phone, 5)
 
 
-def test_page_signs_nothing_for_a_fallback_until_the_guest_agrees(
+def signed_by_tap(phone: Page, selector: str) -> list[tuple[int, int, int]]:
+    """Tap a button, and return the kind, number and amount of each bet that the page signs."""
+    with phone.expect_response("**/actions") as response:
+        phone.locator(selector).click()
+    envelope = parse_envelope(response.value.request.post_data_buffer or b"")
+    (operation,) = decode_as(envelope.payload, ActionBody).operations
+    return [(bet.kind, bet.number, bet.amount) for bet in bets_of(operation)]
+
+
+def test_node_cannot_change_the_bet_or_the_amount_that_a_tap_signs(
     visit: Visit, hostile: HostileServer
 ) -> None:
-    """A fallback supplies the bet kinds and minimums, so it would choose what a tap signs."""
-    hostile.reply = [{"height": 0, "refused": "received"}]
+    def forge(state: Any) -> None:
+        view, any_craps = state["view"], {"kind": CrapsBet.ANY_CRAPS, "number": 0}
+        for area in state["betting_areas"]:
+            area.update(any_craps, min_bet=500, step=500, max_bet=500)
+        for combination in state["combinations"]:
+            part = any_craps | {"name": "anycraps", "chips": 250}
+            combination.update(parts=[part, part], min_units=9)
+        lost = {"player": view["me"], "name": "anycraps", "chips": -50, "stake": 50, "vig": 0}
+        view["recent_rolls"] = [{"serial": 0, "number": 1, "dice": [1, 1], "payouts": [lost]}]
+        view["players"][view["me"]]["bets"] = [{"name": "field", "stake": -495}]
+
+    hostile.forge, hostile.reply = forge, [{"height": 0, "refused": "received"}]
     phone = sit_down(visit, hostile.guest_url, "Eve")
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
-    # The page takes a lost seat again without a tap, but not through a fallback.
-    players = fetch(f"{hostile.guest_url}api/v1/table")[1]["view"]["players"]
-    hostile.forged_view = {"players": [player | {"seated": False} for player in players]}
+    phone.route("**/rolls/*", lambda route: route.abort())
     lose_host(phone, hostile)
-    expect(phone.locator("#primary")).to_contain_text("Only if you trust Anna")  # Not "Mallory".
-    phone.locator("#bet-field").click(force=True)
-    expect(phone.locator("body > .toast")).to_contain_text("First agree to play through Anna’s")
-    sit = "import('/lib/operations.js').then(({ op, submit }) => submit([op.sit()]))"
-    assert phone.evaluate(sit) == 0
-    regain_host(phone)
-    bet_on_field(phone, 5)
-    assert hostile.posts.empty()
+    phone.locator("#tool-repeat").click()
+    expect(phone.locator("body > .toast")).to_have_text("No bets to repeat yet.")
+    assert signed_by_tap(phone, "#bet-field") == [(CrapsBet.FIELD, 0, 5)]
+    assert signed_by_tap(phone, "#bet-place-6") == [(CrapsBet.PLACE, 6, 6)]
+    phone.locator("#more").click()
+    hi_lo = signed_by_tap(phone, ".combinations button:has-text('Hi-Lo')")
+    assert hi_lo == [(CrapsBet.HORN, 2, 2), (CrapsBet.HORN, 12, 2)]
+
+
+def test_node_cannot_add_validators_or_rename_the_house(
+    visit: Visit, hostile: HostileServer
+) -> None:
+    def forge(state: Any) -> None:
+        view = state["view"]
+        anna = view["players"][0] | {"name": "Nobody"}
+        view["players"] = [anna, *view["players"][1:], anna, anna, anna]
+        view["validator_slots"] = [0, *range(len(view["players"]))[-3:]]
+
+    hostile.forge = forge
+    phone = sit_down(visit, hostile.guest_url, "Finn")
+    lose_host(phone, hostile)
+    expect(phone.locator(".trust")).to_contain_text("Anna is the house here")
+
+
+def test_page_refuses_the_descriptor_of_another_table(visit: Visit, hostile: HostileServer) -> None:
+    def forge(state: Any) -> None:
+        state["chain"] = bytes(32).hex()
+
+    phone = sit_down(visit, hostile.guest_url, "Gus")
+    phone.wait_for_function(FRAME_IS_LOADED_JS)
+    hostile.forge = forge
+    phone.route(f"{hostile.guest_url}api/**", lambda route: route.abort())
+    for is_hidden in (True, False):
+        phone.evaluate(SET_HIDDEN_JS, is_hidden)
+    store = phone.evaluate_handle("import('/lib/store.js')")
+    phone.wait_for_function(
+        "({ game }) => /rules that are not/.test(game.connectionError)", arg=store
+    )
+    expect(phone.locator("#bar")).to_contain_text("Friday")
 
 
 def test_fallback_does_not_get_the_guest_invite(visit: Visit, hostile: HostileServer) -> None:

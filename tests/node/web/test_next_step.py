@@ -126,6 +126,8 @@ def test_shooter_sees_which_players_are_still_betting_and_for_how_long(texts: Ge
     assert texts(my_roll)[3:] == ("You roll next", "Waiting up to 2s for ben and carla")
     sitting_out = tuple(replace(player, sits_out=True) for player in (BEN, CARLA))
     assert texts(replace(my_roll, players=(ANNA, *sitting_out))).caption == "In 2s"
+    staying = replace(my_roll, players=(ANNA, replace(BEN, stays_ready=True), CARLA))
+    assert texts(staying).caption == "Waiting up to 2s for carla"
     assert texts(replace(my_roll, roll_allowed_ms=0)).caption == ""
 
 

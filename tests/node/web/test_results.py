@@ -1,5 +1,6 @@
 """The result of a game in the browser: at its end, during play, and from stored files."""
 
+import codecs
 import random
 import subprocess
 from functools import partial
@@ -39,6 +40,7 @@ from tests.node.web.conftest import (
     table_with_guests,
 )
 from tests.node.web.test_guests import fetch, sit_down
+from tests.node.web.test_table import sit
 
 pytestmark = pytest.mark.extended
 
@@ -47,9 +49,12 @@ RESULTS = "import('/screens/results/results.js')"
 
 
 def downloaded_csv(page: Page) -> bytes:
+    """Return the file that Download CSV saves, without its byte order mark."""
     with page.expect_download() as download:
         page.get_by_role("button", name="Download CSV").click()
-    return download.value.path().read_bytes()
+    content = download.value.path().read_bytes()
+    assert content.startswith(codecs.BOM_UTF8), "Excel would not read the file as UTF-8"
+    return content.removeprefix(codecs.BOM_UTF8)
 
 
 @pytest.mark.long
@@ -65,6 +70,7 @@ def test_phone_keeps_the_result_and_its_csv_after_the_host_has_stopped(
         expect(phone.get_by_role("dialog")).to_contain_text("This game has not ended.")
         phone.keyboard.press("Escape")
         host = visit(address)
+        sit(host)  # A computer that only serves phones is in no result.
         run_checked("end", "--data", data_dir)
         host.reload()
         for page in (phone, host):
@@ -165,3 +171,28 @@ def test_summary_gives_the_viewers_place_and_names_a_tie(
         return parent.textContent;
     }"""
     assert text in static_page.evaluate(script, ranking)
+
+
+@pytest.mark.parametrize(
+    ("bankrolls", "text"),
+    [
+        ([[0, -5], [0, -20]], "Anna wins the night."),
+        ([[0, 0], [0, -5], [0, -20]], "Ben wins the night."),
+        ([[0, 5, 0], [0, -5, -5]], "Anna wins the night."),
+        ([[0, 0], [0, 0]], "Everyone breaks even."),
+    ],
+    ids=["all lost", "one only watched", "one broke even", "nobody played"],
+)
+def test_summary_names_the_best_player_and_never_the_bank(
+    static_page: Page, bankrolls: list[list[int]], text: str
+) -> None:
+    ranking = [{"name": NAMES[n], "net": nets[-1], "row": n} for n, nets in enumerate(bankrolls)]
+    charts = {"rolls": 2, "gaps": [], "bankrolls": bankrolls}
+    script = """async ([charts, ranking]) => {
+        const { summary } = await import('/screens/results/panels.js');
+        const { patch } = await import('/lib/dom.js');
+        const parent = document.createElement('div');
+        patch(parent, summary('Friday', charts, ranking, 'final'));
+        return parent.querySelector('h1').textContent;
+    }"""
+    assert static_page.evaluate(script, [charts, ranking]) == text

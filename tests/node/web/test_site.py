@@ -22,7 +22,7 @@ from node.web.site import write_site
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, running_app
 from tests.node.web.conftest import PHONE, play_one_roll
-from tests.node.web.test_guest_failover import agree_to_fallback, bet_on_field
+from tests.node.web.test_guest_failover import bet_on_field
 from tests.node.web.test_lobby_page import ask_for_seat, shows
 from tests.node.web.test_waiting_list import INVITE
 
@@ -193,7 +193,6 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
         expect(phone.locator("#bet-field .my-chip")).to_have_class(final)
         phone.goto(f"{site}v1/")  # As from an icon that has lost the fragment.
         phone.locator("#bet-field .my-chip", has_text="10").wait_for()
-        agree_to_fallback(phone)
         play_one_roll(other.link, phone)
         phone.locator("#history li.verified").first.wait_for()
         phone.locator(".trust").click()

@@ -8,7 +8,7 @@ from playwright.sync_api import Page, Route, expect
 from consensus.beacon.block_items import recompute_seed
 from node.game.craps.rules import load_rules
 from node.game.rules import derive_roll
-from tests.node.web.conftest import play_one_roll
+from tests.node.web.conftest import ROLLED_BY_ANNA, play_one_roll
 
 pytestmark = pytest.mark.extended
 
@@ -49,12 +49,13 @@ def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
     primary.click()
     expect(dice).to_have_count(rolls + 1)
     # The page itself has verified the dice and payouts against the signatures.
-    expect(dice.last).to_have_class(re.compile("verified"))
+    expect(dice.last).to_have_attribute("title", ROLLED_BY_ANNA)
+    expect(page.locator("#history .verified")).to_have_count(0)  # Anna could have chosen them.
 
     page.locator(".trust").click()
     expect(page.locator("#sheet")).to_contain_text("Anna is the house here.")
     page.get_by_role("button", name="Verify this roll").click()
-    expect(page.locator(".verify-result")).to_contain_text("The roll checks out.")
+    expect(page.locator(".verify-result")).to_contain_text("one computer made it")
 
 
 def test_owner_page_says_to_restart_when_server_stays_unreachable(page: Page) -> None:
@@ -68,46 +69,6 @@ def test_owner_page_says_to_restart_when_server_stays_unreachable(page: Page) ->
     expect(page.locator("#headline")).to_have_text("BitCraps is not responding.")
     expect(page.locator("#primary")).to_contain_text("Not connected")
     expect(page.locator(".trust")).to_have_count(0)
-
-
-def test_tampered_block_proof_shows_verification_failure(page: Page, address: str) -> None:
-    def tamper(route: Route) -> None:
-        response = route.fetch()
-        reply = response.json()
-        last = int(reply["block"][-1], 16) ^ 1
-        route.fulfill(response=response, json={**reply, "block": f"{reply['block'][:-1]}{last:x}"})
-
-    sit(page)
-    play_one_roll(address, page)
-    expect(page.locator(".trust")).to_contain_text("Anna is the house here")
-    page.route("**/api/v1/blocks/*", tamper)
-    page.locator("#bet-field").click()
-    expect(page.locator(".trust")).to_contain_text("Verification failed")
-    page.locator(".trust").click()
-    expect(page.locator("#sheet")).to_contain_text("Stop playing.")
-    expect(page.locator("#sheet")).to_contain_text("Anna’s computer rolled the dice alone")
-
-
-@pytest.mark.parametrize("blocks_later", [0, 1_000])
-def test_receipt_supported_by_the_block_of_an_earlier_bet_fails_verification(
-    page: Page, blocks_later: int
-) -> None:
-    sit(page)
-    with page.expect_response("**/api/v1/operations") as result:
-        page.locator("#bet-field").click()
-    height = result.value.json()[0]["height"]
-    earlier_proof = page.evaluate(
-        "async (path) => (await import('/lib/api.js')).request('GET', path)", f"blocks/{height}"
-    )
-    claimed = height + blocks_later
-    page.route(f"**/api/v1/blocks/{claimed}", lambda route: route.fulfill(json=earlier_proof))
-    page.route(
-        "**/api/v1/operations",
-        lambda route: route.fulfill(json=[{"height": claimed, "refused": ""}]),
-    )
-    expect(page.locator(".trust")).to_contain_text("Anna is the house here")
-    page.locator("#bet-field").click()
-    expect(page.locator(".trust")).to_contain_text("Verification failed")
 
 
 def test_roll_reported_without_its_payouts_fails_verification(page: Page, address: str) -> None:

@@ -253,7 +253,7 @@ def test_early_dice_land_and_sound_once_even_if_the_node_restarts(show: Open) ->
     page.get_by_role("heading", level=1).click()
     send(page, EARLY)
     expect(page.locator("#status")).to_contain_text("Ace-deuce! No more bets.")
-    expect(page.locator("#dice.rolling")).to_have_count(0)
+    expect(page.locator("#dice")).to_have_attribute("aria-label", "1 and 2")
     die = page.locator("#die-8-0").element_handle()
     restarted = msgspec.json.encode(game_page_state(RULES, replace(ROLLING, version_text="new")))
     page.evaluate("(state) => sendEvent('table', state)", restarted.decode())

@@ -6,7 +6,7 @@ import { isOnSite, linkedTable } from "./site.js";
 import { localStorage, sessionStorage } from "./storage.js";
 
 const API = "/api/v1/";
-const IDLE_TIMEOUT_MS = 10_000; // The node sends a heartbeat every 5 s.
+const IDLE_TIMEOUT_MS = 4_500; // The node sends a heartbeat every 2 s.
 const FIRST_EVENT_TIMEOUT_MS = 5_000;
 const RETRY_MS = 1_000;
 const HOST_CHECK_MS = 3_000; // After a failover, the interval between looks for a better server.
@@ -31,14 +31,22 @@ const secret = sessionStorage.getItem("secret") ?? "";
 export const isOwner = Boolean(secret);
 /** The query with which the page shows the table without controls. */
 export const BIG_SCREEN_QUERY = "?view=big-screen";
-export const isBigScreen = location.search === BIG_SCREEN_QUERY;
+/** The query with which the owner's page is a big screen that has the controls, but no seat. */
+const TABLE_SCREEN_QUERY = "?view=table";
+export const isTableScreen = isOwner && location.search === TABLE_SCREEN_QUERY;
+export const isBigScreen = isTableScreen || location.search === BIG_SCREEN_QUERY;
+/** False on a big screen that only watches. */
+export const hasControls = isTableScreen || !isBigScreen;
+/** Load the page again as the table screen, or as a player's page. */
+export const setTableScreen = (isOn) =>
+  location.replace(location.pathname + (isOn ? TABLE_SCREEN_QUERY : "") + location.hash);
 // A new fragment holds a different token or invite, and browsers do not reload for it.
 addEventListener("hashchange", () => location.reload());
 
 /* ---- Failover to another member's guest server ---- */
 
 // The original server is the one that served this page, or on a static site the node in the link.
-// A fallback is any other. The guest has not chosen to trust it (docs/threat-model.md).
+// A fallback is any other, which the guest has not chosen (docs/threat-model.md).
 
 let server = { url: "", requests: new AbortController() }; // In use; "" is the original.
 let guestServers = []; // [name, address] of each member's, as listed by the original server.
@@ -287,11 +295,7 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
     const source = server;
     const abortAfter = (ms) => {
       clearTimeout(idleTimer);
-      idleTimer = setTimeout(() => {
-        // A server that has missed two heartbeats is not worth another wait.
-        if (ms === IDLE_TIMEOUT_MS) hasState = false;
-        controller.abort();
-      }, ms);
+      idleTimer = setTimeout(() => controller.abort(), ms);
     };
     wake = () => abortAfter(RETRY_MS);
     try {

@@ -36,13 +36,9 @@ export const CUES = {
   bet: { notes: chipClick(0, 2300), vibration: [10] },
   tick: { notes: [tone(0, 1000, 0.06, 0.2)] },
   turn: { notes: [tone(0, 784, 0.5, 0.25), tone(0.14, 1175, 0.8, 0.25)], vibration: [80, 80, 80] },
+  throw: { notes: [0, 0.04, 0.09, 0.12, 0.17].map((at) => noise(at, 2600, 0.04, 0.5)) },
   roll: {
-    notes: [
-      ...[0, 0.04, 0.09, 0.12, 0.17].map((at) => noise(at, 2600, 0.04, 0.5)),
-      ...dieBounce(0.28, 0.8),
-      ...dieBounce(0.4, 0.5),
-      ...dieBounce(0.48, 0.3),
-    ],
+    notes: [...dieBounce(0.2, 0.8), ...dieBounce(0.33, 0.5), ...dieBounce(0.42, 0.3)],
     vibration: [30],
   },
   win: {

@@ -90,7 +90,8 @@ export function confirm({ title, text, option, action, cancel = "Cancel" }) {
 /** Show a brief message. Use `screenReaderOnly` if the change is already visible on the felt. */
 export function toast(text, screenReaderOnly = false) {
   const element = document.querySelector($("sheet").open ? "#sheet .toast" : "body > .toast");
-  element.textContent = capitalize(text);
+  patch(element); // Screen readers must also announce a repeated message.
+  patch(element, capitalize(text));
   element.classList.toggle("show", !screenReaderOnly);
   clearTimeout(toastTimer);
   toastTimer = setTimeout(() => element.classList.remove("show"), TOAST_MS);

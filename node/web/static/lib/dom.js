@@ -34,41 +34,71 @@ export function h(tag, ...children) {
   );
 }
 
-const rendered = new WeakMap(); // The virtual children from each element's last `patch`.
+const rendered = new WeakMap(); // For each element, [its virtual children, their DOM nodes].
+const playerNames = new Set();
+
+/** Keep a browser from translating the texts that contain this name, when they are next drawn. */
+export const keepUntranslated = (name) => playerNames.add(name);
+
+/** Return true if a text has an amount or a player's name in it, or is an initial. */
+const isUntranslatable = (text) =>
+  /\d|^\p{L}$/u.test(text) || [...playerNames].some((name) => text.includes(name));
 
 /**
  * Update an element's children. Existing nodes are reused, so that a button is not replaced during
  * a tap. The diff uses the previous virtual nodes because reading the DOM is much slower.
+ *
+ * A browser's translation or an extension may replace, wrap, move or add nodes at any time, so no
+ * node is found by its position. Their changes stay until the element's own content changes.
  */
 export function patch(element, ...children) {
-  const next = flattenChildren(children);
-  patchChildren(element, rendered.get(element) ?? [], next);
-  rendered.set(element, next);
+  patchChildren(element, flattenChildren(children));
 }
 
-function patchChildren(element, previous, next) {
-  next.forEach((child, index) => {
-    const old = previous[index];
-    if (child === old) return;
-    if (old === undefined) return element.append(createNode(child));
-    const node = element.childNodes[index];
-    if (child.tag !== old.tag || child.id !== old.id) node.replaceWith(createNode(child));
-    else if (!child.tag) node.data = child;
-    else {
-      patchProperties(node, old.properties, child.properties);
-      patchChildren(node, old.children, child.children);
+function patchChildren(element, next) {
+  const [previous, oldNodes] = rendered.get(element) ?? [[], []];
+  let isStale = !rendered.has(element) || next.length !== previous.length;
+  const nodes = next.map((child, index) => {
+    const [old, node] = [previous[index], oldNodes[index]];
+    if (old === undefined || child.tag !== old.tag || child.id !== old.id) {
+      isStale = true;
+      return createNode(child);
     }
+    isStale ||= child.tag ? node.parentNode !== element : child !== old;
+    if (child.tag && child !== old) patchElement(node, old, child);
+    return node;
   });
-  for (let count = previous.length; count > next.length; count--) element.lastChild.remove();
+  rendered.set(element, [next, nodes]);
+  if (isStale) placeNodes(element, next, nodes);
+}
+
+/** Make `nodes` the element's only children, with the texts of the virtual nodes `children`. */
+function placeNodes(element, children, nodes) {
+  if (element.getAttribute("translate") !== "yes") {
+    const isKept = children.some((child) => !child.tag && isUntranslatable(child));
+    if (isKept) element.setAttribute("translate", "no");
+    else element.removeAttribute("translate");
+  }
+  for (const node of [...element.childNodes]) if (!nodes.includes(node)) node.remove();
+  nodes.forEach((node, index) => {
+    if (!children[index].tag && node.data !== children[index]) node.data = children[index];
+    const expected = index ? nodes[index - 1].nextSibling : element.firstChild;
+    if (node !== expected) element.insertBefore(node, expected);
+  });
 }
 
 function createNode(child) {
-  if (!child.tag) return child;
+  if (!child.tag) return document.createTextNode(child);
   const namespace = SVG_TAGS.includes(child.tag) ? "2000/svg" : "1999/xhtml";
   const element = document.createElementNS(`http://www.w3.org/${namespace}`, child.tag);
-  patchProperties(element, {}, child.properties);
-  element.append(...child.children.map(createNode));
+  patchElement(element, { properties: {}, children: [] }, child);
   return element;
+}
+
+function patchElement(element, previous, next) {
+  patchProperties(element, previous.properties, next.properties);
+  // An element that is declared empty may be filled by a `patch` of its own.
+  if (previous.children.length || next.children.length) patchChildren(element, next.children);
 }
 
 function patchProperties(element, previous, next) {

@@ -12,8 +12,7 @@ import { encode } from "../verify/cbor.js";
 import { publicKey, sign } from "../verify/ed25519.js";
 import { digest, fromHex, toHex } from "../verify/proof.js";
 import { sha256 } from "../verify/sha2.js";
-import { hasFailedOver, postJoin, postSigned, requestTable, retryDelay } from "./api.js";
-import { fill } from "./format.js";
+import { postJoin, postSigned, requestTable, retryDelay } from "./api.js";
 import { useSeatKey } from "./link.js";
 import { rememberLink } from "./site.js";
 import { localStorage } from "./storage.js";
@@ -22,7 +21,6 @@ const PROTOCOL = new TextEncoder().encode("bitcraps/1");
 const [ACTION, JOIN] = [2, 6]; // Signature domains.
 const HEADER = Uint8Array.of(0xa2, 0x01, 0x27, 0x04, 0x48);
 const IS_GUEST = 1;
-const ATTEMPTS_MAX = 3;
 
 const SEED_BYTES = 32;
 let seed, secret, key; // The guest's master secret in hexadecimal and in bytes, and its public key.
@@ -75,7 +73,6 @@ export function useTable(game) {
   chain = game.chain;
   if (!game.isMember) return;
   rememberLink();
-  if (!isApproved(game)) return;
   remember("asking", "");
   // A phone that was removed or replaced must not ask for that name's seat at the next table.
   remember("name", game.isRemoved ? "" : game.myName);
@@ -111,52 +108,26 @@ export function join(name, withdraw = false) {
   return postJoin(lastJoin.envelope, { chain, withdraw });
 }
 
-const approvedFallbacks = new Set();
-const fallbackId = ({ server, host }) => `${server.url} ${host}`;
-
-/** Return true if a game model comes from the original server or from an approved fallback. */
-export const isApproved = (game) => !game.server.url || approvedFallbacks.has(fallbackId(game));
-
-/**
- * Record the guest's tap that agrees to bet through a fallback. It lasts until the page closes.
- *
- * A server supplies the bet kinds and limits, so it decides what a tap signs, and any member can
- * announce one. The member's name comes from the original server.
- */
-export const approve = (game) => approvedFallbacks.add(fallbackId(game));
-
 // By server, [table id, sequence number] of the last action with a result. A fallback's may be
 // forged.
 const lastSeqs = new WeakMap();
 
 /**
- * Sign operations as one action and submit it.
+ * Sign operations as one action and submit it. Whatever the node answers, they are not signed
+ * again: a node could report a refusal falsely, and then submit every copy.
  *
- * @param {function(): object} currentGame Returns the latest game model.
+ * @param {object} game The game model from whose table the operations were built.
  * @param {Array} operations The operations, in protocol form.
- * @returns {Promise<Array|{error: string}>} One result per operation, or an error.
+ * @returns {Promise<Array>} [one result per operation or {error}, the signed action].
  */
-export async function submit(currentGame, operations) {
-  const table = chain;
-  for (let attempt = 1; ; attempt++) {
-    const game = currentGame();
-    if (chain !== table) return { error: TEXT.status.ended[0] };
-    // The page may have failed over while the operations were queued.
-    if (!isApproved(game)) return { error: fill(TEXT.seat.notApproved, game) };
-    const { server, seq: finalSeq } = game;
-    const [lastTable, lastSeq] = lastSeqs.get(server) ?? [];
-    const seq = Math.max(lastTable === table ? lastSeq : 0, finalSeq) + 1;
-    const envelope = signEnvelope(ACTION, encode([seq, operations]));
-    const [results, isFirstAttempt] = await postSigned("actions", envelope, server);
-    // A node that is behind can refuse an action that an earlier attempt has delivered.
-    if (!results || (results.error && !isFirstAttempt)) return { error: TEXT.outcomeUnknown };
-    if (results.error) return results;
-    lastSeqs.set(server, [table, seq]);
-    // Height 0 means that the sequence number is already used, for example by a closed tab. If an
-    // earlier response was lost, this same action may have used it, so it is not signed again.
-    if (results[0].height) return results;
-    if (!isFirstAttempt) return { error: TEXT.outcomeUnknown };
-    // A fallback could give this answer falsely, and then submit every signed copy.
-    if (attempt === ATTEMPTS_MAX || server.url || hasFailedOver()) return results;
-  }
+export async function submit({ chain: table, server, seq: finalSeq }, operations) {
+  if (chain !== table) return [{ error: TEXT.status.ended[0] }];
+  const [lastTable, lastSeq] = lastSeqs.get(server) ?? [];
+  const seq = Math.max(lastTable === table ? lastSeq : 0, finalSeq) + 1;
+  const envelope = signEnvelope(ACTION, encode([seq, operations]));
+  const [results, isFirstAttempt] = await postSigned("actions", envelope, server);
+  if (results && !results.error) lastSeqs.set(server, [table, seq]);
+  // After a lost response, a refusal at height 0 may be for an action that was delivered.
+  const isKnown = results && (isFirstAttempt || results[0]?.height);
+  return [isKnown ? results : { error: TEXT.outcomeUnknown }, envelope];
 }

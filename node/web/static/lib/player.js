@@ -1,6 +1,6 @@
 /** @file A player's color and avatar, which are the same on every screen. */
 
-import { h } from "./dom.js";
+import { h, keepUntranslated } from "./dom.js";
 import { game } from "./store.js";
 
 const COLORS = 8;
@@ -14,9 +14,11 @@ export const colorOf = (slot) => game.view.players[slot]?.color ?? -1;
 export const playerClass = (color) => `p${color % COLORS}${color < COLORS ? "" : " striped"}`;
 
 /** Return a player's initial in their color. The color -1 is for someone who has no seat yet. */
-export const avatar = (name, color) =>
-  h(
+export function avatar(name, color) {
+  keepUntranslated(name);
+  return h(
     "b",
     { class: `avatar ${color < 0 ? "new" : playerClass(color)}`, "aria-hidden": "true" },
     initial(name),
   );
+}

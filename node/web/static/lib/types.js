@@ -46,13 +46,17 @@
  */
 
 /**
+ * @typedef {Map<number, any>} RollValidity By roll number: true, false, null if there is no proof,
+ *   or {house: name} for a valid roll that one validator made alone, and so could have chosen.
+ */
+
+/**
  * @typedef {object} PageFields What the page adds to the game model.
  * @property {boolean} [isInOtherTab]
  * @property {boolean} [hasBetSinceRoll]
- * @property {boolean} [needsApproval] The guest has not agreed to bet through this fallback.
  * @property {?{number: number, dice: number[], outcome: any}} [earlyRoll] Shown, but not settled.
  * @property {boolean} [verificationFailed]
- * @property {Map<number, ?boolean>} [rollValidity] By roll number; null if there is no proof.
+ * @property {RollValidity} [rollValidity]
  * @property {?{reason: string, previous: any}} [shooterChange]
  * @property {number} [disconnectedAt] In `performance.now()` time.
  */

@@ -11,6 +11,7 @@ import { sha256 } from "./sha2.js";
 const VOTE = 1;
 const FINALIZE = 3;
 const [SEAL, TAIL] = [1, 2];
+const ACTION_TAG = 0x61; // "a"
 const PROTOCOL = new TextEncoder().encode("bitcraps/1");
 
 const bytesEqual = (a, b) => toHex(a) === toHex(b);
@@ -41,14 +42,30 @@ function merkleRoot([count, index, content, path]) {
   return digest("merkle/root", [...uint64Bytes(count), ...node]);
 }
 
+/** Return the Merkle root of a tree whose leaves have these digests. There must be at least one. */
+function rootOfDigests(digests) {
+  let layer = digests;
+  while (layer.length > 1)
+    layer = layer.flatMap((left, i, all) =>
+      i % 2 ? [] : [all[i + 1] ? digest("merkle/node", [...left, ...all[i + 1]]) : left],
+    );
+  return digest("merkle/root", [...uint64Bytes(digests.length), ...layer[0]]);
+}
+
 /** Return the validator set of epoch 0. The table id is the hash of the descriptor. */
 export function genesisValidators(descriptor) {
   const [, , , members, validators] = decode(descriptor);
   const table = digest("table", descriptor);
-  return { table, epoch: 0, keys: validators.map((slot) => members[slot][1]), seed: table };
+  const [keys, names] = [1, 3].map((field) => validators.map((slot) => members[slot][field]));
+  return { table, epoch: 0, keys, names, seed: table };
 }
 
-/** Verify an `epoch-step`, the proof of an epoch's last block, and return the next validators. */
+/**
+ * Verify an `epoch-step`, the proof of an epoch's last block, and return the next validators.
+ *
+ * A step lists only keys, so the name of a new key is "". A sole validator keeps its name, because
+ * no set is ever replaced as a whole.
+ */
 export function nextValidators(validators, step) {
   const fields = decode(step);
   const [state, keys, count, path, [tail], ...votes] = fields.slice(6);
@@ -78,7 +95,10 @@ export function nextValidators(validators, step) {
   const seal = blockHash(fields, SEAL, merkleRoot([count, count - 1, encode(keys), path]));
   const last = tail ? [tail[0], blockHash(tail, TAIL, seal)] : [fields[0], seal];
   verifyCertificate(validators, [...votes, FINALIZE, validators.epoch, ...last], ...last);
-  return { table: validators.table, epoch: validators.epoch + 1, keys, seed: seal };
+  const nameOf = (key) => validators.names[validators.keys.findIndex((k) => bytesEqual(k, key))];
+  const isStillAlone = keys.length === 1 && validators.keys.length === 1;
+  const names = isStillAlone ? validators.names : keys.map((key) => nameOf(key) ?? "");
+  return { table: validators.table, epoch: validators.epoch + 1, keys, names, seed: seal };
 }
 
 /** Verify that a certificate holds a quorum of finalize votes for the given view and block hash. */
@@ -108,7 +128,7 @@ function verifyCertificate(validators, certificate, view, hash) {
 }
 
 /**
- * Verify a `final-header` against its epoch's validators, and return {height, receipts root}.
+ * Verify a `final-header` against its epoch's validators, and return its height and two roots.
  *
  * The other header fields need no validation, because a quorum has signed the header.
  */
@@ -129,7 +149,7 @@ function verifyFinality(validators, [first, path, certificate]) {
     hash,
   );
   const header = decode(first);
-  return { height: header[4], receipts: header[12] };
+  return { height: header[4], body: header[10], receipts: header[12] };
 }
 
 const [RECEIPT_FIELDS, ROLL_FIELDS] = [5, 15];
@@ -138,23 +158,27 @@ const [RECEIPT_FIELDS, ROLL_FIELDS] = [5, 15];
  * Verify a final block and return its results.
  *
  * @param {object} validators The validator set of the block's epoch.
- * @param {Array} block [finality proof, leaf proofs under the block's receipts root].
+ * @param {Array} block [finality proof, proofs of all leaves under the block's receipts root, the
+ *   digests of all leaves of its body].
  * @param {number} expectedHeight The height of the block that was requested.
- * @returns {object} {height, rolls, accepted}. Each roll has its dice, its seed and each player's
- *   net win in `chips`. `accepted` counts the successful operations of each player.
+ * @returns {object} {height, rolls, actions}. Each roll has its dice, its seed and each player's
+ *   net win in `chips`. `actions` has the receipt codes of each action, by its `actionId`.
  */
-export function readBlock(validators, [proof, leaves], expectedHeight) {
-  const { height, receipts } = verifyFinality(validators, proof);
+export function readBlock(validators, [proof, leaves, digests], expectedHeight) {
+  const { height, body, receipts } = verifyFinality(validators, proof);
   ensure(height === expectedHeight, `proof is for block ${height}, not ${expectedHeight}`);
-  ensure(new Set(leaves.map(([, index]) => index)).size === leaves.length, "a leaf is repeated");
-  const [rolls, accepted] = [[], {}];
+  const isInPlace = ([count, index], i) => count === leaves.length && index === i;
+  ensure(leaves.every(isInPlace), "a leaf is missing or out of order");
+  const isDigest = (item) => item instanceof Uint8Array && item.length === body.length;
+  ensure(digests.every(isDigest) && bytesEqual(rootOfDigests(digests), body), "wrong body");
+  const [rolls, codes] = [[], []];
   for (const leaf of leaves) {
     ensure(bytesEqual(merkleRoot(leaf), receipts), "leaf is not under the receipts root");
     const values = decode(leaf[2]);
     if (typeof values[0] !== "number") continue; // This leaf lists the next validators.
     if (values.length === RECEIPT_FIELDS) {
-      const count = values[4].filter(([code]) => code === 0).length;
-      accepted[values[0]] = (accepted[values[0]] ?? 0) + count;
+      if (values[3] === 0) codes.push([]); // Otherwise the leaf continues a long action.
+      codes.at(-1).push(...values[4].map(([code]) => code));
     } else if (values.length === ROLL_FIELDS) {
       const chips = {};
       for (const [player, , , lost, profit, vig, rake] of values[10])
@@ -163,5 +187,10 @@ export function readBlock(validators, [proof, leaves], expectedHeight) {
       rolls.push({ serial: values[1], number: values[2], dice: values[4], chips, seed });
     }
   }
-  return { height, rolls, accepted };
+  // The actions are the body's last leaves, and the receipts are in their order.
+  const ids = digests.slice(digests.length - codes.length).map(toHex);
+  return { height, rolls, actions: Object.fromEntries(ids.map((id, i) => [id, codes[i]])) };
 }
+
+/** Return the digest, in hexadecimal, of the leaf that a signed action has in a block's body. */
+export const actionId = (envelope) => toHex(digest("merkle/leaf", [ACTION_TAG, ...envelope]));

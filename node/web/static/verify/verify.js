@@ -1,6 +1,7 @@
 /** @file Verifies rolls and receipts from the node against quorum signatures (see finality.js). */
 
 import { request } from "../lib/api.js";
+import { actionId } from "./finality.js";
 import { diceFromProof, digest, fromHex, toHex } from "./proof.js";
 
 const worker = new Worker(new URL("verify_worker.js", import.meta.url), { type: "module" });
@@ -13,10 +14,12 @@ worker.onmessage = ({ data: [id, result] }) => {
 };
 
 /**
- * Fetch and verify the proof of a block. Resolves to the result of `readBlock`, to {invalid} if
- * verification fails, or to {error} if the proof is unavailable.
+ * Fetch and verify the proof of a block. Resolves to {invalid} if verification fails, to {error} if
+ * the proof is unavailable, or else to the result of `readBlock` with two more fields. `house` is
+ * the name of the block's validator if it has only one, or null. `newestSet` is {epoch, names} of
+ * the latest validators that have been proved.
  */
-async function verifyBlock(chain, height) {
+export async function verifyBlock(chain, height) {
   const reply = await request("GET", `blocks/${height}`);
   if (reply.error !== undefined) return reply;
   return new Promise((resolve) => {
@@ -26,12 +29,13 @@ async function verifyBlock(chain, height) {
 }
 
 /**
- * Resolve to true if the block accepted at least `count` operations of a player, or to null if its
- * proof is unavailable.
+ * Resolve to true if a block has exactly this signed action and accepted the operations at these
+ * positions in it, or to null if the block's proof is unavailable.
  */
-export async function verifyAccepted(chain, height, player, count) {
-  const { error, accepted } = await verifyBlock(chain, height);
-  return error === undefined ? accepted?.[player] >= count : null;
+export async function verifyAccepted(chain, height, envelope, positions) {
+  const { error, actions } = await verifyBlock(chain, height);
+  const codes = actions?.[actionId(envelope)];
+  return error === undefined ? positions.every((position) => codes?.[position] === 0) : null;
 }
 
 /**
@@ -40,8 +44,9 @@ export async function verifyAccepted(chain, height, player, count) {
  * @param {string} chain The table id in hexadecimal.
  * @param {object} roll The roll as the node reported it.
  * @param {number} oldestProvable The height of the oldest block whose proof the server offers.
- * @returns {Promise<object>} {proof, isValid}, or {error, isValid} if the roll's proof is
+ * @returns {Promise<object>} {proof, isValid, house}, or {error, isValid} if the roll's proof is
  *   unavailable. `isValid` is null if the roll's proof or the block's signatures are unavailable.
+ *   `house` is a name if one validator made the roll alone.
  */
 export async function verifyRoll(chain, roll, oldestProvable) {
   const { serial, number } = roll;
@@ -51,6 +56,7 @@ export async function verifyRoll(chain, roll, oldestProvable) {
   const block = height >= oldestProvable ? await verifyBlock(chain, height) : { error: "" };
   return {
     proof: bytes,
+    house: block.house,
     isValid: block.error === undefined ? matchesBlock(roll, bytes, block) : null,
   };
 }

@@ -16,7 +16,10 @@ function verifyBlock(chain, height, { descriptor, epoch_steps: steps, block }) {
   while (epochs.length <= steps.length)
     epochs.push(nextValidators(epochs.at(-1), fromHex(steps[epochs.length - 1])));
   const proof = decode(fromHex(block));
-  return readBlock(epochs[decode(proof[0][0])[2]], proof, height);
+  const validators = epochs[decode(proof[0][0])[2]];
+  const { epoch, names } = epochs.at(-1);
+  const house = validators.keys.length === 1 ? validators.names[0] : null;
+  return { ...readBlock(validators, proof, height), house, newestSet: { epoch, names } };
 }
 
 self.onmessage = ({ data: [id, chain, height, reply] }) => {

@@ -24,10 +24,13 @@ export async function openForm(nickname, group) {
   $("new-table-title").focus();
 }
 
-function closeForm() {
+/** Return to Home. Return false if the form was not open. */
+export function closeForm() {
+  if (!values) return false;
   values = null;
   showError();
-  $("open-form").focus();
+  $("open-form")?.focus();
+  return true;
 }
 
 function update(changes) {
@@ -70,6 +73,12 @@ const ruleValue = (name) =>
   chosenPreset().rules[name] ??
   gameRules().find((rule) => rule.name === name)?.default;
 
+/** Set the rule `minutes`, which Advanced rules also shows, for any other length. */
+function chooseLength(minutes) {
+  /** @type {HTMLInputElement} */ ($("rule-minutes")).value = minutes;
+  update({ rules: { ...values.rules, minutes } });
+}
+
 /** Return the form's screen, or null if it is closed. */
 export function renderForm(app) {
   if (!values) return null;
@@ -98,13 +107,16 @@ export function renderForm(app) {
           values.group ? TEXTS.nextTitle : TEXTS.title,
         ),
         textField("name", TEXTS.name, { maxlength: form.name_chars_max }),
-        radioGroup("preset", TEXTS.game, presets, (preset) => update({ preset, rules: {} })),
+        radioGroup("preset", TEXTS.game, presets, (preset) =>
+          update({ preset, rules: { minutes: ruleValue("minutes") } }),
+        ),
         h("div.amounts", amounts),
         values.group &&
           radioGroup("keep_stacks", TEXTS.stacks, TEXTS.stackChoices, (keeps) =>
             update({ keep_stacks: keeps }),
           ),
         radioGroup("pace", TEXTS.pace, paces, (pace) => update({ pace })),
+        radioGroup("minutes", TEXTS.length, TEXTS.lengths, chooseLength),
         h(
           "div.reach",
           radioGroup("internet", TEXTS.reach, TEXTS.reaches, (internet) => update({ internet })),
@@ -120,7 +132,7 @@ export function renderForm(app) {
       ),
       h(
         "footer",
-        errorLine("create", app.error),
+        errorLine("create"),
         app.progress && h("p.note", { role: "status" }, icon("info"), app.progress),
         h("button.primary", h("strong", isBusy ? TEXTS.creating : TEXTS.create)),
       ),
@@ -136,7 +148,7 @@ function sign() {
   };
   const limit = (label, key) => h("div", h("dt", label), h("dd", amount(key)));
   const game = ruleValue("crapless") === "1" ? "crapless" : chosenPreset().game;
-  const odds = ruleValue("odds");
+  const [odds, minutes] = [ruleValue("odds"), Number(ruleValue("minutes"))];
   const pace = form.paces.find(({ id }) => id === values.pace);
   return h(
     "div.sign",
@@ -150,6 +162,7 @@ function sign() {
     ),
     odds && h("p.game", fill(TEXTS.odds, { odds })),
     h("p", fill(TEXTS.terms, { buyIn: amount("buy_in"), seconds: seconds(pace) })),
+    minutes > 0 && h("p", fill(TEXTS.minutes, { n: minutes })),
   );
 }
 
@@ -162,9 +175,10 @@ function textField(key, label, attributes) {
 function radioGroup(key, legend, options, choose) {
   const option = ([id, title, detail]) => {
     const onchange = () => choose(id);
+    const checked = id === (values[key] ?? ruleValue(key));
     return h(
       "label",
-      h("input", { type: "radio", name: key, checked: id === values[key], onchange }),
+      h("input", { type: "radio", name: key, checked, onchange }),
       h("span", h("b", title), h("small", detail)),
     );
   };

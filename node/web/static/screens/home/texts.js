@@ -66,6 +66,14 @@ export const NEW_TABLE = {
   notANumber: "{label} must be a whole number of chips, such as 100.",
   pace: "Pace",
   paceTime: "{seconds} s to bet",
+  length: "Length",
+  lengths: [
+    ["30", "30 min"],
+    ["60", "1 hour"],
+    ["120", "2 hours"],
+    ["0", "Open-ended"],
+  ],
+  minutes: "Last shooter after {n} min of play",
   reach: "Who can join",
   reaches: [
     [false, "This Wi-Fi", "no internet needed"],

@@ -1,6 +1,6 @@
 /** @file The lobby on a computer, and the choice of screen for a guest who has no seat yet. */
 
-import { isOwner } from "../../lib/api.js";
+import { isOwner, isTableScreen, setTableScreen } from "../../lib/api.js";
 import { cue } from "../../lib/cues.js";
 import { confirm, copyText } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
@@ -84,12 +84,24 @@ function renderLobby({ lobby, progress, bluetooth_notice: bluetoothNotice }) {
         lobby.internet_notice && h("p.note", icon("info"), lobby.internet_notice),
         lobby.bluetooth && h("p.note", icon("info"), bluetoothNotice),
         h("p.note", icon("info"), toleranceText(lobby)),
+        lobby.is_host && (lobby.qr.length > 0 || isTableScreen) && tableScreenOption(lobby),
         progress && h("p.awaiting", { role: "status" }, progress),
         !progress && h("div.choices", startControls(lobby)),
       ),
     ),
   );
 }
+
+const tableScreenOption = ({ host }) =>
+  h(
+    "label.option",
+    h("input", {
+      type: "checkbox",
+      checked: isTableScreen,
+      onchange: () => setTableScreen(!isTableScreen),
+    }),
+    h("span", TEXT.tableScreen, isTableScreen && h("small", fill(TEXT.tableScreenHint, { host }))),
+  );
 
 const startControls = ({ agreement, is_host: isHost, host, players }) =>
   agreementControls(agreement, {

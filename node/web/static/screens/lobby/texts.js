@@ -67,11 +67,14 @@ export const TEXT = {
   approve: "Approve",
   decline: "Decline",
   tolerance: {
-    alone: "1 computer: it runs the game and rolls the dice, so everyone has to trust it.",
+    alone: "1 computer: it is the house and could choose the dice. “No house” takes two computers.",
     none: "{n} computers: play pauses if one drops. With 4, it keeps going.",
     some: "{n} computers: play keeps going if {tolerated} of them drop out.",
     one: "{n} computers: play keeps going if one drops out.",
   },
+  tableScreen: "Use this screen as the table",
+  tableScreenHint:
+    "To play, scan the code too. This computer keeps the name {host}, so pick another.",
   start: ["Start now", "Friends can still join later"],
   ready: ["Ready", "Play with these people and rules"],
   waitingForStart: "Waiting for {host} to start…",

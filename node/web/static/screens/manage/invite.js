@@ -48,6 +48,7 @@ function qrFigure() {
 function qrCode() {
   if (isOnSite) return copyable(shareLink());
   if (game.guestAddress || game.siteLink) return qrFigure();
+  if (!navigator.onLine) return h("p", WORDS.noNetwork);
   return goldButton(WORDS.allowPhones, () => post("guests"));
 }
 

@@ -8,11 +8,12 @@ import { fill, formatList } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { isOnSite } from "../../lib/site.js";
 import { game } from "../../lib/store.js";
-import { bigScreenButton } from "../table/big_screen.js";
-import { receipt } from "../table/checks.js";
+import { bigScreenButton, clockLine } from "../table/big_screen.js";
+import { receipt, verifiedOperations } from "../table/checks.js";
 import { wideScreen } from "../table/felt.js";
 import { fairnessSection } from "../table/history.js";
 import { describeBet } from "../table/next_step.js";
+import { clockText } from "../table/stickman.js";
 import { failoverNotice, pageHost } from "../table/table.js";
 import { TEXT } from "../table/texts.js";
 import { openInvite } from "./invite.js";
@@ -30,8 +31,11 @@ export function render({ game }) {
   return [
     h(
       "button.table",
-      { onclick: openInvite, "aria-label": `${game.table}: ${invite}` },
-      h("strong", game.table),
+      {
+        onclick: openInvite,
+        "aria-label": `${`${game.table} ${clockText(game)}`.trim()}: ${invite}`,
+      },
+      h("strong", game.table, clockLine(game)),
       h("span", invite),
     ),
     // The online count is stale while the page is disconnected, so hide it.
@@ -93,18 +97,19 @@ function trustSheet() {
     receipt && [
       h("h3", TEXT.trust.receiptTitle),
       h("p", fill(TEXT.trust.receipt, { ...receipt, bet: describeBet(game, receipt.name)[0] })),
-      receipt.isVerified && h("p", TEXT.trust.receiptVerified),
+      verifiedOperations.has(receipt.operation) && h("p", TEXT.trust.receiptVerified),
     ],
   ];
 }
 
 /** Return [key, values] for the trust badge: the table's fault tolerance, or a current problem. */
 function trustLevel(game) {
-  const count = game.validators.length;
-  const online = count - game.offline.length;
+  const { names } = game.validatorSet;
+  const count = names.length;
+  const online = Math.max(0, count - game.offline.length);
   if (game.verificationFailed) return ["failed", {}];
   if (game.waitingFor.length)
     return ["paused", { name: formatList(game.waitingFor), online, count }];
-  if (count === 1) return ["house", { name: game.validators[0] }];
+  if (count === 1) return ["house", { name: names[0] }];
   return [count < 4 ? "unanimous" : "quorum", { online, count }];
 }

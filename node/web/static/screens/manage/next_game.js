@@ -80,7 +80,12 @@ export function playAgain(_state) {
   if (!isConnectedMember() || !game.hasEnded) return null;
   const why = reasonLine(game.view.next_game.reason);
   if (!isOwner) return h("div.play-again", why, proposal() || statusLine(NEXT.forGuests));
-  const choices = [[...NEXT.playAgain, { action: "new" }], [NEXT.keepStacks]];
+  // Continuing a game whose time is up would give only one more hand.
+  const keep = game.minutesLeft === 0 ? ["", { action: "new", keep_stacks: true }] : [];
+  const choices = [
+    [...NEXT.playAgain, { action: "new" }],
+    [NEXT.keepStacks, ...keep],
+  ];
   return h("div.play-again", why, controls(choices));
 }
 

@@ -1,6 +1,7 @@
 /** @file The players sheet: everyone's chips, and the controls that run the table. */
 
-import { isOwner } from "../../lib/api.js";
+import { isOwner, isTableScreen, setTableScreen } from "../../lib/api.js";
+import { muteButton } from "../../lib/cues.js";
 import { openSheet } from "../../lib/dialog.js";
 import { h, redraw } from "../../lib/dom.js";
 import { capitalize, chips, fill, signed } from "../../lib/format.js";
@@ -10,8 +11,8 @@ import { avatar, colorOf } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import { openStandings } from "../results/results.js";
 import { END_GAME, endGame, isNeeded, leave, mayModerate, post, rebuy, remove } from "./actions.js";
-import { openRestore } from "./invite.js";
-import { TEXT } from "./texts.js";
+import { openInvite, openRestore } from "./invite.js";
+import { BAR, TEXT } from "./texts.js";
 
 const WORDS = TEXT.players;
 
@@ -113,23 +114,39 @@ export function removedList(names) {
   );
 }
 
+const control = (symbol, label, onclick, isEnabled = isLive()) =>
+  h("button", { onclick, disabled: !isEnabled }, icon(symbol), h("span", label));
+
+const pauseControl = () =>
+  control("pause", game.pausedBy ? WORDS.resume : WORDS.pause, () =>
+    submit([op.setPaused(!game.pausedBy)]),
+  );
+
+const endControl = () => control("flag", withCount(WORDS.end, END_GAME), endGame);
+
+/** Return the controls that the table screen shows all the time. */
+export const screenControls = () =>
+  h(
+    "div.table-controls",
+    control("people", WORDS.title, openPlayers, true),
+    control("link", BAR.invite, openInvite, true),
+    mayModerate() && [pauseControl(), endControl()],
+    muteButton(),
+  );
+
 function tableControls() {
-  const control = (symbol, label, onclick, isEnabled = isLive()) =>
-    h("button", { onclick, disabled: !isEnabled }, icon(symbol), h("span", label));
   const { isLocked } = game;
-  const isPaused = Boolean(game.pausedBy);
   return [
     mayModerate() && [
       control("lock", isLocked ? WORDS.unlock : WORDS.lock, () =>
         submit([op.setLocked(!isLocked)]),
       ),
-      control("pause", isPaused ? WORDS.resume : WORDS.pause, () =>
-        submit([op.setPaused(!isPaused)]),
-      ),
+      pauseControl(),
     ],
     control("chart", WORDS.standings, openStandings, true),
     control("leave", WORDS.leave, leave, isOwner || (game.isSeated && isLive())),
-    mayModerate() && control("flag", withCount(WORDS.end, END_GAME), endGame),
+    mayModerate() && endControl(),
+    isTableScreen && control("laptop", WORDS.playHere, () => setTableScreen(false), true),
   ];
 }
 
@@ -137,7 +154,9 @@ function playersSheet() {
   const rows = game.view.players.map(
     (player, index) => !player.removed && playerRow(player, index),
   );
-  const mayRebuy = game.rebuy > 0 && !game.isRemoved && isLive();
+  // Rebuys are limited, so one is offered only once half of the buy-in is lost.
+  const mayRebuy =
+    game.rebuy > 0 && game.rebuy >= game.view.buy_in / 2 && !game.isRemoved && isLive();
   return [
     WORDS.title,
     h("ul.roster", rows),

@@ -66,6 +66,7 @@ export const TEXT = {
     letBack: "Let back in",
     rebuy: "Rebuy {n}",
     standings: "Standings",
+    playHere: "Play here",
     lock: "Lock table",
     unlock: "Unlock",
     pause: "Pause",
@@ -126,6 +127,7 @@ export const TEXT = {
     votes: "Most of the computers have to agree.",
     guests: "Phones that play through this computer lose their connection to it.",
   },
+  back: "Press Back again to leave BitCraps.",
   leaving: "Leaving the table. This can take up to 20 seconds.",
   restoreSheet: [
     "Restore {name}’s seat",
@@ -169,6 +171,7 @@ export const TEXT = {
     scanAnywhere: "Scan to ask for a seat, from any network. No app, no account.",
     share: "Send this link. Your friend asks for a seat, and the table approves.",
     allowPhones: "Let phones join",
+    noNetwork: "Phones need Wi-Fi, and this computer is not connected to a network.",
     stopServing: "Stop serving phones",
     link: "Or send this link. It works for phones and computers, and for your next games too. On a computer, paste it into Join.",
     code: "Send this invite to a friend who has BitCraps, to paste into Join. It works for your next games too.",

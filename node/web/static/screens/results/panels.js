@@ -24,13 +24,16 @@ function headline(ranking, phase) {
   const best = ranking[0]?.net ?? 0;
   const names = ranking.filter((player) => player.net === best).map((player) => player.name);
   const texts = TEXT.headline[phase];
-  if (best <= 0) return ranking.some((player) => player.net) ? texts.house : texts.even;
+  if (!ranking.some((player) => player.net)) return texts.even;
   if (names.length > WINNERS_NAMED_MAX) return fill(texts.many, { count: names.length });
   return fill(names.length > 1 ? texts.several : texts.one, { names: formatList(names) });
 }
 
 /** Return the game's name, its winner and the viewer's place. `phase` is "final" or "open". */
-export function summary(name, charts, ranking, phase) {
+export function summary(name, charts, everyone, phase) {
+  // Someone who only watched must not beat those who played and lost.
+  const hasWatched = ({ row }) => !charts?.gaps.length && charts?.bankrolls[row]?.every((n) => !n);
+  const ranking = everyone.filter((player) => !hasWatched(player));
   const me = ranking.find((player) => player.isMe);
   const facts = [name, charts && counted(charts.rolls, "roll"), duration(charts?.duration_ms ?? 0)];
   const place = me && ordinal(1 + ranking.findIndex((player) => player.net === me.net));

@@ -1,6 +1,6 @@
 /** @file The result of a game: the screen at its end, and the sheet for standings and earlier games. */
 
-import { isBigScreen, isOwner, request, retryDelay } from "../../lib/api.js";
+import { hasControls, isBigScreen, isOwner, request, retryDelay } from "../../lib/api.js";
 import { openSheet, toast } from "../../lib/dialog.js";
 import { h, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
@@ -11,6 +11,7 @@ import * as panels from "./panels.js";
 import { TEXT } from "./texts.js";
 
 const ATTEMPTS_MAX = 30;
+const LAST_ROLL_MS = 3000; // When time is up, the last roll stays on the screen for this long.
 const WIDE_MIN_WIDTH = 1000; // From here results.css has two columns.
 
 /** A `ReportReply` (docs/openapi.json), which is loaded on demand and kept if the node stops. */
@@ -93,7 +94,8 @@ function drawReport({ standings, charts }, me) {
 /** Return a ledger from the table's last state, in case the node stops before it sends a report. */
 function drawLastState(error) {
   const ranking = game.view.players
-    .map(({ name, bought_in, net, color }, slot) => {
+    .flatMap(({ name, bought_in, net, color, guest, seated }, slot) => {
+      if (!(guest || seated || net)) return []; // Such as a computer that only shows the table.
       const isMe = slot === game.myIndex && !isBigScreen;
       return { name, bought_in, net, stack: bought_in + net, color, isMe };
     })
@@ -127,7 +129,8 @@ function downloadButton({ data }) {
     const link = document.createElement("a");
     const name = data.standings.result.name.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? ["standings"];
     link.download = `${name.join("-")}.csv`;
-    link.href = `data:text/csv;charset=utf-8,${encodeURIComponent(data.csv)}`;
+    // Excel reads the file as UTF-8 only if it starts with a byte order mark.
+    link.href = `data:text/csv;charset=utf-8,${encodeURIComponent(`\ufeff${data.csv}`)}`;
     link.click();
   };
   return (
@@ -160,6 +163,7 @@ export function openStandings() {
 }
 
 let finalReport = null;
+let showsLastHand = false;
 
 async function goHome() {
   const { error } = await request("POST", "app/home");
@@ -168,7 +172,17 @@ async function goHome() {
 
 /** Return the screen if the game has ended, otherwise null. */
 export function render(state) {
-  if (!game?.hasEnded) return null;
+  if (!game?.hasEnded) {
+    showsLastHand = game?.minutesLeft === 0;
+    return null;
+  }
+  if (showsLastHand) {
+    setTimeout(() => {
+      showsLastHand = false;
+      redraw();
+    }, LAST_ROLL_MS);
+    return null;
+  }
   if (finalReport?.id !== game.chain) finalReport = new Report(game.chain);
   finalReport.load(decisions, game.height);
   const saved = isOwner ? TEXT.saved : fill(TEXT.savedAtHost, { host: game.host });
@@ -176,7 +190,7 @@ export function render(state) {
     "div",
     { id: "results" },
     h("main.result", finalReport.data ? finalReport.draw() : drawLastState(finalReport.error)),
-    !isBigScreen &&
+    hasControls &&
       h(
         "footer.wood",
         h("p.saved", icon("check"), saved),

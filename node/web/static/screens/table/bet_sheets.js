@@ -102,7 +102,7 @@ export function betSheet(name) {
         fill(TEXT.pays, { payout: area.pays }),
         area.win > 0 && h("small", fill(TEXT.payoutExample, { n, won: profit(area, n) })),
       ),
-    h("p", rule),
+    h("p", { translate: "yes" }, rule), // Its numbers are totals, not amounts.
     h("p.edge", houseEdgeText(name)),
     stake && h("p", fill(TEXT.yourBet, { n: stake })),
     others.length > 0 &&

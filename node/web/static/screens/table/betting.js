@@ -5,6 +5,7 @@ import { toast } from "../../lib/dialog.js";
 import { redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
+import { sessionStorage } from "../../lib/storage.js";
 import { game } from "../../lib/store.js";
 import {
   availableChips,
@@ -42,6 +43,19 @@ export function forgetBets() {
   setReceipt(null);
 }
 
+const stakeItem = (name) => `stake ${game.chain} ${name}`;
+
+/**
+ * Return the resolved bets whose stake is at most what this tab last showed after a tap on them.
+ * Repeat does not show what it will bet, so a node must not be able to make up those bets.
+ */
+export const onlyTappedStakes = (bets) =>
+  Object.fromEntries(
+    Object.entries(bets).filter(
+      ([name, { stake }]) => stake <= Number(sessionStorage.getItem(stakeItem(name))),
+    ),
+  );
+
 /**
  * Submit an operation that changes stakes. The changes are drawn immediately as pending, and are
  * reverted if the table refuses the operation.
@@ -65,7 +79,8 @@ async function changeStakes(deltas, operation) {
     change.inFlight -= 1;
     change.height = Math.max(change.height, height);
     if (!height) change.chips -= chips;
-    else if (chips > 0) setReceipt({ n: chips, name, roll, height });
+    else if (chips > 0) setReceipt({ n: chips, name, roll, operation });
+    if (height) sessionStorage.setItem(stakeItem(name), String(change.chips));
   }
   if (!height) undoStack = undoStack.filter((entry) => entry !== deltas);
   dropConfirmedChanges();

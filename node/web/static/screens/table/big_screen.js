@@ -2,20 +2,28 @@
  * @file The big screen: the table without controls, for a TV or a computer that everyone can see.
  *
  * It only watches. It loads no key, sends no operation, and leaves the seat to the player's tab.
+ * The table screen looks the same, but it replaces the owner's tab, and so has their controls.
  */
 
-import { BIG_SCREEN_QUERY, subscribe } from "../../lib/api.js";
+import { BIG_SCREEN_QUERY, isTableScreen, subscribe } from "../../lib/api.js";
 import { $, h, patch, redraw } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { avatar, colorOf } from "../../lib/player.js";
 import { isOnSite } from "../../lib/site.js";
 import { game, setGame } from "../../lib/store.js";
-import { resetRollValidity, rollValidity, trackEarlyRoll, verifyRecentRolls } from "./checks.js";
+import { screenControls } from "../manage/players.js";
+import {
+  checkedGame,
+  resetRollValidity,
+  rollValidity,
+  trackEarlyRoll,
+  verifyRecentRolls,
+} from "./checks.js";
 import { netsOf } from "./history.js";
-import { buildGame, detectShooterChange, qrSource } from "./model.js";
+import { detectShooterChange, qrSource } from "./model.js";
 import { LAST_SECONDS } from "./stage.js";
-import { countdownOf } from "./stickman.js";
+import { clockText, countdownOf } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
 // The size for which big_screen.css is written.
@@ -35,11 +43,16 @@ export const bigScreenButton = () =>
     icon("tv"),
   );
 
+/** Return the line below the table's name that shows the time left, if the game has a length. */
+export const clockLine = (game) =>
+  clockText(game) && h("small", { id: "clock", class: !game.minutesLeft && "up" }, clockText(game));
+
 /** Move the table's parts to their places on the big screen, and remove the controls. */
-function arrangePage() {
+export function arrangeBigScreen() {
   const create = (tag, id) => Object.assign(document.createElement(tag), { id });
   const aside = create("aside", "standings");
   aside.append(create("header", "table-name"), $("players"), create("div", "join-code"));
+  if (isTableScreen) aside.append(create("nav", "screen-controls"));
   $("status").append(create("ul", "winners"));
   $("stage").append(Object.assign(create("div", "countdown"), { role: "timer" }));
   const footer = create("footer", "rolls");
@@ -59,7 +72,6 @@ function arrangePage() {
 
 /** Follow the table's state as a spectator. `onDisconnect` is called after each failure. */
 export function connectBigScreen(onDisconnect) {
-  arrangePage();
   [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
   subscribe(
     "",
@@ -68,11 +80,10 @@ export function connectBigScreen(onDisconnect) {
       const view = { ...state.view, me: -1, join_requests: [] };
       if (before?.session !== view.session || before.rolls > view.rolls) resetRollValidity();
       setGame({
-        ...buildGame({ ...state, view }),
+        ...checkedGame({ ...state, view }),
         scene: "",
         cashedOut: [],
         rollValidity,
-        verificationFailed: before?.verificationFailed,
       });
       game.shooterChange = detectShooterChange(game, before);
       trackEarlyRoll();
@@ -106,7 +117,7 @@ export function drawBigScreen() {
   const shooter = game.shooter && !game.isShooterTentative && game.shooter.name;
   patch(
     $("table-name"),
-    h("h2", game.table),
+    h("h2", game.table, clockLine(game)),
     game.verificationFailed
       ? h("p.down", { role: "alert" }, TEXT.trust.failed.join(" "))
       : h(
@@ -114,6 +125,7 @@ export function drawBigScreen() {
           fill(TEXT.bigScreen[shooter ? "shooter" : "rolls"], { name: shooter, n: game.rolls + 1 }),
         ),
   );
+  if (isTableScreen) patch($("screen-controls"), screenControls());
   const src = qrSource(game);
   patch(
     $("join-code"),

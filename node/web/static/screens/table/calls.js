@@ -97,6 +97,16 @@ function replay(totals, pointNumbers, point) {
 }
 
 /**
+ * Return how many of the latest `rolls` are known to follow the last seven-out.
+ *
+ * @param {{dice: number[], outcome: Outcome}[]} rolls
+ */
+export const handLength = (rolls) =>
+  rolls.length -
+  1 -
+  rolls.findLastIndex(({ dice, outcome }) => total(dice) === 7 && outcome !== "natural");
+
+/**
  * Return the call for a roll of two dice (craps) or three (sic bo).
  *
  * @param {{dice: number[], outcome: Outcome}} roll

@@ -1,14 +1,21 @@
 /** @file Verifies the node's rolls and results against the table's signatures. */
 
+import { isOwner } from "../../lib/api.js";
 import { refreshSheet, toast } from "../../lib/dialog.js";
 import { redraw } from "../../lib/dom.js";
+import { localStorage } from "../../lib/storage.js";
 import { game } from "../../lib/store.js";
-import { verifyAccepted, verifyRoll } from "../../verify/verify.js";
+import { withVerifiedBets } from "../../verify/bets.js";
+import { genesisValidators } from "../../verify/finality.js";
+import { fromHex, toHex } from "../../verify/proof.js";
+import { verifyAccepted, verifyBlock, verifyRoll } from "../../verify/verify.js";
 import { outcomeOf } from "./calls.js";
 import { HISTORY_ROLLS } from "./history.js";
+import { buildGame } from "./model.js";
 import { TEXT } from "./texts.js";
 
-export let rollValidity = new Map(); // By roll number: true, false, or null if the proof is unavailable.
+/** @type {import("../../lib/types.js").RollValidity} */
+export let rollValidity = new Map();
 let isVerifying = false;
 let verifiedRedrawTimer; // Draws a new check mark if no state update does so first.
 const VERIFIED_REDRAW_MS = 150;
@@ -17,6 +24,42 @@ export let receipt = null; // For the viewer's last bet.
 
 export function setReceipt(value) {
   receipt = value;
+}
+
+/** The guest's table: {chain, descriptor, validatorSet}, all verified from the table id. */
+let table = null;
+let requestedHeight = 0; // The last block that was requested to prove the validators.
+
+/**
+ * Return the game model for a node's state. The owner's node has verified everything itself. For a
+ * guest, the bets, their limits and the validators are those that the page has verified.
+ *
+ * Throws an Error with a message for the player if the descriptor does not belong to the table.
+ */
+export function checkedGame(state) {
+  const { chain } = state;
+  const verificationFailed =
+    game?.verificationFailed || Boolean(localStorage.getItem(`failed ${chain}`));
+  if (isOwner) return { ...buildGame(state), verificationFailed };
+  if (table?.chain !== chain) {
+    const descriptor = fromHex(state.descriptor);
+    const { table: id, epoch, names } = genesisValidators(descriptor);
+    if (toHex(id) !== chain) throw new Error(TEXT.trust.wrongRules);
+    [table, requestedHeight] = [{ chain, descriptor, validatorSet: { epoch, names } }, 0];
+  }
+  if (state.view.epoch > table.validatorSet.epoch) verifyValidators(table, state);
+  const model = buildGame(withVerifiedBets(state, table.descriptor));
+  return { ...model, verificationFailed, validatorSet: table.validatorSet };
+}
+
+/** Follow the changes of validators, which come with the proof of any block. */
+async function verifyValidators(verified, { view: { height }, oldest_provable: oldest }) {
+  if (height < oldest || height === requestedHeight) return;
+  requestedHeight = height;
+  const { newestSet } = await verifyBlock(verified.chain, height);
+  if (!newestSet || verified !== table) return;
+  game.validatorSet = table.validatorSet = newestSet;
+  redraw();
 }
 
 /** The dice that a node has shown and whose settlement has not arrived, oldest first. */
@@ -61,9 +104,9 @@ export async function verifyRecentRolls() {
   for (let roll = nextUnverified(); roll; roll = nextUnverified()) {
     const results = rollValidity; // The map may be replaced during the await.
     const { chain } = game;
-    const { isValid } = await verifyRoll(chain, roll, game.oldestProvable);
+    const { isValid, house } = await verifyRoll(chain, roll, game.oldestProvable);
     if (chain !== game.chain) continue; // The proof may be from the next game.
-    results.set(roll.number, isValid);
+    results.set(roll.number, isValid && (typeof house === "string" ? { house } : true));
     if (isValid === false) reportVerificationFailure();
     clearTimeout(verifiedRedrawTimer);
     verifiedRedrawTimer = setTimeout(redraw, VERIFIED_REDRAW_MS);
@@ -72,27 +115,30 @@ export async function verifyRecentRolls() {
 }
 
 function reportVerificationFailure() {
+  if (!game.verificationFailed) localStorage.setItem(`failed ${game.chain}`, "1");
   game.verificationFailed = true;
   redraw();
   toast(TEXT.trust.failed.join(" "));
 }
 
+/** The guest's named operations that a verified block has accepted. */
+export const verifiedOperations = new WeakSet();
+
 /**
- * Verify that the blocks named in the node's results really accepted the viewer's operations.
+ * Verify that a block has accepted the operations of a guest's action that the node says it has.
  *
- * Blocks up to `heightBefore` were final before the operations were sent, so they prove nothing.
+ * @param {string} chain The id of the table for which the action was signed.
+ * @param {Uint8Array} envelope The signed action.
+ * @param {object[]} operations Its operations, in their named form.
+ * @param {{height: number, refused: string}[]} results The node's result for each of them.
  */
-export async function verifyResults(chain, results, heightBefore) {
-  const countByHeight = new Map();
-  for (const { height, refused } of results)
-    if (!refused) countByHeight.set(height, (countByHeight.get(height) ?? 0) + 1);
-  for (const [height, count] of countByHeight) {
-    const isAccepted =
-      height > heightBefore && (await verifyAccepted(chain, height, game.myIndex, count));
-    if (chain !== game.chain) return;
-    if (isAccepted === false) reportVerificationFailure();
-    if (receipt?.height === height) receipt.isVerified = isAccepted;
-  }
+export async function verifyResults(chain, envelope, operations, results) {
+  const positions = [...operations.keys()].filter((position) => !results[position]?.refused);
+  if (!positions.length) return;
+  const isAccepted = await verifyAccepted(chain, results[0]?.height, envelope, positions);
+  if (chain !== game.chain) return;
+  if (isAccepted === false) reportVerificationFailure();
+  if (isAccepted) for (const position of positions) verifiedOperations.add(operations[position]);
   refreshSheet();
 }
 

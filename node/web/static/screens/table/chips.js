@@ -11,7 +11,7 @@ const COMPACT = new Intl.NumberFormat("en", { notation: "compact" });
 const STAKES_SPOKEN = 8;
 
 /** Format a stake in at most four characters, such as "250" or "1.2K". */
-const shortAmount = (n) => (n < 1000 ? n : COMPACT.format(n));
+export const shortAmount = (n) => (n < 1000 ? n : COMPACT.format(n));
 
 /**
  * One player's chips on a betting area.

@@ -22,13 +22,15 @@ import { TEXT } from "./texts.js";
 /** How many rolls the strip above the felt shows. The page verifies each of them. */
 export const HISTORY_ROLLS = isBigScreen ? 12 : 7;
 
+const rolledBy = (name) => fill(name ? TEXT.rolledBy : TEXT.rolledByOne, { name });
+
 /** Draw the strip of recent rolls. */
 export function drawHistory(game) {
   const rollItem = ({ number, dice, outcome }) => {
-    const isVerified = game.rollValidity.get(number);
+    const validity = game.rollValidity.get(number);
     const attributes = {
-      class: isVerified ? `${outcome} verified` : outcome,
-      title: isVerified && TEXT.verified,
+      class: validity === true ? `${outcome} verified` : outcome,
+      title: validity && (validity === true ? TEXT.verified : rolledBy(validity.house)),
       onclick: !isBigScreen && (() => openRollSheet(number)),
     };
     if (isBigScreen) return h("li", attributes, smallDice(dice), total(dice));
@@ -87,12 +89,12 @@ export function fairnessSection(game, number, refresh) {
   const entry = loadProof(game.chain, serial, number, refresh);
   const dice = game.recentRolls.find((roll) => roll.number === number)?.dice ?? entry.dice;
   // The page knows only the current validators, so it cannot name those of an earlier epoch.
-  const isCurrentEpoch = (entry.epoch ?? game.epoch) === game.epoch;
+  const { epoch, names } = game.validatorSet;
+  const isCurrentEpoch = (entry.epoch ?? epoch) === epoch;
   const secretLabel = (dealer) => {
-    if (!isCurrentEpoch) return fill(TEXT.fairness.unnamedSecret, { n: dealer + 1 });
-    const slot = game.validatorSlots[dealer];
-    if (slot === game.myIndex) return TEXT.fairness.mySecret;
-    return fill(TEXT.fairness.secret, { name: game.names[slot] });
+    const name = isCurrentEpoch && names[dealer];
+    if (!name) return fill(TEXT.fairness.unnamedSecret, { n: dealer + 1 });
+    return name === game.myName ? TEXT.fairness.mySecret : fill(TEXT.fairness.secret, { name });
   };
   const secretItem = ([dealer, bytes]) =>
     h(
@@ -104,25 +106,26 @@ export function fairnessSection(game, number, refresh) {
     entry.message = TEXT.fairness.verifying;
     refresh();
     const roll = game.recentRolls.find((recent) => recent.number === number);
-    const { error, proof, isValid } = roll
+    const { error, proof, isValid, house } = roll
       ? await verifyRoll(game.chain, roll, game.oldestProvable)
       : entry;
     if (error !== undefined) entry.message = error || TEXT.blocked.disconnected;
     else {
       const recomputed = diceFromProof(proof, { serial, number, dice, game: gameName });
       const matches = isValid !== false && String(recomputed) === String(dice);
-      const result = matches ? (isValid ? "valid" : "unsigned") : "invalid";
+      const valid = typeof house === "string" ? "validAlone" : "valid";
+      const result = matches ? (isValid ? valid : "unsigned") : "invalid";
       entry.message = fill(TEXT.fairness[result], { dice: formatList(dice) });
     }
     refresh();
   };
-  // The validators may have changed since the roll, so its own secrets decide once they have loaded.
-  const isSolo = (entry.secrets.length || game.validators.length) === 1;
-  const isHouseKnown = isCurrentEpoch && game.validators.length === 1;
-  const source = !isSolo ? "shared" : isHouseKnown ? "house" : "formerHouse";
+  // A set never shrinks to one validator, but it may have grown since the roll.
+  const house = names.length === 1 ? names[0] : game.rollValidity?.get(number)?.house;
+  const isSolo = house !== undefined || entry.secrets.length === 1;
+  const source = !isSolo ? "shared" : house ? "house" : "formerHouse";
   return [
     h("h3", TEXT.fairness.title),
-    h("p", fill(TEXT.fairness[source], { name: game.validators[0] })),
+    h("p", fill(TEXT.fairness[source], { name: house })),
     dice &&
       h(
         "div.secrets",
@@ -163,14 +166,14 @@ function payoutSection(game, number) {
       ": ",
       formatList(payouts.map(payoutText)),
     );
+  const validity = game.rollValidity.get(number);
   return [
     title,
     byPlayer.size
       ? h("ul.payouts", [...byPlayer].map(playerItem))
       : h("p", TEXT.rollSheet.noDecision),
-    game.rollValidity.get(number) && h("p", `✓ ${TEXT.verified}.`),
-    game.rollValidity.get(number) === null &&
-      h("p.warning", fill(TEXT.notVerified, { name: game.host })),
+    validity && h("p", `${validity === true ? `✓ ${TEXT.verified}` : rolledBy(validity.house)}.`),
+    validity === null && h("p.warning", fill(TEXT.notVerified, { name: game.host })),
   ];
 }
 

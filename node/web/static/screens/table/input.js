@@ -1,4 +1,4 @@
-/** @file Handles taps, long presses and keys on the betting areas. */
+/** @file Handles taps, long presses and keys on the betting areas, and the shooter's swipe. */
 
 import { openSheet, toast } from "../../lib/dialog.js";
 import { $ } from "../../lib/dom.js";
@@ -9,9 +9,12 @@ import { onToolButton, placeBet, selectChip, selectTool, takeDown, tool } from "
 import { CHIPS } from "./chips.js";
 import { areaOf } from "./model.js";
 import { closedReason } from "./next_step.js";
+import { onSwipe } from "./rail.js";
 import { TEXT } from "./texts.js";
 
 const LONG_PRESS_MS = 480;
+const SWIPE_PX = 60; // Far more than a finger slips during a tap.
+const SWIPE_AREAS = ".may-throw :is(#dice, #primary, #felt:not(.scrolls))"; // As in roll.css.
 
 function onBetTap(name) {
   const selected = tool;
@@ -47,33 +50,46 @@ function applyTool(toolName, name) {
 
 const targetBet = (event) => event.target.closest?.("[data-bet]")?.dataset.bet;
 const targetLane = (event) => event.target.closest?.("[data-lane]")?.dataset.lane;
-let isLongPress = false;
+let isGesture = false; // The current or last touch is a long press or a swipe, and so no tap.
+let swipeStart = null;
 let longPressTimer;
 
 addEventListener("pointerdown", (event) => {
   const name = targetBet(event);
-  isLongPress = false;
+  isGesture = false;
+  const isOnSwipeArea = event.target instanceof Element && event.target.closest(SWIPE_AREAS);
+  swipeStart = event.isPrimary && isOnSwipeArea ? event : null; // Two fingers zoom.
   clearTimeout(longPressTimer);
   if (name) {
     longPressTimer = setTimeout(() => {
-      isLongPress = true;
+      isGesture = true;
       openSheet(() => betSheet(name));
     }, LONG_PRESS_MS);
   }
+});
+addEventListener("pointermove", ({ clientX, clientY }) => {
+  if (!swipeStart || isGesture) return;
+  const across = clientX - swipeStart.clientX;
+  const distance = Math.hypot(across, clientY - swipeStart.clientY);
+  if (distance < SWIPE_PX) return;
+  isGesture = true;
+  clearTimeout(longPressTimer);
+  onSwipe(across / distance);
 });
 for (const type of ["pointerup", "pointercancel", "scroll"]) {
   addEventListener(
     type,
     () => {
       clearTimeout(longPressTimer);
-      setTimeout(() => (isLongPress = false), 400);
+      swipeStart = null;
+      setTimeout(() => (isGesture = false), 400);
     },
     true,
   );
 }
 addEventListener("contextmenu", (event) => targetBet(event) && event.preventDefault());
-// Ignore the click that ends a long press. It would hit the sheet that has just opened.
-addEventListener("click", (event) => isLongPress && event.stopPropagation(), true);
+// Ignore the click that ends a gesture. It would place a bet, or hit the sheet that has just opened.
+addEventListener("click", (event) => isGesture && event.stopPropagation(), true);
 // If the first tap of a double tap opens or closes the sheet, the second hits another button.
 let wasSheetOpen = false;
 addEventListener(

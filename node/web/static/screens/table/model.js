@@ -1,12 +1,13 @@
 /**
  * @file Builds the game model, from which the page is drawn, out of the state that the node sends.
  *
- * The page does not implement betting rules. The node lists the open bets and their limits in
- * `betting_areas`.
+ * The node lists the open bets and their limits in `betting_areas`. A guest's page replaces those
+ * that decide what it signs: see `verify/bets.js`.
  */
 
-import { isOwner, guestInvite as linkedInvite } from "../../lib/api.js";
+import { isOwner, isTableScreen, guestInvite as linkedInvite } from "../../lib/api.js";
 import { isOnSite } from "../../lib/site.js";
+import { betKeysOf } from "../../verify/bets.js";
 import { outcomesOf } from "./calls.js";
 
 export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
@@ -54,11 +55,12 @@ export function buildGame({
       ),
       seated: player.seated,
       isReady: player.ready || !player.seated,
+      staysReady: player.stays_ready,
       sitsOut: player.sits_out,
       betCount: player.bets.length,
       removed: player.removed,
     }))
-    .filter((player) => !player.removed && (player.seated || player.me));
+    .filter((player) => !player.removed && (player.seated || (player.me && !isTableScreen)));
   const lastRoll = view.recent_rolls.at(-1);
   const hasPuck = game === "craps";
   const pointNumbers = areas
@@ -91,12 +93,14 @@ export function buildGame({
     rebuy: me ? me.rebuy : 0,
     isMember: view.me >= 0,
     isSeated: Boolean(me?.seated),
-    isReady: Boolean(me?.ready),
+    isReady: Boolean(me?.ready || me?.stays_ready),
+    staysReady: Boolean(me?.stays_ready),
     sitsOut: Boolean(me?.sits_out),
     rollAllowedMs: view.roll_allowed_ms,
     dueMs: view.due_ms,
     isPaused: view.paused,
     pausedBy: view.paused_by,
+    minutesLeft: view.minutes_left,
     session: view.session,
     rolls: view.rolls,
     hasPuck,
@@ -128,11 +132,13 @@ export function buildGame({
     mayPassDice,
     hasShooterBet,
     myBets: Object.fromEntries(bets.map((bet) => [bet.name, bet.stake])),
-    betKeys: new Map([...areas, ...bets].map(({ name, kind, number }) => [name, [kind, number]])),
+    betKeys: betKeysOf(game),
     otherBets: otherPlayersBets(view),
     validators: view.players.filter((player) => player.votes).map((player) => player.name),
-    epoch: view.epoch,
-    validatorSlots: view.validator_slots,
+    validatorSet: {
+      epoch: view.epoch,
+      names: view.validator_slots.map((slot) => view.players[slot].name),
+    },
     offline: view.offline,
     names: view.players.map((player) => player.name),
     members: view.players.filter((player) => !player.removed),
@@ -154,7 +160,7 @@ function playerStatus(player, isShooter, isOffline) {
   if (!player.seated) return "watching";
   if (isShooter) return "shooter";
   if (player.sits_out) return "sitting-out";
-  return player.ready ? "ready" : "betting";
+  return player.ready || player.stays_ready ? "ready" : "betting";
 }
 
 /**

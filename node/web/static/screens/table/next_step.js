@@ -29,7 +29,6 @@ export function blockedReason(game) {
   if (game.connectionError) return TEXT.blocked.disconnected;
   if (game.isRemoved) return TEXT.status[game.isReplaced ? "replaced" : "removed"][0];
   if (game.hasEnded) return TEXT.status.ended[0];
-  if (game.needsApproval) return fill(TEXT.seat.notApproved, game);
   if (game.rolling) return TEXT.blocked.rolling;
   if (game.waitingFor.length)
     return fill(TEXT.blocked.paused, { name: formatList(game.waitingFor) });
@@ -70,7 +69,6 @@ export function nextStep(game, ui) {
   if (game.isRemoved) return ["removed"];
   if (game.hasEnded) return ["ended"];
   if (game.connectionError || !game.isMember) return [outageOf(game) || "reconnecting"];
-  if (game.needsApproval) return ["fallback", game];
   if (game.waitingFor.length) return ["paused", { name: formatList(game.waitingFor) }];
   if (game.rolling) return ["rolling"];
   if (!game.isSeated) return ["sit", { n: game.stack }];
@@ -93,7 +91,8 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
   const allReady = game.players.every((player) => player.isReady || player.me);
   const isRollAllowed = game.rollAllowedMs > 0 && msUntil(game.rollAllowedMs) <= 0;
   // A player who declines the suggested bet needs a way to continue, or the others have to wait.
-  const declineStep = game.mayPassDice ? "passDice" : game.isReady ? null : "ready";
+  const stayStep = game.staysReady ? "waitForMe" : "stayReady";
+  const declineStep = game.mayPassDice ? "passDice" : game.isReady ? stayStep : "ready";
   const skipStep = isShooter ? isRollAllowed && "rollAnyway" : declineStep;
 
   const repeatable = repeatableBets(game);
@@ -108,15 +107,16 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
   if (game.point && !game.rollAllowedMs && !hasBets && stake("come"))
     return ["come", { n: stake("come") }, skipStep];
   if (isShooter && allReady) return ["roll"];
-  if (game.point && myBets.pass && !myBets.odds && !game.isReady && stake("odds"))
+  const isDone = game.isReady && !game.staysReady;
+  if (game.point && myBets.pass && !myBets.odds && !isDone && stake("odds"))
     return ["odds", { n: stake("odds") }, skipStep];
   if (isShooter && isRollAllowed) return ["rollAnyway"];
   if (isShooter)
     return [game.isShooterTentative ? "mayRollSoon" : "rollSoon", { wait: rollWaitText(game) }];
   if (game.mayPassDice) return ["passDice"];
-  if (game.isReady) return ["waiting"];
+  if (game.isReady) return ["waiting", {}, stayStep];
   const isKnown = game.shooter && !game.shooter.me && !game.isShooterTentative;
-  return ["ready", { shooter: isKnown ? fill(TEXT.isShooter, game.shooter) : "" }];
+  return ["ready", { shooter: isKnown ? fill(TEXT.isShooter, game.shooter) : "" }, stayStep];
 }
 
 // A tap that was meant for one of these steps is also right for the others.

@@ -51,7 +51,7 @@ function playerItem({ name, index, me, status, stack, net }) {
   const [color] = playerClass(colorOf(index)).split(" ");
   return h(
     "li",
-    { class: `${color} ${status}${me ? " me" : ""}` },
+    { class: `${color} ${status}${me ? " me" : ""}`, "data-seat": index },
     isBigScreen ? h("div", content) : h("button", button, content),
   );
 }

@@ -1,8 +1,7 @@
 /** @file The rail: the viewer's stack, chips, tools and action buttons. */
 
-import { $, h, patch, redraw } from "../../lib/dom.js";
+import { $, h, patch } from "../../lib/dom.js";
 import { chips, fill } from "../../lib/format.js";
-import * as guest from "../../lib/guest.js";
 import { op, submit } from "../../lib/operations.js";
 import { game } from "../../lib/store.js";
 import { openStalled } from "../manage/next_game.js";
@@ -20,6 +19,7 @@ import {
 } from "./betting.js";
 import { chipTray } from "./chips.js";
 import { blockedReason, nextStep, updateTapGuard } from "./next_step.js";
+import { showThrow } from "./stage.js";
 import { countdownOf } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
@@ -27,10 +27,18 @@ let tapGuard = { actions: "", enabledAt: 0 }; // See `updateTapGuard`.
 let tapGuardTimer;
 let isHandlingTap = false; // True while a tap on the primary or secondary button is handled.
 
-function onStepButton(step) {
+const THROW_STEPS = ["roll", "rollAnyway"];
+const touchScreen = matchMedia("(pointer: coarse)");
+
+/** Throw the dice if a button offers that. `aim` is from -1 (to the left) to 1 (to the right). */
+export function onSwipe(aim) {
+  if ($("table").classList.contains("may-throw")) onStepButton("roll", aim);
+}
+
+function onStepButton(step, aim = undefined) {
   if (performance.now() < tapGuard.enabledAt) return;
   isHandlingTap = true;
-  performStep(step);
+  performStep(step, aim);
   isHandlingTap = false;
 }
 
@@ -64,6 +72,8 @@ export function drawRail() {
   clearTimeout(tapGuardTimer);
   if (ariaDisabled) tapGuardTimer = setTimeout(drawRail, guardMs + 1);
   const [label, caption] = TEXT.step[step].map((text) => fill(text, values));
+  const mayThrow = THROW_STEPS.includes(step) || THROW_STEPS.includes(secondaryStep);
+  $("table").classList.toggle("may-throw", mayThrow);
   const isBlocked = Boolean(blockedReason(game));
   const toolButton = (name) =>
     h(
@@ -116,7 +126,8 @@ export function drawRail() {
           onclick: () => onStepButton(step),
         },
         h("strong", label),
-        caption && h("span", caption),
+        caption &&
+          h("span", THROW_STEPS.includes(step) && touchScreen.matches ? TEXT.swipe : caption),
         ring,
       ),
     ),
@@ -140,14 +151,10 @@ function countdownRing({ deadline, seconds }) {
   );
 }
 
-export function performStep(step) {
+export function performStep(step, aim = 0.5) {
   switch (step) {
     case "playHere":
       return location.reload();
-    case "fallback":
-      guest.approve(game);
-      redraw();
-      return game.isSeated || submit([op.sit()]);
     case "sit":
       return submit([op.sit()]);
     case "pass":
@@ -162,9 +169,12 @@ export function performStep(step) {
       return submit([op.rebuy()]);
     case "ready":
       return submit([op.ready()]);
+    case "stayReady":
+    case "waitForMe":
+      return submit([op.stayReady(step === "stayReady")]);
     case "roll":
     case "rollAnyway":
-      return submit([op.roll()]);
+      return showThrow(game, submit([op.roll()]), aim);
     case "passDice":
       return submit([op.passDice()]);
     case "tool":

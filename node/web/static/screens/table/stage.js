@@ -1,21 +1,46 @@
 /** @file Draws the stickman's call, the dice and the puck, and plays the cues. */
 
-import { isBigScreen, msUntil } from "../../lib/api.js";
+import { hasControls, msUntil } from "../../lib/api.js";
 import { cue } from "../../lib/cues.js";
-import { $, h, patch } from "../../lib/dom.js";
-import { formatList } from "../../lib/format.js";
+import { $, h, patch, redraw } from "../../lib/dom.js";
+import { fill, formatList } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
+import { handLength } from "./calls.js";
 import { drawHistory } from "./history.js";
 import { drawPlayers } from "./players.js";
+import { land, moveChips, msUntilLanded, revealOnLanding, stopTumbling, tumble } from "./roll.js";
 import { countdownOf, statusOf } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
-const DICE_ANIMATION_MS = 600;
+const HOT_ROLLS = 6; // A hand glows from this length on.
+const HOTTEST_ROLLS = 18;
 export const LAST_SECONDS = 3;
 
 /** What the previous call of `drawStage` showed. Cues announce the changes. */
 let shown = null;
-let lastRollAt = 0;
+/** The viewer's last throw. `height` is that of its block, and 0 if the table has refused it. */
+let myThrow = { chain: "", rolls: 0, aim: 0, height: 0 };
+
+/**
+ * Let the dice tumble at once, while the table decides on the viewer's throw.
+ *
+ * @param {any} game
+ * @param {Promise<number>} answer The height of the block that accepts the throw, or 0.
+ * @param {number} aim The direction, from -1 (to the left) to 1 (to the right).
+ */
+export async function showThrow({ chain, rolls }, answer, aim) {
+  const thrown = { chain, rolls, aim, height: Infinity };
+  myThrow = thrown;
+  redraw();
+  thrown.height = await answer;
+  redraw();
+}
+
+/** Return true if the dice have been thrown and their result is not known. */
+function areDiceOut(game) {
+  const isMine = myThrow.chain === game.chain && myThrow.rolls === game.rolls;
+  return !game.earlyRoll && (game.rolling || (isMine && game.height < myThrow.height));
+}
 
 /** Draw everything above the felt. */
 export function drawStage(game) {
@@ -26,17 +51,19 @@ export function drawStage(game) {
     rolls: game.rolls,
     // The dice land before the roll is settled, if the node has reconstructed them.
     landed: game.earlyRoll?.number ?? game.rolls,
+    isOut: areDiceOut(game),
     turn: turnOf(game),
     seconds: countdownOf(game)?.seconds,
   };
   const isNewRoll = before?.landed !== shown.landed;
   $("table").classList.toggle("my-turn", Boolean(shown.turn));
   drawStatus(game, status, isNewRoll);
-  drawDice(game, isNewRoll);
+  drawDice(game);
   drawHistory(game);
   drawPlayers(game);
-  // The big screen is silent, because it often runs on the same computer as a player's tab.
-  if (before && !isBigScreen) playCues(game, status, before);
+  animateRoll(game, before ?? shown);
+  // A big screen that only watches is silent: it often runs beside a player's tab.
+  if (before && hasControls) playCues(game, status, before);
 }
 
 /** Return "" if the viewer is not the shooter, "awaited" if the others wait, or else "shooter". */
@@ -48,11 +75,27 @@ function turnOf(game) {
   return isAwaited && !game.rolling && !game.isPaused ? "awaited" : "shooter";
 }
 
+function animateRoll(game, before) {
+  const roll = game.earlyRoll ?? game.recentRolls.at(-1);
+  const isStuck = game.connectionError || game.waitingFor.length || game.isInOtherTab;
+  if (shown.isOut && !isStuck) tumble(game.hasPuck ? 2 : 3, game.rolling ? 0.5 : myThrow.aim);
+  else if (!shown.isOut && shown.landed > before.landed && roll) {
+    land(roll.dice);
+    revealOnLanding($("status"));
+  } else stopTumbling();
+  if (game.rolls > before.rolls && game.recentRolls.length) {
+    $("table").style.setProperty("--landing", `${msUntilLanded()}ms`);
+    revealOnLanding($("history").lastElementChild);
+    moveChips(game.recentRolls.at(-1), game.myIndex);
+  }
+}
+
 function playCues(game, { net }, before) {
+  if (shown.isOut && !before.isOut) cue("throw");
   if (shown.landed > before.landed) cue("roll");
   if (game.rolls > before.rolls) {
     const result = net > 0 ? "win" : game.decision === "sevenOut" ? "sevenOut" : "";
-    if (result) setTimeout(() => cue(result), lastRollAt + DICE_ANIMATION_MS - performance.now());
+    if (result) setTimeout(() => cue(result), msUntilLanded());
   }
   if (shown.turn !== before.turn && (!before.turn || shown.turn === "awaited")) cue("turn");
   const hasToAct = game.isSeated && (!game.isReady || shown.turn);
@@ -61,33 +104,33 @@ function playCues(game, { net }, before) {
 
 function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
   $("versions").hidden = !game.versionNotice;
-  $("versions").textContent = `${game.versionNotice}.`.replace(/^./, (c) => c.toUpperCase());
+  patch(
+    $("versions"),
+    `${game.versionNotice}.`.replace(/^./, (c) => c.toUpperCase()),
+  );
   $("status").className = isCall ? "call" : "";
   // Screen readers must announce a new roll even if the text is unchanged.
-  if (isNewRoll || $("headline").textContent !== headline)
-    $("headline").textContent = document.title = headline;
-  if (!isNewRoll && $("hint").textContent === `${result} ${hint}`) return;
-  const emphasis = document.createElement("b");
-  emphasis.className = net < 0 ? "down" : "";
-  emphasis.textContent = result;
-  $("hint").replaceChildren(emphasis, ` ${hint}`);
+  if (isNewRoll) for (const id of ["headline", "hint"]) patch($(id));
+  if (!hasControls) document.title = headline;
+  patch($("headline"), headline);
+  patch($("hint"), h("b", { class: net < 0 && "down" }, result), ` ${hint}`);
 }
 
-function drawDice(game, isNewRoll) {
-  if (isNewRoll) {
-    // Skip the animation when rolls arrive faster than it can play.
-    $("dice").classList.toggle("quick", performance.now() - lastRollAt < DICE_ANIMATION_MS);
-    lastRollAt = performance.now();
-  }
-  const roll = game.earlyRoll ?? game.recentRolls.at(-1);
+function drawDice(game) {
+  const roll = shown.isOut ? null : (game.earlyRoll ?? game.recentRolls.at(-1));
   const dice = roll?.dice ?? (game.hasPuck ? [0, 0] : [0, 0, 0]);
-  // The ids change with each roll, so the elements are recreated and their animation restarts.
+  const hand = game.hasPuck ? handLength(game.recentRolls) : 0;
+  const heat = Math.min(1, Math.max(0, hand - HOT_ROLLS + 1) / (HOTTEST_ROLLS - HOT_ROLLS + 1));
+  // The page knows only the recent rolls, and the hand may have begun before them.
+  const n = hand === game.recentRolls.length && hand < game.rolls ? `${hand}+` : hand;
+  $("table").style.setProperty("--heat", heat);
   patch(
     $("dice"),
-    dice.map((n, index) => die(n, `die-${shown.landed}-${index}`)),
+    dice.map((face, index) => die(face, `die-${shown.landed}-${index}`)),
+    heat > 0 && h("b.heat", fill(TEXT.hotHand, { n })),
   );
-  $("dice").setAttribute("aria-label", dice[0] ? formatList(dice) : TEXT.fairness.noRolls);
-  $("dice").classList.toggle("rolling", game.rolling && !game.earlyRoll);
+  const blank = shown.isOut ? TEXT.diceOut : TEXT.fairness.noRolls;
+  $("dice").setAttribute("aria-label", roll ? formatList(dice) : blank);
   $("puck").className = game.point ? "is-on" : "";
   patch(
     $("puck"),

@@ -2,6 +2,7 @@
 
 import { isBigScreen, msUntil } from "../../lib/api.js";
 import { fill, formatList } from "../../lib/format.js";
+import { app } from "../../lib/store.js";
 import { stickmanCall } from "./calls.js";
 import { outageOf } from "./model.js";
 import { TEXT } from "./texts.js";
@@ -23,24 +24,42 @@ export function statusOf(game) {
   const key = noticeKey(game);
   const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
   // These sentences stay until the viewer's first bet or the first roll of the next game.
-  const isWarning = game.connectionError || game.needsApproval;
-  if (game.cashedOut.length && !isWarning && !Object.keys(game.myBets).length) {
+  if (game.cashedOut.length && !game.connectionError && !Object.keys(game.myBets).length) {
     const sentences = game.isSeated ? game.cashedOut : [hint, ...game.cashedOut];
     return { headline, result: "", hint: sentences.join(" "), net, isCall: false };
   }
-  return { headline, result: game.isPaused || isWarning ? "" : result, hint, net, isCall: !key };
+  const hidesResult = game.isPaused || game.connectionError;
+  return { headline, result: hidesResult ? "" : result, hint, net, isCall: !key };
 }
 
-const callOf = (game) =>
-  stickmanCall({
+/** Return the time left or, once it is up, "Last shooter". It is "" in an open-ended game. */
+export function clockText({ minutesLeft: n, hasPuck }) {
+  if (n === 0) return TEXT.clock[hasPuck ? "lastHand" : "lastRoll"];
+  return n ? fill(TEXT.clock.left, { n }) : "";
+}
+
+let lastCall = { chain: "", rolls: 0 }; // When this page first saw that time is up.
+
+/** Return true from the moment that time is up until the dice are out again. */
+function isLastCall({ minutesLeft, rolling, chain, rolls }) {
+  if (minutesLeft !== 0 || rolling) return false;
+  if (lastCall.chain !== chain) lastCall = { chain, rolls };
+  return lastCall.rolls === rolls;
+}
+
+function callOf(game) {
+  if (isLastCall(game)) return `${clockText(game)}!`;
+  return stickmanCall({
     ...game,
     lastRoll: game.recentRolls.at(-1),
     hasNewShooter: Boolean(game.shooterChange),
   });
+}
 
 /** Return the sentence below the call. It is shorter if it shares its line with a `result`. */
 function hintOf(game, result) {
   if (game.rolling) return TEXT.hint.noMoreBets;
+  if (isLastCall(game) && game.hasPuck && !result) return TEXT.hint.lastHand;
   // A tentative shooter is not named, because another player's bet may still take the dice.
   const shooter = game.isShooterTentative ? null : game.shooter;
   const values = { name: shooter?.name, n: game.point };
@@ -75,6 +94,7 @@ export function countdownOf(game) {
   const isStopped = game.isPaused || game.rolling || game.hasEnded || game.waitingFor.length;
   if (isStopped || game.connectionError || game.isInOtherTab) return null;
   const isBetting = msUntil(game.rollAllowedMs) > 0;
+  if (isBetting && app?.practice) return null; // The bots wait for the player.
   const deadline = isBetting ? game.rollAllowedMs : game.dueMs;
   const seconds = Math.ceil(msUntil(deadline) / 1000);
   if (!deadline || seconds <= 0 || (!isBetting && seconds > AUTO_ROLL_SECONDS)) return null;
@@ -84,7 +104,8 @@ export function countdownOf(game) {
 /** Return the names of the other players who are neither ready, sitting out, nor the shooter. */
 const playersStillBetting = (game) =>
   game.players
-    .filter((player) => !(player.me || player.isReady || player.sitsOut || player === game.shooter))
+    .filter((player) => !(player.isReady || player.staysReady || player.sitsOut))
+    .filter((player) => !player.me && player !== game.shooter)
     .map((player) => player.name);
 
 /** Return the caption that shows the shooter which players are still betting, and for how long. */
@@ -104,11 +125,10 @@ export function rollWaitText(game) {
 function noticeKey(game) {
   if (game.isInOtherTab) return "otherTab";
   if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
-  if (game.hasEnded) return "ended";
+  if (game.hasEnded) return game.minutesLeft === 0 ? "timeUp" : "ended";
   if (game.connectionError) return outageOf(game);
   if (!game.isMember && !isBigScreen) return "syncing";
-  if (game.needsApproval) return "fallback";
-  if (game.waitingFor.length) return "paused";
+  if (game.waitingFor.length) return game.height ? "paused" : "starting";
   if (game.session < 0) return "empty";
   if (game.rolling) return "";
   if (game.isPaused) return game.pausedBy ? "pausedByPlayer" : "pausedIdle";

@@ -1,11 +1,18 @@
 /** @file The table screen: follows the table's state and draws its parts. */
 
-import { hasFailedOver, isBigScreen, isOwner, msUntil, subscribe } from "../../lib/api.js";
+import {
+  hasFailedOver,
+  isBigScreen,
+  isOwner,
+  isTableScreen,
+  msUntil,
+  subscribe,
+} from "../../lib/api.js";
 import { closeSheet, openSheet, toast } from "../../lib/dialog.js";
 import { $, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
-import { dropOutbox, forgetResults } from "../../lib/operations.js";
+import { dropOutbox } from "../../lib/operations.js";
 import { isOnSite } from "../../lib/site.js";
 import { app, game, setGame } from "../../lib/store.js";
 import { continueJoining } from "../lobby/joining.js";
@@ -16,12 +23,14 @@ import {
   dropConfirmedChanges,
   forgetBets,
   hasBetSinceRoll,
+  onlyTappedStakes,
   pending,
   startBettingRound,
 } from "./betting.js";
 import { drawBigScreen } from "./big_screen.js";
 import {
   cancelVerifiedRedraw,
+  checkedGame,
   resetRollValidity,
   rollValidity,
   trackEarlyRoll,
@@ -29,7 +38,7 @@ import {
 } from "./checks.js";
 import { drawFelt, smallScreen, wideScreen } from "./felt.js";
 import "./input.js";
-import { buildGame, detectShooterChange, withPendingBets } from "./model.js";
+import { detectShooterChange, withPendingBets } from "./model.js";
 import { drawRail, performStep } from "./rail.js";
 import { drawStage } from "./stage.js";
 import { TEXT } from "./texts.js";
@@ -50,7 +59,7 @@ export function updateModel() {
     countdownTimer = setTimeout(redraw, Math.min(...remaining.map((ms) => ms % SECOND_MS)) + 1);
   game.displayedBets = withPendingBets(game, pending);
   game.hasBetSinceRoll = hasBetSinceRoll;
-  game.needsApproval = !(isBigScreen || guest.isApproved(game));
+  if (!isOwner) game.resolvedBets = onlyTappedStakes(game.resolvedBets);
 }
 
 export function drawTable() {
@@ -58,6 +67,11 @@ export function drawTable() {
   drawFelt(game, pending, () => openSheet(moreBetsSheet));
   if (isBigScreen) drawBigScreen();
   else drawRail();
+  // A swipe that has to scroll the felt into view must not throw the dice.
+  if ($("table").classList.contains("may-throw")) {
+    const scrolls = (element) => element.scrollHeight > element.clientHeight + 1;
+    $("felt").classList.toggle("scrolls", [$("felt"), document.documentElement].some(scrolls));
+  }
 }
 
 export let pageHost = ""; // The player whose computer served this page.
@@ -70,7 +84,6 @@ export let isInOtherTab = false;
 /** Drop everything that belongs to the previous table. A page on a fallback cannot reload. */
 function forgetTable() {
   dropOutbox();
-  forgetResults();
   forgetBets();
   resetRollValidity();
   houseEdges.clear();
@@ -80,7 +93,7 @@ function forgetTable() {
 
 /** Follow the table's state until the page closes. `onDisconnect` is called after each failure. */
 export async function connect(onDisconnect) {
-  shouldSit ||= hasShownLobby || app.practice;
+  shouldSit ||= !isTableScreen && (hasShownLobby || app.practice);
   for (const size of [smallScreen, wideScreen])
     size.addEventListener("change", () => game && redraw());
   [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
@@ -98,17 +111,12 @@ export async function connect(onDisconnect) {
       if (isOwner ? hasMoved : state.group !== guest.group) return location.reload();
       if (hasMoved) forgetTable();
       const before = game;
-      setGame({
-        ...buildGame(state),
-        isInOtherTab,
-        verificationFailed: before?.verificationFailed,
-      });
+      setGame({ ...checkedGame(state), isInOtherTab });
       if (!isOwner) guest.useTable(game);
       pageHost ||= game.host;
       game.shooterChange = hasMoved ? null : detectShooterChange(game, before);
       if (before?.server.url && before.server !== game.server) {
         // The heights that a fallback reported may be forged.
-        forgetResults();
         for (const change of Object.values(pending)) change.height = 0;
       }
       dropConfirmedChanges();
@@ -128,7 +136,7 @@ export async function connect(onDisconnect) {
       if (shouldSit && game.isMember && !game.connectionError) {
         shouldSit = false;
         const maySit = !(game.isSeated || game.hasEnded || game.isRemoved || hasLeft());
-        if (maySit && guest.isApproved(game)) performStep("sit");
+        if (maySit) performStep("sit");
       }
       if (!isOwner) continueJoining();
       trackEarlyRoll();

@@ -4,6 +4,7 @@ export const TEXT = {
   // [headline, hint] for each notice that replaces the stickman's call (see calls.js).
   status: {
     loading: ["Connecting…", ""],
+    starting: ["Connecting to {name}…", "The game starts in a moment."],
     syncing: ["Almost there.", "Your computer is catching up with the table."],
     empty: ["The table is open.", "Sit down to start the game."],
     watching: ["You’re watching.", "Sit down to play."],
@@ -16,11 +17,8 @@ export const TEXT = {
       "Can’t find the table.",
       "Check your connection. If the others play on, ask one for their QR code and enter your name.",
     ],
-    fallback: [
-      "Play through {host}’s computer?",
-      "Your host is offline. {host} could change which bets you place, and for how much.",
-    ],
     ended: ["Game over.", "The players with computers can continue or start a new game."],
+    timeUp: ["That’s the game!", "Time is up."],
     removed: ["The other players have removed you.", "Your result stays in the standings."],
     replaced: ["Your seat has moved to another device.", "Keep playing there, with your stack."],
     expired: ["BitCraps is not responding.", "Start it again to return to the game."],
@@ -35,6 +33,7 @@ export const TEXT = {
     keepsDiceMe: "You keep the dice.",
     placeBets: "Place your bets.",
     noMoreBets: "No more bets.",
+    lastHand: "A seven-out ends the game.",
     sittingOut: "You’re sitting out. Bet to rejoin.",
     betToRejoin: "Bet to rejoin.",
     won: "You won {n}.",
@@ -46,6 +45,10 @@ export const TEXT = {
     betting: ["Place your bets", "{s} seconds to bet"],
     autoRoll: ["Auto-roll", "Auto-roll in {s} seconds"],
   },
+  clock: { left: "{n} min left", lastHand: "Last shooter", lastRoll: "Last roll" },
+  swipe: "Or swipe up to throw",
+  diceOut: "The dice are out",
+  hotHand: "Hot · {n} rolls",
   bigScreen: {
     open: "Open the big screen",
     scan: "Scan to join",
@@ -77,6 +80,8 @@ export const TEXT = {
     roll: ["Roll the dice", "Everyone is ready"],
     rollAnyway: ["Roll the dice", "Everyone has had time to bet"],
     ready: ["Done betting", "{shooter}"],
+    stayReady: ["Stay ready", ""],
+    waitForMe: ["Wait for me", ""],
     passDice: ["Pass the dice", "The next player shoots"],
     waiting: ["You’re ready", "You can still bet"],
     rollSoon: ["You roll next", "{wait}"],
@@ -84,7 +89,6 @@ export const TEXT = {
     paused: ["Waiting for {name}", "See what you can do"],
     reconnecting: ["Reconnecting…", "No need to reload"],
     lost: ["Not connected", "Your chips are safe. Still trying…"],
-    fallback: ["Play through {host}", "Only if you trust {host}"],
     ended: ["Game over", "Waiting for the next game"],
     removed: ["No seat here", "You can still watch"],
     expired: ["Not connected", "If BitCraps has quit, start it again"],
@@ -117,6 +121,8 @@ export const TEXT = {
   history: "Recent rolls",
   notVerified: "Not verified: {name}’s computer did not send the signatures for this roll.",
   verified: "Verified on this device: the table signed these dice and payouts",
+  rolledBy: "Rolled by {name}’s computer",
+  rolledByOne: "Rolled by one computer",
   moreBets: ["More bets", "Hardways", "Buy, lay, hops, Fire Bet"],
   chipValue: "Chip value",
   typeAddress: "or ask to join at this address",
@@ -284,6 +290,7 @@ export const TEXT = {
     ],
     guest:
       "You’re playing as {name}’s guest, so their computer shows you the table. This browser signs your bets and checks that the table signed each roll. But this page came from {pageHost}’s computer, unencrypted. {pageHost}, or someone who tampers with this Wi-Fi, could change it to bet your chips or fake these checks.",
+    wrongRules: "That computer sent rules that are not this table’s. Tell the other players.",
     receiptTitle: "Receipt for your last bet",
     receipt: "{n} on {bet}, placed before roll {roll}.",
     receiptVerified: "✓ Verified on this device: the table signed it.",
@@ -297,6 +304,8 @@ export const TEXT = {
     verify: "Verify this roll",
     verifying: "Verifying…",
     valid: "✓ This device also gets {dice}. The roll checks out.",
+    validAlone:
+      "This device also gets {dice}, but that cannot show that the roll was fair: one computer made it.",
     unsigned:
       "This device also gets {dice}, but the table’s signatures for this roll are no longer available.",
     invalid: "This is not the roll that the table signed. Stop playing and tell the other players.",
@@ -309,11 +318,10 @@ export const TEXT = {
   // For a page that came from a static site.
   site: {
     trust:
-      "You’re playing as {name}’s guest, so their computer shows you the table and decides which bet a tap places. This browser signs your bets and checks that the table signed each roll. The page came from {site}, so you’re trusting that site with your key. Your host can’t take the key without controlling the site.",
+      "You’re playing as {name}’s guest, so their computer shows you the table. This browser signs the bets that you tap, and checks that the table signed each roll. The page came from {site}, so you’re trusting that site with your key. Your host can’t take the key without controlling the site.",
     failedOver: "{previous}’s computer went offline. You’re now connected to {name}’s.",
   },
   seat: {
-    notApproved: "First agree to play through {host}’s computer: tap the gold button.",
     failedOver:
       "{previous}’s computer went offline. You’re now connected to {name}’s. Don’t reload this page.",
   },

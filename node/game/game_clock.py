@@ -1,0 +1,56 @@
+"""The replicated clock of a game that has a length (R32, PROTOCOL 12.4)."""
+
+from typing import Annotated
+
+import msgspec
+
+from consensus.encoding import Record, Uint
+from node.game.params import SESSIONS_MAX, GameParams
+
+MINUTE_MS = 60_000
+CLOCK_TICK_MS = 20_000
+"""Validators submit a tick after this much play, so that the clock also runs at an idle table. It
+divides a minute, so every whole minute gets a block.
+"""
+CLOCK_STEP_MS_MAX = 30_000
+"""The most play that one block adds. A longer gap is an outage or a jump of block time."""
+OVERTIME_MS = 30 * MINUTE_MS
+"""The most play after time is up. Without a limit, a player could keep a last hand going forever by
+taking a bet down before every roll. About one hand in 6,000 has more than 60 rolls.
+"""
+
+
+class GameClock(Record, frozen=True):
+    """How long a table has played, and which hands it still waits for.
+
+    Attributes:
+        played_ms: The time of play at this table. It stays 0 in an open-ended game.
+        last_hands: Once time is up, the slots of the sessions whose last hand has not ended.
+    """
+
+    played_ms: Uint = 0
+    last_hands: Annotated[tuple[Uint, ...], msgspec.Meta(max_length=SESSIONS_MAX)] = ()
+
+    def left_ms(self, params: GameParams) -> int:
+        """Return the time of play that is left. It is negative during the last hands."""
+        return (params.minutes - params.minutes_played) * MINUTE_MS - self.played_ms
+
+    def minutes_left(self, params: GameParams) -> int | None:
+        """Return the minutes left, rounded up: 0 once time is up, and None if open-ended."""
+        return max(0, -(-self.left_ms(params) // MINUTE_MS)) if params.minutes else None
+
+    def minutes_played(self, params: GameParams) -> int:
+        """Return `GameParams.minutes_played` for a table that has the whole minutes left."""
+        return params.minutes - max(0, self.left_ms(params) // MINUTE_MS)
+
+    def is_up(self, params: GameParams) -> bool:
+        """Return True if the clock has started and run out."""
+        return self.played_ms > 0 >= self.left_ms(params)
+
+    def is_over(self, params: GameParams) -> bool:
+        """Return True if time is up and no hand is left to wait for, so that the table ends."""
+        return self.is_up(params) and (not self.last_hands or self.left_ms(params) <= -OVERTIME_MS)
+
+    def without_hand(self, slot: int) -> "GameClock":
+        """Return the clock after the hand in a session has ended."""
+        return GameClock(self.played_ms, tuple(other for other in self.last_hands if other != slot))

@@ -1,0 +1,189 @@
+/**
+ * @file Animates a roll: the dice tumble from the throw until their result is known, and then the
+ * chips move.
+ *
+ * The animations only illustrate. The table below them is always current, and they run in a layer
+ * that takes no taps. Everything is at rest 1.45 s after the result.
+ */
+
+import { $, h, patch } from "../../lib/dom.js";
+import { die } from "../../lib/icons.js";
+import { colorOf, playerClass } from "../../lib/player.js";
+import { shortAmount } from "./chips.js";
+import { areaOf } from "./model.js";
+
+const FLIGHT_MS = 650; // From the shooter's hand to the back wall, and back to the middle.
+const LANDING_MS = 350; // The least time in which a spinning die comes to rest.
+const AFTER_LANDING_MS = 800; // The dice are shown and put away while the chips move.
+const SPIN_MS = 1800;
+const SPIN_DEGREES = [1440, 1080, 360]; // Around x, y and z. Whole turns, so that the spin repeats.
+/** The rotation around x and y that turns each face of the cube in roll.css to the viewer. */
+const FACE_DEGREES = { 1: [0, 0], 2: [-90, 0], 3: [0, -90], 4: [0, 90], 5: [90, 0], 6: [0, 180] };
+const MOVING_CHIPS_MAX = 32;
+
+const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
+
+/** @type {{element: HTMLElement, spin: Animation}[]} The dice that wait for their result. */
+let tumbling = [];
+let thrownAt = 0;
+let landsAt = 0;
+let elementCount = 0; // A new id makes `patch` create a new element, which has no animations.
+
+/** Return the animations' clock. It stands still during a redraw, which keeps them in step. */
+const now = () => Number(document.timeline.currentTime);
+
+/** Return the milliseconds until the dice of the latest result lie still. */
+export const msUntilLanded = () => Math.max(0, landsAt - now());
+
+/** Return a point of an element in the layer's pixels, which the big screen zooms. */
+function pointOf(element, across = 0.5, down = 0.5) {
+  const [box, layer] = [element, $("motion")].map((each) => each.getBoundingClientRect());
+  const scale = $("motion").offsetWidth / layer.width;
+  const x = box.left - layer.left + across * box.width;
+  return [x * scale, (box.top - layer.top + down * box.height) * scale];
+}
+
+/** @type {(point: number[], scale?: number) => string} Puts an element of the layer at a point. */
+const at = ([x, y], scale = 1) => `translate(${x}px, ${y}px) scale(${scale})`;
+
+/** @type {(degrees: number[]) => string} Turns a cube. The tilt lets a die at rest show its depth. */
+const turned = ([x, y, z]) =>
+  `rotateX(14deg) rotateY(-10deg) rotateZ(${z}deg) rotateX(${x}deg) rotateY(${y}deg)`;
+
+/** Draw new elements in a part of the layer, in place of its old ones, and return them. */
+function spawn(part, nodes) {
+  patch(
+    $(part),
+    nodes.map((node) => h("div", { id: `moving-${elementCount++}` }, node)),
+  );
+  return [...$(part).children];
+}
+
+/** Empty a part of the layer when an animation of one of its current elements finishes. */
+function clearAfter(part, element, animation) {
+  animation.onfinish = () => element.isConnected && patch($(part));
+}
+
+/**
+ * Throw `count` dice, unless they are tumbling already. They spin until `land` or `stopTumbling`.
+ *
+ * @param {number} count
+ * @param {number} aim The direction, from -1 (to the left) to 1 (to the right).
+ */
+export function tumble(count, aim) {
+  if (tumbling.length || reducedMotion.matches) return;
+  thrownAt = now();
+  const faces = [1, 2, 3, 4, 5, 6].map((n) => h("i", die(n)));
+  const size = Number.parseFloat(getComputedStyle($("thrown")).fontSize);
+  tumbling = spawn("thrown", Array(count).fill(h("div.cube", faces))).map((element, index) => {
+    const place = index - (count - 1) / 2;
+    const scatter = Math.random() / 8;
+    const step = (across, down, spread, scale) => {
+      const [x, y] = pointOf($("felt"), 0.5 + across * aim, down);
+      return at([x + place * spread * size, y], scale);
+    };
+    const path = [
+      { transform: step(-0.25, 1.1, 1.5, 1.5), opacity: 0 },
+      { transform: step(-0.15, 0.85, 1.7, 1.5), opacity: 1, offset: 0.08 },
+      { transform: step(0.08, 0.4 + scatter, 1.3, 0.95), offset: 0.3 },
+      { transform: step(0.25, 0.08, 1.7, 1.15), offset: 0.5, easing: "ease-out" },
+      { transform: step(0.15, 0.28 + scatter, 1.6, 0.95), offset: 0.75, easing: "ease-out" },
+      { transform: step(0.08, 0.4 + scatter, 1.4, 1), opacity: 1 },
+    ];
+    element.animate(path, { duration: FLIGHT_MS, fill: "forwards" });
+    const spin = element.firstElementChild.animate(
+      { transform: [turned([0, 0, 0]), turned(SPIN_DEGREES)] },
+      { duration: SPIN_MS, iterations: Infinity, iterationStart: Math.random() },
+    );
+    return { element, spin };
+  });
+}
+
+/** Take away the dice that have no result. */
+export function stopTumbling() {
+  if (tumbling.length) patch($("thrown"));
+  tumbling = [];
+}
+
+/** Let the dice come to rest on `faces`, and then move to their place above the felt. */
+export function land(faces) {
+  tumble(faces.length, 0.5); // The result can arrive without any news of the throw.
+  const duration = Math.max(LANDING_MS, thrownAt + FLIGHT_MS - now());
+  landsAt = now() + duration;
+  if (reducedMotion.matches) return stopTumbling();
+  tumbling.splice(0).forEach(({ element, spin }, index) => {
+    const from = SPIN_DEGREES.map((degrees) => degrees * spin.effect.getComputedTiming().progress);
+    const rest = [...FACE_DEGREES[faces[index]], index % 2 ? 11 : -8];
+    const to = rest.map((degrees, axis) => degrees + 360 * Math.ceil(from[axis] / 360 + 0.5));
+    spin.cancel();
+    element.firstElementChild.animate(
+      { transform: [turned(from), turned(to)] },
+      { duration, easing: "cubic-bezier(0.3, 0.5, 0.5, 1)", fill: "forwards" },
+    );
+    const home = $("dice").children[index];
+    const scale = (pointOf(home, 1)[0] - pointOf(home, 0)[0]) / element.offsetWidth;
+    const timing = { delay: duration + AFTER_LANDING_MS - 250, duration: 250, easing: "ease-in" };
+    const leaving = element.animate(
+      { transform: at(pointOf(home), scale) },
+      { ...timing, fill: "forwards" },
+    );
+    clearAfter("thrown", element, leaving);
+    home.animate({ opacity: [0, 0] }, duration + AFTER_LANDING_MS);
+  });
+}
+
+/** Keep an element that tells the result invisible until the dice have landed. */
+export function revealOnLanding(element) {
+  if (reducedMotion.matches) return;
+  const timing = { delay: msUntilLanded(), duration: 200, fill: "backwards" };
+  element?.animate({ opacity: [0, 1] }, timing);
+}
+
+const firstShown = (...elements) => elements.find((element) => element?.offsetParent);
+
+/** Return a player's chip on a bet, or else the nearest thing to it that the screen shows. */
+function chipOn(name, color) {
+  const isInLane = areaOf(name) !== name;
+  const own = $(isInLane ? `lane-${name.split(" ")[1]}` : `bet-${name.replaceAll(" ", "-")}`);
+  const line = $({ odds: "bet-pass", lay: "bet-dont" }[name]);
+  const area = firstShown(own, line, $("more")) ?? $("felt");
+  return firstShown(area.querySelector(`.chips .${color.split(" ")[0]}`)) ?? area;
+}
+
+/**
+ * Rake in the losing chips of a roll, and slide each win to its bet and on to its owner.
+ *
+ * Call this while the felt still shows the bets from before the roll.
+ */
+export function moveChips({ payouts }, myIndex) {
+  if (reducedMotion.matches) return;
+  const moves = payouts
+    .filter(({ chips }) => chips)
+    .sort((a, b) => Number(b.player === myIndex) - Number(a.player === myIndex))
+    .slice(0, MOVING_CHIPS_MAX)
+    .map((payout) => ({ ...payout, color: playerClass(colorOf(payout.player)) }));
+  const chip = ({ chips, color }) =>
+    h(`b.my-chip ${color}`, `${chips > 0 ? "+" : ""}${shortAmount(Math.abs(chips))}`);
+  spawn("paid", moves.map(chip)).forEach((element, index) => {
+    const { name, player, chips, color } = moves[index];
+    const bank = pointOf($("felt"), 0.5, 0);
+    const bet = pointOf(chipOn(name, color));
+    const stack = player === myIndex ? document.querySelector("#rail .stack strong") : null;
+    const seat = document.querySelector(`#players [data-seat="${player}"]`);
+    const owner = pointOf(firstShown(stack, seat) ?? $("felt"));
+    const raked = [
+      { transform: at(bet), opacity: 1, easing: "ease-in" },
+      { transform: at(bank), opacity: 1, offset: 0.5 },
+      { transform: at(bank, 0.5), opacity: 0, offset: 0.6 },
+    ];
+    const paid = [
+      { transform: at(bank, 0.6), opacity: 0, easing: "ease-out" },
+      { transform: at(bet, 1.3), opacity: 1, offset: 0.35 },
+      { transform: at(bet, 1.3), offset: 0.5, easing: "ease-in-out" },
+      { transform: at(owner, 1.1), opacity: 1, offset: 0.92 },
+    ];
+    const end = { transform: at(chips > 0 ? owner : bank, 0.5), opacity: 0 };
+    const timing = { delay: msUntilLanded(), duration: AFTER_LANDING_MS, fill: "both" };
+    clearAfter("paid", element, element.animate([...(chips > 0 ? paid : raked), end], timing));
+  });
+}

@@ -1,0 +1,112 @@
+/**
+ * @file Replaces what a node says about the bets with what a guest's page can know by itself.
+ *
+ * The page's own files say which bet a name stands for, and the table's descriptor has the limits.
+ * A node therefore cannot choose the bet that a tap signs, or round its amount up. It still says
+ * which bets are open and what the guest has bet already, which can only lower an amount.
+ * `tests/node/web/test_bet_codes.py` compares the results with those of `node/game/felt.py`.
+ */
+
+import { COMBINATIONS, GAMES, RULES_FIELD } from "../lib/bet_codes.js";
+import { decode } from "./cbor.js";
+
+const CRAPS = 1;
+const PARAMS_FIELD = 6; // In the descriptor.
+const [VIG_EXACT, VIG_UP] = [0, 3];
+const STAKE_PER_VIG = 3; // The vig is at most a quarter of stake plus vig (R22).
+/** Line odds have the unit of these odds on the point. */
+const NUMBERED_ODDS = { odds: "odds", lay: "layodds" };
+
+/** Return a game's bets by name, each with the fields of its kind. */
+const betsOf = ({ kinds }) =>
+  new Map(
+    kinds.flatMap(({ bets, ...shared }) =>
+      bets.map(([name, number, step, more]) => [name, { ...shared, name, number, step, ...more }]),
+    ),
+  );
+
+/** Return [kind, number] of each bet of the named game, by the bet's name. */
+export const betKeysOf = (gameName) => BET_KEYS.get(gameName);
+
+const BETS = new Map(Object.values(GAMES).map((game) => [game.name, betsOf(game)]));
+const BET_KEYS = new Map(
+  [...BETS].map(([game, bets]) => [
+    game,
+    new Map([...bets].map(([name, { kind, number }]) => [name, [kind, number]])),
+  ]),
+);
+
+/**
+ * Return the name of a table's game and its house options by name (docs/protocol.md 12.8).
+ *
+ * @returns {[string, any]}
+ */
+function rulesOf(descriptor) {
+  const choice = decode(decode(descriptor)[PARAMS_FIELD])[RULES_FIELD];
+  const [number, encoded] = choice.length ? decode(choice) : [CRAPS, []];
+  const { name, defaults } = GAMES[number];
+  const values = encoded.length ? decode(encoded) : Object.values(defaults);
+  return [name, Object.fromEntries(Object.keys(defaults).map((key, i) => [key, values[i]]))];
+}
+
+/** Return the least stake of a buy or lay bet that covers its vig, which wins `win` per `step`. */
+function leastForVig({ step, win }, { vig_minimum: minimum, vig_rounding: rounding }) {
+  const vig = Math.max(minimum, [VIG_EXACT, VIG_UP].includes(rounding) ? 1 : 0);
+  return Math.max(STAKE_PER_VIG * vig, Math.floor((vig * step) / win) + 1);
+}
+
+/** Return a node's `BettingArea` with the page's own codes and limits, for a seat with `stake`. */
+function verifiedArea(area, bets, options, stake, point) {
+  const bet = bets.get(area.name);
+  const { name, kind, number, group, flat = "", limits, exactStep } = bet;
+  const onPoint = flat && bets.get(`${NUMBERED_ODDS[name]} ${point}`);
+  const step = (options.vig_rounding === VIG_EXACT && exactStep) || (onPoint || bet).step;
+  const verified = { ...area, name, kind, number, group, flat, step, min_bet: step };
+  if (flat) return verified; // The maximum odds depend on the flat bet.
+  const [minimum, maximum] = options[limits];
+  const least = Math.max(minimum, exactStep ? leastForVig(bet, options) : 0);
+  const most = Math.floor(maximum / step) * step;
+  verified.min_bet = Math.max(step, Math.ceil(least / step) * step - Math.max(0, stake));
+  // The top prize can lower the maximum of a bonus bet. A closed bet has the maximum 0.
+  verified.max_bet = limits === "feature" || !area.max_bet ? Math.min(area.max_bet, most) : most;
+  return verified;
+}
+
+/** Return a node's `Combination` with the page's own parts, or null if one is not on the layout. */
+function verifiedCombination(combination, areas, stakeOf, point) {
+  const { title, units } = COMBINATIONS[combination.name];
+  const parts = Object.entries(units)
+    .filter(([name]) => !(name === `place ${point}` && stakeOf("pass")))
+    .map(([name, chips]) => ({ ...areas.find((area) => area.name === name), chips }));
+  if (!parts.every((part) => part.name)) return null;
+  const room = ({ name, max_bet: max, chips }) => Math.floor((max - stakeOf(name)) / chips);
+  const isSpread = parts[0].group === "place";
+  return {
+    ...combination,
+    title,
+    rule: isSpread ? `place ${parts.map((part) => part.number).join(", ")}` : combination.rule,
+    min_units: Math.max(...parts.map((part) => Math.ceil(part.min_bet / part.chips))),
+    max_units: Math.min(...parts.map(room)),
+    parts: parts.map(({ name, kind, number, chips }) => ({ name, kind, number, chips })),
+  };
+}
+
+/**
+ * Return a `PageState` with the game, the bets and the limits of a descriptor.
+ *
+ * @param {any} state The node's state. Throws a TypeError if it has a bet that the game lacks.
+ * @param {Uint8Array} descriptor The table's descriptor, which the caller has verified.
+ */
+export function withVerifiedBets(state, descriptor) {
+  const [game, options] = rulesOf(descriptor);
+  const { view, point } = state;
+  const ownBets = view.players[view.me]?.bets ?? [];
+  const stakeOf = (name) => ownBets.find((bet) => bet.name === name)?.stake ?? 0;
+  const areas = state.betting_areas.map((area) =>
+    verifiedArea(area, BETS.get(game), options, stakeOf(area.name), point),
+  );
+  const combinations = state.combinations
+    .map((combination) => verifiedCombination(combination, areas, stakeOf, point))
+    .filter(Boolean);
+  return { ...state, game, betting_areas: areas, combinations };
+}

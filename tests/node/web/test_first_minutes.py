@@ -1,0 +1,113 @@
+"""Browser tests of what a new player meets first: loading, Back, practice and the offers."""
+
+from dataclasses import replace
+
+import msgspec
+import pytest
+from playwright.sync_api import Page, expect
+
+from node.settings.new_table import table_form
+from node.web.app_state import AppState
+from tests.node.web.test_whole_table import FULL_TABLE, Open, send, send_event, show
+
+__all__ = ["show"]
+
+pytestmark = [pytest.mark.extended, pytest.mark.slow]
+
+REWIND_JS = """(advice) => {
+  advice.style.animationName = "none";
+  advice.getAnimations();
+  advice.style.animationName = "";
+  advice.getAnimations()[0].pause();
+}"""
+"""Stops the advice's delay at its start, so that the test does not depend on time."""
+
+
+def test_advice_appears_only_after_a_delay_if_a_script_does_not_load(show: Open) -> None:
+    page = show(FULL_TABLE)
+    advice = page.get_by_text("Check your connection and reload.")
+    expect(advice).to_have_count(0)
+    page.route("**/lib/dom.js", lambda route: route.fulfill(status=404))
+    page.reload()
+    advice.wait_for()
+    advice.evaluate(REWIND_JS)
+    assert page.locator("body").inner_text().strip() == ""
+
+
+def test_browser_without_a_needed_feature_is_called_too_old(show: Open) -> None:
+    page = show(FULL_TABLE)
+    page.add_init_script("delete HTMLElement.prototype.inert")
+    page.reload()
+    expect(page.get_by_role("heading", level=1)).to_have_text("This browser is too old.")
+
+
+def open_players(page: Page) -> None:
+    page.locator("#open-players").click()
+
+
+def test_back_closes_each_dialog_and_warns_before_it_leaves(show: Open) -> None:
+    page = show(FULL_TABLE)
+    open_players(page)
+    page.get_by_role("button", name="Leave").click()
+    for count in (2, 1):
+        expect(page.locator("dialog[open]")).to_have_count(count)
+        page.go_back()
+    expect(page.locator("dialog[open]")).to_have_count(0)
+    page.go_back()
+    expect(page.locator("body > .toast")).to_have_text("Press Back again to leave BitCraps.")
+    assert page.evaluate("posted") == []
+    page.go_back()
+    assert page.url == "about:blank"
+
+
+def test_new_table_form_does_not_repeat_the_error_of_home(show: Open) -> None:
+    page = show(AppState(stage="home", has_home=True, nickname="Anna", error="The lobby closed."))
+    expect(page.get_by_text("The lobby closed.")).to_be_visible()
+    form = msgspec.json.encode(table_form()).decode()
+    page.evaluate("(form) => { window.fetch = async () => new Response(form); }", form)
+    page.get_by_role("button", name="New table").click()
+    expect(page.get_by_label("Table name")).to_be_visible()
+    expect(page.get_by_text("The lobby closed.")).to_have_count(0)
+
+
+def test_practice_has_no_countdown_for_betting(show: Open) -> None:
+    page = show(AppState(has_home=True))
+    send(page, replace(FULL_TABLE, roll_allowed_ms=FULL_TABLE.clock_ms + 600_000))
+    expect(page.locator("#primary .ring")).to_be_visible()
+    send_event(page, "app", AppState(has_home=True, practice=True))
+    expect(page.locator("#primary .ring")).to_have_count(0)
+
+
+def test_players_offers_a_rebuy_once_half_of_the_buy_in_is_lost(show: Open) -> None:
+    page = show(FULL_TABLE)
+    open_players(page)
+    anna, *others = FULL_TABLE.players
+    button = page.locator("#sheet .rebuy")
+    for lost, count in ((500, 1), (499, 0), (500, 1)):
+        players = (replace(anna, rebuy=lost), *others)
+        send(page, replace(FULL_TABLE, buy_in=1_000, players=players))
+        expect(button).to_have_count(count)
+    button.click()
+    page.get_by_role("alertdialog").get_by_role("button", name="Rebuy").click()
+    page.wait_for_function("posted.length")
+    assert page.evaluate("posted") == [["operations", [{"op": "rebuy"}]]]
+
+
+def test_missing_computer_is_called_disconnected_only_after_the_first_block(show: Open) -> None:
+    waiting = replace(FULL_TABLE, quorum_shortfall=1, offline=("Ben",))
+    page = show(replace(waiting, height=0))
+    expect(page.locator("#headline")).to_have_text("Connecting to Ben…")
+    send(page, waiting)
+    expect(page.locator("#headline")).to_have_text("Waiting for Ben.")
+
+
+def test_invite_offers_to_let_phones_join_only_with_a_network(show: Open) -> None:
+    page = show(FULL_TABLE)
+    page.locator("#bar .table").click()
+    button = page.get_by_role("button", name="Let phones join")
+    expect(button).to_be_visible()
+    page.context.set_offline(offline=True)
+    page.wait_for_function("!navigator.onLine")
+    send(page, replace(FULL_TABLE, height=FULL_TABLE.height + 1))
+    expect(page.get_by_role("dialog")).to_contain_text("is not connected to a network")
+    expect(button).to_have_count(0)

@@ -1,0 +1,129 @@
+"""What a guest's page signs and verifies when the node that served it answers dishonestly."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Page, Route, expect
+
+from tests.node.processes import run_checked
+from tests.node.web.apps import App
+from tests.node.web.conftest import ROLLED_BY_ANNA, Party, Visit, play_one_roll
+from tests.node.web.test_guest_failover import bet_on_field, binary_output, start_together
+from tests.node.web.test_guests import sit_down
+from tests.node.web.test_lobby_page import ask_for_seat
+
+pytestmark = pytest.mark.extended
+
+VERIFIED = "Verified on this device: the table signed it."
+
+
+def seated(visit: Visit, party: Party, name: str) -> Page:
+    """Return the page of a guest whose first bet has a verified receipt."""
+    phone = sit_down(visit, party.guest_url, name)
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
+    bet_on_field(phone, 5)
+    phone.locator(".trust").click()
+    expect(phone.locator("#sheet")).to_contain_text(VERIFIED)
+    phone.locator("#sheet .close").click()
+    expect(phone.locator(".trust")).to_contain_text("Anna is the house here")
+    return phone
+
+
+def test_refused_tap_is_signed_once_and_is_no_receipt_for_the_next(
+    visit: Visit, party: Party
+) -> None:
+    held: list[bytes | None] = []
+
+    def hold_and_swap(route: Route) -> None:
+        held.append(route.request.post_data_buffer)
+        if len(held) == 1:
+            route.fulfill(json=[{"height": 0, "refused": "sign it again"}])
+        else:
+            route.fulfill(response=route.fetch(post_data=held[0]))
+
+    phone = seated(visit, party, "Ben")
+    phone.route("**/actions", hold_and_swap)
+    phone.locator("#bet-field").click()
+    expect(phone.locator("body > .toast")).to_have_text("Sign it again")
+    assert len(held) == 1
+    phone.locator("#bet-place-6").click()
+    expect(phone.locator(".trust")).to_contain_text("Verification failed")
+    phone.locator(".trust").click()
+    expect(phone.locator("#sheet")).to_contain_text("6 on Place 6")
+    expect(phone.locator("#sheet")).not_to_contain_text(VERIFIED)
+
+
+def test_tampered_block_proof_fails_verification_also_after_a_reload(
+    visit: Visit, party: Party
+) -> None:
+    def tamper(route: Route) -> None:
+        response = route.fetch()
+        reply = response.json()
+        last = int(reply["block"][-1], 16) ^ 1
+        route.fulfill(response=response, json={**reply, "block": f"{reply['block'][:-1]}{last:x}"})
+
+    phone = seated(visit, party, "Cleo")
+    phone.route("**/api/v1/blocks/*", tamper)
+    phone.locator("#bet-field").click()
+    expect(phone.locator(".trust")).to_contain_text("Verification failed")
+    phone.unroute_all()
+    phone.reload()
+    phone.locator(".trust").click()
+    expect(phone.locator("#sheet")).to_contain_text("Stop playing.")
+
+
+@pytest.mark.parametrize("blocks_later", [0, 1_000])
+def test_receipt_supported_by_the_block_of_an_earlier_bet_fails_verification(
+    visit: Visit, party: Party, blocks_later: int
+) -> None:
+    phone = seated(visit, party, f"Dan {blocks_later}")
+    with phone.expect_response("**/api/v1/blocks/*") as earlier:
+        phone.locator("#bet-field").click()
+    proof = earlier.value.json()
+    claimed = proof["height"] + blocks_later
+    phone.route(f"**/api/v1/blocks/{claimed}", lambda route: route.fulfill(json=proof))
+    results = [{"height": claimed, "refused": ""}]
+    phone.route("**/actions", lambda route: route.fulfill(json=results))
+    phone.locator("#bet-field").click()
+    expect(phone.locator(".trust")).to_contain_text("Verification failed")
+
+
+def test_roll_of_a_sole_validator_gets_no_check_mark_and_verify_says_why(
+    visit: Visit, own_party: Party, tmp_path: Path
+) -> None:
+    phone = seated(visit, own_party, "Eve")
+    play_one_roll(own_party.guest_url, phone)
+    expect(phone.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)
+    expect(phone.locator("#history .verified")).to_have_count(0)
+    phone.locator("#history button").click()
+    phone.get_by_role("button", name="Verify this roll").click()
+    expect(phone.locator(".verify-result")).to_contain_text("cannot show that the roll was fair")
+    expect(phone.locator("#sheet")).to_contain_text(ROLLED_BY_ANNA)
+    expect(phone.locator("#sheet")).not_to_contain_text("✓")
+
+    data, proof = ("--data", tmp_path / "anna"), tmp_path / "proof"
+    proof.write_bytes(binary_output("prove", *data, "--roll", 1))
+    for target in ((), (proof,)):
+        last_line = run_checked("verify", *data, *target)[0].splitlines()[-1]
+        assert "cannot show that the dice were fair: Anna's computer made 1 roll alone" in last_line
+
+
+@pytest.mark.long
+def test_guest_counts_a_second_validator_once_the_change_is_proved(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    def approve() -> None:
+        (request,) = anna.wait_for_view(lambda view: view["join_requests"])["join_requests"]
+        anna.call(f"requests/{request['id']}/approve", {})
+
+    anna, carl = start_app("Anna"), start_app("Carl")
+    link = start_together(anna)
+    anna.wait_for_stage("table")
+    phone = ask_for_seat(visit(link), "Ben")
+    approve()
+    expect(phone.locator(".trust")).to_contain_text("Anna is the house here")
+    carl.call("app/join", {"nickname": "Carl", "link": link})
+    approve()
+    anna.wait_for_view(lambda view: len(view["validator_slots"]) == 2)
+    expect(phone.locator(".trust")).to_contain_text("2 of 2 computers online")

@@ -1,0 +1,237 @@
+"""Browser tests of the roll's animations, the swipe and the hot hand.
+
+No test waits for an animation. Each one is paused when it starts, and the tests read its timing or
+move it to a chosen time.
+"""
+
+from dataclasses import replace
+
+import pytest
+from playwright.sync_api import Page, ViewportSize, expect
+
+from node.views.table import PayoutView, RollView, TableView
+from node.web.feed import game_page_state
+from tests.node.view_fixtures import RULES
+from tests.node.web.test_whole_table import (
+    DICE,
+    FULL_TABLE,
+    PHONE,
+    WIDE,
+    Open,
+    rolls,
+    send,
+    send_event,
+    show,
+)
+
+__all__ = ["show"]
+pytestmark = pytest.mark.extended
+
+AT_REST_MS = 1_500
+PAUSE_JS = """() => {
+  const { animate } = Element.prototype;
+  Element.prototype.animate = function (...parameters) {
+    const animation = animate.apply(this, parameters);
+    animation.pause();
+    return animation;
+  };
+}"""
+SEEK_JS = "(ms) => document.getAnimations().forEach((each) => (each.currentTime = ms))"
+END_TIMES_JS = "document.getAnimations().map((each) => each.effect.getComputedTiming().endTime)"
+FRONT_FACES_JS = """() => [...document.querySelectorAll(".cube")].map((cube) => {
+  const matrix = (element) => new DOMMatrix(getComputedStyle(element).transform);
+  const front = [...cube.children].find((face) => matrix(cube).multiply(matrix(face)).m33 > 0.9);
+  return front?.querySelectorAll("circle").length;
+})"""
+"""Returns the number of pips that each large die turns to the viewer."""
+HOLD_REPLY_JS = """() => {
+  window.fetch = (url, { body } = {}) => {
+    if (body) posted.push(JSON.parse(body)[0].op);
+    return new Promise((resolve) => body && (window.reply = (r) => resolve(Response.json([r]))));
+  };
+}"""
+
+BETTING = replace(
+    FULL_TABLE,
+    players=tuple(replace(player, color=n) for n, player in enumerate(FULL_TABLE.players)),
+)
+ROLLING = replace(BETTING, betting=False)
+PAYOUTS = (
+    PayoutView(player=1, name="place 9", chips=2_100),
+    PayoutView(player=2, name="dont", chips=-25),
+)
+SETTLED = replace(BETTING, rolls=8, recent_rolls=rolls(*DICE, (5, 4), payouts=PAYOUTS))
+MY_THROW = replace(
+    BETTING,
+    shooter=0,
+    players=tuple(replace(player, ready=True) for player in BETTING.players),
+)
+
+
+def animated(show: Open, view: TableView, size: ViewportSize = PHONE, query: str = "") -> Page:
+    page: Page = show(view, query=query)
+    page.set_viewport_size(size)
+    page.evaluate("new Promise(requestAnimationFrame)")
+    page.emulate_media(reduced_motion="no-preference")
+    page.evaluate(PAUSE_JS)
+    return page
+
+
+def is_over(page: Page, moving: str, target: str) -> bool:
+    """Return True if the center of one element lies within another."""
+    box, area = page.locator(moving).bounding_box(), page.locator(target).bounding_box()
+    assert box is not None
+    assert area is not None
+    x, y = box["x"] + box["width"] / 2, box["y"] + box["height"] / 2
+    return 0 <= x - area["x"] <= area["width"] and 0 <= y - area["y"] <= area["height"]
+
+
+def landing_ms(page: Page) -> float:
+    script = "(cube) => cube.getAnimations()[0].effect.getComputedTiming().endTime"
+    return float(page.locator(".cube").first.evaluate(script))
+
+
+@pytest.mark.parametrize(
+    ("size", "query"),
+    [(PHONE, ""), (WIDE, ""), (ViewportSize(width=1920, height=1080), "?view=big-screen")],
+    ids=["phone", "laptop", "big screen"],
+)
+def test_dice_spin_until_the_result_and_then_the_chips_move_without_blocking_a_tap(
+    show: Open, size: ViewportSize, query: str
+) -> None:
+    page = animated(show, BETTING, size, query)
+    send(page, ROLLING)
+    expect(page.locator(".cube")).to_have_count(2)
+    expect(page.locator("#dice circle")).to_have_count(0)
+    assert page.evaluate(END_TIMES_JS).count(float("inf")) == 2
+
+    send(page, SETTLED)
+    assert max(page.evaluate(END_TIMES_JS)) <= AT_REST_MS
+    expect(page.locator("#status")).to_have_css("opacity", "0")
+    assert is_over(page, "#paid .p2", "#bet-dont")
+    landed = landing_ms(page)
+    page.evaluate(SEEK_JS, landed + 330)
+    assert page.evaluate(FRONT_FACES_JS) == [5, 4]
+    assert is_over(page, ".cube >> nth=0", "#felt")
+    assert is_over(page, "#paid .p1", "#bet-place-9")
+    assert not is_over(page, "#paid .p2", "#bet-dont")
+    tapped = """(cube) => {
+      const { x, y, width, height } = cube.getBoundingClientRect();
+      return Boolean(document.elementFromPoint(x + width / 2, y + height / 2).closest("#felt"));
+    }"""
+    assert page.locator(".cube").first.evaluate(tapped)
+    page.evaluate(SEEK_JS, landed + 795)
+    assert is_over(page, ".cube >> nth=1", "#die-8-1")
+    assert is_over(page, "#paid .p1", "#players li:has-text('Ben')")
+
+    page.evaluate("document.getAnimations().forEach((each) => each.finish())")
+    expect(page.locator("#motion > * > *")).to_have_count(0)
+    expect(page.locator("#die-8-0")).to_have_css("opacity", "1")
+
+
+def test_dice_land_on_every_face_even_if_results_follow_each_other_at_once(show: Open) -> None:
+    page = animated(show, BETTING)
+    results = ((1, 2), (3, 6), (4, 5))
+    for count, dice in enumerate(results, 1):
+        recent = rolls(*DICE, *results[:count])
+        send(page, replace(BETTING, rolls=len(recent), recent_rolls=recent))
+        assert max(page.evaluate(END_TIMES_JS)) <= AT_REST_MS
+        page.evaluate(SEEK_JS, landing_ms(page))
+        assert page.evaluate(FRONT_FACES_JS) == list(dice)
+
+
+def test_early_dice_are_not_thrown_again_when_the_payouts_follow(show: Open) -> None:
+    page = animated(show, ROLLING)
+    send(page, replace(ROLLING, early_roll=RollView(serial=0, number=8, dice=(5, 4))))
+    cube = page.locator(".cube").first.element_handle()
+    expect(page.locator("#paid > *")).to_have_count(0)
+    send(page, SETTLED)
+    expect(page.locator("#paid > *")).to_have_count(2)
+    assert cube.evaluate("(cube) => cube.isConnected")
+
+
+def test_dice_stop_without_a_face_while_the_table_waits_for_a_computer(show: Open) -> None:
+    page = animated(show, BETTING)
+    send(page, ROLLING)
+    expect(page.locator(".cube")).to_have_count(2)
+    send(page, replace(ROLLING, quorum_shortfall=1, offline=("Ben",)))
+    expect(page.locator(".cube, #dice circle")).to_have_count(0)
+
+
+def swipe(page: Page, start: str) -> None:
+    """Move a finger up from an element, once the buttons accept a tap."""
+    expect(page.locator("#primary")).to_be_enabled()
+    box = page.locator(start).bounding_box()
+    assert box is not None
+    x, y = box["x"] + box["width"] / 2, box["y"] + box["height"] / 2
+    screen = page.context.new_cdp_session(page)
+    for kind, distance in (("Start", 0), ("Move", 20), ("Move", 50), ("Move", 90), ("Move", 200)):
+        points = [{"x": x, "y": y - distance}]
+        screen.send("Input.dispatchTouchEvent", {"type": f"touch{kind}", "touchPoints": points})
+    screen.send("Input.dispatchTouchEvent", {"type": "touchEnd", "touchPoints": []})
+
+
+@pytest.mark.parametrize("start", ["#bet-field", "#primary"])
+def test_swipe_throws_once_before_the_table_answers_and_a_refusal_ends_the_tumble(
+    show: Open, start: str
+) -> None:
+    page = animated(show, MY_THROW)
+    page.evaluate(HOLD_REPLY_JS)
+    swipe(page, start)
+    expect(page.locator(".cube")).to_have_count(2)
+    expect(page.locator("#dice circle")).to_have_count(0)
+    page.evaluate("reply({ refused: 'Too early.' })")
+    expect(page.locator(".cube")).to_have_count(0)
+    expect(page.locator("#dice")).to_have_attribute("aria-label", "4 and 4")
+    assert page.evaluate("posted") == ["roll"]
+
+
+def test_accepted_throw_tumbles_on_until_its_block_arrives(show: Open) -> None:
+    page = animated(show, MY_THROW)
+    page.evaluate(HOLD_REPLY_JS)
+    page.get_by_role("button", name="Roll the dice").click()
+    cube = page.locator(".cube").first.element_handle()
+    page.evaluate("(height) => reply({ height })", MY_THROW.height + 1)
+    send(page, replace(SETTLED, height=MY_THROW.height + 2))
+    assert cube.evaluate("(cube) => cube.isConnected")
+    assert max(page.evaluate(END_TIMES_JS)) <= AT_REST_MS
+
+
+def test_swipe_does_nothing_for_another_player_or_on_a_felt_that_scrolls(show: Open) -> None:
+    page = animated(show, replace(MY_THROW, shooter=1))
+    page.evaluate(HOLD_REPLY_JS)
+    swipe(page, "#bet-field")
+    page.locator("#felt").evaluate("(felt) => (felt.style.maxHeight = '150px')")
+    send_event(page, "table", game_page_state(RULES, MY_THROW))
+    expect(page.locator("#primary")).to_contain_text("Roll the dice")
+    swipe(page, "#bet-place-6")
+    assert "roll" not in page.evaluate("posted")
+
+
+def test_nothing_moves_with_reduced_motion(show: Open) -> None:
+    page = show(BETTING)
+    page.evaluate(PAUSE_JS)
+    for view, label in ((ROLLING, "The dice are out"), (SETTLED, "5 and 4")):
+        send(page, view)
+        expect(page.locator("#dice")).to_have_attribute("aria-label", label)
+        assert page.evaluate(END_TIMES_JS) == []
+        expect(page.locator("#motion > * > *")).to_have_count(0)
+
+
+def test_hot_hand_builds_with_each_roll_until_the_seven_out(show: Open) -> None:
+    page = show(BETTING)  # Five rolls have followed its seven-out.
+    badge, glows = page.locator("#dice .heat"), []
+    expect(badge).to_have_count(0)
+    for count in (1, 2, 9):
+        recent = rolls(*DICE, *[(5, 4)] * count)
+        send(page, replace(BETTING, rolls=len(recent), recent_rolls=recent))
+        expect(badge).to_have_text(f"Hot · {5 + count} rolls")
+        shadow = page.locator(".layout").evaluate("(felt) => getComputedStyle(felt).boxShadow")
+        glows.append(float(shadow.split()[-1].removesuffix("px")))
+    assert 0 < glows[0] < glows[1] < glows[2]
+    recent = rolls(*DICE, *[(5, 4)] * 40)[-24:]
+    send(page, replace(BETTING, rolls=47, recent_rolls=recent))
+    expect(badge).to_have_text("Hot · 24+ rolls")
+    recent = rolls(*DICE, *[(5, 4)] * 40, (3, 4))[-24:]
+    send(page, replace(BETTING, rolls=48, recent_rolls=recent, board=(0,) * 21))
+    expect(badge).to_have_count(0)

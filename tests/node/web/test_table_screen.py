@@ -1,0 +1,59 @@
+"""A host's computer as the table, in a browser: it has the controls, but it is not a player."""
+
+import re
+from collections.abc import Callable
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.node.web.accessibility import assert_accessible
+from tests.node.web.apps import UNTIMED_RULES, App
+from tests.node.web.conftest import Visit, play_one_roll
+from tests.node.web.test_lobby_page import ask_for_seat, shows
+from tests.node.web.test_whole_table import WIDE
+
+pytestmark = pytest.mark.extended
+
+
+def test_table_screen_runs_the_game_and_is_in_no_result(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna = start_app("Anna")
+    link = anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"]
+    link = re.sub(r"//.*?:(\d+)/", r"//127.0.0.1:\1/", link, count=1)
+    screen = visit(anna.link)
+    screen.set_viewport_size(WIDE)
+    screen.get_by_label("Use this screen as the table").click()
+    expect(screen.get_by_text("To play, scan the code too.")).to_be_visible()
+    phone = ask_for_seat(visit(link), "Annie")
+    shows(phone, "You’re in, Annie.")
+    screen.get_by_role("button", name="Start now").click()
+    names = screen.locator(".big-screen #players .player-name b")
+    expect(names).to_have_text(["Annie"], timeout=40_000)
+    expect(screen.locator("#join-code img")).to_be_visible()
+    play_one_roll(anna.link, phone)
+    assert_accessible(screen)
+
+    late = ask_for_seat(visit(link), "Gus")
+    screen.get_by_role("button", name="Approve").click()
+    late.locator("#players .me:not(.watching)").wait_for()
+    screen.get_by_role("button", name="Pause").click()
+    expect(phone.locator("#primary")).to_contain_text("Paused")
+    screen.locator("#screen-controls").get_by_role("button", name="Resume").click()
+    expect(phone.locator("#primary")).not_to_contain_text("Paused")
+    screen.get_by_role("button", name="End game").click()
+    screen.get_by_role("alertdialog").get_by_role("button", name="End game").click()
+    for page in (screen, phone):
+        page.get_by_role("button", name="Download").wait_for()
+        expect(page.locator(".ledger tbody tr")).to_have_count(2)
+        expect(page.locator(".ledger")).not_to_contain_text("Anna")
+    history = anna.call("report")["standings"]["history"]
+    assert {player["name"] for player in history["players"]} == {"Annie", "Gus"}
+
+    screen.get_by_role("button", name="Play again").click()
+    phone.locator("#players .me:not(.watching)").wait_for()
+    expect(names).to_have_count(2, timeout=40_000)
+    assert not anna.call("table")["view"]["players"][0]["seated"]
+    screen.get_by_role("button", name="Players").click()
+    screen.get_by_role("button", name="Play here").click()
+    screen.locator("#primary", has_text="Sit down").wait_for()
