@@ -24,7 +24,7 @@ class InTransit:
     def __init__(self) -> None:
         """Start with no frames."""
         self._frames: set[bytes] = set()
-        # Each sent frame, after the number of records that the peer has once it has that frame.
+        # Pairs of a record count and a sent frame. Acknowledging that count delivers the frame.
         self._sent: deque[tuple[int, bytes]] = deque()
         self._sent_bytes = 0
 

@@ -210,7 +210,7 @@ async def _receive_handshake_message(carrier: Carrier) -> bytes:
 
 
 class _IdleTimer:
-    """Measures how long a counter has stood still.
+    """Measures the time since a counter last changed.
 
     Sampling a counter avoids reading the clock for every record.
     """

@@ -17,10 +17,10 @@ TIMER_MS_MAX = 60_000
 BYTES_PER_SECOND_MIN = 2_000
 """The lowest supported rate of a node, sent plus received over all of its links (PROTOCOL 8)."""
 ROUND_TRIP_BYTES = 1_000
-"""About what a node exchanges with each validator while one request makes a round trip.
+"""Typical traffic with each validator during one round trip. It sets a minimum for slow links.
 
-On a slow link that is far more than the request itself. A sample from a quiet moment would make
-every timer expire in the next busy one, and the retransmissions would keep the link busy.
+A round trip that is measured on an idle slow link is far shorter than one during play. Timers based
+on it would expire as soon as play begins, and their retransmissions would keep the link full.
 """
 BACKOFF_STEPS_MAX = 30
 """After this many steps (a factor of 1.5**30), even the shortest timer exceeds `TIMER_MS_MAX`."""

@@ -366,7 +366,7 @@ class GameSession(msgspec.Struct, gc=False):
         """Make the players who did nothing in this betting window sit out (R5).
 
         A slow shooter keeps the dice, and sits out only after a second such window in a row.
-        Staying ready excuses every player but the shooter, for whom the table would keep waiting.
+        A player who stays ready does not sit out, unless they have the dice and fail to roll.
         """
         missed_before, self.missed = self.missed, False
         for index, seat in enumerate(self.seats):

@@ -1,7 +1,7 @@
 """Apply player operations and dice rolls to a table's game state (PROTOCOL 12).
 
-Operations are atomic: a refused operation changes nothing, except that one that came too late for
-its roll shows that the player is awake.
+Operations are atomic: a refused operation changes nothing, with one exception. An operation that
+came too late for its roll still counts as activity, so its player stops sitting out.
 """
 
 from collections.abc import Callable, Mapping, Sequence

@@ -63,7 +63,10 @@ class PlayerResult(Record, frozen=True):
 
     @property
     def has_played(self) -> bool:
-        """False for a member whom the standings leave out. No summary can hide a net that way."""
+        """False if the standings leave this member out, as a computer that only served phones.
+
+        A member with a nonzero net always counts, so a forged summary cannot hide a win or loss.
+        """
         return self.color != NO_COLOR or self.net != 0
 
 

@@ -321,7 +321,7 @@ class Node:
             table, handover = await self._play_at(group, table, handover)
 
     async def _check_bluetooth(self) -> None:
-        """Fail if a command has asked for Bluetooth in vain. The app's stored switch only warns."""
+        """Check the adapter. If it does not work, a terminal command fails and the app warns."""
         try:
             await self.adapter.check()
         except OperatorError as error:

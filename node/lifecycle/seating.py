@@ -456,10 +456,11 @@ def _waiting_text(host: Presence) -> str:
     """Return the sentence for a joiner who is in no lobby, or "" unless their request waits."""
     if (answer := next((answer for answer in host.answer if answer.needed), None)) is None:
         return ""
+    if answer.needed > 1:
+        return f"Waiting to be admitted: {answer.approvals} of {answer.needed} approvals."
     if host.chain_id == NO_CHAIN:
         return "Waiting for the host to let you in…"
-    progress = f": {answer.approvals} of {answer.needed} approvals" if answer.needed > 1 else ""
-    return f"Waiting to be admitted{progress}."
+    return "Waiting to be admitted."
 
 
 def make_current(data_dir: DataDir, table: Table) -> None:

@@ -530,8 +530,22 @@ class TablePlace(Place):
             summary = max(held.summary, summary, key=progress)
         return summary.players
 
+    @property
+    def _has_heard_all(self) -> bool:
+        """True if every linked member that is not removed has sent its presence.
+
+        A proposal that is made earlier would leave out the others.
+        """
+        return all(
+            peer.presence is not None or self.group.roster.is_removed(peer.link.peer)
+            for peer in self.group.peers
+            if peer.is_member
+        )
+
     def _update(self, situation: Situation) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        if self._continues_when_suspended and self._runtime.is_suspended:
+        if self._lobby.click is not None:  # The player has pressed Continue in the meantime.
+            self._continues_when_suspended = False
+        if self._continues_when_suspended and self._runtime.is_suspended and self._has_heard_all:
             self._continues_when_suspended = False
             # The player has not seen this screen, and the removed one may have let anyone in.
             if not self.agreement.notes:

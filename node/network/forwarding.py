@@ -46,8 +46,11 @@ FIRST_RECORD_BYTES = 32
 """The size of the first handshake message, which starts a connection."""
 LOAD_REFUSALS_MAX = 1
 """The most rounds that a member refuses because it already forwards over Bluetooth."""
-SLOW_ROUND_SECONDS = 8, 45
-"""An initiator whose rounds are this far apart has backed off during an outage, and is accepted."""
+BACKOFF_PAUSE_SECONDS = 8, 45
+"""The range of pauses between two requests that shows exponential backoff after an outage.
+
+Such a request is accepted at once, because each refusal would cost another long pause.
+"""
 
 
 class Direction(enum.IntEnum):
@@ -284,7 +287,7 @@ class Forwarding:
         load = min(len(self._forwarded_pairs) // 2, LOAD_REFUSALS_MAX)
         detours = bool(source) + bool(target)
         self._refusals[pair] += 1
-        is_backed_off = SLOW_ROUND_SECONDS[0] <= pause <= SLOW_ROUND_SECONDS[1]
+        is_backed_off = BACKOFF_PAUSE_SECONDS[0] <= pause <= BACKOFF_PAUSE_SECONDS[1]
         if self._refusals[pair] <= load + detours * (LOAD_REFUSALS_MAX + 1) and not is_backed_off:
             return True
         del self._refusals[pair]

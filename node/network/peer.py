@@ -128,10 +128,13 @@ class PeerState:
         link = channel.link
         if link.path.round_trip >= SLOW_ROUND_TRIP_SECONDS / (2 if self.is_slow else 1):
             self.slow_until = trio.current_time() + SLOW_MEMORY_SECONDS
-        # A queue at a forwarder is not visible, and a direct Bluetooth link has a short one.
-        is_forwarded = channel.rank is PathRank.FORWARDED
-        is_queued = self.is_slow or (is_forwarded and self.keeps_stalling)
-        is_queued &= channel.rank is not PathRank.BLUETOOTH
+        match channel.rank:
+            case PathRank.BLUETOOTH:  # Its queue is short, so silence means that the peer is gone.
+                is_queued = False
+            case PathRank.FORWARDED:  # Only repeated timeouts reveal a queue at the forwarder.
+                is_queued = self.is_slow or self.keeps_stalling
+            case _:
+                is_queued = self.is_slow
         link.idle_timeout_seconds = SLOW_IDLE_TIMEOUT_SECONDS if is_queued else IDLE_TIMEOUT_SECONDS
 
     @property

@@ -42,7 +42,8 @@ class BatchWait:
         # player -> (height of its last action, streak length)
         self._streaks: dict[int, tuple[int, int]] = {}
         self._expected_seqs: dict[int, int] = {}  # player -> expected sequence number
-        self._next_seqs: dict[int, int] = {}  # the same for all who have acted since the last roll
+        # player -> next sequence number, for every player who has acted since the last roll
+        self._next_seqs: dict[int, int] = {}
         self._until_ms = 0
 
     def on_parent(self, parent: BlockResult, clock_ms: int, delta_ms: int) -> None:

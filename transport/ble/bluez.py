@@ -166,8 +166,8 @@ class BluezServer:
             await call(f"{_ADVERTISING_MANAGER}.UnregisterAdvertisement", "o", advertisement)
             if service.listeners:
                 await call(f"{_GATT_MANAGER}.RegisterApplication", "oa{sv}", root, {})
-                # If the adapter is discoverable, the advertisement offers classic Bluetooth, which
-                # a Linux central then dials in vain. BlueZ looks only at the time of registration.
+                # If the adapter is discoverable, the advertisement offers classic Bluetooth. A
+                # Linux central then dials that, and fails. BlueZ checks this only at registration.
                 try:
                     if is_discoverable:
                         await discoverable(Variant("b", False))

@@ -147,11 +147,6 @@ async def start(host: Player, *others: Player) -> None:
     lobby = await host.lobby(lambda lobby: len(lobby.agreement.computers) == count)
     await host.control.call(StartGame(lobby.agreement.shown))
     await together(host, *others)
-    for player in (host, *others):  # A presence follows its link, and no view shows it.
-        group = player.node.group
-        assert group is not None
-        while sum(bool(peer.is_member and peer.presence) for peer in group.peers) < len(others):  # noqa: ASYNC110
-            await trio.sleep(0.01)
 
 
 async def together(*players: Player, after: str = "") -> TableView:

@@ -186,6 +186,27 @@ async def test_validator_removed_at_a_small_table_stays_out(tmp_path: Path) -> N
         assert "removed" in await mal.error()
 
 
+async def test_remover_does_not_continue_without_a_member_that_has_only_just_connected(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        ann, cy, _ = await group.table("Ann", "Cy", "Mal")
+        old, anns_group = (await ann.view()).chain, ann.node.group
+        assert anns_group is not None
+        identity = cy.keys.identity.public_key
+        while not (heard := anns_group.peers.heard().get(identity)) or not heard[0].is_member:  # noqa: ASYNC110
+            await trio.sleep(0.01)
+        peer, presence = heard
+        peer.presence = None  # As on a new link, over which Cy's presence is still on its way.
+        assert (await ann.control.call(RemovePlayer("Mal"))).continues
+        await ann.view(lambda view: view.next_game.computers)
+        if identity not in anns_group.peers.heard():  # Cy may have sent a newer one since.
+            peer.presence = presence
+        await cy.view(lambda view: view.next_game.offer)
+        await cy.agree()
+        assert names(await together(ann, cy, after=old)) == ["Ann", "Cy"]
+
+
 async def test_removed_phone_with_a_new_key_needs_a_click_despite_the_old_link(
     tmp_path: Path,
 ) -> None:

@@ -104,6 +104,7 @@ def test_three_in_a_line_find_each_other_and_play_and_the_far_one_returns_after_
         turn_on(far)
         far.get_by_text("With Ben · Playing now · Bluetooth").wait_for()
         press(far, "Join Friday")
+        far.get_by_text("Waiting to be admitted: 0 of 2 approvals.").wait_for()
         for page in host, near:
             press(page, "Approve")
         carla.wait_for_stage("table")

@@ -197,8 +197,9 @@ async def test_link_survives_when_both_computers_dial_at_once(computers: Compute
         async with trio.open_nursery() as dials:
             dials.start_soon(try_to_dial, one, found_two, at_two)
             dials.start_soon(try_to_dial, two, found_one, at_one)
-        # Linux stops advertising while it dials, so both dials can fail. As at a table, one of the
-        # two then dials alone. Its first attempt can meet what is left of the cancelled ones.
+        # A real kernel stops advertising while it dials, so both dials can fail. As at a table, one
+        # computer then dials alone. Its first attempt can meet what is left of the cancelled ones.
+        assert links or not isinstance(radio, virtual_radio.VirtualRadio)
         for _ in range(DIAL_ATTEMPTS):
             if not links:
                 await try_to_dial(one, await find(one, NAME), at_two)

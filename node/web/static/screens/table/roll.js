@@ -3,7 +3,7 @@
  * chips move.
  *
  * The animations only illustrate. The table below them is always current, and they run in a layer
- * that takes no taps. Everything is at rest 1.45 s after the result.
+ * that takes no taps. All of them end within 1.45 s of the result.
  */
 
 import { $, h, patch } from "../../lib/dom.js";
@@ -29,7 +29,7 @@ let thrownAt = 0;
 let landsAt = 0;
 let elementCount = 0; // A new id makes `patch` create a new element, which has no animations.
 
-/** Return the animations' clock. It stands still during a redraw, which keeps them in step. */
+/** Return the animation time in ms. It is constant within a redraw, so animations start together. */
 const now = () => Number(document.timeline.currentTime);
 
 /** Return the milliseconds until the dice of the latest result lie still. */
@@ -46,7 +46,7 @@ function pointOf(element, across = 0.5, down = 0.5) {
 /** @type {(point: number[], scale?: number) => string} Puts an element of the layer at a point. */
 const at = ([x, y], scale = 1) => `translate(${x}px, ${y}px) scale(${scale})`;
 
-/** @type {(degrees: number[]) => string} Turns a cube. The tilt lets a die at rest show its depth. */
+/** @type {(degrees: number[]) => string} Rotates a cube, with a tilt that makes a landed die look solid. */
 const turned = ([x, y, z]) =>
   `rotateX(14deg) rotateY(-10deg) rotateZ(${z}deg) rotateX(${x}deg) rotateY(${y}deg)`;
 
