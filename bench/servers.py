@@ -29,7 +29,12 @@ USER = "player"
 START_TIMEOUT_SECONDS = 30
 POLL_SECONDS = 0.02
 BINDING_REQUEST = bytes.fromhex("000100002112a442") + bytes(12)
-PACKAGES = {"mosquitto": "mosquitto", "nats-server": "nats-server", "turnserver": "coturn"}
+PACKAGES = {
+    "mosquitto": "mosquitto",
+    "nats-server": "nats-server",
+    "nginx": "nginx",
+    "turnserver": "coturn",
+}
 """The Debian package of each server program."""
 
 
@@ -133,7 +138,8 @@ def unused_port(host: str) -> int:
         return int(probe.getsockname()[1])
 
 
-def _accepts_tcp(address: Address) -> bool:
+def accepts_tcp(address: Address) -> bool:
+    """Return True if a server accepts connections at `address`."""
     with contextlib.suppress(OSError), socket.create_connection(address, timeout=1):
         return True
     return False
@@ -149,10 +155,11 @@ def _answers_stun(address: Address) -> bool:
 
 
 @contextlib.contextmanager
-def _running(
+def running_server(
     command: list[str], directory: str, address: Address, url: str,
-    is_ready: Callable[[Address], bool] = _accepts_tcp,
+    is_ready: Callable[[Address], bool] = accepts_tcp,
 ) -> Iterator[Server]:  # fmt: skip
+    """Run `command` in `directory`, and yield the server once `is_ready(address)` is true."""
     log = Path(directory, "server.log")
     with log.open("wb") as output:
         process = subprocess.Popen(
@@ -188,7 +195,7 @@ def mosquitto_with(config: str, address: Address, password: str | None = None) -
         # As root, mosquitto would change to a user that a user namespace does not have.
         Path(directory, "mosquitto.conf").write_text(f"user root\n{config}\n")
         url = _broker_url(address, password)
-        with _running([program, "-c", "mosquitto.conf"], directory, address, url) as server:
+        with running_server([program, "-c", "mosquitto.conf"], directory, address, url) as server:
             yield server
 
 
@@ -238,7 +245,7 @@ def running_nats(
             return "Server is ready" in Path(directory, "server.log").read_text()
 
         command, url = [program, "-c", "nats.conf"], _broker_url(address, password)
-        with _running(command, directory, address, url, is_ready) as server:
+        with running_server(command, directory, address, url, is_ready) as server:
             yield server
 
 
@@ -254,7 +261,7 @@ def running_coturn(host: str = LOOPBACK, port: int = 0) -> Iterator[Server]:
     ]  # fmt: skip
     with (
         tempfile.TemporaryDirectory() as directory,
-        _running(command, directory, address, str(address), _answers_stun) as server,
+        running_server(command, directory, address, str(address), _answers_stun) as server,
     ):
         yield server
 

@@ -21,6 +21,8 @@ from bench.servers import PACKAGES as SERVER_PACKAGES, find_program
 from tests.namespaces import UNSHARE_PREFIX
 
 BIOME = Path(__file__).parent.parent / "node_modules/.bin/biome"
+BARE_PACKAGES = frozenset({"firefox-esr", "webkit2gtk-driver", "xvfb"})
+"""Installed without what they recommend: much of a desktop, and fonts that would alter the page."""
 
 
 @dataclass(frozen=True)
@@ -69,7 +71,12 @@ REQUIREMENTS = {
         {"chromium": "chromium"},
         lambda: FULL_CHROMIUM is not None,
     ),
-    "servers": Requirement("mosquitto, nats-server and coturn", SERVER_PACKAGES),
+    "firefox": Requirement("Firefox ESR", {"firefox-esr": "firefox-esr"}),
+    "webkit": Requirement(
+        "WebKitGTK's WebKitWebDriver, and Xvfb",
+        {"WebKitWebDriver": "webkit2gtk-driver", "Xvfb": "xvfb"},
+    ),
+    "servers": Requirement("mosquitto, nats-server, nginx and coturn", SERVER_PACKAGES),
     "strace": Requirement(
         "strace, and the permission to trace processes",
         {"strace": "strace"},
@@ -119,7 +126,11 @@ def install(packages: Sequence[str]) -> bool:
         subprocess.run(["systemctl", "--quiet", "mask", *services], check=True)
     print(f"Installing {', '.join(packages)}", flush=True)
     # Recommended packages are needed too: those of Chromium include the fonts of the page.
-    commands = (["update"], ["install", "--yes", *packages])
+    commands = (
+        ["update"],
+        ["install", "--yes", *(package for package in packages if package not in BARE_PACKAGES)],
+        ["install", "--yes", "--no-install-recommends", *BARE_PACKAGES.intersection(packages)],
+    )
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
     return all(
         subprocess.run(

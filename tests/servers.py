@@ -1,20 +1,68 @@
 """Fixtures that run the servers of `bench/servers.py` on loopback, for tests of internet play."""
 
+import re
+import tempfile
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from bench.servers import (
     BROKERS,
+    LOOPBACK,
+    USER,
     Authority,
     Server,
+    mosquitto_with,
+    require_program,
     running_coturn,
     running_mosquitto,
+    running_server,
+    unused_port,
 )
+from transport.base import Address
 
 SERVER_FIXTURES = frozenset({"authority", "coturn"})
 """A test that uses one of these, directly or through another fixture, needs the servers."""
+HOW_TO = Path(__file__).parent.parent / "docs/how-to/play-over-the-internet.md"
+NGINX_CONFIG = """
+    daemon off; master_process off; user root; pid nginx.pid; events {{}}
+    http {{
+        access_log off; client_body_temp_path tmp; proxy_temp_path tmp;
+        fastcgi_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
+        {server}
+    }}
+"""
+"""Replaces Debian's `nginx.conf`, so that nginx is one process and writes only to its directory."""
+
+
+@contextmanager
+def private_relay(authority: Authority, password: str) -> Iterator[Server]:
+    """Run mosquitto behind nginx, with the two configuration files of the how-to guide.
+
+    Only the paths and the listening addresses differ from the guide.
+    """
+    guide = HOW_TO.read_text("utf-8")
+    assert f"mosquitto_passwd -c /etc/mosquitto/passwords {USER}" in guide
+    broker, proxy = re.findall(r"<<'EOF'\n(.*?)\nEOF", guide, re.DOTALL)
+    inner = Address(LOOPBACK, unused_port(LOOPBACK))
+    broker = re.sub(r"/(etc|var/lib)/mosquitto/", "", broker).replace("8885", str(inner.port))
+    with mosquitto_with(broker, inner, password), tempfile.TemporaryDirectory() as directory:
+        outer = Address(LOOPBACK, unused_port(LOOPBACK))
+        certificate, _ = authority.issue(LOOPBACK)
+        proxy = (
+            proxy.replace("listen [::]:8884 ssl;", "")
+            .replace("127.0.0.1:8885", str(inner))
+            .replace("listen 8884", f"listen {outer}")
+            .replace("/etc/letsencrypt/live/relay.example.org", str(certificate.parent))
+        )
+        Path(directory, "nginx.conf").write_text(NGINX_CONFIG.format(server=proxy))
+        command = [require_program("nginx"), "-p", directory, "-c", "nginx.conf", "-e", "stderr"]
+        with running_server(
+            command, directory, outer, f"wss://{USER}:{password}@{outer}"
+        ) as server:
+            yield server
 
 
 @pytest.fixture

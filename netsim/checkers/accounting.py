@@ -28,7 +28,9 @@ PLACE_BETS, REBUY = 15, 16
 SET_PAUSED = 26
 DONE, TOO_LATE = 0, 57
 SHORT_WINDOW_MS = 3_000
-"""The time to bet if all who are not ready sit out (PROTOCOL 12.4)."""
+"""The time to bet if all who are not ready sit out or stay ready (PROTOCOL 12.4)."""
+CLOCK_STEP_MS = 30_000
+"""The most time of play that one block adds."""
 FIRST_DEALING_SECRETS, LATER_DEALING_SECRETS = 8, 64
 OPERATION_COST_MS, BURST_ALLOWANCE_MS = 10, 1_000
 """The rate limit's cost per operation that moves no chips, and its allowance (PROTOCOL 11.9)."""
@@ -61,6 +63,7 @@ class _Session:
     since_ms: int = 0
     """The block time at which the current betting window opened."""
     ready: dict[int, None] = field(default_factory=dict)
+    stays_ready: dict[int, bool] = field(default_factory=dict)
     idle: dict[int, None] = field(default_factory=dict)
     """Players who did nothing in the betting window of the pending roll."""
     sitting_out: dict[int, None] = field(default_factory=dict)
@@ -122,7 +125,8 @@ class AccountingChecker:
         self.tally = PlayCounts()
         self.lifecycle = LifecycleChecker(len(identities))
         self._pauses = PauseChecker()
-        self._resumed_ms = 0
+        self._resumed_ms = self._played_ms = 0
+        self._last_hands: list[int] | None = None  # session slots, once time is up
         self._provisional_stacks: Sequence[int] = ()  # as reported for the previous block
         self._closing: Sequence[int] = ()  # the sessions that close in the current block
         self.height = self._time_ms = 0
@@ -154,6 +158,7 @@ class AccountingChecker:
             result: The result that a replica reported for the block.
         """
         self.height += 1
+        self._run_clock(time_ms)
         self._time_ms = time_ms
         height = self.height
         if (result.height, result.time_ms) != (height, time_ms):
@@ -172,6 +177,7 @@ class AccountingChecker:
             )
         self._check_provisional_stacks()
         self._finish_removals()
+        self.lifecycle.must_end |= self._last_hands == []
         if len(actions) != len(result.actions):
             raise InvariantViolationError(
                 f"ledger: block {height} has {len(actions)} actions but reports "
@@ -212,6 +218,21 @@ class AccountingChecker:
             self._dealers_at[height] = self._consume_secrets()
         self._check_conservation()
 
+    def _run_clock(self, time_ms: int) -> None:
+        """Follow the game clock to a new block (PROTOCOL 12.4), without the limit on overtime."""
+        params, sessions = self._params, self._sessions
+        with_bets = [slot for slot, session in sessions.items() if any(session.seats.values())]
+        if not params.minutes or self._pauses.is_paused() or not (self._played_ms or with_bets):
+            return
+        self._played_ms += min(time_ms - self._time_ms, CLOCK_STEP_MS)
+        if self._played_ms >= params.minutes * 60_000:
+            self._last_hands = [
+                slot
+                for slot in (with_bets if self._last_hands is None else self._last_hands)
+                if slot in with_bets
+                or max(sessions[slot].since_ms, self._resumed_ms) + params.betting_max_ms > time_ms
+            ]
+
     def _call_roll(self, session: _Session, caller: int | None) -> None:
         """Check that a roll is not early, and note the idle players (PROTOCOL 12.4).
 
@@ -224,8 +245,9 @@ class AccountingChecker:
             if player != caller and player not in session.departed and player not in session.ready
         ]
         needed_ms = self._params.betting_min_ms if waiting else 0
-        if all(player in session.sitting_out for player in waiting):
-            needed_ms = min(needed_ms, SHORT_WINDOW_MS)
+        if all(p in session.sitting_out or session.stays_ready.get(p) for p in waiting):
+            last_ms = max([session.since_ms, *(session.last_ms[p] for p in waiting)])
+            needed_ms = min(needed_ms, last_ms - session.since_ms + SHORT_WINDOW_MS)
         if caller is None:
             needed_ms = self._params.betting_max_ms
         if (open_ms := self._time_ms - session.since_ms) < needed_ms:
@@ -243,7 +265,12 @@ class AccountingChecker:
         self._resumed_ms = self._time_ms
 
     def _check_next_shooter(self, session: _Session, roll: RollResult, *, seven_out: bool) -> None:
-        """Update who sits out, and check that the dice skip those players."""
+        """Update who sits out and the last hands, and check that the dice skip those players."""
+        for player in [p for p in session.idle if p not in roll.shooter]:
+            if session.stays_ready.get(player):
+                del session.idle[player]
+        if seven_out and self._last_hands and roll.session in self._last_hands:
+            self._last_hands.remove(roll.session)
         spared = [p for p in roll.shooter if p in session.idle and p != session.slow_shooter]
         session.sitting_out |= {p: None for p in session.idle if p not in spared}
         session.slow_shooter = spared[0] if spared and not seven_out else None
@@ -425,6 +452,9 @@ class AccountingChecker:
                 self._take_down(player, session, (rest[1], rest[2]), amount)
             case k if k == WORKING:
                 session.seats[player][rest[1], rest[2]].working = rest[3]
+            case k if k == READY and rest[1:2] not in ([], [0]):
+                session.stays_ready[player] = rest[1] == 1
+                del session.ready[player]
             case k if k == LEAVE:
                 self._leave(player, session)
             case k if k == ROLL:
@@ -524,7 +554,7 @@ class AccountingChecker:
         bets = session.seats[player]
         for key in [key for key in bets if not craps_reference.is_contract(*key, session.point)]:
             self._refund(player, bets, key)
-        session.departed[player] = None
+        session.departed[player], session.stays_ready[player] = None, False
         session.ready.pop(player, None)
 
     def _tick(self, session: _Session, removed: int, *, is_closing: bool) -> None:

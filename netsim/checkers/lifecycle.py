@@ -30,13 +30,13 @@ class LifecycleChecker:
         self._admissions: dict[tuple[bytes, int], list[int]] = {}  # (request, stack) -> approvers
         self._removed: dict[int, None] = {}
         self._without_vote: dict[int, None] = {}
-        self._is_locked = self._must_end = False
+        self._is_locked = self.must_end = False
 
     def on_block(self, epoch: int, validators: Sequence[int], *, closes_betting: bool) -> None:
         """Record the start of a block, with the member slots of its epoch's validators."""
-        if self._must_end and (closes_betting or epoch != self._epoch):
+        if self.must_end and (closes_betting or epoch != self._epoch):
             raise InvariantViolationError(
-                "lifecycle: the table is still open after a majority ended it"
+                "lifecycle: the table is still open after a majority or its clock ended it"
             )
         if len(validators) < self._validators_min:
             raise InvariantViolationError(
@@ -68,7 +68,7 @@ class LifecycleChecker:
             if tag == REMOVE:
                 self._removed[operation[1]] = self._without_vote[operation[1]] = None
                 return int(operation[1])
-            self._must_end = True
+            self.must_end = True
         return None
 
     def admits(self, player: int, request_id: bytes, stack: int) -> bool:
@@ -100,7 +100,7 @@ class LifecycleChecker:
         staying = [slot for slot in self._validators if slot not in self._without_vote]
         # Up to f of the staying validators may have been convicted or dropped as inactive.
         tolerated = (len(self._validators) - 1) // 3
-        if ended and not self._must_end and len(staying) - tolerated >= self._validators_min:
+        if ended and not self.must_end and len(staying) - tolerated >= self._validators_min:
             raise InvariantViolationError(
                 f"lifecycle: host {host} ended the table, although validators {staying} stay"
             )

@@ -21,7 +21,7 @@ class PauseChecker:
         """Record a `set-paused` operation."""
         if paused and player in self._pausers:
             raise InvariantViolationError(f"pause: player {player} paused twice before one roll")
-        if not paused and not self._is_paused():
+        if not paused and not self.is_paused():
             raise InvariantViolationError(f"pause: player {player} resumed a running table")
         if paused:
             self._pausers.add(player)
@@ -35,7 +35,7 @@ class PauseChecker:
 
     def on_tick(self) -> None:
         """Record that a timer fired."""
-        if self._is_paused():
+        if self.is_paused():
             raise InvariantViolationError("pause: a timer fired while the table was paused")
 
     def on_roll(self, *, is_automatic: bool) -> None:
@@ -49,5 +49,6 @@ class PauseChecker:
         if not self.is_manual:
             self._pausers.clear()
 
-    def _is_paused(self) -> bool:
+    def is_paused(self) -> bool:
+        """Return True during a manual or an automatic pause."""
         return self.is_manual or self._automatic_rolls >= UNATTENDED_ROLLS

@@ -11,6 +11,8 @@ from msgspec.structs import replace
 from netsim.scenario.schema import ScriptedOperation, WorkloadSection
 from node.game.craps.board import POINT
 from node.game.operations import (
+    STAY_READY,
+    STOP_STAYING_READY,
     CreateSession,
     Leave,
     PassDice,
@@ -26,7 +28,7 @@ from node.game.operations import (
 )
 from node.game.params import GameParams
 from node.game.seat import Seat
-from node.game.session import GameSession, Phase
+from node.game.session import SHORT_WINDOW_MS, GameSession, Phase
 from node.replica.membership import SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
@@ -43,6 +45,8 @@ CREATE_SESSION_PROBABILITY = 0.2
 """The probability per decision that a player creates a session while there are too few."""
 RESUME_PROBABILITY = 0.2
 """The probability per decision that a player resumes a paused table, or unlocks a locked one."""
+STAY_PROBABILITY = 0.05
+"""The probability per decision that a player in a timed game starts or stops staying ready."""
 BETS_MAX = 8
 """A simulated player with this many bets adds only line bets."""
 _SIDE_BETS = (
@@ -125,6 +129,11 @@ class RandomPlayer(Behavior):
                 return (PassDice(slot),)
             return (*self.choose_bets(slot, session, seat), Roll(slot))
         bets = self.choose_bets(slot, session, seat)
+        if self._workload.minutes:
+            if self.rng.random() < STAY_PROBABILITY:
+                return (Ready(slot, STOP_STAYING_READY if seat.stays_ready else STAY_READY),)
+            if seat.stays_ready:
+                return () if seat.bets else bets
         return (*bets, Ready(slot)) if self.rng.random() < 0.5 else bets
 
     def choose_bets(self, slot: int, session: GameSession, seat: Seat) -> Sequence[AnyOperation]:
@@ -213,7 +222,9 @@ BEHAVIORS: Mapping[str, type[Behavior]] = {
 def table_params(workload: WorkloadSection) -> GameParams:
     """Return table parameters with which the automatic roll does not precede the shooter's."""
     betting_max_ms = max(PLAYER_PARAMS.betting_max_ms, 2 * workload.roll_every.ms)
-    return replace(PLAYER_PARAMS, betting_max_ms=betting_max_ms)
+    params = replace(PLAYER_PARAMS, betting_max_ms=betting_max_ms, bank=workload.bank)
+    timed = replace(params, minutes=workload.minutes, betting_min_ms=2 * SHORT_WINDOW_MS)
+    return timed if workload.minutes else params
 
 
 def operation_of(scripted: ScriptedOperation) -> AnyOperation:

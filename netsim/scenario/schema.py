@@ -203,6 +203,8 @@ class WorkloadSection(_Section, frozen=True):
             stacks are checked too.
         bank: Chips in the table's bank, in the core tier. A small bank has to reject bets that it
             could not pay.
+        minutes: If set, the game has this length, in the core tier. Its players sometimes stay
+            ready, which shortens a betting window from 6 s to 3 s.
         roll_every: If set, `play` has a human pace: one roll in this time, and two actions by each
             player. Node tier only.
     """
@@ -216,6 +218,7 @@ class WorkloadSection(_Section, frozen=True):
     pause_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     manage_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     bank: Annotated[int, msgspec.Meta(ge=0, le=10**9)] = 1_000_000
+    minutes: Annotated[int, msgspec.Meta(ge=0, le=60)] = 0
     roll_every: Duration = Duration(0)
 
 
@@ -1107,6 +1110,8 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield "$.liveness.hold", "hold needs tier core"
     if scenario.workload.bank != WorkloadSection().bank:
         yield "$.workload.bank", "bank needs tier core"
+    if scenario.workload.minutes:
+        yield "$.workload.minutes", "minutes needs tier core"
     if scenario.workload.kind == "bets-only":
         yield "$.workload.kind", "workload bets-only needs tier core"
     if tier == "process":

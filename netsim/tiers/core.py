@@ -9,8 +9,6 @@ import random
 from collections.abc import Callable, Sequence
 from functools import partial
 
-import msgspec
-
 from consensus.crypto.signing import PublicKey
 from consensus.encoding import Digest, decode_as, digest
 from consensus.protocol.effects import CertificateLogged, FinalLogged
@@ -24,7 +22,7 @@ from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.event_loop import Network
 from netsim.cluster.network_faults import links_of
-from netsim.cluster.players import PLAYER_PARAMS
+from netsim.cluster.players import table_params
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import FullMesh, NetworkModel, Rates
@@ -112,7 +110,7 @@ class CoreTierRun:
         self._faults_at_heal = ""
         self._work_done_us: dict[int, tuple[Replica, int]] = {}
 
-        params = msgspec.structs.replace(PLAYER_PARAMS, bank=scenario.workload.bank)
+        params = table_params(scenario.workload)
         key_label = scenario.key_label or scenario.name
         chain_id = digest("simulated", f"{key_label} {seed} {table}".encode())
         self.cluster = cluster = self._build_cluster(chain_id, params)

@@ -279,8 +279,8 @@ _MESSAGES: Mapping[int, str] = {
         "the table has reached its lifetime limit of {} members: start a new table"
     ),
     ReceiptCode.DUPLICATE_MEMBER: (
-        "a member of this table already uses this name or these keys, or a name that looks the "
-        "same: choose different ones"
+        "a member of this table already uses this name or one that looks the same, or is the same "
+        "player: choose another name"
     ),
     ReceiptCode.APPROVED_ALREADY: (
         "you have already approved this player: more approvals are needed"

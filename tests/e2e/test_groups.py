@@ -169,7 +169,7 @@ def test_continued_game_keeps_each_color_and_names_the_winner_of_both_tables(
         expect_colors(player.page.locator("#players"), "A-C")
         app.call("operations", {"op": "end_game"})
     for player in apps:
-        player.sees(f"{winner} wins the night.")
+        player.sees(f"{winner} wins this game.")
         player.sees("2 rolls")
         expect_colors(player.page.locator("#results table"), "ABC")
     anna.press("Home")

@@ -64,13 +64,17 @@ SWEEPS = {
     "nat": Seeds(15, 8.0),
     "flood": Seeds(15, 6.8),
     "lossy-udp": Seeds(15, 6.9),
+    "timed": Seeds(15, 6.0),
     "idle": Seeds(5, 5.5),
 }
 """The seed plan. Scenarios get more seeds the more faults they mix, and the less a seed costs."""
 SINGLE_RUNS = {"processes": 3, "thousand": 1, "tenthousand": 1}
 """The numbers of seeds for the scenarios of which one run needs the whole machine."""
 
-TEST_PROGRAMS = ("npm", "chromium", "nft", "mosquitto", "nats-server", "turnserver", "strace")
+TEST_PROGRAMS = (
+    "npm", "chromium", "firefox-esr", "WebKitWebDriver", "Xvfb", "nft", "mosquitto", "nats-server",
+    "nginx", "turnserver", "strace",
+)  # fmt: skip
 """Without one of these, the extended tests would fail, hours after the check has started."""
 
 PYTEST = (sys.executable, "-m", "pytest", "-q")

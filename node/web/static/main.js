@@ -48,6 +48,7 @@ function draw() {
   keepAwake(app.stage !== "home" && !game?.hasEnded);
 }
 
+/** @param {App} next */
 function onApp(next) {
   const wasAtTable = app?.stage === "table";
   // A guest keeps the result until the host opens another table.

@@ -20,7 +20,9 @@ def test_rebuy_beyond_the_limit_of_the_whole_game_is_a_violation(
     monkeypatch: pytest.MonkeyPatch, *, is_renewed: bool
 ) -> None:
     used = tuple((name_id(f"player {slot}"), PLAYER_PARAMS.rebuys_max) for slot in range(4))
-    monkeypatch.setattr("netsim.tiers.core.PLAYER_PARAMS", replace(PLAYER_PARAMS, rebuys_used=used))
+    monkeypatch.setattr(
+        "netsim.cluster.players.PLAYER_PARAMS", replace(PLAYER_PARAMS, rebuys_used=used)
+    )
     if is_renewed:
         monkeypatch.setattr("node.replica.state.rebuys_used", lambda _params, _nickname: 0)
     run = CoreTierRun(resolve(parse_scenario(SCENARIO), 1), 1)
@@ -45,7 +47,7 @@ def test_admission_of_a_barred_key_or_without_a_majority_is_a_violation(
     else:
         barred = (key_id(CoreTierRun(scenario, 1).cluster.identity_of(4)),)
         monkeypatch.setattr(
-            "netsim.tiers.core.PLAYER_PARAMS", replace(PLAYER_PARAMS, barred=barred)
+            "netsim.cluster.players.PLAYER_PARAMS", replace(PLAYER_PARAMS, barred=barred)
         )
     if bug == "bar":
         monkeypatch.setattr("node.replica.execution.key_id", lambda _key: b"")
@@ -57,3 +59,30 @@ def test_admission_of_a_barred_key_or_without_a_majority_is_a_violation(
     else:
         assert run.violation is not None
         assert violation in run.violation.text
+
+
+TIMED = 'name = "x"\nduration = "150s"\n[nodes]\ncount = 3\n[workload]\nthink = "1s"\nminutes = 1\n'
+
+
+@pytest.mark.parametrize(
+    ("target", "bug", "violation"),
+    [
+        ("", None, ""),
+        ("session.SHORT_WINDOW_MS", 500, "window: a roll was called after"),
+        ("game_clock.MINUTE_MS", 10_000, "ended the table, although"),
+        ("game_clock.GameClock.without_hand", lambda clock, _slot: clock, "is still open"),
+    ],
+)
+def test_timed_game_keeps_the_short_window_and_ends_with_its_last_hand(
+    monkeypatch: pytest.MonkeyPatch, target: str, bug: object, violation: str
+) -> None:
+    if target:
+        monkeypatch.setattr(f"node.game.{target}", bug)
+    run = CoreTierRun(resolve(parse_scenario(TIMED), 1), 1)
+    run.advance(150 * 10**6)
+    if violation:
+        assert run.violation is not None
+        assert violation in run.violation.text
+    else:
+        assert run.violation is None
+        assert run.cluster.replicas[0].final.membership.has_ended

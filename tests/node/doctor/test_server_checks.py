@@ -1,15 +1,15 @@
 """`doctor` for internet play, and the how-to's private relay, against real servers."""
 
 import json
-import re
 from pathlib import Path
 
 import pytest
 
-from bench.servers import LOOPBACK, USER, Authority, Server, mosquitto_with, unused_port
+from bench.servers import LOOPBACK, Authority, Server, unused_port
 from node.doctor.server_checks import check_servers, describe_nat
-from tests.node.processes import ROOT, new_data_dir, run, usage_error
-from transport.base import Address, parse_address
+from tests.node.processes import new_data_dir, run, usage_error
+from tests.servers import private_relay
+from transport.base import parse_address
 from transport.broker.session import parse_broker_url
 from transport.udp.stun import Binding
 
@@ -38,22 +38,8 @@ async def test_each_broker_passes_the_relay_check(each_broker: Server) -> None:
 
 
 async def test_private_relay_of_the_how_to_accepts_only_its_password(authority: Authority) -> None:
-    guide = (ROOT / "docs/how-to/play-over-the-internet.md").read_text("utf-8")
-    (script,) = (block for block in guide.split("```") if "mosquitto_passwd" in block)
-    assert len(script.strip().splitlines()[1:]) <= 10
-    assert f"/etc/mosquitto/passwords {USER}" in script
-    (config,) = re.findall(r"<<EOF\n(.*)\nEOF", script, re.DOTALL)
-    address = Address(LOOPBACK, unused_port(LOOPBACK))
-    certificate, _ = authority.issue(LOOPBACK)
-    # Only the paths and the listening address differ from the guide.
-    config = (
-        config.replace("/etc/mosquitto/certs", str(certificate.parent))
-        .replace("/etc/mosquitto/", "")
-        .replace("/var/lib/mosquitto/", "")
-        .replace("listener 8884", f"listener {address.port} {LOOPBACK}\nsocket_domain ipv4")
-    )
-    with mosquitto_with(config, address, "sesame") as server:
-        urls = server.url, server.url.replace("sesame", "guess"), f"wss://{address}"
+    with private_relay(authority, "sesame") as server:
+        urls = server.url, server.url.replace("sesame", "guess"), f"wss://{server.address}"
         results = await check_servers([parse_broker_url(url) for url in urls], [])
     assert [result.works for result in results] == [True, False, False]
     assert all("refused the user name or password" in result.message for result in results[1:])

@@ -188,3 +188,10 @@ def test_game_that_is_continued_without_minutes_has_one_last_hand() -> None:
 def test_table_cannot_have_played_more_than_its_length() -> None:
     problem = validate_params(GameParams(minutes=5, minutes_played=6), 1)
     assert problem == "6 minutes played; the game has only 5"
+
+
+def test_clock_does_not_run_backward_from_a_state_with_a_forged_time() -> None:
+    game = timed_game()
+    game.run_block(ms=1_000)
+    game.run_block(ms=-500)
+    assert game.state.clock == GameClock(1_000)

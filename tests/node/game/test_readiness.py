@@ -21,9 +21,10 @@ from node.game.operations import (
     for_roll,
 )
 from node.game.receipts import Receipt, ReceiptCode
+from node.game.state import GameState
 from tests.node.game.tables import SHORT_TIMERS, GameHarness
 from tests.node.game.test_sitting_out import sitting_out
-from tests.node.game.tiny import FIELD, OFF, RIDE, STAY
+from tests.node.game.tiny import FIELD, GAMES, OFF, RIDE, STAY
 
 FULL_MS, SHORT_MS = 15_000, 3_000
 TOO_LATE = Receipt(ReceiptCode.TOO_LATE)
@@ -161,3 +162,9 @@ def test_sleeping_shooter_who_stays_ready_loses_the_dice(game: GameHarness) -> N
 def test_leaving_ends_staying_ready(game: GameHarness) -> None:
     game.expect_ok((1, Ready(0, STAY_READY)), (1, Leave(0)), (1, Sit(0)), ms=0)
     roll_after(game, FULL_MS)
+
+
+def test_player_still_stays_ready_in_a_state_restored_from_its_leaves(game: GameHarness) -> None:
+    game.expect_ok((1, Ready(0, STAY_READY)), ms=0)
+    game.state = GameState.from_leaves(game.state.params, game.state.leaves(), GAMES)
+    roll_after(game, SHORT_MS)

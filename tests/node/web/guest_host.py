@@ -95,15 +95,15 @@ def request_for(target: str, body: bytes = b"", **headers: str) -> Request:
 
 @asynccontextmanager
 async def hosting_lobby(
-    directory: Path, internet: InternetOptions = NO_OPTIONS
+    directory: Path, internet: InternetOptions = NO_OPTIONS, seconds: float = TIMEOUT_SECONDS
 ) -> AsyncIterator[GuestHost]:
-    """Yield a node that hosts a lobby. The context fails after `TIMEOUT_SECONDS`."""
+    """Yield a node that hosts a lobby. The context fails after `seconds`."""
     node = Node(
         DataDir(directory), NodeOptions(internet=internet), create_player(directory, "Anna")
     )
     pages = NodePages(node, ROUTES)
     async with node.running() as nursery:
-        with trio.fail_after(TIMEOUT_SECONDS):
+        with trio.fail_after(seconds):
             node.host(LOOPBACK_CONFIG, NewTable(name="Friday", params=encode_params(GameParams())))
             nursery.start_soon(pages.run)
             server = await pages.wait_for_guests()

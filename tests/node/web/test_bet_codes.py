@@ -47,12 +47,16 @@ export const RULES_FIELD = {rules_field};
  * of their `flat` bet. A bet with a vig has the `win` on `step` chips, and the `exactStep` at which
  * its vig is whole.
  *
- * @type {{Record<number, {{name: string, defaults: object, kinds: any[]}}>}}
+ * @type {{Record<number, GameCodes>}}
  */
 export const GAMES = {{
 {games}}};
 
-/** The chips that one unit of each combination puts on its parts. */
+/**
+ * The chips that one unit of each combination puts on its parts.
+ *
+ * @type {{Record<string, {{title: string, units: Stakes}}>}}
+ */
 export const COMBINATIONS = {{
 {combinations}}};
 """

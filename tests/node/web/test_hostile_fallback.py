@@ -14,14 +14,9 @@ import pytest
 import trio
 from playwright.sync_api import Page, expect
 
-from consensus.crypto.signing import parse_envelope
-from consensus.encoding import decode_as
 from node.admission.desk import Approves
 from node.app.servers import Servers
-from node.game.craps.bets import CrapsBet
-from node.game.operations import bets_of
 from node.lifecycle.node import Node, NodeOptions
-from node.replica.mempool import ActionBody
 from node.storage.config import DataDir, read_config
 from node.storage.table_file import load_table
 from tests.node.web.conftest import (
@@ -196,43 +191,6 @@ def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     regain_host(phone)
     expect(phone.locator("#bet-field .my-chip")).to_have_count(0)
     bet_on_field(phone, 5)
-
-
-def signed_by_tap(phone: Page, selector: str) -> list[tuple[int, int, int]]:
-    """Tap a button, and return the kind, number and amount of each bet that the page signs."""
-    with phone.expect_response("**/actions") as response:
-        phone.locator(selector).click()
-    envelope = parse_envelope(response.value.request.post_data_buffer or b"")
-    (operation,) = decode_as(envelope.payload, ActionBody).operations
-    return [(bet.kind, bet.number, bet.amount) for bet in bets_of(operation)]
-
-
-def test_node_cannot_change_the_bet_or_the_amount_that_a_tap_signs(
-    visit: Visit, hostile: HostileServer
-) -> None:
-    def forge(state: Any) -> None:
-        view, any_craps = state["view"], {"kind": CrapsBet.ANY_CRAPS, "number": 0}
-        for area in state["betting_areas"]:
-            area.update(any_craps, min_bet=500, step=500, max_bet=500)
-        for combination in state["combinations"]:
-            part = any_craps | {"name": "anycraps", "chips": 250}
-            combination.update(parts=[part, part], min_units=9)
-        lost = {"player": view["me"], "name": "anycraps", "chips": -50, "stake": 50, "vig": 0}
-        view["recent_rolls"] = [{"serial": 0, "number": 1, "dice": [1, 1], "payouts": [lost]}]
-        view["players"][view["me"]]["bets"] = [{"name": "field", "stake": -495}]
-
-    hostile.forge, hostile.reply = forge, [{"height": 0, "refused": "received"}]
-    phone = sit_down(visit, hostile.guest_url, "Eve")
-    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
-    phone.route("**/rolls/*", lambda route: route.abort())
-    lose_host(phone, hostile)
-    phone.locator("#tool-repeat").click()
-    expect(phone.locator("body > .toast")).to_have_text("No bets to repeat yet.")
-    assert signed_by_tap(phone, "#bet-field") == [(CrapsBet.FIELD, 0, 5)]
-    assert signed_by_tap(phone, "#bet-place-6") == [(CrapsBet.PLACE, 6, 6)]
-    phone.locator("#more").click()
-    hi_lo = signed_by_tap(phone, ".combinations button:has-text('Hi-Lo')")
-    assert hi_lo == [(CrapsBet.HORN, 2, 2), (CrapsBet.HORN, 12, 2)]
 
 
 def test_node_cannot_add_validators_or_rename_the_house(

@@ -121,13 +121,22 @@ def test_countdown_shows_the_automatic_roll_and_a_pause_replaces_it(texts: GetTe
     assert (manual.headline, manual.step) == ("ben paused the game.", "Paused")
 
 
-def test_shooter_sees_which_players_are_still_betting_and_for_how_long(texts: GetTexts) -> None:
+def test_same_bets_names_one_bet_and_gives_the_total_of_several(texts: GetTexts) -> None:
+    def caption(**stakes: int) -> str:
+        bets = {name: {"stake": stake, "vig": 0} for name, stake in stakes.items()}
+        return texts(TABLE, decision="sevenOut", resolvedBets=bets).caption
+
+    assert caption(field=5) == "5 on Field"
+    assert caption(field=5, any7=10, yo=25) == "40 on 3 bets"
+
+
+def test_shooter_sees_which_players_are_still_betting(texts: GetTexts) -> None:
     my_roll = replace(TABLE, me=0, roll_allowed_ms=1_500)
-    assert texts(my_roll)[3:] == ("You roll next", "Waiting up to 2s for ben and carla")
+    assert texts(my_roll)[3:] == ("You roll next", "Waiting for ben and carla")
     sitting_out = tuple(replace(player, sits_out=True) for player in (BEN, CARLA))
     assert texts(replace(my_roll, players=(ANNA, *sitting_out))).caption == "In 2s"
     staying = replace(my_roll, players=(ANNA, replace(BEN, stays_ready=True), CARLA))
-    assert texts(staying).caption == "Waiting up to 2s for carla"
+    assert texts(staying).caption == "Waiting for carla"
     assert texts(replace(my_roll, roll_allowed_ms=0)).caption == ""
 
 

@@ -140,7 +140,7 @@ def test_stored_game_is_shown_and_a_missed_one_counts_once_confirmed(
     page.set_viewport_size({"width": 320, "height": 640})
     page.evaluate(f"{RESULTS}.then((results) => results.openResult('{chain_id.hex()}'))")
     sheet = page.get_by_role("dialog")
-    for text in ("wins the night.", "Ben held the dice for 35 rolls", "missed part", *NAMES):
+    for text in ("wins this game.", "Ben held the dice for 35 rolls", "missed part", *NAMES):
         expect(sheet).to_contain_text(text)
     expect(sheet.get_by_role("img", name="expected 28.2")).to_be_visible()
     assert_accessible(page)
@@ -176,9 +176,9 @@ def test_summary_gives_the_viewers_place_and_names_a_tie(
 @pytest.mark.parametrize(
     ("bankrolls", "text"),
     [
-        ([[0, -5], [0, -20]], "Anna wins the night."),
-        ([[0, 0], [0, -5], [0, -20]], "Ben wins the night."),
-        ([[0, 5, 0], [0, -5, -5]], "Anna wins the night."),
+        ([[0, -5], [0, -20]], "Anna wins this game."),
+        ([[0, 0], [0, -5], [0, -20]], "Ben wins this game."),
+        ([[0, 5, 0], [0, -5, -5]], "Anna wins this game."),
         ([[0, 0], [0, 0]], "Everyone breaks even."),
     ],
     ids=["all lost", "one only watched", "one broke even", "nobody played"],

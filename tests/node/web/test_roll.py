@@ -38,6 +38,14 @@ PAUSE_JS = """() => {
 }"""
 SEEK_JS = "(ms) => document.getAnimations().forEach((each) => (each.currentTime = ms))"
 END_TIMES_JS = "document.getAnimations().map((each) => each.effect.getComputedTiming().endTime)"
+FINISH_JS = """(element) => new Promise((resolve) => {
+  const [animation] = element.getAnimations();
+  animation.addEventListener("finish", () => resolve());
+  animation.finish();
+})"""
+SEEK_CHIPS_JS = """(ms) => document.getElementById("paid").getAnimations({ subtree: true })
+  .map((each) => ((each.currentTime = ms), each.effect.getComputedTiming().endTime))"""
+"""Moves the chips to a time after the landing, and returns the times at which they stop."""
 FRONT_FACES_JS = """() => [...document.querySelectorAll(".cube")].map((cube) => {
   const matrix = (element) => new DOMMatrix(getComputedStyle(element).transform);
   const front = [...cube.children].find((face) => matrix(cube).multiply(matrix(face)).m33 > 0.9);
@@ -86,6 +94,11 @@ def is_over(page: Page, moving: str, target: str) -> bool:
     return 0 <= x - area["x"] <= area["width"] and 0 <= y - area["y"] <= area["height"]
 
 
+def finish_landing(page: Page) -> None:
+    """Let the dice lie still, and wait for the redraw."""
+    page.locator("#thrown").evaluate(FINISH_JS)
+
+
 def landing_ms(page: Page) -> float:
     script = "(cube) => cube.getAnimations()[0].effect.getComputedTiming().endTime"
     return float(page.locator(".cube").first.evaluate(script))
@@ -108,9 +121,11 @@ def test_dice_spin_until_the_result_and_then_the_chips_move_without_blocking_a_t
     send(page, SETTLED)
     assert max(page.evaluate(END_TIMES_JS)) <= AT_REST_MS
     expect(page.locator("#status")).to_have_css("opacity", "0")
-    assert is_over(page, "#paid .p2", "#bet-dont")
     landed = landing_ms(page)
+    finish_landing(page)
+    assert is_over(page, "#paid .p2", "#bet-dont")
     page.evaluate(SEEK_JS, landed + 330)
+    assert landed + max(page.evaluate(SEEK_CHIPS_JS, 330)) <= AT_REST_MS
     assert page.evaluate(FRONT_FACES_JS) == [5, 4]
     assert is_over(page, ".cube >> nth=0", "#felt")
     assert is_over(page, "#paid .p1", "#bet-place-9")
@@ -121,12 +136,42 @@ def test_dice_spin_until_the_result_and_then_the_chips_move_without_blocking_a_t
     }"""
     assert page.locator(".cube").first.evaluate(tapped)
     page.evaluate(SEEK_JS, landed + 795)
+    page.evaluate(SEEK_CHIPS_JS, 795)
     assert is_over(page, ".cube >> nth=1", "#die-8-1")
     assert is_over(page, "#paid .p1", "#players li:has-text('Ben')")
 
     page.evaluate("document.getAnimations().forEach((each) => each.finish())")
     expect(page.locator("#motion > * > *")).to_have_count(0)
     expect(page.locator("#die-8-0")).to_have_css("opacity", "1")
+
+
+SEVEN_OUT = replace(
+    BETTING,
+    rolls=8,
+    recent_rolls=rolls(*DICE, (3, 4), payouts=PAYOUTS),
+    board=(0,) * 21,
+    players=tuple(replace(player, bets=(), stack=77, net=-923) for player in BETTING.players),
+)
+
+
+def test_nothing_gives_the_result_away_before_the_dice_land(show: Open) -> None:
+    page = animated(show, ROLLING)
+    parts = page.locator("#players, #felt, #puck, #history, #rail .stack")
+    before = parts.all_text_contents()
+    send(page, SEVEN_OUT)
+    assert parts.all_text_contents() == before
+    expect(page.locator("#paid > *")).to_have_count(0)
+    finish_landing(page)
+    assert not set(parts.all_text_contents()) & set(before)
+
+
+def test_bet_while_the_dice_land_shows_its_chip_at_once(show: Open) -> None:
+    page = animated(show, ROLLING)
+    page.evaluate(HOLD_REPLY_JS)
+    send(page, SEVEN_OUT)
+    page.locator("#bet-field").click(force=True)
+    expect(page.locator("#bet-field .my-chip")).to_have_text("5")
+    expect(page.locator("#puck")).to_contain_text("Come-out")
 
 
 def test_dice_land_on_every_face_even_if_results_follow_each_other_at_once(show: Open) -> None:
@@ -145,6 +190,7 @@ def test_early_dice_are_not_thrown_again_when_the_payouts_follow(show: Open) -> 
     send(page, replace(ROLLING, early_roll=RollView(serial=0, number=8, dice=(5, 4))))
     cube = page.locator(".cube").first.element_handle()
     expect(page.locator("#paid > *")).to_have_count(0)
+    finish_landing(page)
     send(page, SETTLED)
     expect(page.locator("#paid > *")).to_have_count(2)
     assert cube.evaluate("(cube) => cube.isConnected")

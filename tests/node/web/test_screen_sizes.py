@@ -79,3 +79,17 @@ def test_neighboring_numbers_do_not_read_as_one(show: Open) -> None:
         assert min(page.locator(".field-numbers span").evaluate_all(FIELD_GAPS_JS)) >= DIGIT_PX
     zero = page.get_by_role("region", name="Players").get_by_role("button", name="Priya")
     expect(zero).to_have_accessible_name(re.compile("10,000 ±0$"))
+
+
+LINE_WIDTHS_JS = """() => [...document.querySelectorAll(".layout > * + *, .numbers > * + *")].map(
+  (part) => {
+    const [a, b] = [part.previousElementSibling, part].map((each) => each.getBoundingClientRect());
+    return Math.max(b.left - a.right, b.top - a.bottom);
+  })"""
+
+
+def test_big_screen_keeps_the_lines_between_bets_on_a_small_laptop(show: Open) -> None:
+    page = show(FULL_TABLE, query="?view=big-screen")
+    page.set_viewport_size(ViewportSize(width=1366, height=650))
+    page.evaluate("new Promise(requestAnimationFrame)")
+    assert min(page.evaluate(LINE_WIDTHS_JS)) >= 1

@@ -1,12 +1,8 @@
 """The static site: its files, its links, and a phone that plays through a real broker."""
 
 import re
-import ssl
-import threading
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
-from functools import partial
-from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from contextlib import ExitStack
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
@@ -22,6 +18,7 @@ from node.web.site import write_site
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, running_app
 from tests.node.web.conftest import PHONE, play_one_roll
+from tests.node.web.sites import serving_site
 from tests.node.web.test_guest_failover import bet_on_field
 from tests.node.web.test_lobby_page import ask_for_seat, shows
 from tests.node.web.test_waiting_list import INVITE
@@ -54,28 +51,10 @@ def test_link_keeps_secrets_in_the_fragment_and_is_an_invite_for_a_computer() ->
     assert parse_invite(link) == INVITE
 
 
-class FileHandler(SimpleHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"  # Otherwise each file costs two TLS handshakes.
-
-    def handle(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        with suppress(OSError):  # Chromium rejects the certificate once before it accepts it.
-            super().handle()
-
-
 @pytest.fixture
 def site(authority: Authority, tmp_path: Path) -> Iterator[str]:
-    """The address of a site that is served over https, below the root of its origin."""
-    write_site(tmp_path / "www/craps")
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(*authority.issue(LOOPBACK))
-    handler = partial(FileHandler, directory=tmp_path / "www")
-    with ThreadingHTTPServer((LOOPBACK, 0), handler) as server:
-        server.socket = context.wrap_socket(
-            server.socket, server_side=True, do_handshake_on_connect=False
-        )
-        threading.Thread(target=server.serve_forever).start()
-        yield f"https://{LOOPBACK}:{server.server_port}/craps/"
-        server.shutdown()
+    with serving_site(authority, tmp_path / "www") as address:
+        yield address
 
 
 @pytest.fixture

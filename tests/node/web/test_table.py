@@ -1,6 +1,7 @@
 """Browser tests of basic play, from the first bet to a verified payout."""
 
 import re
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import Page, Route, expect
@@ -8,12 +9,21 @@ from playwright.sync_api import Page, Route, expect
 from consensus.beacon.block_items import recompute_seed
 from node.game.craps.rules import load_rules
 from node.game.rules import derive_roll
-from tests.node.web.conftest import ROLLED_BY_ANNA, play_one_roll
+from tests.node.web.conftest import ROLLED_BY_ANNA, Visit, play_one_roll, single_node_table
 
 pytestmark = pytest.mark.extended
 
 TAP_ALL_JS = "(selectors) => selectors.forEach((css) => document.querySelector(css).click())"
 """Clicks several elements in one JavaScript task, faster than a person could."""
+
+SUBMIT_JS = """async (operations) =>
+  (await import("/lib/api.js")).request("POST", "operations", operations)"""
+HAS_BETS_JS = """async (height) => {
+  const store = await import("/lib/store.js");
+  while (store.game.height < height || store.game.rolling) await new Promise(requestAnimationFrame);
+  return store.game.view.layout > 0;
+}"""
+"""Waits for a block and for its roll, and returns true if bets remain."""
 
 
 def sit(page: Page) -> None:
@@ -118,3 +128,17 @@ def test_forged_roll_proof_with_same_dice_fails_verification(page: Page, address
     page.route("**/api/v1/rolls/*", tamper)
     page.reload()  # After a reload the page requests all roll proofs except the latest.
     expect(page.locator(".trust")).to_contain_text("Verification failed")
+
+
+def test_roll_sheet_survives_the_end_of_its_session(visit: Visit, tmp_path: Path) -> None:
+    with single_node_table(tmp_path) as (address, _):
+        page = visit(address)
+        sit(page)
+        results = page.evaluate(SUBMIT_JS, [{"op": "bet", "bet": "pass", "amount": 5}])
+        while page.evaluate(HAS_BETS_JS, results[0]["height"]):
+            results = page.evaluate(SUBMIT_JS, [{"op": "roll"}])
+        page.locator("#history li").last.click()
+        expect(page.locator("#sheet")).to_contain_text("Where these dice came from")
+        finish = [{"op": "leave", "session": 0}, {"op": "finish_session", "session": 0}]
+        assert [result["refused"] for result in page.evaluate(SUBMIT_JS, finish)] == ["", ""]
+        expect(page.locator("#sheet")).not_to_contain_text("Where these dice came from")

@@ -10,9 +10,15 @@ from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.conftest import Visit, play_one_roll
 from tests.node.web.test_lobby_page import ask_for_seat, shows
+from tests.node.web.test_screen_sizes import SIZES
 from tests.node.web.test_whole_table import WIDE
 
 pytestmark = pytest.mark.extended
+
+IS_UNCOVERED_JS = """(element) => {
+  const { x, y, width, height } = element.getBoundingClientRect();
+  return element.contains(document.elementFromPoint(x + width / 2, y + height - 2));
+}"""
 
 
 def test_table_screen_runs_the_game_and_is_in_no_result(
@@ -25,14 +31,23 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     screen.set_viewport_size(WIDE)
     screen.get_by_label("Use this screen as the table").click()
     expect(screen.get_by_text("To play, scan the code too.")).to_be_visible()
-    phone = ask_for_seat(visit(link), "Annie")
+    phone = visit(link)
+    phone.set_viewport_size(SIZES["phone on its side"])
+    expect(phone.get_by_role("button", name="Take a seat")).to_be_in_viewport(ratio=0.99)
+    ask_for_seat(phone, "Annie")
     shows(phone, "You’re in, Annie.")
+    expect(screen.locator(".arrivals .who")).to_have_text(["Annie"])
+    expect(screen.get_by_text("1 player is here")).to_be_visible()
     screen.get_by_role("button", name="Start now").click()
     names = screen.locator(".big-screen #players .player-name b")
     expect(names).to_have_text(["Annie"], timeout=40_000)
     expect(screen.locator("#join-code img")).to_be_visible()
     play_one_roll(anna.link, phone)
     assert_accessible(screen)
+    phone.locator("#open-players").click()
+    expect(phone.locator(".roster .who b")).to_have_text(["Anna’s computer", "Annie (you)"])
+    expect(phone.locator(".roster .amount")).to_have_count(1)
+    phone.keyboard.press("Escape")
 
     late = ask_for_seat(visit(link), "Gus")
     screen.get_by_role("button", name="Approve").click()
@@ -47,6 +62,7 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
         page.get_by_role("button", name="Download").wait_for()
         expect(page.locator(".ledger tbody tr")).to_have_count(2)
         expect(page.locator(".ledger")).not_to_contain_text("Anna")
+    assert phone.locator(".ledger tbody tr").last.evaluate(IS_UNCOVERED_JS)
     history = anna.call("report")["standings"]["history"]
     assert {player["name"] for player in history["players"]} == {"Annie", "Gus"}
 

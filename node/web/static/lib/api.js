@@ -37,7 +37,11 @@ export const isTableScreen = isOwner && location.search === TABLE_SCREEN_QUERY;
 export const isBigScreen = isTableScreen || location.search === BIG_SCREEN_QUERY;
 /** False on a big screen that only watches. */
 export const hasControls = isTableScreen || !isBigScreen;
-/** Load the page again as the table screen, or as a player's page. */
+/**
+ * Load the page again as the table screen, or as a player's page.
+ *
+ * @param {boolean} isOn
+ */
 export const setTableScreen = (isOn) =>
   location.replace(location.pathname + (isOn ? TABLE_SCREEN_QUERY : "") + location.hash);
 // A new fragment holds a different token or invite, and browsers do not reload for it.
@@ -49,27 +53,50 @@ addEventListener("hashchange", () => location.reload());
 // A fallback is any other, which the guest has not chosen (docs/threat-model.md).
 
 let server = { url: "", requests: new AbortController() }; // In use; "" is the original.
-let guestServers = []; // [name, address] of each member's, as listed by the original server.
+/**
+ * [name, address] of each member's, as listed by the original server.
+ *
+ * @type {TableView["guest_servers"]}
+ */
+let guestServers = [];
 // `fallbacks` has [name, url] of the other members. On a static site the url is an identity key,
 // and the list is saved, because the page can be reloaded while the host is offline.
-let { group = "", fallbacks = [] } = JSON.parse(localStorage.getItem("fallbacks")) ?? {};
-let failoverFrame = null; // Its CSP allows requests to them: see node/web/guests.py.
+/** @type {{group?: string, fallbacks?: string[][]}} */
+let { group = "", fallbacks = [] } = JSON.parse(localStorage.getItem("fallbacks") ?? "null") ?? {};
+/**
+ * Its CSP allows requests to them: see node/web/guests.py.
+ *
+ * @type {HTMLIFrameElement | undefined}
+ */
+let failoverFrame;
 
-const links = new Map(); // On a static site, the `GuestLink` for each url.
+/** @type {Map<string, GuestLink>} On a static site, the `GuestLink` for each url. */
+const links = new Map();
 
-/** Send a request to the server at `url`. */
+/**
+ * Send a request to the server at `url`.
+ *
+ * @param {string} url
+ * @param {string} path
+ * @param {RequestInit} options
+ */
 function fetchFrom(url, path, options) {
-  if (!isOnSite)
-    return (url ? failoverFrame.contentWindow : window).fetch(url + API + path, options);
+  const sender = /** @type {Window} */ (url ? failoverFrame?.contentWindow : window);
+  if (!isOnSite) return sender.fetch(url + API + path, options);
+  const table = /** @type {LinkedTable} */ (linkedTable);
   if (!links.has(url))
-    links.set(url, new GuestLink({ ...linkedTable, node: fromHex(url || linkedTable.node) }));
-  return links.get(url).fetch(API + path, options);
+    links.set(url, new GuestLink({ ...table, node: fromHex(url || table.node) }));
+  return /** @type {GuestLink} */ (links.get(url)).fetch(API + path, options);
 }
 
 /** Return true if the page is using a server other than the original one. */
 export const hasFailedOver = () => server.url !== "";
 
-/** Store the other guest servers' addresses, and reload the failover frame if they changed. */
+/**
+ * Store the other guest servers' addresses, and reload the failover frame if they changed.
+ *
+ * @param {PageState} state
+ */
 function updateFallbacks({ view, guest_address: guestAddress }) {
   if (isOwner || hasFailedOver()) return;
   guestServers = view.guest_servers;
@@ -84,12 +111,16 @@ function updateFallbacks({ view, guest_address: guestAddress }) {
   else loadFailoverFrame();
 }
 
-/** Return [name, identity key] of the members who run a node, except the host; online ones first. */
+/**
+ * Return [name, identity key] of the members who run a node, except the host; online ones first.
+ *
+ * @param {TableView} view
+ */
 const otherNodes = ({ players, member_keys: keys, offline }) =>
   players
     .flatMap(({ name, guest, removed }, index) => (guest || removed ? [] : [[name, keys[index]]]))
-    .filter(([, key]) => key !== linkedTable.node)
-    .sort(([a], [b]) => offline.includes(a) - offline.includes(b));
+    .filter(([, key]) => key !== linkedTable?.node)
+    .sort(([a], [b]) => Number(offline.includes(a)) - Number(offline.includes(b)));
 
 /** Replace the failover frame. The old one stays until the new one has loaded. */
 async function loadFailoverFrame() {
@@ -111,7 +142,11 @@ async function loadFailoverFrame() {
   }
 }
 
-/** Send further requests to `url`, and abort those that the previous server has not answered. */
+/**
+ * Send further requests to `url`, and abort those that the previous server has not answered.
+ *
+ * @param {string} url
+ */
 function useServer(url) {
   if (url === server.url) return;
   server.requests.abort();
@@ -128,22 +163,31 @@ function tryNextServer() {
   return !hasFailedOver();
 }
 
-/** Request the table's state once. After a failure, the next call asks the next server. */
+/**
+ * Request the table's state once. After a failure, the next call asks the next server.
+ *
+ * @returns {Promise<OrFailure<PageState>>}
+ */
 export async function requestTable() {
   const reply = await request("GET", "table");
   if (reply.group && (!hasFailedOver() || reply.group === group)) return reply;
   tryNextServer();
-  return { error: hasFailedOver() ? "" : reply.error };
+  return { error: hasFailedOver() ? "" : (reply.error ?? "") };
 }
 
 /**
  * Return true if the server at `url` has a quorum at the table `chain`, or at another running table
  * of the group. The page thus returns to the original from a table that a fallback has made up.
+ *
+ * @param {string} url
+ * @param {string} chain
  */
 async function hasLiveTable(url, chain) {
   const timeout = new AbortController();
   setTimeout(() => timeout.abort(), HOST_CHECK_MS);
   try {
+    /** @type {Decoded} */
+    /** @type {PageState} */
     const state = await (await fetchFrom(url, "table", { signal: timeout.signal })).json();
     const isCurrent = state.chain === chain || (state.group === group && !state.view.ended);
     return isCurrent && state.view.quorum_shortfall === 0;
@@ -152,41 +196,76 @@ async function hasLiveTable(url, chain) {
   }
 }
 
-/** Return a fallback's state with the names and addresses that the original server listed. */
+/**
+ * Return a fallback's state with the names and addresses that the original server listed.
+ *
+ * @param {PageState} state
+ */
 function withKnownServers(state) {
-  const [host] = fallbacks.find(([, url]) => url === server.url);
+  const [host] = /** @type {string[]} */ (fallbacks.find(([, url]) => url === server.url));
   return { ...state, host, view: { ...state.view, guest_servers: guestServers } };
 }
 
-/** Send a request to the server in use. */
+/**
+ * Send a request to the server in use.
+ *
+ * @param {string} path
+ * @param {RequestInit} options
+ */
 function apiFetch(path, options) {
+  /** @type {RequestInit} */
   const defaults = { signal: server.requests.signal, redirect: "error" };
   return fetchFrom(server.url, path, { ...defaults, ...options });
 }
 
-/** Guests add no headers, so their cross-origin requests need no CORS preflight. */
+/**
+ * Guests add no headers, so their cross-origin requests need no CORS preflight.
+ *
+ * @returns {Record<string, string>}
+ */
 const authHeaders = () => (isOwner ? { Authorization: `Bearer ${secret}` } : {});
 
-let pushedReplies = {}; // Proofs of the latest roll and its block from the event stream, by path.
+/**
+ * Proofs of the latest roll and its block from the event stream, by path.
+ *
+ * @type {Record<string, Decoded>}
+ */
+let pushedReplies = {};
 
+/** @param {Api<"BlockReply">} proof */
 function storePushedProof(proof) {
   pushedReplies = { [`blocks/${proof.height}`]: proof };
   for (const roll of proof.rolls ?? [])
     pushedReplies[`rolls/${roll.number}?session=${roll.session}`] = roll;
 }
 
-/** Send an API request. Resolves to the JSON reply or to {error}; a network error gives "". */
+/**
+ * Send an API request. Resolves to the JSON reply or to {error}; a network error gives "".
+ *
+ * @template {Method} M
+ * @template {string} Path
+ * @param {M} method
+ * @param {Path} path
+ * @param {object} [body]
+ * @returns {Promise<OrFailure<Reply<M, Path>>>}
+ */
 export async function request(method, path, body) {
   if (path in pushedReplies) return pushedReplies[path];
   try {
     const options = { method, headers: authHeaders(), body: body && JSON.stringify(body) };
     return await (await apiFetch(path, options)).json();
   } catch {
-    return { error: "" };
+    return /** @type {OrFailure<Reply<M, Path>>} */ ({ error: "" });
   }
 }
 
-/** POST a signed join request, and resolve like `request`. A fallback never gets the invite. */
+/**
+ * POST a signed join request, and resolve like `request`. A fallback never gets the invite.
+ *
+ * @param {Bytes} body
+ * @param {{chain: string, withdraw: string}} parameters
+ * @returns {Promise<OrFailure<Api<"JoinReply">>>}
+ */
 export async function postJoin(body, parameters) {
   const query = new URLSearchParams({ ...parameters, invite: hasFailedOver() ? "" : guestInvite });
   try {
@@ -200,10 +279,13 @@ export async function postJoin(body, parameters) {
  * POST a signed envelope, and retry after a network error, a 429 or a 503. Retrying is safe because
  * the table applies an envelope at most once.
  *
- * @param {object} source The `server` of the state from which the envelope was built. If that is
+ * @param {"actions"} path
+ * @param {Bytes} body
+ * @param {Server} source The `server` of the state from which the envelope was built. If that is
  *   a fallback, no other server gets the envelope: a forged state can make it one that never
  *   executes, which would block all later ones.
- * @returns {Promise<Array>} [reply or null if abandoned, whether the first attempt produced it].
+ * @returns {Promise<[?OrFailure<Reply<"POST", "actions">>, boolean]>}
+ *   [reply or null if abandoned, whether the first attempt produced it].
  */
 export async function postSigned(path, body, source) {
   for (let isFirstAttempt = true; ; isFirstAttempt = false) {
@@ -220,12 +302,18 @@ export async function postSigned(path, body, source) {
 
 let clockOffsetMs = 0; // The table's clock minus `performance.now()`.
 
-/** Return the milliseconds until the table's clock reaches `timeMs`; negative if it has passed. */
+/**
+ * Return the milliseconds until the table's clock reaches `timeMs`; negative if it has passed.
+ *
+ * @param {number} timeMs
+ */
 export const msUntil = (timeMs) => timeMs - clockOffsetMs - performance.now();
 
 /**
  * Tell this browser's other tabs that this one takes over, and call `onReplaced` when one does.
  * Return false if tabs cannot reach each other.
+ *
+ * @param {() => void} onReplaced
  */
 function claimSeat(onReplaced) {
   if (isBigScreen) return; // It only watches, so it runs beside the tab that plays.
@@ -248,13 +336,15 @@ function claimSeat(onReplaced) {
  * with one key would also reuse sequence numbers.
  *
  * @param {string} identity The guest's public key in hexadecimal, or "".
- * @param {(state: any) => void} onState Called with the complete state after each update. Its
+ * @param {(state: TableState) => void} onState Called with the complete state after each update. Its
  *   `server` is an object that is replaced whenever the page switches servers.
  * @param {(message: string) => void} onDisconnect Called with the node's error message, which may be "".
  * @param {() => void} onReplaced Called when a newer tab takes over.
  */
 export async function subscribe(identity, onState, onDisconnect, onReplaced) {
-  let controller; // Aborts the event stream.
+  /** @type {AbortController} Aborts the event stream. */
+  let controller;
+  /** @type {(value?: unknown) => void} */
   let wake = (_value) => {};
   let chain = "";
   let isReplaced = false;
@@ -290,9 +380,11 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   for (;;) {
     while (isInactive()) await new Promise((resolve) => (wake = resolve));
     controller = new AbortController();
+    /** @type {Timer} */
     let idleTimer;
     let hasState = false;
     const source = server;
+    /** @param {number} ms */
     const abortAfter = (ms) => {
       clearTimeout(idleTimer);
       idleTimer = setTimeout(() => controller.abort(), ms);
@@ -308,7 +400,7 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
       if (!response.ok) throw new Error((await response.json()).error);
       // A server whose node is down sends only heartbeats, which must not prevent a failover.
       const onData = () => (hasState || !fallbacks.length) && abortAfter(IDLE_TIMEOUT_MS);
-      await readEvents(response.body, onData, (state) => {
+      await readEvents(response.body, onData, (/** @type {PageState} */ state) => {
         // A fallback's address may belong to a different group by now.
         if (source !== server || (hasFailedOver() && state.group !== group)) throw new Error("");
         if (state.node_error && fallbacks.length) throw new Error(state.node_error);
@@ -322,7 +414,7 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
         disconnectIfInactive();
       });
       onDisconnect("");
-    } catch (error) {
+    } catch (/** @type {Decoded} */ error) {
       if (!isInactive()) onDisconnect(error.name === "Error" ? error.message : "");
     }
     clearTimeout(idleTimer);
@@ -335,6 +427,9 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   }
 }
 
+/** Stands in for the state of a server that sends none. The table screen needs no other field. */
+const BARE_TABLE = /** @type {App} */ ({ stage: "table" });
+/** @type {?App} */
 let lastApp = null;
 
 /**
@@ -343,18 +438,20 @@ let lastApp = null;
  * Resolves once the stage is "table" on a server without a home screen. That stage rarely ends, and
  * the stream would use up one of the browser's connections.
  *
- * @param {(app: any) => void} onApp Called with each state. After a lobby's connection has
+ * @param {(app: App) => void} onApp Called with each state. After a lobby's connection has
  *   failed, that is the last one with `isOffline`.
  */
 export async function watchApp(onApp) {
   for (;;) {
     const stream = new AbortController();
     let isDone = false;
+    /** @type {Timer} */
     let idleTimer;
     const onData = () => {
       clearTimeout(idleTimer);
       idleTimer = setTimeout(() => stream.abort(), IDLE_TIMEOUT_MS);
     };
+    /** @param {App} app */
     const onState = (app) => {
       lastApp = app;
       isDone = app.stage === "table" && !app.has_home;
@@ -368,15 +465,15 @@ export async function watchApp(onApp) {
       const headers = { ...authHeaders(), Accept: "text/event-stream" };
       const response = await fetchFrom("", "app", { headers, signal });
       // The table screen explains why a request is refused.
-      if (response.status === 401 || response.status === 404) onState({ stage: "table" });
+      if (response.status === 401 || response.status === 404) onState(BARE_TABLE);
       else if (response.ok) await readEvents(response.body, onData, onState);
-    } catch (error) {
+    } catch (/** @type {Decoded} */ error) {
       if (!(error.name === "AbortError" || error.name === "TypeError")) reportError(error);
     }
     stream.abort();
     if (!lastApp && fallbacks.length && !document.hidden) {
       tryNextServer(); // The game may be going on without the host.
-      onState({ stage: "table" });
+      onState(BARE_TABLE);
     }
     if (isDone) return;
     if (lastApp?.lobby && !document.hidden) onApp({ ...lastApp, isOffline: true });
@@ -385,19 +482,33 @@ export async function watchApp(onApp) {
   }
 }
 
-/** Read server-sent events until the stream ends. `onData` is also called for heartbeats. */
+/**
+ * Read server-sent events until the stream ends. `onData` is also called for heartbeats.
+ *
+ * @param {Response["body"]} body
+ * @param {() => void} onData
+ * @param {(state: Decoded) => void} onState
+ */
 async function readEvents(body, onData, onState) {
-  const reader = body.pipeThrough(new TextDecoderStream()).getReader();
+  const reader = /** @type {ReadableStream<BufferSource>} */ (body)
+    .pipeThrough(new TextDecoderStream())
+    .getReader();
   let buffer = "";
-  let state = {}; // The first event has all fields. Later events have only those that changed.
+  /**
+   * The first event has all fields. Later events have only those that changed.
+   *
+   * @type {Decoded}
+   */
+  let state = {};
   for (;;) {
     const { done, value } = await reader.read();
     if (done) return;
     onData();
     const events = (buffer + value).split("\n\n");
-    buffer = events.pop();
+    buffer = events.pop() ?? "";
     const updates = events.filter((event) => event.startsWith("data: "));
     for (const event of updates) {
+      /** @type {{view?: Partial<TableView>}} */
       const { view, ...rest } = JSON.parse(event.slice(6));
       if (view?.clock_ms) clockOffsetMs = view.clock_ms - performance.now();
       state = { ...state, ...rest, view: { ...state.view, ...view } };

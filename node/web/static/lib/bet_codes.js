@@ -12,7 +12,7 @@ export const RULES_FIELD = 13;
  * of their `flat` bet. A bet with a vig has the `win` on `step` chips, and the `exactStep` at which
  * its vig is whole.
  *
- * @type {Record<number, {name: string, defaults: object, kinds: any[]}>}
+ * @type {Record<number, GameCodes>}
  */
 export const GAMES = {
   1: { name: "craps", defaults: {"crapless": 0, "bar": 12, "field_2": 2, "field_12": 2, "odds": [30, 40, 50, 20, 10], "odds_round_up": 0, "vig_on_win": 0, "vig_rounding": 1, "vig_minimum": 1, "buy_numbers": [4, 5, 6, 8, 9, 10], "lay_numbers": [4, 5, 6, 8, 9, 10], "put_numbers": [5, 6, 8, 9], "place_lose": 1, "hard_off_come_out": 0, "lay_off_come_out": 0, "big_as_place": 0, "small_tall_pay": 34, "all_pay": 175, "new_shooter_only": 0, "closed": [], "line": [1, 2000], "number": [1, 2000], "field": [1, 2000], "center": [1, 1000], "feature": [1, 100], "prize_max": 100000, "allow_unsound": 0}, kinds: [
@@ -66,7 +66,11 @@ export const GAMES = {
   ] },
 };
 
-/** The chips that one unit of each combination puts on its parts. */
+/**
+ * The chips that one unit of each combination puts on its parts.
+ *
+ * @type {Record<string, {title: string, units: Stakes}>}
+ */
 export const COMBINATIONS = {
   horn: {"title": "Horn", "units": {"aces": 1, "acedeuce": 1, "yo": 1, "boxcars": 1}},
   ce: {"title": "C & E", "units": {"anycraps": 1, "yo": 1}},

@@ -5,12 +5,19 @@ import { capitalize } from "./format.js";
 
 const TOAST_MS = 3500;
 
-let renderSheet = null;
+/** @type {() => Child[]} */
+let renderSheet;
 let drawConfirm = () => {};
-let renderNotices = (_isInConfirmation = false) => null;
+/** @type {(isInConfirmation?: boolean) => Child} */
+let renderNotices = () => null;
+/** @type {Timer} */
 let toastTimer;
 
-/** Set what every dialog shows below its title, because it hides the rest of the page. */
+/**
+ * Set what every dialog shows below its title, because it hides the rest of the page.
+ *
+ * @param {typeof renderNotices} render
+ */
 export function setDialogNotices(render) {
   renderNotices = render;
 }
@@ -18,7 +25,7 @@ export function setDialogNotices(render) {
 /**
  * Open the sheet, or replace its content. It is drawn again with each `redraw`.
  *
- * @param {() => any[]} render Returns [title, ...body].
+ * @param {() => Child[]} render Returns [title, ...body].
  * @param {string} [className] The dialog's class.
  */
 export function openSheet(render, className = "") {
@@ -53,7 +60,7 @@ function drawSheet() {
 /**
  * Ask a question, above the sheet if that is open. Resolves to true if the player agrees.
  *
- * @param {{title: string, text?: string, option?: any, action: string, cancel?: string}} question
+ * @param {{title: string, text?: string, option?: Child, action: string, cancel?: string}} question
  *   `option` is a control below the text. `action` and `cancel` are the labels of the buttons.
  * @returns {Promise<boolean>}
  */
@@ -61,6 +68,7 @@ export function confirm({ title, text, option, action, cancel = "Cancel" }) {
   const dialog = $("confirm");
   if (dialog.open) return Promise.resolve(false);
   return new Promise((resolve) => {
+    /** @param {boolean} agrees */
     const answer = (agrees) => () => {
       resolve(agrees);
       dialog.close();
@@ -87,9 +95,14 @@ export function confirm({ title, text, option, action, cancel = "Cancel" }) {
   });
 }
 
-/** Show a brief message. Use `screenReaderOnly` if the change is already visible on the felt. */
+/**
+ * Show a brief message. Use `screenReaderOnly` if the change is already visible on the felt.
+ *
+ * @param {string} text
+ */
 export function toast(text, screenReaderOnly = false) {
-  const element = document.querySelector($("sheet").open ? "#sheet .toast" : "body > .toast");
+  const selector = $("sheet").open ? "#sheet .toast" : "body > .toast";
+  const element = /** @type {Element} */ (document.querySelector(selector));
   patch(element); // Screen readers must also announce a repeated message.
   patch(element, capitalize(text));
   element.classList.toggle("show", !screenReaderOnly);
@@ -97,8 +110,12 @@ export function toast(text, screenReaderOnly = false) {
   toastTimer = setTimeout(() => element.classList.remove("show"), TOAST_MS);
 }
 
-/** Copy an element's text. Uses `execCommand` because the Clipboard API requires HTTPS. */
+/**
+ * Copy an element's text. Uses `execCommand` because the Clipboard API requires HTTPS.
+ *
+ * @param {string} id
+ */
 export function copyText(id) {
-  getSelection().selectAllChildren($(id));
+  getSelection()?.selectAllChildren($(id));
   if (document.execCommand("copy")) toast("Copied.");
 }

@@ -23,7 +23,12 @@ const HEADER = Uint8Array.of(0xa2, 0x01, 0x27, 0x04, 0x48);
 const IS_GUEST = 1;
 
 const SEED_BYTES = 32;
-let seed, secret, key; // The guest's master secret in hexadecimal and in bytes, and its public key.
+/** @type {string} The guest's master secret in hexadecimal. */
+let seed;
+/** @type {Bytes} The same in bytes. */
+let secret;
+/** @type {Bytes} Its public key. */
+let key;
 /** The id of the group to which the key belongs. */
 export let group = "";
 /** The id of the lobby or table for which the page signs. */
@@ -31,16 +36,29 @@ export let chain = "";
 /** The guest's public key in hexadecimal. It selects the guest's view of the table at the node. */
 export let identity = "";
 
-/** Return what this browser has stored about the group under `item`, or "". */
+/**
+ * Return what this browser has stored about the group under `item`, or "".
+ *
+ * @param {string} item
+ */
 export const recall = (item) => localStorage.getItem(`${item} ${group}`) ?? "";
 
-/** Store a value about the group. "" deletes it. */
+/**
+ * Store a value about the group. "" deletes it.
+ *
+ * @param {string} item
+ * @param {string} value
+ */
 export function remember(item, value) {
   if (!value) localStorage.removeItem(`${item} ${group}`);
   else if (value !== recall(item)) localStorage.setItem(`${item} ${group}`, value);
 }
 
-/** Sign for this lobby or table from now on, with the group's stored key or else a new one. */
+/**
+ * Sign for this lobby or table from now on, with the group's stored key or else a new one.
+ *
+ * @param {{chain: string, group: string}} place
+ */
 export function usePlace(place) {
   const unsaved = place.group === group ? seed : "";
   ({ chain, group } = place);
@@ -63,12 +81,16 @@ export async function loadSeat(onError) {
   for (;;) {
     const reply = await requestTable();
     if (reply.group) return usePlace(reply);
-    onError(reply.error);
+    onError(reply.error ?? "");
     await retryDelay();
   }
 }
 
-/** Sign for the table of this game model from now on. Remember a member's name and rules. */
+/**
+ * Sign for the table of this game model from now on. Remember a member's name and rules.
+ *
+ * @param {Game} game
+ */
 export function useTable(game) {
   chain = game.chain;
   if (!game.isMember) return;
@@ -79,13 +101,22 @@ export function useTable(game) {
   remember("terms", JSON.stringify(game.terms));
 }
 
-/** Return the rules that differ from the guest's last game. */
+/**
+ * Return the rules that differ from the guest's last game.
+ *
+ * @param {Game} game
+ */
 export function changedTerms(game) {
   const previous = JSON.parse(recall("terms") || "[]");
   return game.terms.filter((term) => !previous.includes(term));
 }
 
-/** Return the signed envelope of a payload for one domain at this table (docs/protocol.md 3). */
+/**
+ * Return the signed envelope of a payload for one domain at this table (docs/protocol.md 3).
+ *
+ * @param {number} domain
+ * @param {Bytes} payload
+ */
 function signEnvelope(domain, payload) {
   const header = Uint8Array.of(...HEADER, ...sha256(key).slice(0, 8));
   const context = Uint8Array.of(...PROTOCOL, domain, ...fromHex(chain));
@@ -93,9 +124,18 @@ function signEnvelope(domain, payload) {
   return Uint8Array.of(0x84, ...encode(header), 0xa0, ...encode(payload), ...encode(signature));
 }
 
-let lastJoin = {}; // Signing is slow on a phone, and a request is repeated every second.
+/**
+ * Signing is slow on a phone, and a request is repeated every second.
+ *
+ * @type {{signedFor?: string, envelope?: Bytes}}
+ */
+let lastJoin = {};
 
-/** Send a join request once, or withdraw it. Resolves to a `JoinReply` or to {error}. */
+/**
+ * Send a join request once, or withdraw it. Resolves to a `JoinReply` or to {error}.
+ *
+ * @param {string} name
+ */
 export function join(name, withdraw = false) {
   remember("seat", seed);
   const signedFor = `${seed} ${chain} ${name}`;
@@ -105,24 +145,26 @@ export function join(name, withdraw = false) {
     const member = [key, voteKey, digest("guest/deal", secret), name];
     lastJoin = { signedFor, envelope: signEnvelope(JOIN, encode([member, IS_GUEST])) };
   }
-  return postJoin(lastJoin.envelope, { chain, withdraw });
+  return postJoin(/** @type {Bytes} */ (lastJoin.envelope), { chain, withdraw: `${withdraw}` });
 }
 
 // By server, [table id, sequence number] of the last action with a result. A fallback's may be
 // forged.
+/** @type {WeakMap<Server, [string, number]>} */
 const lastSeqs = new WeakMap();
 
 /**
  * Sign operations as one action and submit it. Whatever the node answers, they are not signed
  * again: a node could report a refusal falsely, and then submit every copy.
  *
- * @param {object} game The game model from whose table the operations were built.
- * @param {Array} operations The operations, in protocol form.
- * @returns {Promise<Array>} [one result per operation or {error}, the signed action].
+ * @param {Game} game The game model from whose table the operations were built.
+ * @param {Encodable[]} operations The operations, in protocol form.
+ * @returns {Promise<[OrFailure<Api<"OperationResult">[]>, Bytes?]>}
+ *   [one result per operation or {error}, the signed action].
  */
 export async function submit({ chain: table, server, seq: finalSeq }, operations) {
   if (chain !== table) return [{ error: TEXT.status.ended[0] }];
-  const [lastTable, lastSeq] = lastSeqs.get(server) ?? [];
+  const [lastTable, lastSeq = 0] = lastSeqs.get(server) ?? [];
   const seq = Math.max(lastTable === table ? lastSeq : 0, finalSeq) + 1;
   const envelope = signEnvelope(ACTION, encode([seq, operations]));
   const [results, isFirstAttempt] = await postSigned("actions", envelope, server);

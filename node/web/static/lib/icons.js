@@ -3,6 +3,7 @@
 import { h } from "./dom.js";
 
 // The letters a to i are the cells of a 3 x 3 grid, row by row.
+/** @type {Record<number, string>} */
 const PIPS = { 0: "", 1: "e", 2: "ai", 3: "aei", 4: "acgi", 5: "acegi", 6: "abcghi" };
 
 const DIE_FACE = h("rect", { x: 1, y: 1, width: 38, height: 38, rx: 8 });
@@ -10,7 +11,12 @@ const PIP_CIRCLES = [...Array(9).keys()].map((i) =>
   h("circle", { cx: 10.5 + Math.floor(i / 3) * 9.5, cy: 10.5 + (i % 3) * 9.5, r: 3.9 }),
 );
 
-/** Return the SVG of a die that shows `n`, or an empty outline if `n` is 0. */
+/**
+ * Return the SVG of a die that shows `n`, or an empty outline if `n` is 0.
+ *
+ * @param {number} n
+ * @param {string} [id]
+ */
 export function die(n, id) {
   const pips = [...PIPS[n]].map((pip) => PIP_CIRCLES["adgbehcfi".indexOf(pip)]);
   const attributes = {
@@ -22,6 +28,7 @@ export function die(n, id) {
   return h("svg", attributes, DIE_FACE, pips);
 }
 
+/** @typedef {keyof typeof ICONS} IconName */
 const ICONS = {
   laptop: "M5 6h14v10H5zM2 19h20",
   phone: "M9 3h6a2 2 0 0 1 2 2v14a2 2 0 0 1-2 2H9a2 2 0 0 1-2-2V5a2 2 0 0 1 2-2zM11 18h2",
@@ -45,6 +52,10 @@ const ICONS = {
   info: "M12 21a9 9 0 1 0 0-18 9 9 0 0 0 0 18zM12 11v5M12 8v.1",
 };
 
-/** Return the icon with this key in `ICONS`. */
+/**
+ * Return the icon with this key in `ICONS`.
+ *
+ * @param {IconName} name
+ */
 export const icon = (name) =>
   h("svg.icon", { viewBox: "0 0 24 24", "aria-hidden": "true" }, h("path", { d: ICONS[name] }));

@@ -9,6 +9,15 @@ import { digest, toHex } from "../verify/proof.js";
 import { connectBroker } from "./mqtt.js";
 import { concat, generateKeyPair, initiate } from "./noise.js";
 
+/** @typedef {{node: Bytes, topic: string, psk: Bytes}} Target */
+/** @typedef {Awaited<ReturnType<Awaited<ReturnType<typeof initiate>>["finish"]>>} Keys */
+/**
+ * @typedef {object} OpenRequest
+ * @property {?ReadableStreamDefaultController<Bytes>} events
+ * @property {(error: unknown) => void} fail
+ * @property {(status: number, body: Bytes) => void} receive
+ */
+
 const SIGNATURE_PREFIX = new TextEncoder().encode("bitcraps/1\x09"); // The domain LINK.
 const [PING, GET, POST, STREAM, CANCEL, SEAT] = [0, 1, 2, 3, 4, 5]; // Frames to the node.
 const [EVENT, END] = [0, 1]; // Frames from the node. Any other kind is an HTTP status.
@@ -29,7 +38,11 @@ const REPLY_WAIT_MS = 1_500; // Silence after which a link with an open request 
 const IDLE_MS = 7_000; // The same for any link. The node drops a link that is silent for 30 s.
 const PING_TIMEOUT_MS = 3_000;
 
-/** Return the secret of a group's guest links, given its rendezvous secret. */
+/**
+ * Return the secret of a group's guest links, given its rendezvous secret.
+ *
+ * @param {Bytes} secret
+ */
 export const guestSecret = (secret) => digest("guest-link", secret).slice(0, 16);
 
 /** Resolve to true if the browser has everything that a link needs. */
@@ -39,23 +52,38 @@ export const isLinkSupported = () =>
     () => false,
   );
 
+/** @type {?Bytes} */
 let seatSeed = null;
 
-/** Prove this guest key on all links from now on. A node serves its seated guests first. */
+/**
+ * Prove this guest key on all links from now on. A node serves its seated guests first.
+ *
+ * @param {Bytes} seed
+ */
 export function useSeatKey(seed) {
   seatSeed = seed;
 }
 
+/** @param {Bytes} hash */
 const proveSeat = (hash) =>
   seatSeed
     ? concat(publicKey(seatSeed), sign(seatSeed, concat(SIGNATURE_PREFIX, hash)))
     : new Uint8Array();
 
+/** @param {number} value */
 const uint32 = (value) => [24, 16, 8, 0].map((shift) => (value >>> shift) & 0xff);
+/** @param {Bytes} bytes */
 const viewOf = (bytes) => new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+/** @param {number} ms */
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
-/** Return `delta` with its references to `old` resolved: see node/web/event_delta.py. */
+/**
+ * Return `delta` with its references to `old` resolved: see node/web/event_delta.py.
+ *
+ * @param {Decoded} delta
+ * @param {Decoded} old
+ * @returns {Decoded}
+ */
 function expand(delta, old) {
   if (delta === SAME) return old;
   if (Array.isArray(delta))
@@ -72,6 +100,10 @@ function expand(delta, old) {
 /**
  * Return `budget` minus the size of `value`, or throw a RangeError as soon as nothing is left.
  * References let a few bytes stand for any number of copies of a value, and each copy counts.
+ *
+ * @param {Decoded} value
+ * @param {number} budget
+ * @returns {number}
  */
 function chargeSize(value, budget) {
   let left = budget - VALUE_BYTES - (typeof value === "string" ? value.length : 0);
@@ -82,9 +114,14 @@ function chargeSize(value, budget) {
   return left;
 }
 
+/** @param {unknown} value */
 const isRecord = (value) => Object.getPrototypeOf(value) === Object.prototype;
 
-/** Return a function that turns each frame of one stream into a server-sent event. */
+/**
+ * Return a function that turns each frame of one stream into a server-sent event.
+ *
+ * @returns {(body: Bytes) => Bytes}
+ */
 export function createEventDecoder() {
   let state = { view: {} };
   return (body) => {
@@ -99,13 +136,16 @@ export function createEventDecoder() {
 
 /** Sends API requests to one node. It connects on the first request, and again after a failure. */
 export class GuestLink {
+  /** @type {Target} */
   #target;
   #relays;
-  #session = null; // A promise, while connecting or connected.
+  /** @type {?Promise<Session>} A promise, while connecting or connected. */
+  #session = null;
+  /** @type {Session[]} */
   #attempts = [];
 
   /**
-   * @param {{relays: string[], secret: Uint8Array, node: Uint8Array}} target The relays' URLs, the
+   * @param {{relays: string[], secret: Bytes, node: Bytes}} target The relays' URLs, the
    *   result of `guestSecret`, and the node's identity key.
    */
   constructor({ relays, secret, node }) {
@@ -118,21 +158,22 @@ export class GuestLink {
    * Like the browser's `fetch`, for GET and POST. Rejects with a TypeError if the link fails.
    *
    * @param {string} path The path and query, such as `/api/v1/table`.
-   * @param {any} [options] `method`, `body`, `signal`, and `headers` of which only `Accept` counts.
+   * @param {RequestInit} [options] `method`, `body`, `signal`, and `headers` of which only `Accept` counts.
    * @returns {Promise<Response>}
    */
   async fetch(path, { method, body, headers, signal } = {}) {
     const wantsEvents = new Headers(headers).get("Accept") === "text/event-stream";
     const kind = method === "POST" ? POST : wantsEvents ? STREAM : GET;
-    const content = typeof body === "string" ? new TextEncoder().encode(body) : (body ?? []);
+    const content = /** @type {ByteList} */ (
+      typeof body === "string" ? new TextEncoder().encode(body) : (body ?? [])
+    );
     signal?.throwIfAborted();
-    this.#session ??= this.#connect();
+    const connecting = (this.#session ??= this.#connect());
+    /** @type {Session} */
     const session = await new Promise((resolve, reject) => {
-      const onAbort = () => reject(signal.reason);
+      const onAbort = () => reject(signal?.reason);
       signal?.addEventListener("abort", onAbort);
-      this.#session
-        .then(resolve, reject)
-        .finally(() => signal?.removeEventListener("abort", onAbort));
+      connecting.then(resolve, reject).finally(() => signal?.removeEventListener("abort", onAbort));
     });
     return session.request(kind, concat(new TextEncoder().encode(`${path}\n`), content), signal);
   }
@@ -147,6 +188,7 @@ export class GuestLink {
     const attempts = this.#relays.map((relay) => new Session(relay, this.#target));
     this.#attempts = attempts;
     const timer = setTimeout(() => this.close(), CONNECT_TIMEOUT_MS);
+    /** @type {Promise<unknown>} */
     let turn = Promise.resolve();
     const opened = attempts.map((attempt) => {
       const opening = turn.then(() => attempt.open());
@@ -172,24 +214,31 @@ export class GuestLink {
 
 /** One handshake through one relay, and the requests that follow. A lost record ends it. */
 class Session {
+  /** @type {Target} */
   #target;
   #connection = new AbortController();
   #id = crypto.getRandomValues(new Uint8Array(LINK_ID_BYTES));
+  /** @type {Awaited<ReturnType<typeof connectBroker>> | undefined} */
   #publish;
+  /** @type {?Keys} */
   #keys = null;
+  /** @type {?Bytes} */
   #provenSeed = null;
+  /** @type {WritableStreamDefaultWriter<BufferSource> | undefined} */
   #inflater;
   #sending = Promise.resolve(); // WebCrypto is asynchronous, so these keep the records in order.
   #receiving = Promise.resolve();
   #backlog = 0;
   #sent = 0;
   #received = 0;
-  #requests = new Map(); // By id.
+  /** @type {Map<number, OpenRequest>} By id. */
+  #requests = new Map();
   #lastRequestId = 0;
   #sentAt = 0;
   #quietSince = 0;
   #pingedAt = 0; // 0 unless a ping is unanswered.
 
+  /** @param {string} relay @param {Target} target */
   constructor(relay, target) {
     this.relay = relay;
     this.#target = target;
@@ -200,6 +249,7 @@ class Session {
     });
   }
 
+  /** @param {string} reason */
   fail(reason) {
     this.#connection.abort(new TypeError(reason));
   }
@@ -216,8 +266,10 @@ class Session {
       await generateKeyPair(),
       proveSeat,
     );
+    /** @type {(value?: unknown) => void} */
     let onOpen;
     const isOpen = new Promise((resolve) => (onOpen = resolve));
+    /** @param {Bytes} datagram */
     const receive = async (datagram) => {
       const [sequence, message] = [viewOf(datagram).getUint32(0), datagram.subarray(4)];
       if (this.#keys) return this.#receiveRecord(sequence, message);
@@ -226,6 +278,7 @@ class Session {
       this.#keys = keys;
       onOpen();
     };
+    /** @param {Bytes} datagram */
     const onMessage = (datagram) => {
       if (this.#backlog >= BACKLOG_MAX) return;
       this.#backlog++;
@@ -250,12 +303,20 @@ class Session {
     return this;
   }
 
-  /** Send a request, and resolve to its response. */
+  /**
+   * Send a request, and resolve to its response.
+   *
+   * @param {number} kind
+   * @param {Bytes} content
+   * @param {?AbortSignal} [signal]
+   * @returns {Promise<Response>}
+   */
   async request(kind, content, signal) {
     while (this.#requests.size >= REQUESTS_MAX) await sleep(TICK_MS);
     this.#connection.signal.throwIfAborted();
     signal?.throwIfAborted();
-    if (this.#provenSeed !== seatSeed) this.#send(SEAT, 0, proveSeat(this.#keys.hash));
+    if (this.#provenSeed !== seatSeed)
+      this.#send(SEAT, 0, proveSeat(/** @type {Keys} */ (this.#keys).hash));
     this.#provenSeed = seatSeed;
     if (!this.#isAwaitingReply()) this.#quietSince = Date.now();
     const id = ++this.#lastRequestId;
@@ -268,9 +329,10 @@ class Session {
       const cancel = () => forget() && this.#send(CANCEL, id);
       const onAbort = () => {
         cancel();
-        request.fail(signal.reason);
+        request.fail(signal?.reason);
       };
       const decodeEvent = createEventDecoder();
+      /** @type {OpenRequest} */
       const request = {
         events: null, // The controller of the response's body, once it is an event stream.
         fail(error) {
@@ -280,14 +342,17 @@ class Session {
         },
         receive(status, body) {
           if (status === EVENT && !request.events) {
+            /** @param {ReadableStreamDefaultController<Bytes>} controller */
             const start = (controller) => void (request.events = controller);
             const source = { start, cancel: () => void cancel() };
             const unread = new ByteLengthQueuingStrategy({ highWaterMark: RESPONSE_BYTES_MAX });
             resolve(new Response(new ReadableStream(source, unread)));
           }
-          if (request.events?.desiredSize < 0) throw new RangeError("too many events are unread");
-          if (status === EVENT) return request.events.enqueue(decodeEvent(body));
-          if (status === END) request.events.close();
+          if ((request.events?.desiredSize ?? 0) < 0)
+            throw new RangeError("too many events are unread");
+          if (status === EVENT) return request.events?.enqueue(decodeEvent(body));
+          if (status === END)
+            /** @type {ReadableStreamDefaultController} */ (request.events).close();
           else resolve(new Response(body, { status }));
           forget();
         },
@@ -315,35 +380,39 @@ class Session {
     }
   }
 
+  /** @param {number} kind @param {number} id @param {Bytes} [content] */
   #send(kind, id, content = new Uint8Array()) {
     const sequence = this.#sent++;
     this.#sentAt = Date.now();
     this.#sending = this.#sending.then(async () => {
-      const record = await this.#keys.sending.encrypt(
+      const record = await /** @type {Keys} */ (this.#keys).sending.encrypt(
         sequence,
         concat([kind], uint32(id), content),
       );
       if (this.#connection.signal.aborted) return;
-      this.#publish(this.#target.topic, concat(this.#id, uint32(sequence), record));
+      this.#publish?.(this.#target.topic, concat(this.#id, uint32(sequence), record));
     });
   }
 
+  /** @param {number} sequence @param {Bytes} record */
   async #receiveRecord(sequence, record) {
     if (sequence < this.#received || this.#connection.signal.aborted) return;
-    const compressed = await this.#keys.receiving.decrypt(sequence, record);
+    const compressed = await /** @type {Keys} */ (this.#keys).receiving.decrypt(sequence, record);
     if (sequence > this.#received++) return this.fail("the relay lost a message");
     if (!compressed.length) return this.fail("the node closed the link");
     [this.#quietSince, this.#pingedAt] = [Date.now(), 0];
-    await this.#inflater.write(compressed);
+    await /** @type {WritableStreamDefaultWriter} */ (this.#inflater).write(compressed);
   }
 
+  /** @param {ReadableStreamDefaultReader<Bytes>} reader */
   async #readFrames(reader) {
     let buffer = new Uint8Array();
+    /** @param {number} count */
     const read = async (count) => {
       if (count > RESPONSE_BYTES_MAX) throw new RangeError("the response is too large");
       const parts = [buffer];
-      for (let size = buffer.length; size < count; size += parts.at(-1).length)
-        parts.push((await reader.read()).value);
+      for (let size = buffer.length; size < count; size += parts[parts.length - 1].length)
+        parts.push(/** @type {Bytes} */ ((await reader.read()).value));
       const bytes = parts.length > 1 ? concat(...parts) : buffer;
       buffer = bytes.subarray(count);
       return bytes.subarray(0, count);

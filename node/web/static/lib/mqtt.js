@@ -9,11 +9,13 @@ const SUBSCRIPTION_FAILED = 0x80;
 const KEEP_ALIVE_SECONDS = 60; // The caller publishes more often, so PINGREQ is never needed.
 const PACKET_BYTES_MAX = 1 << 17; // Twice the largest Noise message.
 
+/** @param {string} text */
 function encodeString(text) {
   const bytes = new TextEncoder().encode(text);
   return concat([bytes.length >> 8, bytes.length & 0xff], bytes);
 }
 
+/** @param {number} type @param {number} flags @param {...ByteList} parts */
 function encodePacket(type, flags, ...parts) {
   const body = concat(...parts);
   const header = [(type << 4) | flags];
@@ -22,7 +24,12 @@ function encodePacket(type, flags, ...parts) {
   return concat(header, [rest], body);
 }
 
-/** Return [start of the body, end] of the first packet, or null if its header is incomplete. */
+/**
+ * Return [start of the body, end] of the first packet, or null if its header is incomplete.
+ *
+ * @param {Bytes} bytes
+ * @returns {?[number, number]}
+ */
 function measurePacket(bytes) {
   let length = 0;
   for (let index = 1; index < bytes.length; index++) {
@@ -33,6 +40,7 @@ function measurePacket(bytes) {
   return null;
 }
 
+/** @param {URL} address */
 function encodeConnect({ username, password }) {
   const login = [username, password].filter(Boolean).map(decodeURIComponent);
   const flags = CLEAN_SESSION | (username ? HAS_USER : 0) | (password ? HAS_PASSWORD : 0);
@@ -47,9 +55,9 @@ function encodeConnect({ username, password }) {
  *
  * @param {string} url `wss://[user:password@]host[:port][/path]`.
  * @param {string} topic The topic to subscribe to.
- * @param {(payload: Uint8Array) => void} onMessage Called for each message, in order.
+ * @param {(payload: Bytes) => void} onMessage Called for each message, in order.
  * @param {AbortController} connection Abort it to disconnect. It is aborted on any failure.
- * @returns {Promise<(topic: string, payload: Uint8Array) => void>} Resolves to the function that
+ * @returns {Promise<(topic: string, payload: Bytes) => void>} Resolves to the function that
  *   publishes, once the broker has confirmed the subscription.
  */
 export function connectBroker(url, topic, onMessage, connection) {
@@ -59,8 +67,10 @@ export function connectBroker(url, topic, onMessage, connection) {
     const connect = encodeConnect(address);
     address.username = address.password = "";
     const socket = new WebSocket(address, "mqtt");
+    /** @param {string} to @param {Bytes} payload */
     const publish = (to, payload) =>
       socket.send(encodePacket(PUBLISH, 0, encodeString(to), payload));
+    /** @param {number} type @param {Bytes} body */
     const onPacket = (type, body) => {
       if (type === PUBLISH) onMessage(body.slice(2 + (body[0] << 8) + body[1]));
       else if (type === CONNACK && body[1] === 0)

@@ -9,7 +9,11 @@ const PROTOCOL = new TextEncoder().encode("Noise_NNpsk0_25519_AESGCM_SHA256");
 const KEY_BYTES = 32;
 const EMPTY = new Uint8Array();
 
-/** Return the concatenation of arrays of bytes. */
+/**
+ * Return the concatenation of arrays of bytes.
+ *
+ * @param {...ByteList} parts
+ */
 export function concat(...parts) {
   const result = new Uint8Array(parts.reduce((total, part) => total + part.length, 0));
   let offset = 0;
@@ -20,10 +24,16 @@ export function concat(...parts) {
   return result;
 }
 
+/** @param {...ByteList} parts */
 const hashOf = async (...parts) =>
   new Uint8Array(await crypto.subtle.digest("SHA-256", concat(...parts)));
 
-/** Return the three outputs of Noise's HKDF, which is RFC 5869 with an empty `info`. */
+/**
+ * Return the three outputs of Noise's HKDF, which is RFC 5869 with an empty `info`.
+ *
+ * @param {Bytes} chainingKey
+ * @param {BufferSource} material
+ */
 async function hkdf(chainingKey, material) {
   const key = await crypto.subtle.importKey("raw", material, "HKDF", false, ["deriveBits"]);
   const algorithm = { name: "HKDF", hash: "SHA-256", salt: chainingKey, info: EMPTY };
@@ -31,10 +41,20 @@ async function hkdf(chainingKey, material) {
   return [0, 1, 2].map((index) => bytes.slice(index * KEY_BYTES, (index + 1) * KEY_BYTES));
 }
 
-/** Return AES-256-GCM with Noise's nonce format. `decrypt` rejects if authentication fails. */
+/**
+ * Return AES-256-GCM with Noise's nonce format. `decrypt` rejects if authentication fails.
+ *
+ * @param {Bytes} keyBytes
+ */
 async function createCipher(keyBytes) {
   const usages = /** @type {KeyUsage[]} */ (["encrypt", "decrypt"]);
   const key = await crypto.subtle.importKey("raw", keyBytes, "AES-GCM", false, usages);
+  /**
+   * @param {"encrypt" | "decrypt"} operation
+   * @param {number} nonce
+   * @param {Bytes} data
+   * @param {Bytes} additionalData
+   */
   const apply = async (operation, nonce, data, additionalData) => {
     const iv = new Uint8Array(12);
     new DataView(iv.buffer).setBigUint64(4, BigInt(nonce));
@@ -42,7 +62,9 @@ async function createCipher(keyBytes) {
     return new Uint8Array(await crypto.subtle[operation](algorithm, key, data));
   };
   return {
+    /** @param {number} nonce @param {Bytes} plaintext @param {Bytes} [hash] */
     encrypt: (nonce, plaintext, hash = EMPTY) => apply("encrypt", nonce, plaintext, hash),
+    /** @param {number} nonce @param {Bytes} ciphertext @param {Bytes} [hash] */
     decrypt: (nonce, ciphertext, hash = EMPTY) => apply("decrypt", nonce, ciphertext, hash),
   };
 }
@@ -54,10 +76,10 @@ export const generateKeyPair = async () =>
 /**
  * Begin a handshake.
  *
- * @param {Uint8Array} psk The 32-byte pre-shared key.
- * @param {Uint8Array} prologue Bytes on which both parties must agree.
+ * @param {Bytes} psk The 32-byte pre-shared key.
+ * @param {Bytes} prologue Bytes on which both parties must agree.
  * @param {CryptoKeyPair} ephemeral A result of `generateKeyPair` that is used for nothing else.
- * @param {(hash: Uint8Array) => Uint8Array} makePayload Gets the hash just before the payload.
+ * @param {(hash: Bytes) => Bytes} makePayload Gets the hash just before the payload.
  * @returns The first `message`, and the function `finish` for the reply. `finish` rejects if the
  *   reply is invalid, and may then be called with another one.
  */
@@ -68,6 +90,7 @@ export async function initiate(psk, prologue, ephemeral, makePayload) {
   const [afterOwnKey, firstKey] = await hkdf(afterPsk, ownKey);
   const sealed = await (await createCipher(firstKey)).encrypt(0, makePayload(firstHash), firstHash);
 
+  /** @param {Bytes} reply */
   async function finish(reply) {
     const [remoteKey, ciphertext] = [reply.slice(0, KEY_BYTES), reply.slice(KEY_BYTES)];
     const payloadHash = await hashOf(await hashOf(firstHash, sealed), remoteKey);

@@ -7,32 +7,72 @@ import { toast } from "./dialog.js";
 import * as guest from "./guest.js";
 import { game } from "./store.js";
 
-const inGame = (name, fields = {}) => ({ op: name, session: Math.max(0, game.session), ...fields });
-/** The table refuses such an operation once the roll on the screen is over. */
-const forRoll = (name, fields = {}) => inGame(name, { roll: game.rolls + 1, ...fields });
+/**
+ * @template {Operation["op"]} Name
+ * @typedef {Extract<Operation, {op: Name}>} Named
+ */
+/**
+ * @typedef {<N extends Operation["op"]>(name: N, fields?: Partial<Named<N>>) => Operation} Builder
+ */
+
+/** @type {Builder} */
+const inGame = (name, fields = {}) =>
+  /** @type {never} */ ({ op: name, session: Math.max(0, game.session), ...fields });
+/**
+ * The table refuses such an operation once the roll on the screen is over. 0 would be any roll.
+ *
+ * @type {Builder}
+ */
+const forRoll = (name, fields = {}) =>
+  inGame(name, { roll: Math.max(1, game.rolls + 1), ...fields });
 
 /** The named operations of the HTTP API. `bet` is a bet's name. */
 export const op = {
   sit: () => inGame("sit"),
   leave: () => inGame("leave"),
+  /** @param {string} bet @param {number} amount */
   bet: (bet, amount) => forRoll("bet", { bet, amount }),
-  /** Several bets, all or none. Each stake is [bet, amount]. */
+  /**
+   * Several bets, all or none. Each stake is [bet, amount].
+   *
+   * @param {[string, number][]} stakes
+   */
   bets: (stakes) => forRoll("bets", { bets: stakes.map(([bet, amount]) => ({ bet, amount })) }),
+  /** @param {string} bet @param {number} amount */
   reduce: (bet, amount) => forRoll("take_down", { bet, amount }),
+  /** @param {string} bet */
   takeDown: (bet) => forRoll("take_down", { bet }),
+  /** @param {string} bet @param {boolean} isOn */
   call: (bet, isOn) => forRoll("call", { bet, working: isOn ? "on" : "off" }),
   passDice: () => forRoll("pass_dice"),
   ready: () => forRoll("ready"),
+  /** @param {boolean} stay */
   stayReady: (stay) => inGame("ready", { stay, roll: 0 }),
   roll: () => forRoll("roll"),
+  /** @returns {Operation} */
   rebuy: () => ({ op: "rebuy" }),
+  /** @returns {Operation} */
   endGame: () => ({ op: "end_game" }),
+  /** @param {boolean} isLocked @returns {Operation} */
   setLocked: (isLocked) => ({ op: isLocked ? "lock" : "unlock" }),
+  /** @param {boolean} isPaused @returns {Operation} */
   setPaused: (isPaused) => ({ op: isPaused ? "pause" : "resume" }),
 };
 
-const keyOf = (bet) => game.betKeys.get(bet);
-/** The operations that are open to guests, in the form that they sign (docs/protocol.md 11.8). */
+/**
+ * @template {Operation["op"]} Name
+ * @typedef {{[K in keyof Named<Name>]-?: NonNullable<Named<Name>[K]>}} Signed As `op` builds it.
+ */
+
+/** @typedef {(operation: Operation) => Encodable[]} Form */
+
+/** @param {string} bet */
+const keyOf = (bet) => /** @type {number[]} */ (game.betKeys?.get(bet));
+/**
+ * The operations that are open to guests, in the form that they sign (docs/protocol.md 11.8).
+ *
+ * @type {{[Name in Operation["op"]]?: (operation: Signed<Name>) => Encodable[]}}
+ */
 const PROTOCOL_FORMS = {
   sit: ({ session }) => [2, session],
   leave: ({ session }) => [3, session],
@@ -40,7 +80,7 @@ const PROTOCOL_FORMS = {
   take_down: ({ session, bet, amount }) =>
     amount === undefined ? [6, session, ...keyOf(bet)] : [5, session, ...keyOf(bet), amount],
   call: ({ session, bet, working }) => [7, session, ...keyOf(bet), working === "on" ? 1 : 2],
-  ready: ({ session, stay }) => [8, session, { true: 1, false: 2 }[stay] ?? 0],
+  ready: ({ session, stay }) => [8, session, stay == null ? 0 : stay ? 1 : 2],
   roll: ({ session }) => [9, session],
   pass_dice: ({ session }) => [10, session],
   bets: ({ session, bets }) => [
@@ -51,15 +91,26 @@ const PROTOCOL_FORMS = {
   rebuy: () => [16],
 };
 
-/** Return a named operation in the form that a guest signs. */
+/**
+ * Return a named operation in the form that a guest signs.
+ *
+ * @param {Operation & {roll?: number}} operation
+ * @returns {Encodable[]}
+ */
 export const toProtocol = (operation) =>
-  PROTOCOL_FORMS[operation.op](operation).concat(operation.roll ?? []);
+  /** @type {Form} */ (PROTOCOL_FORMS[operation.op])(operation).concat(operation.roll ?? []);
 
+/** @type {{operations: Operation[], resolve: (height: number) => void}[]} */
 let outbox = [];
 let isSending = false;
 let resultChecks = Promise.resolve();
 
-/** Submit operations. Resolves to their block's height, or shows the refusal and resolves to 0. */
+/**
+ * Submit operations. Resolves to their block's height, or shows the refusal and resolves to 0.
+ *
+ * @param {Operation[]} operations
+ * @returns {Promise<number>}
+ */
 export function submit(operations) {
   return new Promise((resolve) => {
     outbox.push({ operations, resolve });
@@ -81,7 +132,7 @@ async function flushOutbox() {
     for (const { operations, resolve } of batch) {
       const results = Array.isArray(reply)
         ? reply.slice(offset, (offset += operations.length))
-        : [{ refused: reply.error || TEXT.blocked.disconnected }];
+        : [{ height: 0, refused: reply.error || TEXT.blocked.disconnected }];
       const refusal = results.map((result) => result.refused).find(Boolean);
       if (refusal) toast(refusal);
       resolve(refusal ? 0 : Math.max(0, ...results.map((result) => result.height)));

@@ -5,15 +5,29 @@ import { game } from "./store.js";
 
 const COLORS = 8;
 
+/** @param {string} name */
 export const initial = (name) => ([...name][0] ?? "").toUpperCase();
 
-/** Return the number of the color of the member in a slot of the current table, or -1. */
+/**
+ * Return the number of the color of the member in a slot of the current table, or -1.
+ *
+ * @param {number} slot
+ */
 export const colorOf = (slot) => game.view.players[slot]?.color ?? -1;
 
-/** Return the classes that set `--p` to the color with this number. Repeated colors are striped. */
+/**
+ * Return the classes that set `--p` to the color with this number. Repeated colors are striped.
+ *
+ * @param {number} color
+ */
 export const playerClass = (color) => `p${color % COLORS}${color < COLORS ? "" : " striped"}`;
 
-/** Return a player's initial in their color. The color -1 is for someone who has no seat yet. */
+/**
+ * Return a player's initial in their color. The color -1 is for someone who has no seat yet.
+ *
+ * @param {string} name
+ * @param {number} color
+ */
 export function avatar(name, color) {
   keepUntranslated(name);
   return h(

@@ -14,10 +14,14 @@ const LAST_LINK = "last link";
 /** True if the page came from a static site, and false if a node served it. */
 export const isOnSite = "site" in document.documentElement.dataset;
 
-/** Return the table in a URL's fragment, or null if the fragment is incomplete or invalid. */
+/**
+ * Return the table in a URL's fragment, or null if the fragment is incomplete or invalid.
+ *
+ * @param {string} fragment
+ */
 function parseLink(fragment) {
   const fields = new URLSearchParams(fragment);
-  const [node, secret] = [fields.get("node"), fields.get("secret")];
+  const [node, secret] = [fields.get("node") ?? "", fields.get("secret") ?? ""];
   const relays = fields.getAll("relay").slice(0, RELAYS_MAX);
   const isValid =
     fragment.length <= LINK_CHARS_MAX &&
@@ -54,7 +58,7 @@ export const linkedTable = isOnSite && top === self ? parseLink(currentFragment(
 if (linkedTable && !location.hash) history.replaceState(null, "", `#${linkedTable.fragment}`);
 
 /** Return the link with which another phone can ask for a seat. */
-export const shareLink = () => `${location.origin}${location.pathname}#${linkedTable.fragment}`;
+export const shareLink = () => `${location.origin}${location.pathname}#${linkedTable?.fragment}`;
 
 let isRemembered = false;
 

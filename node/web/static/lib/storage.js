@@ -12,9 +12,16 @@ import { linkedTable } from "./site.js";
 
 const SCOPE_CHARS_MAX = 32_000; // Keeps one host from filling the storage that all tables share.
 
-/** Return a storage that keeps all of its values in the item `scope` of `storage`. */
+/**
+ * Return a storage that keeps all of its values in the item `scope` of `storage`.
+ *
+ * @param {Storage} storage
+ * @param {string} scope
+ * @returns {Pick<Storage, "getItem" | "setItem" | "removeItem">}
+ */
 function scoped(storage, scope) {
-  const read = () => new Map(JSON.parse(storage.getItem(scope)));
+  const read = () => new Map(JSON.parse(storage.getItem(scope) ?? "[]"));
+  /** @param {Iterable<[string, string]>} values */
   const write = (values) => {
     const text = JSON.stringify([...values]);
     if (text.length <= SCOPE_CHARS_MAX) storage.setItem(scope, text);
@@ -39,8 +46,10 @@ function openStorage(name) {
     window[name].removeItem("probe");
     return open();
   } catch {
+    /** @type {Map<string, ?string>} */
     const values = new Map();
     // Hostile links can fill a site's storage, which must not hide the keys that it already has.
+    /** @param {string} key */
     const storedItem = (key) => {
       try {
         return open().getItem(key);
@@ -50,7 +59,7 @@ function openStorage(name) {
     };
     return {
       isTemporary: true,
-      getItem: (key) => (values.has(key) ? values.get(key) : storedItem(key)),
+      getItem: (key) => (values.has(key) ? (values.get(key) ?? null) : storedItem(key)),
       setItem: (key, value) => values.set(key, value),
       removeItem: (key) => values.set(key, null),
     };

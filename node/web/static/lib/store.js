@@ -1,14 +1,18 @@
 /** @file The latest state from the node, for event handlers and sheets. */
 
-/** @type {?import("./types.js").App} Null until the server has sent it. */
-export let app = null;
-/** @type {?import("./types.js").Game} The game model, once the table has sent its state. */
-export let game = null;
+// Both are undefined at first. Their types leave that out, because most code only runs afterward.
 
+/** @type {App} Set once the server has sent it. */
+export let app;
+/** @type {Game} The game model, once the table has sent its state. */
+export let game;
+
+/** @param {App} value */
 export function setApp(value) {
   app = value;
 }
 
+/** @param {NodeGame & Partial<Game>} value */
 export function setGame(value) {
-  game = value;
+  game = /** @type {Game} */ (value);
 }

@@ -10,14 +10,23 @@
 import { COMBINATIONS, GAMES, RULES_FIELD } from "../lib/bet_codes.js";
 import { decode } from "./cbor.js";
 
+/** @typedef {Record<string, Decoded>} Options A table's house options by name. */
+/** @typedef {BettingArea & {chips: number}} Part */
+/** @typedef {BetKind & BetExtras & {name: string, number: number, step: number}} Bet */
+
 const CRAPS = 1;
 const PARAMS_FIELD = 6; // In the descriptor.
 const [VIG_EXACT, VIG_UP] = [0, 3];
 const STAKE_PER_VIG = 3; // The vig is at most a quarter of stake plus vig (R22).
-/** Line odds have the unit of these odds on the point. */
+/** @type {Record<string, string>} Line odds have the unit of these odds on the point. */
 const NUMBERED_ODDS = { odds: "odds", lay: "layodds" };
 
-/** Return a game's bets by name, each with the fields of its kind. */
+/**
+ * Return a game's bets by name, each with the fields of its kind.
+ *
+ * @param {GameCodes} game
+ * @returns {Map<string, Bet>}
+ */
 const betsOf = ({ kinds }) =>
   new Map(
     kinds.flatMap(({ bets, ...shared }) =>
@@ -25,7 +34,11 @@ const betsOf = ({ kinds }) =>
     ),
   );
 
-/** Return [kind, number] of each bet of the named game, by the bet's name. */
+/**
+ * Return [kind, number] of each bet of the named game, by the bet's name.
+ *
+ * @param {string} gameName
+ */
 export const betKeysOf = (gameName) => BET_KEYS.get(gameName);
 
 const BETS = new Map(Object.values(GAMES).map((game) => [game.name, betsOf(game)]));
@@ -39,7 +52,8 @@ const BET_KEYS = new Map(
 /**
  * Return the name of a table's game and its house options by name (docs/protocol.md 12.8).
  *
- * @returns {[string, any]}
+ * @param {Bytes} descriptor
+ * @returns {[string, Options]}
  */
 function rulesOf(descriptor) {
   const choice = decode(decode(descriptor)[PARAMS_FIELD])[RULES_FIELD];
@@ -49,15 +63,28 @@ function rulesOf(descriptor) {
   return [name, Object.fromEntries(Object.keys(defaults).map((key, i) => [key, values[i]]))];
 }
 
-/** Return the least stake of a buy or lay bet that covers its vig, which wins `win` per `step`. */
-function leastForVig({ step, win }, { vig_minimum: minimum, vig_rounding: rounding }) {
+/**
+ * Return the least stake of a buy or lay bet that covers its vig, which wins `win` per `step`.
+ *
+ * @param {Bet} bet
+ * @param {Options} options
+ */
+function leastForVig({ step, win = 0 }, { vig_minimum: minimum, vig_rounding: rounding }) {
   const vig = Math.max(minimum, [VIG_EXACT, VIG_UP].includes(rounding) ? 1 : 0);
   return Math.max(STAKE_PER_VIG * vig, Math.floor((vig * step) / win) + 1);
 }
 
-/** Return a node's `BettingArea` with the page's own codes and limits, for a seat with `stake`. */
+/**
+ * Return a node's `BettingArea` with the page's own codes and limits, for a seat with `stake`.
+ *
+ * @param {BettingArea} area
+ * @param {Map<string, Bet>} bets
+ * @param {Options} options
+ * @param {number} stake
+ * @param {number} point
+ */
 function verifiedArea(area, bets, options, stake, point) {
-  const bet = bets.get(area.name);
+  const bet = /** @type {Bet} */ (bets.get(area.name));
   const { name, kind, number, group, flat = "", limits, exactStep } = bet;
   const onPoint = flat && bets.get(`${NUMBERED_ODDS[name]} ${point}`);
   const step = (options.vig_rounding === VIG_EXACT && exactStep) || (onPoint || bet).step;
@@ -72,13 +99,24 @@ function verifiedArea(area, bets, options, stake, point) {
   return verified;
 }
 
-/** Return a node's `Combination` with the page's own parts, or null if one is not on the layout. */
+/**
+ * Return a node's `Combination` with the page's own parts, or null if one is not on the layout.
+ *
+ * @param {Combination} combination
+ * @param {BettingArea[]} areas
+ * @param {(name: string) => number} stakeOf
+ * @param {number} point
+ */
 function verifiedCombination(combination, areas, stakeOf, point) {
   const { title, units } = COMBINATIONS[combination.name];
   const parts = Object.entries(units)
     .filter(([name]) => !(name === `place ${point}` && stakeOf("pass")))
-    .map(([name, chips]) => ({ ...areas.find((area) => area.name === name), chips }));
+    .map(
+      ([name, chips]) =>
+        /** @type {Part} */ ({ ...areas.find((area) => area.name === name), chips }),
+    );
   if (!parts.every((part) => part.name)) return null;
+  /** @param {Part} part */
   const room = ({ name, max_bet: max, chips }) => Math.floor((max - stakeOf(name)) / chips);
   const isSpread = parts[0].group === "place";
   return {
@@ -94,19 +132,26 @@ function verifiedCombination(combination, areas, stakeOf, point) {
 /**
  * Return a `PageState` with the game, the bets and the limits of a descriptor.
  *
- * @param {any} state The node's state. Throws a TypeError if it has a bet that the game lacks.
- * @param {Uint8Array} descriptor The table's descriptor, which the caller has verified.
+ * @param {TableState} state The node's state. Throws a TypeError if it has a bet that the game lacks.
+ * @param {Bytes} descriptor The table's descriptor, which the caller has verified.
  */
 export function withVerifiedBets(state, descriptor) {
   const [game, options] = rulesOf(descriptor);
   const { view, point } = state;
   const ownBets = view.players[view.me]?.bets ?? [];
+  /** @param {string} name */
   const stakeOf = (name) => ownBets.find((bet) => bet.name === name)?.stake ?? 0;
   const areas = state.betting_areas.map((area) =>
-    verifiedArea(area, BETS.get(game), options, stakeOf(area.name), point),
+    verifiedArea(
+      area,
+      /** @type {Map<string, Bet>} */ (BETS.get(game)),
+      options,
+      stakeOf(area.name),
+      point,
+    ),
   );
-  const combinations = state.combinations
-    .map((combination) => verifiedCombination(combination, areas, stakeOf, point))
-    .filter(Boolean);
+  const combinations = state.combinations.flatMap(
+    (combination) => verifiedCombination(combination, areas, stakeOf, point) ?? [],
+  );
   return { ...state, game, betting_areas: areas, combinations };
 }

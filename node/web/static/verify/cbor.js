@@ -6,20 +6,28 @@ const ITEMS_MAX = 2 ** 16;
 const [UINT, BYTES, TEXT, ARRAY] = [0, 2, 3, 4];
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
+/** @param {number} majorType @param {number | bigint} count */
 function encodeHead(majorType, count) {
   if (count < 24) return [(majorType << 5) | Number(count)];
-  const width = [0, 1, 2, 3].find((power) => count < 2n ** (8n << BigInt(power)));
+  const width = [0, 1, 2].find((power) => count < 2n ** (8n << BigInt(power))) ?? 3;
   const bytes = new DataView(new ArrayBuffer(8));
   bytes.setBigUint64(0, BigInt(count));
   return [(majorType << 5) | (24 + width), ...new Uint8Array(bytes.buffer, 8 - (1 << width))];
 }
 
-/** Encode a value. An integer is a number or a BigInt from 0 to 2^63 - 1. */
+/**
+ * Encode a value. An integer is a number or a BigInt from 0 to 2^63 - 1.
+ *
+ * @param {Encodable} value
+ */
 export function encode(value) {
+  /** @type {number[]} */
   const out = [];
+  /** @param {Encodable} item */
   function append(item) {
     const bytes = typeof item === "string" ? new TextEncoder().encode(item) : item;
-    const isInteger = typeof item === "bigint" || Number.isSafeInteger(item);
+    const isInteger =
+      typeof item === "bigint" || (typeof item === "number" && Number.isSafeInteger(item));
     if (Array.isArray(item)) {
       out.push(...encodeHead(ARRAY, item.length));
       item.forEach(append);
@@ -34,16 +42,24 @@ export function encode(value) {
   return Uint8Array.from(out);
 }
 
-/** Decode canonical CBOR, and throw on any other input. Integers from 2^53 up become BigInts. */
+/**
+ * Decode canonical CBOR, and throw on any other input. Integers from 2^53 up become BigInts.
+ *
+ * @param {Bytes} data
+ * @returns {Decoded}
+ */
 export function decode(data) {
   let [offset, items] = [0, 0];
+  /** @param {string} reason @returns {never} */
   function fail(reason) {
     throw new Error(`invalid CBOR: ${reason} at byte ${offset}`);
   }
+  /** @param {number} size */
   function readBytes(size) {
     if (size > data.length - offset) fail("input is truncated");
     return data.slice(offset, (offset += size));
   }
+  /** @param {number} info */
   function readArgument(info) {
     if (info < 24) return info;
     if (info > 27) fail("indefinite or reserved length");
@@ -53,6 +69,7 @@ export function decode(data) {
       fail("integer is not in its shortest form");
     return count <= Number.MAX_SAFE_INTEGER ? Number(count) : count;
   }
+  /** @param {number} depth @returns {Encodable} */
   function readItem(depth) {
     const [first] = readBytes(1);
     const count = readArgument(first & 31);
@@ -61,12 +78,12 @@ export function decode(data) {
       case UINT:
         return count <= INT_MAX ? count : fail("integer is too large");
       case BYTES:
-        return readBytes(count);
+        return readBytes(Number(count));
       case TEXT:
-        return utf8.decode(readBytes(count));
+        return utf8.decode(readBytes(Number(count)));
       case ARRAY:
         if (depth === DEPTH_MAX || count > data.length) fail("array is too deep or too long");
-        return Array.from({ length: count }, () => readItem(depth + 1));
+        return Array.from({ length: Number(count) }, () => readItem(depth + 1));
       default:
         return fail("unsupported major type");
     }

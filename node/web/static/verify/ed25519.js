@@ -10,6 +10,7 @@ import { sha512 } from "./sha2.js";
 const P = 2n ** 255n - 19n;
 const L = 2n ** 252n + 27742317777372353535851937790883648493n;
 const WINDOW = 4; // Scalar bits processed per step.
+/** @param {bigint} x */
 const mod = (x) => ((x % P) + P) % P;
 
 /** @type {(base: bigint, exponent: bigint) => bigint} */
@@ -20,6 +21,7 @@ function power(base, exponent) {
   return result;
 }
 
+/** @param {bigint} x */
 const inverse = (x) => power(mod(x), P - 2n);
 const D = mod(-121665n * inverse(121666n));
 const TWICE_D = 2n * D;
@@ -42,11 +44,16 @@ function add([x1, y1, z1, t1], [x2, y2, z2, t2]) {
   return [(e * f) % P, (g * h) % P, (f * g) % P, (e * h) % P];
 }
 
-/** Return the sum of scalar * point over [scalar, point] pairs. Scalars are below 2^256. */
+/**
+ * Return the sum of scalar * point over [scalar, point] pairs. Scalars are below 2^256.
+ *
+ * @param {...[bigint, bigint[]]} pairs
+ */
 function multiScalarMultiply(...pairs) {
   const tables = pairs.map(([, point]) => {
     const multiples = [IDENTITY];
-    while (multiples.length < 1 << WINDOW) multiples.push(add(multiples.at(-1), point));
+    while (multiples.length < 1 << WINDOW)
+      multiples.push(add(multiples[multiples.length - 1], point));
     return multiples;
   });
   let sum = IDENTITY;
@@ -59,30 +66,43 @@ function multiScalarMultiply(...pairs) {
   return sum;
 }
 
-/** Return true if eight times the point is the identity. */
+/**
+ * Return true if eight times the point is the identity.
+ *
+ * @param {bigint[]} point
+ */
 function hasLowOrder(point) {
   for (let i = 0; i < 3; i++) point = add(point, point);
   const [x, y, z] = point;
   return x === 0n && mod(y - z) === 0n;
 }
 
-/** Decode a little-endian integer. */
+/**
+ * Decode a little-endian integer.
+ *
+ * @param {Bytes} bytes
+ */
 function fromLittleEndian(bytes) {
   let number = 0n;
   for (let i = bytes.length - 1; i >= 0; i--) number = (number << 8n) | BigInt(bytes[i]);
   return number;
 }
 
+/** @param {bigint} number */
 const toLittleEndian = (number) =>
   Uint8Array.from({ length: 32 }, (_, i) => Number((number >> BigInt(8 * i)) & 255n));
 
-/** @type {(point: bigint[]) => Uint8Array} */
+/** @type {(point: bigint[]) => Bytes} */
 function encodePoint([x, y, z]) {
   const zInverse = inverse(z);
   return toLittleEndian(mod(y * zInverse) | ((mod(x * zInverse) & 1n) << 255n));
 }
 
-/** Decode a 32-byte point. Return null if the encoding is invalid or not canonical. */
+/**
+ * Decode a 32-byte point. Return null if the encoding is invalid or not canonical.
+ *
+ * @param {Bytes} bytes
+ */
 function decodePoint(bytes) {
   const number = fromLittleEndian(bytes);
   const [y, sign] = [BigInt.asUintN(255, number), number >> 255n];
@@ -94,13 +114,15 @@ function decodePoint(bytes) {
   return [x, y, 1n, (x * y) % P];
 }
 
-const BASE = decodePoint(toLittleEndian(mod(4n * inverse(5n))));
+const BASE = /** @type {bigint[]} */ (decodePoint(toLittleEndian(mod(4n * inverse(5n)))));
+/** @param {...Bytes} parts */
 const hashToScalar = (...parts) => fromLittleEndian(sha512(parts.flatMap((part) => [...part]))) % L;
 
 /**
  * Expand a seed into [secret scalar, nonce prefix, public key].
  *
- * @returns {[bigint, Uint8Array, Uint8Array]}
+ * @param {Bytes} seed
+ * @returns {[bigint, Bytes, Bytes]}
  */
 function expand(seed) {
   const hash = sha512(seed);
@@ -110,12 +132,21 @@ function expand(seed) {
   return [secret, hash.subarray(32), encodePoint(multiScalarMultiply([secret, BASE]))];
 }
 
-/** Return the 32-byte public key of a 32-byte seed. */
+/**
+ * Return the 32-byte public key of a 32-byte seed.
+ *
+ * @param {Bytes} seed
+ */
 export function publicKey(seed) {
   return expand(seed)[2];
 }
 
-/** Return the 64-byte signature of a message. */
+/**
+ * Return the 64-byte signature of a message.
+ *
+ * @param {Bytes} seed
+ * @param {Bytes} message
+ */
 export function sign(seed, message) {
   const [secret, prefix, key] = expand(seed);
   const nonce = hashToScalar(prefix, message);
@@ -124,7 +155,13 @@ export function sign(seed, message) {
   return Uint8Array.of(...commitment, ...toLittleEndian(response));
 }
 
-/** Return true if the signature is valid. Cofactorless; low-order points are rejected. */
+/**
+ * Return true if the signature is valid. Cofactorless; low-order points are rejected.
+ *
+ * @param {Bytes} key
+ * @param {Bytes} message
+ * @param {Bytes} signature
+ */
 export function verify(key, message, signature) {
   if (key.length !== 32 || signature.length !== 64) return false;
   const [commitment, response] = [

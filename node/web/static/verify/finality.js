@@ -14,14 +14,21 @@ const [SEAL, TAIL] = [1, 2];
 const ACTION_TAG = 0x61; // "a"
 const PROTOCOL = new TextEncoder().encode("bitcraps/1");
 
+/** @param {Bytes} a @param {Bytes} b */
 const bytesEqual = (a, b) => toHex(a) === toHex(b);
+/** @param {Bytes} key */
 const keyId = (key) => sha256(key).slice(0, 8);
 
+/** @param {unknown} condition @param {string} message */
 function ensure(condition, message) {
   if (!condition) throw new Error(message);
 }
 
-/** Return the Merkle root implied by a leaf proof: [leaf count, leaf index, content, path]. */
+/**
+ * Return the Merkle root implied by a leaf proof: [leaf count, leaf index, content, path].
+ *
+ * @param {[number, number, Bytes, Bytes[]]} leaf
+ */
 function merkleRoot([count, index, content, path]) {
   // JavaScript would otherwise treat an empty array as the number 0.
   ensure([count, index].every(Number.isInteger), "leaf count or index is not an integer");
@@ -35,14 +42,18 @@ function merkleRoot([count, index, content, path]) {
   ) {
     if ((position ^ 1) >= width) continue;
     ensure(siblings.length, "Merkle path is too short");
-    const sibling = siblings.shift();
+    const sibling = /** @type {Bytes} */ (siblings.shift());
     node = digest("merkle/node", position & 1 ? [...sibling, ...node] : [...node, ...sibling]);
   }
   ensure(!siblings.length, "Merkle path is too long");
   return digest("merkle/root", [...uint64Bytes(count), ...node]);
 }
 
-/** Return the Merkle root of a tree whose leaves have these digests. There must be at least one. */
+/**
+ * Return the Merkle root of a tree whose leaves have these digests. There must be at least one.
+ *
+ * @param {Bytes[]} digests
+ */
 function rootOfDigests(digests) {
   let layer = digests;
   while (layer.length > 1)
@@ -52,8 +63,14 @@ function rootOfDigests(digests) {
   return digest("merkle/root", [...uint64Bytes(digests.length), ...layer[0]]);
 }
 
-/** Return the validator set of epoch 0. The table id is the hash of the descriptor. */
+/**
+ * Return the validator set of epoch 0. The table id is the hash of the descriptor.
+ *
+ * @param {Bytes} descriptor
+ * @returns {Validators}
+ */
 export function genesisValidators(descriptor) {
+  /** @type {[unknown, unknown, unknown, Decoded[][], number[]]} */
   const [, , , members, validators] = decode(descriptor);
   const table = digest("table", descriptor);
   const [keys, names] = [1, 3].map((field) => validators.map((slot) => members[slot][field]));
@@ -65,6 +82,10 @@ export function genesisValidators(descriptor) {
  *
  * A step lists only keys, so the name of a new key is "". A sole validator keeps its name, because
  * no set is ever replaced as a whole.
+ *
+ * @param {Validators} validators
+ * @param {Bytes} step
+ * @returns {Validators}
  */
 export function nextValidators(validators, step) {
   const fields = decode(step);
@@ -72,7 +93,7 @@ export function nextValidators(validators, step) {
   const leaderOrder = validators.keys
     .map((key, index) => [toHex(digest("leader", [...validators.seed, ...keyId(key)])), index])
     .sort(([a], [b]) => (a < b ? -1 : 1));
-  /** @type {(block: any[], flag: number, receipts: Uint8Array) => Uint8Array} */
+  /** @type {(block: Decoded[], flag: number, receipts: Bytes) => Bytes} */
   const blockHash = ([view, height, time, parentView, parent, body], flag, receipts) =>
     digest(
       "block",
@@ -93,15 +114,26 @@ export function nextValidators(validators, step) {
       ]),
     );
   const seal = blockHash(fields, SEAL, merkleRoot([count, count - 1, encode(keys), path]));
+  /** @type {[number, Bytes]} */
   const last = tail ? [tail[0], blockHash(tail, TAIL, seal)] : [fields[0], seal];
   verifyCertificate(validators, [...votes, FINALIZE, validators.epoch, ...last], ...last);
+  /** @param {Bytes} key */
   const nameOf = (key) => validators.names[validators.keys.findIndex((k) => bytesEqual(k, key))];
   const isStillAlone = keys.length === 1 && validators.keys.length === 1;
-  const names = isStillAlone ? validators.names : keys.map((key) => nameOf(key) ?? "");
+  const names = isStillAlone
+    ? validators.names
+    : keys.map((/** @type {Bytes} */ key) => nameOf(key) ?? "");
   return { table: validators.table, epoch: validators.epoch + 1, keys, names, seed: seal };
 }
 
-/** Verify that a certificate holds a quorum of finalize votes for the given view and block hash. */
+/**
+ * Verify that a certificate holds a quorum of finalize votes for the given view and block hash.
+ *
+ * @param {Validators} validators
+ * @param {Decoded[]} certificate
+ * @param {number} view
+ * @param {Bytes} hash
+ */
 function verifyCertificate(validators, certificate, view, hash) {
   const [signers, signatures, ...statement] = certificate;
   const n = validators.keys.length;
@@ -131,6 +163,9 @@ function verifyCertificate(validators, certificate, view, hash) {
  * Verify a `final-header` against its epoch's validators, and return its height and two roots.
  *
  * The other header fields need no validation, because a quorum has signed the header.
+ *
+ * @param {Validators} validators
+ * @param {[Bytes, Bytes[], Bytes]} proof
  */
 function verifyFinality(validators, [first, path, certificate]) {
   let hash = digest("block", first);
@@ -157,20 +192,23 @@ const [RECEIPT_FIELDS, ROLL_FIELDS] = [5, 15];
 /**
  * Verify a final block and return its results.
  *
- * @param {object} validators The validator set of the block's epoch.
- * @param {Array} block [finality proof, proofs of all leaves under the block's receipts root, the
+ * @param {Validators} validators The validator set of the block's epoch.
+ * @param {Decoded[]} block [finality proof, proofs of all leaves under the block's receipts root, the
  *   digests of all leaves of its body].
  * @param {number} expectedHeight The height of the block that was requested.
- * @returns {object} {height, rolls, actions}. Each roll has its dice, its seed and each player's
+ * @returns The object {height, rolls, actions}. Each roll has its dice, its seed and each player's
  *   net win in `chips`. `actions` has the receipt codes of each action, by its `actionId`.
  */
 export function readBlock(validators, [proof, leaves, digests], expectedHeight) {
   const { height, body, receipts } = verifyFinality(validators, proof);
   ensure(height === expectedHeight, `proof is for block ${height}, not ${expectedHeight}`);
+  /** @param {number[]} leaf @param {number} i */
   const isInPlace = ([count, index], i) => count === leaves.length && index === i;
   ensure(leaves.every(isInPlace), "a leaf is missing or out of order");
+  /** @param {unknown} item */
   const isDigest = (item) => item instanceof Uint8Array && item.length === body.length;
   ensure(digests.every(isDigest) && bytesEqual(rootOfDigests(digests), body), "wrong body");
+  /** @type {[SettledRoll[], number[][]]} */
   const [rolls, codes] = [[], []];
   for (const leaf of leaves) {
     ensure(bytesEqual(merkleRoot(leaf), receipts), "leaf is not under the receipts root");
@@ -178,8 +216,9 @@ export function readBlock(validators, [proof, leaves, digests], expectedHeight) 
     if (typeof values[0] !== "number") continue; // This leaf lists the next validators.
     if (values.length === RECEIPT_FIELDS) {
       if (values[3] === 0) codes.push([]); // Otherwise the leaf continues a long action.
-      codes.at(-1).push(...values[4].map(([code]) => code));
+      codes[codes.length - 1].push(...values[4].map((/** @type {number[]} */ [code]) => code));
     } else if (values.length === ROLL_FIELDS) {
+      /** @type {SettledRoll["chips"]} */
       const chips = {};
       for (const [player, , , lost, profit, vig, rake] of values[10])
         chips[player] = (chips[player] ?? 0) + profit - rake - lost - vig;
@@ -188,9 +227,14 @@ export function readBlock(validators, [proof, leaves, digests], expectedHeight) 
     }
   }
   // The actions are the body's last leaves, and the receipts are in their order.
+  /** @type {string[]} */
   const ids = digests.slice(digests.length - codes.length).map(toHex);
   return { height, rolls, actions: Object.fromEntries(ids.map((id, i) => [id, codes[i]])) };
 }
 
-/** Return the digest, in hexadecimal, of the leaf that a signed action has in a block's body. */
+/**
+ * Return the digest, in hexadecimal, of the leaf that a signed action has in a block's body.
+ *
+ * @param {Bytes} envelope
+ */
 export const actionId = (envelope) => toHex(digest("merkle/leaf", [ACTION_TAG, ...envelope]));

@@ -3,24 +3,40 @@
 import { decode } from "./cbor.js";
 import { sha256 } from "./sha2.js";
 
+/** @param {string} text */
 export const fromHex = (text) =>
   Uint8Array.from(text.match(/../g) ?? [], (pair) => parseInt(pair, 16));
+/** @param {ByteList} bytes */
 export const toHex = (bytes) => [...bytes].map((x) => x.toString(16).padStart(2, "0")).join("");
 
-/** Return the tagged hash H(tag, data): SHA-256 of the tag's length, the tag and the data. */
+/**
+ * Return the tagged hash H(tag, data): SHA-256 of the tag's length, the tag and the data.
+ *
+ * @param {string} tag
+ * @param {ByteList} data
+ */
 export function digest(tag, data) {
   const name = new TextEncoder().encode(tag);
   return sha256(Uint8Array.of(name.length, ...name, ...data));
 }
 
-/** Encode an integer as eight big-endian bytes. */
+/**
+ * Encode an integer as eight big-endian bytes.
+ *
+ * @param {number} count
+ */
 export function uint64Bytes(count) {
   const out = new DataView(new ArrayBuffer(8));
   out.setBigUint64(0, BigInt(count));
   return new Uint8Array(out.buffer);
 }
 
-/** Return the dice that a proof yields. The roll supplies the game and the number of dice. */
+/**
+ * Return the dice that a proof yields. The roll supplies the game and the number of dice.
+ *
+ * @param {Bytes} proof
+ * @param {Pick<Roll, "serial" | "number" | "dice" | "game">} roll
+ */
 export function diceFromProof(proof, { serial, number, dice: { length }, game }) {
   const seed = digest("roll", proof);
   const start = digest("dice", [...seed, ...uint64Bytes(serial), ...uint64Bytes(number)]);
@@ -33,13 +49,21 @@ export function diceFromProof(proof, { serial, number, dice: { length }, game })
   return dice;
 }
 
-/** Return the epoch in which a proof's roll was made. */
+/**
+ * Return the epoch in which a proof's roll was made.
+ *
+ * @param {Bytes} proof
+ * @returns {number}
+ */
 export const epochFromProof = (proof) => decode(proof)[1];
 
 /**
  * Return [[dealer, secret], ...] from a proof. A dealer is a validator index in the proof's epoch.
  * An empty secret means that the dealer had none.
+ *
+ * @param {Bytes} proof
+ * @returns {[number, Bytes][]}
  */
 export function secretsFromProof(proof) {
-  return decode(proof)[4].map(([dealer, , , secret]) => [dealer, secret]);
+  return decode(proof)[4].map((/** @type {Decoded[]} */ [dealer, , , secret]) => [dealer, secret]);
 }

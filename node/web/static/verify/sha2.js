@@ -1,10 +1,16 @@
 /** @file SHA-256 and SHA-512 (FIPS 180-4). Web Crypto is available only on HTTPS and localhost. */
 
 const ROUNDS_MAX = 80;
+/** @type {number[]} */
 const PRIMES = [];
 for (let n = 2; PRIMES.length < ROUNDS_MAX; n++) if (PRIMES.every((p) => n % p)) PRIMES.push(n);
 
-/** Return the first 64 fractional bits of a root of a prime. The SHA-2 constants are these. */
+/**
+ * Return the first 64 fractional bits of a root of a prime. The SHA-2 constants are these.
+ *
+ * @param {number} prime
+ * @param {bigint} degree
+ */
 function rootFraction(prime, degree) {
   const target = BigInt(prime) << (64n * degree);
   let root = 0n;
@@ -14,13 +20,19 @@ function rootFraction(prime, degree) {
 
 const INITIAL_HASH = PRIMES.slice(0, 8).map((prime) => rootFraction(prime, 2n));
 const ROUND_CONSTANTS = PRIMES.map((prime) => rootFraction(prime, 3n));
+/** @param {bigint} x */
 const high32 = (x) => Number(x >> 32n) | 0;
 const [INITIAL_HASH_256, ROUND_CONSTANTS_256] = [
   INITIAL_HASH.map(high32),
   ROUND_CONSTANTS.slice(0, 64).map(high32),
 ];
 
-/** Pad data to whole blocks, ending with its length in bits. */
+/**
+ * Pad data to whole blocks, ending with its length in bits.
+ *
+ * @param {ByteList} data
+ * @param {number} block
+ */
 function pad(data, block) {
   const size = Math.ceil((data.length + 1 + block / 8) / block) * block;
   const view = new DataView(new ArrayBuffer(size));
@@ -30,9 +42,14 @@ function pad(data, block) {
   return view;
 }
 
+/** @param {number} x @param {number} n */
 const rotateRight = (x, n) => (x >>> n) | (x << (32 - n));
 
-/** Return the SHA-256 digest of a byte array. */
+/**
+ * Return the SHA-256 digest of a byte array.
+ *
+ * @param {ByteList} data
+ */
 export function sha256(data) {
   const view = pad(data, 64);
   const state = [...INITIAL_HASH_256];
@@ -66,13 +83,20 @@ export function sha256(data) {
   return new Uint8Array(out.buffer);
 }
 
+/** @param {bigint} x */
 const low64 = (x) => BigInt.asUintN(64, x);
+/** @param {bigint} x */
 const duplicate = (x) => (x << 64n) | x; // Shifting this right rotates x in the low 64 bits.
 
-/** Return the SHA-512 digest of a byte array. */
+/**
+ * Return the SHA-512 digest of a byte array.
+ *
+ * @param {ByteList} data
+ */
 export function sha512(data) {
   const view = pad(data, 128);
   const state = [...INITIAL_HASH];
+  /** @type {bigint[]} */
   const w = [];
   for (let offset = 0; offset < view.byteLength; offset += 128) {
     for (let i = 0; i < 16; i++) w[i] = view.getBigUint64(offset + 8 * i);

@@ -5,11 +5,13 @@ import { actionId } from "./finality.js";
 import { diceFromProof, digest, fromHex, toHex } from "./proof.js";
 
 const worker = new Worker(new URL("verify_worker.js", import.meta.url), { type: "module" });
-const resolvers = new Map(); // By request id.
+/** @type {Map<number, (result: BlockResult) => void>} By request id. */
+const resolvers = new Map();
 let lastRequestId = 0;
 
+/** @param {MessageEvent<[number, BlockResult]>} event */
 worker.onmessage = ({ data: [id, result] }) => {
-  resolvers.get(id)(result);
+  resolvers.get(id)?.(result);
   resolvers.delete(id);
 };
 
@@ -18,10 +20,14 @@ worker.onmessage = ({ data: [id, result] }) => {
  * the proof is unavailable, or else to the result of `readBlock` with two more fields. `house` is
  * the name of the block's validator if it has only one, or null. `newestSet` is {epoch, names} of
  * the latest validators that have been proved.
+ *
+ * @param {string} chain
+ * @param {number} height
+ * @returns {Promise<BlockResult>}
  */
 export async function verifyBlock(chain, height) {
   const reply = await request("GET", `blocks/${height}`);
-  if (reply.error !== undefined) return reply;
+  if (reply.error !== undefined) return { error: reply.error }; // Its other fields prove nothing.
   return new Promise((resolve) => {
     resolvers.set(++lastRequestId, resolve);
     worker.postMessage([lastRequestId, chain, height, reply]);
@@ -31,6 +37,11 @@ export async function verifyBlock(chain, height) {
 /**
  * Resolve to true if a block has exactly this signed action and accepted the operations at these
  * positions in it, or to null if the block's proof is unavailable.
+ *
+ * @param {string} chain
+ * @param {number} height
+ * @param {Bytes} envelope
+ * @param {number[]} positions
  */
 export async function verifyAccepted(chain, height, envelope, positions) {
   const { error, actions } = await verifyBlock(chain, height);
@@ -42,10 +53,11 @@ export async function verifyAccepted(chain, height, envelope, positions) {
  * Verify that a displayed roll and its payouts match a finalized block.
  *
  * @param {string} chain The table id in hexadecimal.
- * @param {object} roll The roll as the node reported it.
+ * @param {Roll} roll The roll as the node reported it.
  * @param {number} oldestProvable The height of the oldest block whose proof the server offers.
- * @returns {Promise<object>} {proof, isValid, house}, or {error, isValid} if the roll's proof is
- *   unavailable. `isValid` is null if the roll's proof or the block's signatures are unavailable.
+ * @returns {Promise<{isValid: ?boolean, proof?: Bytes, house?: ?string, error?: string}>}
+ *   `error` replaces `proof` if that is unavailable.
+ *   `isValid` is null if the roll's proof or the block's signatures are unavailable.
  *   `house` is a name if one validator made the roll alone.
  */
 export async function verifyRoll(chain, roll, oldestProvable) {
@@ -61,10 +73,17 @@ export async function verifyRoll(chain, roll, oldestProvable) {
   };
 }
 
-/** Return true if a verified block has the same seed, dice and net payouts as the reported roll. */
+/**
+ * Return true if a verified block has the same seed, dice and net payouts as the reported roll.
+ *
+ * @param {Roll} reported
+ * @param {Bytes} proof
+ * @param {BlockResult} block
+ */
 function matchesBlock(reported, proof, { rolls }) {
   const { serial, number, dice, payouts } = reported;
   const roll = rolls?.find((settled) => settled.serial === serial && settled.number === number);
+  /** @type {SettledRoll["chips"]} */
   const chips = {};
   for (const payout of payouts) chips[payout.player] = (chips[payout.player] ?? 0) + payout.chips;
   return (

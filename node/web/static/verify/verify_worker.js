@@ -4,9 +4,17 @@ import { decode } from "./cbor.js";
 import { genesisValidators, nextValidators, readBlock } from "./finality.js";
 import { fromHex, toHex } from "./proof.js";
 
-let epochs = []; // The verified validator set of each epoch of one table.
+/** @type {Validators[]} The verified validator set of each epoch of one table. */
+let epochs = [];
 
-/** Verify a `BlockReply`. The root of trust is `chain`, the table id: the descriptor's hash. */
+/**
+ * Verify a `BlockReply`. The root of trust is `chain`, the table id: the descriptor's hash.
+ *
+ * @param {string} chain
+ * @param {number} height
+ * @param {Api<"BlockReply">} reply
+ * @returns {VerifiedBlock}
+ */
 function verifyBlock(chain, height, { descriptor, epoch_steps: steps, block }) {
   if (!epochs.length || toHex(epochs[0].table) !== chain) {
     const genesis = genesisValidators(fromHex(descriptor));
@@ -14,10 +22,10 @@ function verifyBlock(chain, height, { descriptor, epoch_steps: steps, block }) {
     epochs = [genesis];
   }
   while (epochs.length <= steps.length)
-    epochs.push(nextValidators(epochs.at(-1), fromHex(steps[epochs.length - 1])));
+    epochs.push(nextValidators(epochs[epochs.length - 1], fromHex(steps[epochs.length - 1])));
   const proof = decode(fromHex(block));
   const validators = epochs[decode(proof[0][0])[2]];
-  const { epoch, names } = epochs.at(-1);
+  const { epoch, names } = epochs[epochs.length - 1];
   const house = validators.keys.length === 1 ? validators.names[0] : null;
   return { ...readBlock(validators, proof, height), house, newestSet: { epoch, names } };
 }
@@ -25,7 +33,7 @@ function verifyBlock(chain, height, { descriptor, epoch_steps: steps, block }) {
 self.onmessage = ({ data: [id, chain, height, reply] }) => {
   try {
     postMessage([id, verifyBlock(chain, height, reply)]);
-  } catch (error) {
+  } catch (/** @type {Decoded} */ error) {
     postMessage([id, { invalid: error.message }]);
   }
 };

@@ -34,23 +34,29 @@ export function errorLine(place, fallback = "") {
 /**
  * Send a request to the app. Resolves to its reply, or to null after showing its error at `place`.
  *
+ * @template {string} Path
  * @param {string} place
- * @param {string} path The route below `app/`.
+ * @param {Path} path The route below `app/`.
  * @param {object} [body] Makes it a POST request.
+ * @returns {Promise<?Reply<Method, `app/${Path}`>>}
  */
 export async function send(place, path, body) {
   if (isBusy) return null;
   isBusy = true;
   showError();
-  const reply = await request(body ? "POST" : "GET", `app/${path}`, body);
+  const reply = /** @type {Failure} */ (await request(body ? "POST" : "GET", `app/${path}`, body));
   isBusy = false;
   // A successful reply may be the app's state, whose `error` is empty like that of a network error.
   const hasFailed = "error" in reply && !("stage" in reply);
   showError(place, hasFailed ? reply.error || HOME.offline : "");
-  return hasFailed ? null : reply;
+  return hasFailed ? null : /** @type {Reply<Method, `app/${Path}`>} */ (reply);
 }
 
-/** Return the Bluetooth switch. It shows the app's state, so it stays off if that is refused. */
+/**
+ * Return the Bluetooth switch. It shows the app's state, so it stays off if that is refused.
+ *
+ * @param {App} app
+ */
 export function bluetoothSwitch({ bluetooth: on, bluetooth_problem: problem }) {
   const onclick = () => send("bluetooth", "bluetooth", { on: !on });
   return h(

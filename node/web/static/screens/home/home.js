@@ -16,9 +16,14 @@ const GAMES_SHOWN = 2;
 /** @type {string | null} The name in the field, or null until the player edits the saved one. */
 let typedName = null;
 let link = "";
+/** @type {Set<string>} */
 const expandedGroups = new Set();
 
-/** Return the screen for the stage "home". */
+/**
+ * Return the screen for the stage "home".
+ *
+ * @param {State} state
+ */
 export function render({ app }) {
   if (app.stage !== "home") return null;
   const nickname = typedName ?? app.nickname;
@@ -36,7 +41,13 @@ export function render({ app }) {
   );
 }
 
-/** Return an event handler that calls `action` with the player's name, or asks for that name. */
+/**
+ * Return an event handler that calls `action` with the player's name, or asks for that name.
+ *
+ * @param {string} nickname
+ * @param {(name: string) => unknown} action
+ * @returns {(event: Event) => unknown}
+ */
 const withName = (nickname, action) => (event) => {
   event.preventDefault();
   if (nickname.trim()) return action(nickname.trim());
@@ -44,7 +55,9 @@ const withName = (nickname, action) => (event) => {
   $("nickname").focus();
 };
 
+/** @param {App} app @param {string} nickname */
 function welcome(app, nickname) {
+  /** @param {FieldEvent} event */
   const oninput = (event) => {
     typedName = event.target.value;
     showError();
@@ -72,6 +85,7 @@ function welcome(app, nickname) {
   );
 }
 
+/** @param {string} nickname */
 function joinForm(nickname) {
   const onsubmit = withName(nickname, (name) =>
     link.trim()
@@ -84,6 +98,7 @@ function joinForm(nickname) {
     autocomplete: "off",
     spellcheck: "false",
     value: link,
+    /** @param {FieldEvent} event */
     oninput: (event) => void (link = event.target.value),
   };
   return [
@@ -93,7 +108,14 @@ function joinForm(nickname) {
   ];
 }
 
-/** Return a list item. Its id keeps a click from reaching another table when the list changes. */
+/**
+ * Return a list item. Its id keeps a click from reaching another table when the list changes.
+ *
+ * @param {string} id
+ * @param {string} name
+ * @param {Child[]} details
+ * @param {...Child} controls
+ */
 const row = (id, name, details, ...controls) =>
   h(
     "li",
@@ -102,9 +124,11 @@ const row = (id, name, details, ...controls) =>
     controls,
   );
 
+/** @param {string} text @param {string} label @param {string} name @param {OnClick} onclick */
 const rowButton = (text, label, name, onclick) =>
   h("button.compact", { "aria-label": fill(label, { name }), onclick }, text);
 
+/** @param {App} app @param {string} nickname */
 function nearbyTables(app, nickname) {
   const rows = app.nearby.map(({ id, table, host, address, started }) => {
     const join = withName(nickname, (name) => send("join", "join", { nickname: name, nearby: id }));
@@ -123,6 +147,7 @@ function nearbyTables(app, nickname) {
   ];
 }
 
+/** @param {App} app @param {string} nickname */
 function groupList({ groups }, nickname) {
   return [
     h("h2.later", HOME.groups),
@@ -131,10 +156,16 @@ function groupList({ groups }, nickname) {
   ];
 }
 
+/** @param {number} net */
 const netChips = (net) =>
   h("b", { class: `net ${net > 0 ? "up" : net < 0 ? "down" : ""}` }, signed(net));
 
-/** Return a group's people with their standings, its latest games, and its next game's button. */
+/**
+ * Return a group's people with their standings, its latest games, and its next game's button.
+ *
+ * @param {Api<"HomeGroup">} group
+ * @param {string} nickname
+ */
 function groupCard(group, nickname) {
   const { id, name, people, games } = group;
   const isExpanded = expandedGroups.has(id);
@@ -143,6 +174,7 @@ function groupCard(group, nickname) {
     if (!expandedGroups.delete(id)) expandedGroups.add(id);
     redraw();
   };
+  /** @param {Api<"PlayerStanding">} person @param {number} index */
   const person = ({ name, color, net }, index) =>
     h("li", avatar(name, color), index === group.me ? HOME.you : name, netChips(net));
   const nextGame = withName(nickname, (host) => openForm(host, group));
@@ -166,7 +198,12 @@ function groupCard(group, nickname) {
   );
 }
 
-/** Return a game's row. A phone has room for two buttons, so Delete takes the place of Resume. */
+/**
+ * Return a game's row. A phone has room for two buttons, so Delete takes the place of Resume.
+ *
+ * @param {Api<"EarlierGame">} game
+ * @param {boolean} canDelete
+ */
 function gameRow(game, canDelete) {
   const { id, name, date_ms: dateMs, players } = game;
   const date = new Date(dateMs).toLocaleDateString("en", { month: "short", day: "numeric" });
@@ -184,7 +221,13 @@ function gameRow(game, canDelete) {
   );
 }
 
-/** Delete a "game" or a "group", which has these `games`, once the player has confirmed it. */
+/**
+ * Delete a "game" or a "group", which has these `games`, once the player has confirmed it.
+ *
+ * @param {"game" | "group"} kind
+ * @param {{id: string, name: string}} item
+ * @param {Api<"EarlierGame">[]} games
+ */
 async function remove(kind, { id, name }, games) {
   const [title, effect] = HOME.deleting[kind];
   const isUnsettled = games.some((game) => game.has_unsettled_roll);

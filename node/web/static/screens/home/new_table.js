@@ -6,20 +6,35 @@ import { icon } from "../../lib/icons.js";
 import { bluetoothSwitch, errorLine, isBusy, send, showError } from "./actions.js";
 import { NEW_TABLE as TEXTS } from "./texts.js";
 
-/** @type {any} The node's description of the form, or null before it is first opened. */
-let form = null;
-/** @type {any} The values in the form, with amounts as typed, or null while it is closed. */
-let values = null;
+/** @typedef {keyof typeof TEXTS.amounts} Amount */
+/** @typedef {Omit<Api<"TableRequest">, Amount> & Record<Amount, string> } Typed */
+/** @typedef {Typed & {minutes?: undefined}} Values `minutes` is one of the `rules`. */
+/**
+ * @template T
+ * @typedef {[id: T, title: string, detail?: string]} Option
+ */
 
-/** Show the form, filled in so that it can be sent as it is. With a `group`, it is for its next game. */
+const AMOUNTS = /** @type {[Amount, string][]} */ (Object.entries(TEXTS.amounts));
+
+/** @type {Api<"TableForm">} The node's description of the form, once it has been opened. */
+let form;
+/** @type {Values} The form's values, with amounts as typed. Undefined while it is closed. */
+let values;
+
+/**
+ * Show the form, filled in so that it can be sent as it is. With a `group`, it is for its next game.
+ *
+ * @param {string} nickname
+ * @param {Api<"HomeGroup">} [group]
+ */
 export async function openForm(nickname, group) {
   const reply = await send(group ? "games" : "start", `rules?group=${group?.id ?? ""}`);
   if (!reply) return;
   form = reply;
   const host = [...nickname].slice(0, form.name_chars_max - form.name_suffix.length).join("");
   const name = group?.name ?? host + form.name_suffix;
-  values = { ...form.defaults, nickname, name, group: group?.id ?? "" };
-  for (const key of Object.keys(TEXTS.amounts)) values[key] = chips(values[key]);
+  values = /** @type {never} */ ({ ...form.defaults, nickname, name, group: group?.id ?? "" });
+  for (const [key] of AMOUNTS) values[key] = chips(form.defaults[key]);
   showError();
   $("new-table-title").focus();
 }
@@ -27,23 +42,29 @@ export async function openForm(nickname, group) {
 /** Return to Home. Return false if the form was not open. */
 export function closeForm() {
   if (!values) return false;
-  values = null;
+  values = /** @type {never} */ (undefined);
   showError();
   $("open-form")?.focus();
   return true;
 }
 
+/** @param {Partial<Values>} changes */
 function update(changes) {
   values = { ...values, ...changes };
   redraw();
 }
 
-/** Parse an amount with optional thousands separators. Returns null if it is not a whole number. */
+/**
+ * Parse an amount with optional thousands separators. Returns null if it is not a whole number.
+ *
+ * @param {string} text
+ */
 function parseAmount(text) {
   const isValid = /^(\d{1,15}|\d{1,3}([,. ]\d{3}){1,4})$/.test(text.trim());
   return isValid ? Number(text.replace(/\D/g, "")) : null;
 }
 
+/** @param {Event} event */
 async function create(event) {
   event.preventDefault();
   const entered = Object.entries(values.rules).map(([name, text]) => [
@@ -51,47 +72,63 @@ async function create(event) {
     text.replace(/ /g, ""),
   ]);
   // An empty limit follows the table's. For other rules, empty is a value, such as no buy numbers.
-  const isSet = ([name, text]) => text || !gameRules().find((rule) => rule.name === name).is_limit;
+  /** @param {string[]} entry */
+  const isSet = ([name, text]) => text || !gameRules().find((rule) => rule.name === name)?.is_limit;
+  /** @type {Omit<Values, Amount> & Record<Amount, ?(string | number)>} */
   const body = { ...values, rules: Object.fromEntries(entered.filter(isSet)) };
-  for (const [key, label] of Object.entries(TEXTS.amounts)) {
+  for (const [key, label] of AMOUNTS) {
     body[key] = parseAmount(values[key]);
     if (body[key] !== null) continue;
     $(`table-${key}`).focus();
     return showError("create", fill(TEXTS.notANumber, { label }));
   }
   // The app's next state draws the lobby. Whoever cancels that returns to Home, not to the form.
-  if (await send("create", "tables", body)) values = null;
+  if (await send("create", "tables", body)) values = /** @type {never} */ (undefined);
 }
 
-const chosenPreset = () => form.presets.find(({ id }) => id === values.preset);
+const chosenPreset = () =>
+  /** @type {Api<"Preset">} */ (form.presets.find(({ id }) => id === values.preset));
 const gameRules = () => form.rules[chosenPreset().game];
+/** @param {Api<"Pace">} pace */
 const seconds = (pace) => pace.betting_min_ms / 1000;
 
-/** Return a rule's value as text, or undefined if the chosen game has no such rule. */
+/**
+ * Return a rule's value as text, or undefined if the chosen game has no such rule.
+ *
+ * @param {string} name
+ */
 const ruleValue = (name) =>
   values.rules[name] ??
   chosenPreset().rules[name] ??
   gameRules().find((rule) => rule.name === name)?.default;
 
-/** Set the rule `minutes`, which Advanced rules also shows, for any other length. */
+/**
+ * Set the rule `minutes`, which Advanced rules also shows, for any other length.
+ *
+ * @param {string} minutes
+ */
 function chooseLength(minutes) {
-  /** @type {HTMLInputElement} */ ($("rule-minutes")).value = minutes;
+  $("rule-minutes").value = minutes;
   update({ rules: { ...values.rules, minutes } });
 }
 
-/** Return the form's screen, or null if it is closed. */
+/**
+ * Return the form's screen, or null if it is closed.
+ *
+ * @param {App} app
+ */
 export function renderForm(app) {
   if (!values) return null;
   const back = h("button.back", { onclick: closeForm }, icon("back"), TEXTS.back);
+  /** @type {Option<string>[]} */
   const presets = form.presets.map(({ id, label, summary }) => [id, label, summary]);
+  /** @type {Option<string>[]} */
   const paces = form.paces.map((pace) => [
     pace.id,
     pace.label,
     fill(TEXTS.paceTime, { seconds: seconds(pace) }),
   ]);
-  const amounts = Object.entries(TEXTS.amounts).map(([key, label]) =>
-    textField(key, label, { inputmode: "numeric" }),
-  );
+  const amounts = AMOUNTS.map(([key, label]) => textField(key, label, { inputmode: "numeric" }));
   return h(
     "main",
     { id: "new-table", class: "split" },
@@ -142,14 +179,16 @@ export function renderForm(app) {
 
 /** Return the table's sign, which repeats the form's main values. */
 function sign() {
+  /** @param {Amount} key */
   const amount = (key) => {
     const value = parseAmount(values[key]);
     return value === null ? "?" : chips(value);
   };
+  /** @param {string} label @param {Amount} key */
   const limit = (label, key) => h("div", h("dt", label), h("dd", amount(key)));
   const game = ruleValue("crapless") === "1" ? "crapless" : chosenPreset().game;
   const [odds, minutes] = [ruleValue("odds"), Number(ruleValue("minutes"))];
-  const pace = form.paces.find(({ id }) => id === values.pace);
+  const pace = /** @type {Api<"Pace">} */ (form.paces.find(({ id }) => id === values.pace));
   return h(
     "div.sign",
     h("p.name", values.name),
@@ -166,13 +205,23 @@ function sign() {
   );
 }
 
+/** @param {Amount | "name"} key @param {string} label @param {Properties} attributes */
 function textField(key, label, attributes) {
+  /** @param {FieldEvent} event */
   const oninput = (event) => update({ [key]: event.target.value });
   const field = { id: `table-${key}`, value: values[key], autocomplete: "off", oninput };
   return h("label.input", label, h("input", { ...field, ...attributes }));
 }
 
+/**
+ * @template {string | boolean} T
+ * @param {"preset" | "keep_stacks" | "pace" | "minutes" | "internet"} key
+ * @param {string} legend
+ * @param {Option<T>[]} options
+ * @param {(id: T) => void} choose
+ */
 function radioGroup(key, legend, options, choose) {
+  /** @param {Option<T>} option */
   const option = ([id, title, detail]) => {
     const onchange = () => choose(id);
     const checked = id === (values[key] ?? ruleValue(key));
@@ -186,9 +235,11 @@ function radioGroup(key, legend, options, choose) {
   return h("fieldset", h("legend", legend), choices);
 }
 
+/** @param {Api<"RuleField">} rule */
 function ruleField({ name, label, meaning, choices, is_limit: isLimit }) {
   const id = `rule-${name}`;
   const value = ruleValue(name);
+  /** @param {FieldEvent} event */
   const oninput = (event) => update({ rules: { ...values.rules, [name]: event.target.value } });
   const field = { id, "aria-describedby": `${id}-meaning`, oninput };
   const options = Object.entries(choices).map(([key, text]) =>

@@ -55,6 +55,7 @@ export const NEW_TABLE = {
   title: "New table",
   nextTitle: "Next game",
   stacks: "Stacks",
+  /** @type {[boolean, string, string][]} */
   stackChoices: [
     [false, "Fresh", "the buy-in for all"],
     [true, "Kept", "from the last game"],
@@ -67,6 +68,7 @@ export const NEW_TABLE = {
   pace: "Pace",
   paceTime: "{seconds} s to bet",
   length: "Length",
+  /** @type {[string, string][]} */
   lengths: [
     ["30", "30 min"],
     ["60", "1 hour"],
@@ -75,6 +77,7 @@ export const NEW_TABLE = {
   ],
   minutes: "Last shooter after {n} min of play",
   reach: "Who can join",
+  /** @type {[boolean, string, string][]} */
   reaches: [
     [false, "This Wi-Fi", "no internet needed"],
     [true, "Over the internet", "from anywhere"],
@@ -84,6 +87,7 @@ export const NEW_TABLE = {
   followsLimits: "Table limits",
   create: "Create table",
   creating: "Creating the table…",
+  /** @type {Record<string, string>} */
   games: { craps: "Craps", crapless: "Crapless craps", sicbo: "Sic bo" },
   minimum: "Minimum",
   maximum: "Maximum",

@@ -5,13 +5,24 @@ import { fill, formatList } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { AGREEMENT as TEXT } from "./texts.js";
 
+/** @import { IconName } from "../../lib/icons.js" */
+
+/** @typedef {[label: string, caption?: string, fields?: NextGameRequest]} Choice A way to agree. */
+
+/** @param {string} text */
 export const statusLine = (text) => h("p.consent", { role: "status" }, text);
 
-/** Return who would play, and the notes. Names that the screen has `listed` are not repeated. */
+/**
+ * Return who would play, and the notes. Names that the screen has `listed` are not repeated.
+ *
+ * @param {Api<"Agreement">} agreement
+ * @param {string[]} listed
+ */
 function facts({ computers: shown, phones, notes, without }, listed) {
   const computers = shown.filter((name) => !without.includes(name));
   const names = [...computers, ...phones];
   const isListed = String(names.sort()) === String([...listed].sort());
+  /** @param {IconName} symbol @param {string} label @param {string[]} list */
   const devices = (symbol, label, list) =>
     list.length > 0 && h("span", icon(symbol), h("small", label), " ", formatList(list), " ");
   return h(
@@ -26,10 +37,10 @@ function facts({ computers: shown, phones, notes, without }, listed) {
 /**
  * Return what a click agrees to, and the buttons. Each click names the screen that it was made on.
  *
- * @param {any} agreement An `Agreement` (docs/openapi.json).
+ * @param {Api<"Agreement">} agreement
  * @param {object} place
- * @param {any[][]} place.choices [label, caption, fields of the request] for each way to agree.
- * @param {(fields: object) => unknown} place.send Sends a click.
+ * @param {Choice[]} place.choices
+ * @param {(fields: NextGameRequest) => unknown} place.send Sends a click.
  * @param {() => unknown} place.cancel Withdraws the click.
  * @param {string} [place.awaiting] The status after a click, if only a host can leave someone out.
  * @param {string[]} [place.absent] Those who are missing already. The labels name them too.
@@ -40,10 +51,13 @@ export function agreementControls(agreement, place) {
   const { shown, has_agreed: hasAgreed, must_confirm: mustConfirm } = agreement;
   const { without = [], disputed = [], waiting_for: awaited = [] } = awaiting ? {} : agreement;
   // The second click of a double click would land on the button that replaces this one.
+  /** @param {string} style @param {() => unknown} action @param {...Child} label */
   const button = (style, action, ...label) =>
     h(`button.${style}`, { onclick: (event) => void (event.detail > 1 || action()) }, label);
+  /** @param {string} label @param {string[]} names */
   const labelWithout = (label, names) =>
     names.length ? fill(TEXT.without, { label, name: formatList(names) }) : label;
+  /** @param {Choice} choice */
   const agree = (choice, index = 0) => {
     const [label, caption, fields] = choice;
     const text = labelWithout(label, hasAgreed ? without : [...absent, ...without]);
@@ -51,6 +65,7 @@ export function agreementControls(agreement, place) {
     if (index) return button("secondary", click, text);
     return button("primary", click, h("strong", text), caption && h("span", caption));
   };
+  /** @param {string[]} names */
   const leaveOut = (names) => {
     const click = () => send({ ...choices[0][2], shown, without: names });
     return button("secondary", click, labelWithout(TEXT.start, names));

@@ -14,15 +14,19 @@ import { outageOf } from "../table/model.js";
 import { arrivals, greeting, guestScreen, nameForm, primaryButton, welcome } from "./parts.js";
 import { TEXT } from "./texts.js";
 
+/** @import { StatusKey } from "./parts.js" */
+
 const TERMS_SHOWN = 6; // Another game changes dozens of rules, and its name comes first.
 
 let chain = ""; // The id of the lobby or table to which the next four variables belong.
 let status = ""; // That of the latest `JoinReply`.
 let problem = ""; // Why the last request was refused, or not sent.
-let namesake; // The member whose name was entered in the form, if any.
+/** @type {PlayerView | undefined} The member whose name was entered in the form, if any. */
+let namesake;
 let isRestoring = false; // The guest wants the form although the table takes nobody new.
 let isAsking = false;
 
+/** @param {string} name */
 const memberNamed = (name) =>
   game?.members.find((member) => member.name.toLowerCase() === name.toLowerCase());
 
@@ -64,6 +68,7 @@ export async function continueJoining() {
   isAsking = false;
 }
 
+/** @param {string} name */
 function ask(name) {
   guest.remember("restoring", memberNamed(name) ? chain : "");
   [status, problem, namesake] = ["", "", undefined];
@@ -72,11 +77,15 @@ function ask(name) {
   redraw();
 }
 
-/** Handle the form. The name of a guest at the table asks for that seat, so it takes a second tap. */
+/**
+ * Handle the form. The name of a guest at the table asks for that seat, so it takes a second tap.
+ *
+ * @param {string} name
+ */
 function onName(name) {
   namesake = memberNamed(name);
   if (name && !namesake) return ask(name);
-  problem = name
+  problem = namesake
     ? fill(namesake.guest ? TEXT.isThisYou : TEXT.nameTaken, namesake)
     : TEXT.nameMissing;
   redraw();
@@ -87,17 +96,24 @@ function leave() {
   ask("");
 }
 
+/** @param {string} className @param {string} label @param {OnClick} onclick */
 const button = (className, label, onclick) =>
   h("button", { class: className, type: "button", onclick }, label);
 
 const isDeclined = () => problem.includes(" declined your request");
 
-/** Return the screen of a guest in a lobby. `lobby` is null if this computer does not host it. */
+/**
+ * Return the screen of a guest in a lobby. `lobby` is null if this computer does not host it.
+ *
+ * @param {App} app
+ */
 function renderLobby({ lobby, isOffline = false }) {
   if (!lobby) return guestScreen("", greeting("connecting"));
   guest.usePlace(lobby);
   continueJoining();
+  /** @type {[string, number][]} */
   const players = isOffline ? [] : lobby.players.map(({ name }, index) => [name, index]);
+  /** @param {StatusKey} key @param {Child} [below] */
   const screen = (key, below) => guestScreen(lobby.table, greeting(key, lobby, players), below);
   const [you, leaveButton] = [nameToAsk(), button("compact plain", TEXT.leave, leave)];
   if (isOffline) return screen("lost");
@@ -110,11 +126,15 @@ function renderLobby({ lobby, isOffline = false }) {
   return guestScreen(lobby.table, welcome({ ...lobby, you }), footer);
 }
 
-/** Return the key in `TEXT.status` that describes the situation of a guest at a table. */
+/**
+ * Return the key in `TEXT.status` that describes the situation of a guest at a table.
+ *
+ * @returns {StatusKey}
+ */
 function statusKey() {
   const [pending] = game.joinRequests;
   if (game.isInOtherTab) return "otherTab";
-  if (game.connectionError) return outageOf(game);
+  if (game.connectionError) return /** @type {StatusKey} */ (outageOf(game));
   if (game.hasEnded) return "ended";
   if (isDeclined()) return "declined";
   if (nameToAsk()) {
@@ -140,6 +160,7 @@ export function renderJoining() {
     name: returningName(),
     terms: [...changed.slice(0, TERMS_SHOWN), ...(changed[TERMS_SHOWN] ? ["…"] : [])].join(", "),
   };
+  /** @type {[string, number][]} */
   const players = game.members.map(({ name, color }) => [name, color]);
   return guestScreen(game.table, greeting(key, values, players), controls(key, values));
 }
@@ -149,10 +170,11 @@ function showForm() {
   redraw();
 }
 
+/** @param {StatusKey} key @param {{name: string}} values */
 function controls(key, values) {
   switch (key) {
     case "form": {
-      const askRestore = () => ask(namesake.name);
+      const askRestore = () => ask(namesake?.name ?? "");
       const remedy = namesake?.guest && button("secondary", TEXT.askRestore, askRestore);
       return nameForm({ onName, problem, remedy });
     }

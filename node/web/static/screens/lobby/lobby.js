@@ -20,14 +20,22 @@ const TAP_GUARD_MS = 500;
 /** True if the owner has waited in a lobby on this page, and so wants a seat at the start. */
 export let hasShownLobby = false;
 
-/** Return the screen, or null to show the table. Also called while the stage is "table". */
+/**
+ * Return the screen, or null to show the table. Also called while the stage is "table".
+ *
+ * @param {State} state
+ */
 export function render({ app }) {
   if (!isOwner) return renderJoining();
   if (app.stage === "table") return null;
-  return app.lobby ? renderLobby(app) : renderProgress(app);
+  return app.lobby ? renderLobby(app.lobby, app) : renderProgress(app);
 }
 
-/** Return the screen of a computer that is opening a lobby, or waiting to be let into one. */
+/**
+ * Return the screen of a computer that is opening a lobby, or waiting to be let into one.
+ *
+ * @param {App} app
+ */
 const renderProgress = ({ progress, internet_notice: notice }) =>
   guestScreen(
     "",
@@ -43,7 +51,8 @@ const renderProgress = ({ progress, internet_notice: notice }) =>
     h("footer.wood", h("button.secondary", { onclick: () => post("app/home") }, TEXT.cancel)),
   );
 
-function renderLobby({ lobby, progress, bluetooth_notice: bluetoothNotice }) {
+/** @param {LobbyState} lobby @param {App} app */
+function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
   hasShownLobby = true;
   const { has_agreed: hasAgreed, must_confirm: mustConfirm } = lobby.agreement;
   const leave = async () => {
@@ -92,6 +101,7 @@ function renderLobby({ lobby, progress, bluetooth_notice: bluetoothNotice }) {
   );
 }
 
+/** @param {LobbyState} lobby */
 const tableScreenOption = ({ host }) =>
   h(
     "label.option",
@@ -103,6 +113,7 @@ const tableScreenOption = ({ host }) =>
     h("span", TEXT.tableScreen, isTableScreen && h("small", fill(TEXT.tableScreenHint, { host }))),
   );
 
+/** @param {LobbyState} lobby */
 const startControls = ({ agreement, is_host: isHost, host, players }) =>
   agreementControls(agreement, {
     choices: [isHost ? TEXT.start : TEXT.ready],
@@ -113,17 +124,21 @@ const startControls = ({ agreement, is_host: isHost, host, players }) =>
     listed: players.map(({ name }) => name),
   });
 
+/** @param {Pick<Api<"LobbyPlayer">, "name" | "request">} player */
 function declineButton({ name, request }) {
   if (!request) return h("i.icon-button");
+  /** @param {MouseEvent} event */
   const onclick = (event) => void (event.detail > 1 || post(`requests/${request}/decline`));
   return h("button.icon-button", { "aria-label": `${TEXT.decline} ${name}`, onclick }, "×");
 }
 
+/** @param {LobbyState} lobby */
 const invitation = (lobby) =>
   lobby.has_network
     ? linkAndCode(lobby)
     : [dice(), statusText(lobby.bluetooth ? "hostOverBluetooth" : "hostWithoutNetwork")];
 
+/** @param {LobbyState} lobby */
 const linkAndCode = ({ address, link, qr }) => [
   statusText(qr.length ? "host" : "hostWithoutPhones"),
   qr.length > 0 && qrCode(qr),
@@ -136,7 +151,11 @@ const linkAndCode = ({ address, link, qr }) => [
   h("span.visually-hidden", { id: "lobby-link", "aria-hidden": "true" }, link),
 ];
 
-/** Return the image of a QR code, given as rows of "0" and "1". */
+/**
+ * Return the image of a QR code, given as rows of "0" and "1".
+ *
+ * @param {string[]} rows
+ */
 function qrCode(rows) {
   const runs = rows.flatMap((row, y) =>
     [...row.matchAll(/1+/g)].map((run) => `M${run.index} ${y}h${run[0].length}v1H${run.index}z`),
@@ -150,15 +169,25 @@ function qrCode(rows) {
   );
 }
 
+/** @param {LobbyState} lobby */
 function toleranceText({ players, tolerated }) {
   const n = players.filter((player) => player.kind === "computer").length;
-  const key = n === 1 ? "alone" : (["none", "one"][tolerated] ?? "some");
+  const key = n === 1 ? "alone" : tolerated > 1 ? "some" : tolerated ? "one" : "none";
   return fill(TEXT.tolerance[key], { n, tolerated });
 }
 
-let shownRequests = []; // For each row, the request's id and when it appeared there.
+/**
+ * For each row, the request's id and when it appeared there.
+ *
+ * @type {{id: string, enabledAt: number}[]}
+ */
+let shownRequests = [];
 
-/** Return the join requests. A row ignores Approve just after another request has moved into it. */
+/**
+ * Return the join requests. A row ignores Approve just after another request has moved into it.
+ *
+ * @param {Api<"JoinRequestView">[]} requests
+ */
 function requestList(requests) {
   if (requests.some(({ id }) => !shownRequests.some((shown) => shown.id === id))) cue("request");
   shownRequests = requests.map(({ id }, row) => {
@@ -169,6 +198,11 @@ function requestList(requests) {
   const rows = requests.map(({ id, name, guest, note }, row) => {
     const kind = guest ? "phone" : "computer";
     const { enabledAt } = shownRequests[row];
+    /**
+     * @param {"approve" | "decline"} decision
+     * @param {string} className
+     * @param {() => boolean} isEnabled
+     */
     const button = (decision, className, isEnabled) =>
       h(
         "button",

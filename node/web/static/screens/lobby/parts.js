@@ -1,5 +1,6 @@
 /** @file The parts that the lobby's screens share. */
 
+import { isTableScreen } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { die, icon } from "../../lib/icons.js";
@@ -8,44 +9,64 @@ import { linkedTable } from "../../lib/site.js";
 import { localStorage } from "../../lib/storage.js";
 import { TEXT } from "./texts.js";
 
+/** @typedef {keyof typeof TEXT.status} StatusKey */
+
 const FACES_SHOWN = 6;
 
+/** @param {number} n */
 const playerCount = (n) => fill(TEXT.here[n === 1 ? 0 : 1], { n });
 
-/** Return the headline and hint of a key in `TEXT.status`, as a live region. */
+/**
+ * Return the headline and hint of a key in `TEXT.status`, as a live region.
+ *
+ * @param {StatusKey} key
+ * @param {object} [values]
+ */
 export function statusText(key, values = {}) {
   const [headline, hint] = TEXT.status[key].map((text) => fill(text, values));
   return h("div", { id: "lobby-status", role: "status" }, h("h1", headline), h("p.lead", hint));
 }
 
-/** @type {(texts: string[], properties: object) => any} */
+/** @type {(texts: string[], properties: Properties) => VNode} */
 export const primaryButton = ([label, caption], properties) =>
   h("button.primary", properties, h("strong", label), h("span", caption));
 
-/** Return the list of those who have arrived in a `LobbyState`. Its host can `decline` them. */
+/**
+ * Return the list of those who have arrived in a `LobbyState`. Its host can `decline` them.
+ *
+ * @param {LobbyState} lobby
+ * @param {(player: Pick<Api<"LobbyPlayer">, "name" | "request">) => Child} [decline]
+ */
 export const arrivals = ({ players, you }, decline = (_player) => null) => [
-  h("h2", { "aria-live": "polite" }, playerCount(players.length)),
+  h("h2", { "aria-live": "polite" }, playerCount(players.length - Number(isTableScreen))),
   h(
     "ul",
     { class: "list arrivals" },
-    players.map(({ name, kind, request, note }, index) =>
-      h(
-        "li",
-        avatar(name, index),
+    players.map(
+      ({ name, kind, request, note }, index) =>
+        !(isTableScreen && name === you) &&
         h(
-          "p.who",
-          h("b", name === you ? fill(TEXT.you, { name }) : name),
-          note && h("small.down", `${note}?`),
+          "li",
+          avatar(name, index),
+          h(
+            "p.who",
+            h("b", name === you ? fill(TEXT.you, { name }) : name),
+            note && h("small.down", `${note}?`),
+          ),
+          index === 0 && h("em.tag", TEXT.hostTag),
+          h("small.device", icon(kind === "phone" ? "phone" : "laptop"), TEXT.kind[kind]),
+          decline({ name, request }),
         ),
-        index === 0 && h("em.tag", TEXT.hostTag),
-        h("small.device", icon(kind === "phone" ? "phone" : "laptop"), TEXT.kind[kind]),
-        decline({ name, request }),
-      ),
     ),
   ),
 ];
 
-/** Return the chip and the headline of a player who has a seat in a `LobbyState`. */
+/**
+ * Return the chip and the headline of a player who has a seat in a `LobbyState`.
+ *
+ * @param {LobbyState} lobby
+ * @param {StatusKey} [key]
+ */
 export function welcome({ players, host, you: name }, key = "joined") {
   const index = players.findIndex((player) => player.name === name);
   return [
@@ -56,7 +77,13 @@ export function welcome({ players, host, you: name }, key = "joined") {
 
 export const dice = () => h("div.tossed", die(5), die(6));
 
-/** Return two dice, the status, and the avatars of `players`, which are [name, color]. */
+/**
+ * Return two dice, the status, and the avatars of `players`, which are [name, color].
+ *
+ * @param {StatusKey} key
+ * @param {object} [values]
+ * @param {[string, number][]} [players]
+ */
 export const greeting = (key, values, players = []) => [
   dice(),
   statusText(key, values),
@@ -68,7 +95,13 @@ export const greeting = (key, values, players = []) => [
     ),
 ];
 
-/** Return a phone's screen: the table's name, the centered `middle`, and what lies `below` it. */
+/**
+ * Return a phone's screen: the table's name, the centered `middle`, and what lies `below` it.
+ *
+ * @param {string} table
+ * @param {Child} middle
+ * @param {...Child} below
+ */
 export const guestScreen = (table, middle, ...below) =>
   h(
     "main.guest",
@@ -79,11 +112,15 @@ export const guestScreen = (table, middle, ...below) =>
   );
 
 const siteNote = () =>
-  fill(TEXT.siteNote, { site: location.host, relays: formatList(linkedTable.relayHosts) });
+  fill(TEXT.siteNote, { site: location.host, relays: formatList(linkedTable?.relayHosts ?? []) });
 
 let typedName = localStorage.getItem("name") ?? "";
 
-/** Return a typed name as the table stores it. */
+/**
+ * Return a typed name as the table stores it.
+ *
+ * @param {string} text
+ */
 const cleanName = (text) => text.normalize("NFC").trim().replace(/\s+/g, " ");
 
 /**
@@ -93,9 +130,10 @@ const cleanName = (text) => text.normalize("NFC").trim().replace(/\s+/g, " ");
  * @param {(name: string) => void} form.onName Called with the name, which may be empty.
  * @param {string} form.problem Why the last name was refused, or "".
  * @param {string} [form.terms] The table's rules in one line.
- * @param {any} [form.remedy] A button that solves the problem.
+ * @param {Child} [form.remedy] A button that solves the problem.
  */
 export function nameForm({ onName, problem, terms, remedy }) {
+  /** @param {SubmitEvent & {target: {elements: {name: HTMLInputElement}}}} event */
   const onsubmit = (event) => {
     event.preventDefault();
     const input = event.target.elements.name;

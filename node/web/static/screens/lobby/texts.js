@@ -5,6 +5,7 @@ export const AGREEMENT = {
   phones: "Phones",
   without: "{label} without {name}",
   start: "Start",
+  /** @type {[string, string]} */
   confirm: ["Confirm", "The table has changed"],
   waiting: "Waiting for {name} to agree.",
   choose: "Choose a player to leave out.",
@@ -75,7 +76,9 @@ export const TEXT = {
   tableScreen: "Use this screen as the table",
   tableScreenHint:
     "To play, scan the code too. This computer keeps the name {host}, so pick another.",
+  /** @type {[string, string]} */
   start: ["Start now", "Friends can still join later"],
+  /** @type {[string, string]} */
   ready: ["Ready", "Play with these people and rules"],
   waitingForStart: "Waiting for {host} to start…",
   close: "Close table",

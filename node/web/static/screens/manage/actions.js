@@ -21,14 +21,26 @@ export function mayModerate() {
   return isOwner && Boolean(me?.votes) && !me.removed && !me.cheated && !game.hasEnded;
 }
 
-/** POST to the owner's API. Resolves to the reply, or shows the error and resolves to null. */
+/**
+ * POST to the owner's API. Resolves to the reply, or shows the error and resolves to null.
+ *
+ * @template {string} Path
+ * @param {Path} path
+ * @param {object} [body]
+ * @returns {Promise<?Reply<"POST", Path>>}
+ */
 export async function post(path, body = undefined) {
   const reply = await request("POST", path, body);
-  if (reply?.error === undefined) return reply;
+  if (reply?.error === undefined) return /** @type {Reply<"POST", Path>} */ (reply);
   toast(reply.error || TEXT.offline);
   return null;
 }
 
+/**
+ * @param {Exclude<keyof typeof TEXT.confirm, "nobody" | "alsoReset" | "votes" | "guests">} question
+ * @param {object} [values]
+ * @param {Child} [option]
+ */
 export function ask(question, values, option = undefined) {
   const [title, text, action] = TEXT.confirm[question].map((part) => fill(part, values));
   return confirm({ title, text, option, action });
@@ -38,10 +50,18 @@ export async function rebuy() {
   if (await ask("rebuy", { n: game.rebuy })) submit([op.rebuy()]);
 }
 
-/** The ids of the join requests that the player has approved on this page. */
+/**
+ * The ids of the join requests that the player has approved on this page.
+ *
+ * @type {Set<string>}
+ */
 export const approvedByClick = new Set();
 
-/** Approve a join request. Anyone on the network can make a request for a guest's chips appear. */
+/**
+ * Approve a join request. Anyone on the network can make a request for a guest's chips appear.
+ *
+ * @param {Api<"JoinRequestView">} request
+ */
 export async function approve(request) {
   if (request.replaces.length && !(await ask("restore", request))) return;
   approvedByClick.add(request.id);
@@ -54,10 +74,18 @@ export async function endGame() {
   if (await ask("end", { votes: votesNeeded() })) submit([op.endGame()]);
 }
 
-/** Return true if the dice need this player's computer, so that no vote can remove them. */
+/**
+ * Return true if the dice need this player's computer, so that no vote can remove them.
+ *
+ * @param {PlayerView} player
+ */
 export const isNeeded = (player) => player.votes && !game.view.tolerated;
 
-/** Remove all devices of a player from the group and from the table (PROTOCOL 15.6). */
+/**
+ * Remove all devices of a player from the group and from the table (PROTOCOL 15.6).
+ *
+ * @param {PlayerView} player
+ */
 export async function remove(player) {
   const { name } = player;
   const others = game.members.filter((other) => ![name, game.myName].includes(other.name));

@@ -14,7 +14,7 @@ import { TEXT } from "./texts.js";
 
 const WORDS = TEXT.invite;
 
-/** @type {{invite?: string, error?: string}} The node's reply with its invite to the group. */
+/** @type {Partial<Api<"InviteReply"> & Failure>} The node's reply with its invite to the group. */
 let reply = {};
 
 export async function openInvite() {
@@ -29,12 +29,17 @@ async function resetLink() {
   refreshSheet();
 }
 
-/** Explain how the guest with this name gets their seat on another phone. */
+/**
+ * Explain how the guest with this name gets their seat on another phone.
+ *
+ * @param {string} name
+ */
 export function openRestore(name) {
   const [title, text] = TEXT.restoreSheet.map((part) => fill(part, { name }));
   openSheet(() => [title, h("p", text), qrCode()]);
 }
 
+/** @param {string} label @param {OnClick} onclick */
 const goldButton = (label, onclick) => h("button.primary", { onclick }, h("strong", label));
 
 /** Return the QR code of the guest server, captioned with its address. */
@@ -52,6 +57,7 @@ function qrCode() {
   return goldButton(WORDS.allowPhones, () => post("guests"));
 }
 
+/** @param {string} link @param {Child} [beside] */
 function copyable(link, beside = undefined) {
   const copy = h("button.secondary", { onclick: () => copyText("invite") }, WORDS.copy);
   return [h("code", { id: "invite" }, link), h("div.pair", copy, beside)];

@@ -22,7 +22,11 @@ import { announceNotices, noticeList, urgentNotices } from "./notices.js";
 import { openPlayers } from "./players.js";
 import { BAR } from "./texts.js";
 
-/** Return the content of the top bar. */
+/**
+ * Return the content of the top bar.
+ *
+ * @param {State} state
+ */
 export function render({ game }) {
   const [level, values] = trustLevel(game);
   const [long, short] = BAR.trust[level].map((text) => fill(text, values));
@@ -64,7 +68,11 @@ export function render({ game }) {
 
 let wasRunning = false;
 
-/** Return the notices that appear above every screen. Also sets the title and opens prompts. */
+/**
+ * Return the notices that appear above every screen. Also sets the title and opens prompts.
+ *
+ * @param {State} _state
+ */
 export function renderOverlay(_state) {
   // A sheet that was open during the game would cover its result.
   if (wasRunning && game?.hasEnded) closeSheet();
@@ -102,7 +110,12 @@ function trustSheet() {
   ];
 }
 
-/** Return [key, values] for the trust badge: the table's fault tolerance, or a current problem. */
+/**
+ * Return [key, values] for the trust badge: the table's fault tolerance, or a current problem.
+ *
+ * @param {Game} game
+ * @returns {[keyof typeof BAR.trust, object]}
+ */
 function trustLevel(game) {
   const { names } = game.validatorSet;
   const count = names.length;

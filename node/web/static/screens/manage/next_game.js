@@ -11,13 +11,17 @@ import { primaryButton } from "../lobby/parts.js";
 import { post } from "./actions.js";
 import { TEXT } from "./texts.js";
 
+/** @import { Choice } from "../lobby/agreement.js" */
+
 const { next: NEXT, stalled: STALLED } = TEXT;
 const SHEET_CLASS = "stalled";
 
 let promptedFor = ""; // The situation for which the dialog has opened by itself.
 let isRequested = false; // The player has asked for the dialog before the node allows continuing.
 
+/** @param {NextGameRequest} fields */
 const send = (fields) => post("next-game", fields);
+/** @param {string} text */
 const reasonLine = (text) => text && h("p.reason", `${text[0].toUpperCase()}${text.slice(1)}.`);
 const isConnectedMember = () =>
   game?.isMember && !game.isRemoved && !game.connectionError && !game.isInOtherTab;
@@ -28,7 +32,11 @@ export const isStalled = () =>
   !game.hasEnded &&
   (game.waitingFor.length > 0 || game.view.next_game.is_possible);
 
-/** Return the way to the group's other table. */
+/**
+ * Return the way to the group's other table.
+ *
+ * @param {Api<"OfferView">} offer
+ */
 function offerControls({ names, stack, house, is_asking: isAsking }) {
   const name = formatList(names);
   const decline = h(
@@ -52,7 +60,11 @@ function proposal() {
   return offer && statusLine(fill(terms ? NEXT.proposed : NEXT.proposedSame, { name, terms }));
 }
 
-/** Return the owner's controls. Once someone has proposed a game, only the first choice remains. */
+/**
+ * Return the owner's controls. Once someone has proposed a game, only the first choice remains.
+ *
+ * @param {Choice[]} choices
+ */
 function controls(choices) {
   const { next_game: next, offer, offer_text: problem } = game.view;
   if (next.is_checking) return statusLine(next.text);
@@ -75,13 +87,19 @@ function controls(choices) {
   ];
 }
 
-/** Return the Play again control for the results of the current game, or null if there is none. */
+/**
+ * Return the Play again control for the results of the current game, or null if there is none.
+ *
+ * @param {State} _state
+ */
 export function playAgain(_state) {
   if (!isConnectedMember() || !game.hasEnded) return null;
   const why = reasonLine(game.view.next_game.reason);
   if (!isOwner) return h("div.play-again", why, proposal() || statusLine(NEXT.forGuests));
   // Continuing a game whose time is up would give only one more hand.
+  /** @type {[string?, NextGameRequest?]} */
   const keep = game.minutesLeft === 0 ? ["", { action: "new", keep_stacks: true }] : [];
+  /** @type {Choice[]} */
   const choices = [
     [...NEXT.playAgain, { action: "new" }],
     [NEXT.keepStacks, ...keep],
@@ -90,6 +108,7 @@ export function playAgain(_state) {
 }
 
 function computers() {
+  /** @param {PlayerView} player @param {number} index */
   const item = ({ name, votes }, index) => {
     const isOffline = game.view.offline.includes(name);
     const style = `avatar ${playerClass(colorOf(index))}${isOffline ? " off" : ""}`;

@@ -35,11 +35,14 @@ import { TEXT } from "./texts.js";
 const WORDS = TEXT.notices;
 const PAGE_TITLE = document.title;
 
+/** @type {Set<string>} */
 let dismissed = new Set();
+/** @type {Set<string>} */
 let announced = new Set();
-const dismissedWarnings = new Set(); // Unlike other notices, these stay dismissed if they return.
+/** @type {Set<string>} Unlike other notices, these stay dismissed if they return. */
+const dismissedWarnings = new Set();
 
-/** @returns {Notice} */
+/** @param {Api<"JoinRequestView">} request @returns {Notice} */
 function requestNotice(request) {
   const { id, key, name, note, stack, approved, replaces } = request;
   const device = request.guest ? "phone" : "computer";
@@ -66,7 +69,7 @@ function requestNotice(request) {
   };
 }
 
-/** @returns {Notice} */
+/** @param {Api<"MotionView">} motion @returns {Notice} */
 function motionNotice({ removes, approvers, needed }) {
   const { players, me } = game.view;
   const isUrgent = !approvers.includes(me);
@@ -108,6 +111,7 @@ function* allNotices() {
   }
   if (game.hasEnded || game.waitingFor.length) return; // No vote could take effect.
   // What the node approves by itself needs no notice.
+  /** @param {Api<"JoinRequestView">} request */
   const isShown = ({ id, approved }) => !approved || approvedByClick.has(id);
   yield* view.join_requests.filter(isShown).map(requestNotice);
   if (!mayModerate()) return;
@@ -125,6 +129,7 @@ function* allNotices() {
 }
 
 // A small screen shows only the first notice, and that about phones can stay for the whole game.
+/** @param {Notice} notice */
 const rankOf = ({ key, isUrgent = false }) => (isUrgent ? 0 : key === "phones" ? 2 : 1);
 
 /** Return the notices that are not dismissed, starting with those that need a decision. */
@@ -147,6 +152,7 @@ export function announceNotices() {
   if (document.title !== title) document.title = title;
 }
 
+/** @param {string} key */
 function dismiss(key) {
   dismissed.add(key);
   redraw();
@@ -155,6 +161,7 @@ function dismiss(key) {
 /** @param {Notice} notice */
 function noticeRow({ key, subject, text, seat, count, accept, refuse }) {
   // The second click of a double click would decide the notice that has moved up.
+  /** @param {string} style @param {string} label @param {() => unknown} action */
   const button = (style, label, action) =>
     h(
       "button",
@@ -183,7 +190,11 @@ export function noticeList(isInConfirmation = false) {
   return h("div.notices", { "aria-live": "polite" }, shown.map(noticeRow));
 }
 
-/** Return the node's warnings that the owner has not dismissed, as a live region. */
+/**
+ * Return the node's warnings that the owner has not dismissed, as a live region.
+ *
+ * @param {State} state
+ */
 export function warningList({ app, game }) {
   // The page may stop following the app's state while it is at a table.
   const warnings = (isOwner && (game ?? app).warnings) || [];

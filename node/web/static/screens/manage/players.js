@@ -14,6 +14,8 @@ import { END_GAME, endGame, isNeeded, leave, mayModerate, post, rebuy, remove } 
 import { openInvite, openRestore } from "./invite.js";
 import { BAR, TEXT } from "./texts.js";
 
+/** @import { IconName } from "../../lib/icons.js" */
+
 const WORDS = TEXT.players;
 
 let expanded = -1; // The index of the player whose controls are shown.
@@ -26,7 +28,12 @@ export function openPlayers() {
 /** Return true if the table can decide anything now. */
 const isLive = () => !game.waitingFor.length && !game.connectionError && !game.hasEnded;
 
-/** Return a label followed by the state of its motion, such as "Remove · 1 of 2". */
+/**
+ * Return a label followed by the state of its motion, such as "Remove · 1 of 2".
+ *
+ * @param {string} label
+ * @param {number} removes
+ */
 function withCount(label, removes) {
   const motion = game.view.motions.find((open) => open.removes === removes);
   if (!motion) return label;
@@ -34,6 +41,7 @@ function withCount(label, removes) {
   return [label, " ", h("span.tag", count)];
 }
 
+/** @param {PlayerView} player @param {number} index */
 function playerControls(player, index) {
   const mayRemove = isNeeded(player) ? !game.connectionError : isLive();
   return [
@@ -46,6 +54,7 @@ function playerControls(player, index) {
   ];
 }
 
+/** @param {PlayerView} player @param {number} index */
 function playerRow(player, index) {
   const { view } = game;
   const isMe = index === view.me;
@@ -56,11 +65,15 @@ function playerRow(player, index) {
   const path = view.connections[index];
   const connection = path && (WORDS.connections[path] ?? capitalize(path));
   const state = problem || [role, connection].filter(Boolean).join(" · ");
+  // Such as the computer that is used as the table, whose owner plays by phone.
+  const plays = player.seated || player.net || player.bets.length || (isMe && !isTableScreen);
+  const onlyServes = !player.guest && !plays;
+  const label = onlyServes ? WORDS.computerOf : isMe ? WORDS.you : "{name}";
   const summary = [
     avatar(player.name, colorOf(index)),
     h(
       "span.who",
-      h("b", isMe ? fill(WORDS.you, player) : player.name),
+      h("b", fill(label, player)),
       h(
         "small",
         icon(player.guest ? "phone" : "laptop"),
@@ -68,13 +81,19 @@ function playerRow(player, index) {
         problem ? h("span.down", problem) : state,
       ),
     ),
-    h("span.amount", h("span.visually-hidden", WORDS.stack), chips(player.bought_in + player.net)),
-    h(
-      "span",
-      { class: `net ${player.net > 0 ? "up" : player.net < 0 ? "down" : ""}` },
-      h("span.visually-hidden", WORDS.net),
-      signed(player.net),
-    ),
+    !onlyServes &&
+      h(
+        "span.amount",
+        h("span.visually-hidden", WORDS.stack),
+        chips(player.bought_in + player.net),
+      ),
+    !onlyServes &&
+      h(
+        "span",
+        { class: `net ${player.net > 0 ? "up" : player.net < 0 ? "down" : ""}` },
+        h("span.visually-hidden", WORDS.net),
+        signed(player.net),
+      ),
   ];
   if (isMe || !mayModerate())
     return h("li", h("div.member", summary, mayModerate() && h("i.icon")));
@@ -91,9 +110,15 @@ function playerRow(player, index) {
   );
 }
 
-/** Return the list of removed players, or false if it is empty. */
+/**
+ * Return the list of removed players, or false if it is empty.
+ *
+ * @param {string[]} names
+ */
 export function removedList(names) {
+  /** @param {string} name */
   const row = (name) => {
+    /** @param {MouseEvent} event */
     const onclick = (event) => void (event.detail > 1 || post("let-back", { name }));
     const button = { "aria-label": `${WORDS.letBack}: ${name}`, onclick };
     return h(
@@ -114,6 +139,7 @@ export function removedList(names) {
   );
 }
 
+/** @param {IconName} symbol @param {Child} label @param {OnClick} onclick */
 const control = (symbol, label, onclick, isEnabled = isLive()) =>
   h("button", { onclick, disabled: !isEnabled }, icon(symbol), h("span", label));
 

@@ -48,6 +48,7 @@ export const TEXT = {
     you: "{name} (you)",
     computer: "Computer",
     phone: "Phone",
+    /** @type {Record<string, string>} */
     connections: {
       direct: "Direct",
       bluetooth: "Bluetooth",
@@ -56,6 +57,7 @@ export const TEXT = {
     shooter: "Shooter",
     offline: "Offline",
     away: "Not seated",
+    computerOf: "{name}’s computer",
     cheated: "Caught cheating",
     stack: "stack ",
     net: "net ",
@@ -146,6 +148,7 @@ export const TEXT = {
     removalWhy:
       "This table needs all {count} computers to roll, so it has stopped. Your chips are safe.",
     wait: "Wait",
+    /** @type {[string, string]} */
     continue: ["Continue", "at a new table"],
     terms:
       "If you continue, everyone’s stack carries over and open bets are cashed out at their expected value.",
@@ -154,6 +157,7 @@ export const TEXT = {
     movedTitle: "The others have moved on",
   },
   next: {
+    /** @type {[string, string]} */
     playAgain: ["Play again", "Everyone starts with the buy-in"],
     keepStacks: "Keep stacks and continue",
     proposedSame: "{name} chose to continue with the same stacks.",

@@ -11,34 +11,52 @@ const CHAR_WIDTH = 7; // An upper estimate for the chart's 13 px font.
 const AXIS_HEIGHT = 22;
 const LABELS_MAX = 12;
 
-/** Return the multiples of 1, 2 or 5 times a power of ten in a range: at most `count` + 1. */
+/**
+ * Return the multiples of 1, 2 or 5 times a power of ten in a range: at most `count` + 1.
+ *
+ * @param {number} low
+ * @param {number} high
+ * @param {number} count
+ */
 function ticks(low, high, count) {
   const rough = Math.max((high - low) / count, 1);
   const power = 10 ** Math.floor(Math.log10(rough));
-  const step = power * [1, 2, 5, 10].find((factor) => factor * power >= rough);
+  const step = power * ([1, 2, 5].find((factor) => factor * power >= rough) ?? 10);
   const first = Math.ceil(low / step);
   return Array.from({ length: Math.floor(high / step) - first + 1 }, (_, i) => (first + i) * step);
 }
 
-/** Move ascending y coordinates a line apart, without passing `bottom`. */
+/**
+ * Move ascending y coordinates a line apart, without passing `bottom`.
+ *
+ * @param {number[]} wanted
+ * @param {number} bottom
+ */
 function spread(wanted, bottom) {
+  /** @type {number[]} */
   const placed = [];
   for (const y of wanted) placed.push(Math.max(y, (placed.at(-1) ?? 0) + LINE_HEIGHT));
   return placed.map((y, i) => Math.min(y, bottom - (placed.length - 1 - i) * LINE_HEIGHT));
 }
 
+/** @param {string} name @param {number} length */
 const shorten = (name, length) =>
   [...name].length > length ? `${[...name].slice(0, length - 1).join("")}…` : name;
 
+/** @param {number} width @param {number} height @param {string} label @param {...Child} children */
 const image = (width, height, label, ...children) =>
   h("svg.chart", { viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": label }, children);
 
+/** @param {number} x @param {number} y @param {string} anchor @param {Child} content */
 const text = (x, y, anchor, content) => h("text", { x, y, "text-anchor": anchor }, content);
 
+/** @param {GameCharts} charts @param {Ranked[]} players */
 function describeBankrolls(charts, players) {
   const lines = players.map(({ name, row }) => {
     const values = charts.bankrolls[row];
-    const [low, high, last] = [Math.min(...values), Math.max(...values), values.at(-1)].map(signed);
+    const [low, high, last] = [Math.min(...values), Math.max(...values), values.at(-1) ?? 0].map(
+      signed,
+    );
     return fill(TEXT.bankrollAlternative, { name, low, high, last });
   });
   const rolls = counted(charts.rolls, "roll");
@@ -48,8 +66,8 @@ function describeBankrolls(charts, players) {
 /**
  * Return the chart of each player's net result by roll.
  *
- * @param {any} charts A `GameCharts` (docs/openapi.json) with at least one roll.
- * @param {{name: string, row: number, color: number, net: number, isMe: boolean}[]} ranking The best first.
+ * @param {GameCharts} charts With at least one roll.
+ * @param {Ranked[]} ranking The best first.
  * @param {number} width The width in CSS pixels at which the text has its natural size.
  */
 export function bankrollChart(charts, ranking, width) {
@@ -62,7 +80,9 @@ export function bankrollChart(charts, ranking, width) {
   const [height, nameChars] = width > 500 ? [270, 11] : [250, 6];
   const left = 8 + CHAR_WIDTH * Math.max(...levels.map((level) => signed(level).length));
   const [right, bottom] = [width - 14 - CHAR_WIDTH * nameChars, height - AXIS_HEIGHT];
+  /** @param {number} position */
   const x = (position) => Math.round(10 * (left + (position / charts.rolls) * (right - left))) / 10;
+  /** @param {number} net */
   const y = (net) => Math.round((10 * bottom * (high - net)) / (high - low)) / 10;
 
   const labeled = players.filter((player, rank) => rank < LABELS_MAX || player.isMe);
@@ -70,6 +90,7 @@ export function bankrollChart(charts, ranking, width) {
     labeled.map(({ net }) => y(net)),
     bottom,
   );
+  /** @param {Ranked} player */
   const series = (player) => {
     const points = charts.bankrolls[player.row].map((net, i) => [x(charts.positions[i]), y(net)]);
     const labelY = labelYs[labeled.indexOf(player)];
@@ -79,7 +100,9 @@ export function bankrollChart(charts, ranking, width) {
       { class: `series ${playerClass(player.color)}${player.isMe ? " me" : ""}` },
       h("polyline", { points: points.join(" ") }),
       rebuys.map(([, position]) => {
-        const [cx, cy] = points.findLast((_, i) => charts.positions[i] <= position);
+        const [cx, cy] = /** @type {number[]} */ (
+          points.findLast((_, i) => charts.positions[i] <= position)
+        );
         return h("circle.rebuy", { cx, cy, r: 4.5 });
       }),
       labelY !== undefined && [
@@ -119,11 +142,17 @@ export function bankrollChart(charts, ranking, width) {
   );
 }
 
-/** Return a bar for each `DiceTotal`, with a line at the count that fair dice give on average. */
+/**
+ * Return a bar for each `DiceTotal`, with a line at the count that fair dice give on average.
+ *
+ * @param {Api<"DiceTotal">[]} totals
+ * @param {number} width
+ */
 export function diceHistogram(totals, width) {
   const [height, bottom] = [150, 116];
   const column = width / totals.length;
   const most = Math.max(...totals.flatMap(({ count, expected }) => [count, expected]));
+  /** @param {number} count */
   const y = (count) => bottom - ((bottom - 2) * count) / most;
   const hasRoomForCounts = column >= (CHAR_WIDTH - 1) * `×${Math.round(most)}`.length;
   const lines = totals.map(({ total, count, expected }) =>
@@ -134,6 +163,7 @@ export function diceHistogram(totals, width) {
     height,
     [TEXT.diceAlternative, ...lines].join(" "),
     totals.map(({ total, count, expected }, i) => {
+      /** @param {number} fraction */
       const at = (fraction) => (i + fraction) * column;
       return [
         h("rect.bar", { x: at(0.2), y: y(count), width: 0.6 * column, height: bottom - y(count) }),

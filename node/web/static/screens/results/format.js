@@ -2,15 +2,26 @@
 
 import { chips } from "../../lib/format.js";
 
+/** @type {Record<string, string>} */
 const ORDINAL_SUFFIXES = { one: "st", two: "nd", few: "rd", other: "th" };
 
-/** Return "1 roll" or "1,000 rolls". */
+/**
+ * Return "1 roll" or "1,000 rolls".
+ *
+ * @param {number} count
+ * @param {string} noun
+ */
 export const counted = (count, noun) => `${chips(count)} ${noun}${count === 1 ? "" : "s"}`;
 
+/** @param {number} n */
 export const ordinal = (n) =>
   n + ORDINAL_SUFFIXES[new Intl.PluralRules("en", { type: "ordinal" }).select(n)];
 
-/** Return "1 hr 12 min", or "" for less than half a minute. */
+/**
+ * Return "1 hr 12 min", or "" for less than half a minute.
+ *
+ * @param {number} ms
+ */
 export function duration(ms) {
   const minutes = Math.round(ms / 60_000);
   const parts = [
@@ -20,5 +31,6 @@ export function duration(ms) {
   return parts.filter(Boolean).join(" ");
 }
 
+/** @param {number} ms */
 export const date = (ms) =>
   new Date(ms).toLocaleString("en", { dateStyle: "medium", timeStyle: "short" });

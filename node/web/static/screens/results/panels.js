@@ -9,17 +9,28 @@ import { bankrollChart, diceHistogram } from "./charts.js";
 import { counted, date, duration, ordinal } from "./format.js";
 import { TEXT } from "./texts.js";
 
+/** @typedef {"final" | "open"} Phase */
+/** @typedef {Omit<Ranked, "devices" | "rebuys" | "games" | "row"> & Partial<Ranked>} Line */
+/** @typedef {[heading: string, field: "games" | "bought_in" | "stack"]} Column */
+
 const WINNERS_NAMED_MAX = 3;
 const KEY_CHARS = 8; // The digits of the identity key that name a device.
 const GAMES_LISTED_MAX = 30;
 
+/** @param {number} value */
 const net = (value) =>
   h("b", { class: `net ${value > 0 ? "up" : value < 0 ? "down" : ""}` }, signed(value));
 
-/** Return the people of a `Standings`, each with their `row` and `isMe`. */
+/**
+ * Return the people of a `Standings`, each with their `row` and `isMe`.
+ *
+ * @param {Api<"Standings">} standings
+ * @param {string} myIdentity
+ */
 export const rankingOf = ({ players }, myIdentity) =>
   players.map((player, row) => ({ ...player, row, isMe: player.devices.includes(myIdentity) }));
 
+/** @param {Line[]} ranking @param {Phase} phase */
 function headline(ranking, phase) {
   const best = ranking[0]?.net ?? 0;
   const names = ranking.filter((player) => player.net === best).map((player) => player.name);
@@ -29,10 +40,19 @@ function headline(ranking, phase) {
   return fill(names.length > 1 ? texts.several : texts.one, { names: formatList(names) });
 }
 
-/** Return the game's name, its winner and the viewer's place. `phase` is "final" or "open". */
+/**
+ * Return the game's name, its winner and the viewer's place. `phase` is "final" or "open".
+ *
+ * @param {string} name
+ * @param {?GameCharts} charts
+ * @param {Line[]} everyone
+ * @param {Phase} phase
+ */
 export function summary(name, charts, everyone, phase) {
   // Someone who only watched must not beat those who played and lost.
-  const hasWatched = ({ row }) => !charts?.gaps.length && charts?.bankrolls[row]?.every((n) => !n);
+  /** @param {Line} line */
+  const hasWatched = ({ row = -1 }) =>
+    !charts?.gaps.length && charts?.bankrolls[row]?.every((n) => !n);
   const ranking = everyone.filter((player) => !hasWatched(player));
   const me = ranking.find((player) => player.isMe);
   const facts = [name, charts && counted(charts.rolls, "roll"), duration(charts?.duration_ms ?? 0)];
@@ -51,9 +71,18 @@ export function summary(name, charts, everyone, phase) {
   );
 }
 
-/** Return a table of players. Each of `columns` is [heading, field of a player]. */
+/**
+ * Return a table of players. Each of `columns` is [heading, field of a player].
+ *
+ * @param {string} label
+ * @param {Line[]} ranking
+ * @param {Column[]} columns
+ * @param {number} onHold
+ */
 function playerTable(label, ranking, columns, onHold) {
-  const sum = (field) => ranking.reduce((total, player) => total + player[field], 0);
+  /** @param {Column[1] | "net"} field */
+  const sum = (field) => ranking.reduce((total, player) => total + (player[field] ?? 0), 0);
+  /** @param {Line} player */
   const row = (player) =>
     h(
       "tr",
@@ -67,9 +96,10 @@ function playerTable(label, ranking, columns, onHold) {
           h("span", player.name, player.isMe && TEXT.youMark),
         ),
       ),
-      columns.map(([, field]) => h("td", chips(player[field]))),
+      columns.map(([, field]) => h("td", chips(player[field] ?? 0))),
       h("td", net(player.net)),
     );
+  /** @param {string} title @param {Child[]} cells @param {Child} last */
   const footer = (title, cells, last) =>
     h(
       "tr",
@@ -103,6 +133,7 @@ function playerTable(label, ranking, columns, onHold) {
   );
 }
 
+/** @param {string} className @param {string} title @param {Child} hint @param {...Child} body */
 const panel = (className, title, hint, ...body) =>
   h(
     "section",
@@ -111,7 +142,9 @@ const panel = (className, title, hint, ...body) =>
     body,
   );
 
+/** @param {Line[]} ranking @param {Phase} phase @param {number} onHold */
 export function ledger(ranking, phase, onHold) {
+  /** @type {Column[]} */
   const columns = [
     [TEXT.buyIns, "bought_in"],
     [TEXT.stack[phase], "stack"],
@@ -119,6 +152,7 @@ export function ledger(ranking, phase, onHold) {
   return panel("ledger", "", "", playerTable(TEXT.ledger, ranking, columns, onHold));
 }
 
+/** @param {?Api<"Hand"> | undefined} hand @param {Ranked[]} ranking */
 export function longestHand(hand, ranking) {
   const shooter = hand && ranking[hand.shooter];
   if (!shooter) return null;
@@ -136,7 +170,13 @@ export function longestHand(hand, ranking) {
   );
 }
 
-/** Return the two charts for `width` pixels, or a note on why there are none. */
+/**
+ * Return the two charts for `width` pixels, or a note on why there are none.
+ *
+ * @param {?GameCharts} charts
+ * @param {Ranked[]} ranking
+ * @param {number} width
+ */
 export function chartPanels(charts, ranking, width) {
   if (!charts?.rolls) {
     return panel(
@@ -146,6 +186,7 @@ export function chartPanels(charts, ranking, width) {
       h("p.note", charts && !charts.gaps.length ? TEXT.noRolls : TEXT.noCharts),
     );
   }
+  /** @param {string} className @param {string} label */
   const key = (className, label) => [h("i", { class: `key ${className}` }), label];
   const count = charts.bankrolls.length;
   return [
@@ -167,9 +208,15 @@ export function chartPanels(charts, ranking, width) {
   ];
 }
 
-/** Return the totals of all games of the group, or null if they equal the ledger. */
+/**
+ * Return the totals of all games of the group, or null if they equal the ledger.
+ *
+ * @param {Api<"StandingsReport">} standings
+ * @param {string} myIdentity
+ */
 export function groupStandings({ group, history, result }, myIdentity) {
   if (group.games < 2 && !["waiting", "rejected"].includes(result.state)) return null;
+  /** @type {Column[]} */
   const columns = [
     [TEXT.games, "games"],
     [TEXT.buyIns, "bought_in"],
@@ -178,11 +225,18 @@ export function groupStandings({ group, history, result }, myIdentity) {
   return panel("all-games", TEXT.group, counted(group.games, "game"), table);
 }
 
-/** Return the group's other games: first those that wait for a decision, then the latest. */
+/**
+ * Return the group's other games: first those that wait for a decision, then the latest.
+ *
+ * @param {Api<"StandingsReport">} standings
+ * @param {(id: string) => void} onOpen
+ */
 export function gameList({ results, result: shown }, onOpen) {
+  /** @param {Api<"ResultView">} result */
   const isWaiting = (result) => Number(result.state === "waiting");
   const others = results.filter((result) => result.id !== shown.id).reverse();
   others.sort((a, b) => isWaiting(b) - isWaiting(a));
+  /** @param {Api<"ResultView">} result */
   const item = (result) => {
     const title = `${result.name} · ${result.time_ms ? date(result.time_ms) : TEXT.notBegun}`;
     const action = isWaiting(result) ? TEXT.review : TEXT.view;
@@ -198,9 +252,15 @@ export function gameList({ results, result: shown }, onOpen) {
   return others.length > 0 && panel("", TEXT.gameList, "", list);
 }
 
-/** Return how far a result from a peer can be trusted, with the buttons that decide on it. */
+/**
+ * Return how far a result from a peer can be trusted, with the buttons that decide on it.
+ *
+ * @param {Api<"ResultView">} result
+ * @param {(id: string, choice: "confirm" | "reject") => void} onDecide
+ */
 export function decision(result, onDecide) {
   if (result.state === "played") return null;
+  /** @param {"confirm" | "reject"} choice */
   const button = (choice) =>
     h("button.secondary", { onclick: () => onDecide(result.id, choice) }, TEXT[choice]);
   return h(
@@ -212,11 +272,18 @@ export function decision(result, onDecide) {
   );
 }
 
-/** Return each person's devices, with a choice of the name under which each one counts. */
+/**
+ * Return each person's devices, with a choice of the name under which each one counts.
+ *
+ * @param {Api<"Standings">} standings
+ * @param {(device: string, name: string) => void} onAlias
+ */
 export function deviceList({ players }, onAlias) {
   const names = players.map(({ name }) => name).sort();
-  const item = (person) => (device) => {
+  /** @param {Api<"PlayerStanding">} person */
+  const item = (person) => (/** @type {string} */ device) => {
     const id = device.slice(0, KEY_CHARS);
+    /** @type {Properties} */
     const field = {
       // A browser ignores `selected` after the first choice, so a new id replaces the field.
       id: `device-${device}-${names.indexOf(person.name)}-${names.length}`,

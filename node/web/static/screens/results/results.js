@@ -16,9 +16,12 @@ const WIDE_MIN_WIDTH = 1000; // From here results.css has two columns.
 
 /** A `ReportReply` (docs/openapi.json), which is loaded on demand and kept if the node stops. */
 class Report {
+  /** @type {?Api<"ReportReply">} */
   data = null;
   error = "";
+  /** @type {?(string | number)} */
   #version = null;
+  /** @type {{key: string, nodes: Child}} */
   #drawn = { key: "", nodes: null };
 
   /** @param {string} id The id of a result or of its table. A guest always gets the current game. */
@@ -26,7 +29,11 @@ class Report {
     this.id = id;
   }
 
-  /** Load the report unless that was done for this `version`. Retry if it is older than `height`. */
+  /**
+   * Load the report unless that was done for this `version`. Retry if it is older than `height`.
+   *
+   * @param {string | number} version
+   */
   async load(version, height = 0) {
     if (version === this.#version) return;
     this.#version = version;
@@ -37,7 +44,7 @@ class Report {
       if (
         results?.some((each) => each.height >= height && [each.id, each.chain].includes(this.id))
       ) {
-        this.data = reply;
+        this.data = /** @type {Api<"ReportReply">} */ (reply);
         this.#drawn.key = "";
         return redraw();
       }
@@ -48,17 +55,22 @@ class Report {
     if (version === this.#version) this.#version = null; // The next redraw tries again.
   }
 
-  /** Return the report's panels. They are built again only if the data or the layout changes. */
-  draw() {
-    const { standings, owner } = this.data;
+  /**
+   * Return the report's panels. They are built again only if the data or the layout changes.
+   *
+   * @param {Api<"ReportReply">} data This report's.
+   */
+  draw(data) {
+    const { standings, owner } = data;
     const isAtTable = standings.tables.some(({ result }) => result.chain === game?.chain);
     const me = isBigScreen ? "" : isAtTable ? game.view.member_keys[game.myIndex] : owner;
     const key = `${me} ${innerWidth}`;
-    if (key !== this.#drawn.key) this.#drawn = { key, nodes: drawReport(this.data, me) };
+    if (key !== this.#drawn.key) this.#drawn = { key, nodes: drawReport(data, me) };
     return this.#drawn.nodes;
   }
 }
 
+/** @param {Api<"ReportReply">} report @param {string} me */
 function drawReport({ standings, charts }, me) {
   const { result } = standings;
   const phase = ["ended", "superseded"].includes(result.status) ? "final" : "open";
@@ -91,7 +103,11 @@ function drawReport({ standings, charts }, me) {
   ];
 }
 
-/** Return a ledger from the table's last state, in case the node stops before it sends a report. */
+/**
+ * Return a ledger from the table's last state, in case the node stops before it sends a report.
+ *
+ * @param {string} error
+ */
 function drawLastState(error) {
   const ranking = game.view.players
     .flatMap(({ name, bought_in, net, color, guest, seated }, slot) => {
@@ -110,6 +126,7 @@ function drawLastState(error) {
 
 let decisions = 0; // A decision changes the group's standings in every report.
 
+/** @param {string} id @param {"confirm" | "reject"} choice */
 async function decide(id, choice) {
   const reply = await request("POST", `results/${id}/${choice}`);
   if (!reply.result) return toast(reply.error || TEXT.unreachable);
@@ -117,6 +134,7 @@ async function decide(id, choice) {
   openResult(reply.result.id);
 }
 
+/** @param {string} device @param {string} name */
 async function setAlias(device, name) {
   const reply = await request("POST", "aliases", { device, name });
   if (reply) return toast(reply.error || TEXT.unreachable);
@@ -124,7 +142,9 @@ async function setAlias(device, name) {
   redraw();
 }
 
+/** @param {Report} report */
 function downloadButton({ data }) {
+  if (!data) return null;
   const onclick = () => {
     const link = document.createElement("a");
     const name = data.standings.result.name.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? ["standings"];
@@ -133,22 +153,25 @@ function downloadButton({ data }) {
     link.href = `data:text/csv;charset=utf-8,${encodeURIComponent(`\ufeff${data.csv}`)}`;
     link.click();
   };
-  return (
-    data && h("button", { class: "secondary download", onclick }, icon("download"), TEXT.download)
-  );
+  return h("button", { class: "secondary download", onclick }, icon("download"), TEXT.download);
 }
 
+/** @param {string} title @param {Report} report @param {() => unknown} load */
 function openReport(title, report, load) {
   openSheet(() => {
     load();
     const body = report.data
-      ? report.draw()
+      ? report.draw(report.data)
       : h("p", { role: "status" }, report.error || TEXT.loading);
     return [title, h("div.result", body, downloadButton(report))];
   }, "result-sheet");
 }
 
-/** Show a game's result in a sheet. `id` is that of the result or of its table. No node is needed. */
+/**
+ * Show a game's result in a sheet. `id` is that of the result or of its table. No node is needed.
+ *
+ * @param {string} id
+ */
 export function openResult(id) {
   const report = new Report(id);
   openReport(TEXT.result, report, () => report.load(decisions));
@@ -162,6 +185,7 @@ export function openStandings() {
   );
 }
 
+/** @type {?Report} */
 let finalReport = null;
 let showsLastHand = false;
 
@@ -170,7 +194,11 @@ async function goHome() {
   if (error) toast(error);
 }
 
-/** Return the screen if the game has ended, otherwise null. */
+/**
+ * Return the screen if the game has ended, otherwise null.
+ *
+ * @param {State} state
+ */
 export function render(state) {
   if (!game?.hasEnded) {
     showsLastHand = game?.minutesLeft === 0;
@@ -189,7 +217,10 @@ export function render(state) {
   return h(
     "div",
     { id: "results" },
-    h("main.result", finalReport.data ? finalReport.draw() : drawLastState(finalReport.error)),
+    h(
+      "main.result",
+      finalReport.data ? finalReport.draw(finalReport.data) : drawLastState(finalReport.error),
+    ),
     hasControls &&
       h(
         "footer.wood",

@@ -10,7 +10,7 @@ export const TEXT = {
   faceValue: "Open bets count at face value here. Their cash-out value can differ.",
   headline: {
     final: {
-      one: "{names} wins the night.",
+      one: "{names} wins this game.",
       several: "{names} share the win.",
       many: "{count} players share the win.",
       even: "Everyone breaks even.",
@@ -24,6 +24,7 @@ export const TEXT = {
   },
   place: { final: "You finished {place} of {count}", open: "You are {place} of {count}" },
   tied: { final: "You tied for {place} of {count}", open: "You are tied for {place} of {count}" },
+  /** @type {Record<string, string>} */
   status: {
     open: "This game has not ended. Stacks include what the open bets are worth.",
     superseded: "This game did not end, and the group has moved on. Open bets were cashed out.",

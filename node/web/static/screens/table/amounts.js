@@ -4,18 +4,25 @@
  * The node supplies each bet's limits. A valid amount is `min_bet` plus a multiple of `step`.
  */
 
-/** @import { BettingArea, Combination, Game } from "../../lib/types.js" */
-
+/** @param {number[]} values */
 const sum = (values) => values.reduce((a, b) => a + b, 0);
 
-/** Return the viewer's chips on the layout, with the pending changes. */
+/**
+ * Return the viewer's chips on the layout, with the pending changes.
+ *
+ * @param {Game} game
+ */
 export const chipsInPlay = (game) => sum(Object.values(game.displayedBets));
 
-/** Return the viewer's chips that are not on the layout, with the pending changes. */
+/**
+ * Return the viewer's chips that are not on the layout, with the pending changes.
+ *
+ * @param {Game} game
+ */
 export const availableChips = (game) =>
   game.stack + sum(Object.values(game.myBets)) - chipsInPlay(game);
 
-/** @param {BettingArea} area */
+/** @param {BettingArea} area @param {number} n @param {(n: number) => number} round */
 const roundTo = ({ min_bet: min, step }, n, round) => min + round((n - min) / step) * step;
 
 /**
@@ -24,22 +31,34 @@ const roundTo = ({ min_bet: min, step }, n, round) => min + round((n - min) / st
  * Odds are rounded up, as at a casino (6 behind a 9), and all other bets down.
  *
  * @param {Game} game
+ * @param {string} name
+ * @param {number} n
  */
 export function roundStake(game, name, n) {
-  const area = game.areas.get(name);
+  const area = /** @type {BettingArea} */ (game.areas.get(name));
   return Math.max(area.min_bet, roundTo(area, n, area.flat ? Math.ceil : Math.floor));
 }
+
+/**
+ * Return how many chips the viewer can add to a bet before it reaches its maximum.
+ *
+ * @param {Game} game
+ * @param {string} name
+ */
+export const roomOn = (game, name) =>
+  (game.areas.get(name)?.max_bet ?? 0) - (game.displayedBets[name] ?? 0);
 
 /**
  * Return the most that `budget` chips can add to a bet, or 0 if the bet is closed or too expensive.
  *
  * @param {Game} game
+ * @param {string} name
+ * @param {number} [budget]
  */
 export function affordableStake(game, name, budget = availableChips(game)) {
   const area = game.areas.get(name);
   if (!area || area.closed_reason) return 0;
-  const room = area.max_bet - (game.displayedBets[name] ?? 0);
-  const n = roundTo(area, Math.min(room, budget), Math.floor);
+  const n = roundTo(area, Math.min(roomOn(game, name), budget), Math.floor);
   return n < area.min_bet ? 0 : n;
 }
 
@@ -50,9 +69,12 @@ export function affordableStake(game, name, budget = availableChips(game)) {
  *
  * @param {Game} game
  * @param {BettingArea} area
+ * @param {Stakes} stakes
  */
 function coveredChips({ view, areas, myBets }, area, stakes) {
+  /** @param {BettingArea} area */
   const win = (area) => area.win || area.prize;
+  /** @param {BettingArea} area */
   const excess = (area) => Math.max(0, area.prize - area.step);
   let spare = view.bank_spare;
   let share = view.bank_share - (view.players[view.me]?.reserved ?? 0);
@@ -71,6 +93,9 @@ function coveredChips({ view, areas, myBets }, area, stakes) {
  * Like `affordableStake`, but also within the limits of the bank and on the number of bets.
  *
  * @param {Game} game
+ * @param {string} name
+ * @param {number} [budget]
+ * @param {Stakes} [stakes]
  */
 export function maxStake(game, name, budget = availableChips(game), stakes = game.displayedBets) {
   const area = game.areas.get(name);
@@ -78,7 +103,14 @@ export function maxStake(game, name, budget = availableChips(game), stakes = gam
   return affordableStake(game, name, Math.min(budget, coveredChips(game, area, stakes)));
 }
 
-/** Return the amount closest to `n`, up to `max`, that the viewer can add to a bet, or 0. */
+/**
+ * Return the amount closest to `n`, up to `max`, that the viewer can add to a bet, or 0.
+ *
+ * @param {Game} game
+ * @param {string} name
+ * @param {number} n
+ * @param {number} [max]
+ */
 export const suggestedStake = (game, name, n, max = maxStake(game, name)) =>
   max && Math.min(roundStake(game, name, n), max);
 
@@ -86,9 +118,11 @@ export const suggestedStake = (game, name, n, max = maxStake(game, name)) =>
  * Return up to three amounts to add to an odds bet: single odds, half of `max`, and `max`.
  *
  * @param {Game} game
+ * @param {string} name
+ * @param {number} max
  */
 export function oddsAmounts(game, name, max) {
-  const wanted = [game.displayedBets[game.areas.get(name).flat] ?? 0, max / 2, max];
+  const wanted = [game.displayedBets[game.areas.get(name)?.flat ?? ""] ?? 0, max / 2, max];
   const amounts = new Set(wanted.map((n) => suggestedStake(game, name, n, max)));
   return [...amounts].filter(Boolean).sort((a, b) => a - b);
 }
@@ -97,6 +131,7 @@ export function oddsAmounts(game, name, max) {
  * Return the profit on `n` chips before any vig, or 0 if it depends on the roll.
  *
  * @param {BettingArea} area
+ * @param {number} n
  */
 export const profit = ({ win, step }, n) => Math.floor((n * win) / step);
 
@@ -105,6 +140,7 @@ export const profit = ({ win, step }, n) => Math.floor((n * win) / step);
  * `chip`, unless the minimum is higher.
  *
  * @param {Combination} combination
+ * @param {number} chip
  * @returns {[string, number][]} The name and the chips of each part.
  */
 export function combinationStakes({ parts, min_units: min, max_units: max }, chip) {
@@ -113,12 +149,18 @@ export function combinationStakes({ parts, min_units: min, max_units: max }, chi
   return parts.map((part) => [part.name, part.chips * units]);
 }
 
+/** @param {[string, number][]} stakes */
 export const totalStake = (stakes) => sum(stakes.map(([, n]) => n));
 
-/** Return [name, stake] for the viewer's last resolved bets that they can make again together. */
+/**
+ * Return [name, stake] for the viewer's last resolved bets that they can make again together.
+ *
+ * @param {Game} game
+ */
 export function repeatableBets(game) {
   let budget = availableChips(game);
   const stakes = { ...game.displayedBets };
+  /** @type {[string, number][]} */
   const repeatable = [];
   for (const [name, { stake, vig }] of Object.entries(game.resolvedBets)) {
     if (stakes[name] || maxStake(game, name, Math.min(stake, budget - vig), stakes) !== stake)

@@ -12,6 +12,7 @@ import {
   maxStake,
   oddsAmounts,
   profit,
+  roomOn,
   roundStake,
   totalStake,
 } from "./amounts.js";
@@ -29,12 +30,17 @@ import { moreBetGroups } from "./felt.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
+/** @param {() => unknown} action */
 const closeThen = (action) => () => {
   closeSheet();
   action();
 };
 
-/** Return the button of a combination, which shows what one tap costs. */
+/**
+ * Return the button of a combination, which shows what one tap costs.
+ *
+ * @param {Combination} combination
+ */
 function combinationButton(combination) {
   const { name, title, rule, closed_reason: reason } = combination;
   return h(
@@ -63,9 +69,14 @@ export function moreBetsSheet() {
   ];
 }
 
-export const houseEdges = new Map(); // Percent by bet name; null until the node has supplied it.
+/** @type {Map<string, ?string>} Percent by bet name; null until the node has supplied it. */
+export const houseEdges = new Map();
 
-/** Return the text for a bet's house edge. The first call for a bet requests it from the node. */
+/**
+ * Return the text for a bet's house edge. The first call for a bet requests it from the node.
+ *
+ * @param {string} name
+ */
 function houseEdgeText(name) {
   const lineOdds = { odds: "odds", lay: "layodds" }[name];
   const bet = lineOdds ? `${lineOdds} ${game.point || 4}` : name.replace("putodds", "odds");
@@ -82,18 +93,39 @@ function houseEdgeText(name) {
   return [
     h("strong", fill(TEXT.edge, { edge })),
     " ",
-    fill(TEXT.edgeExplained, { n: Math.round(100 / edge) }),
+    fill(TEXT.edgeExplained, { n: Math.round(100 / Number(edge)) }),
   ];
 }
 
-export function betSheet(name) {
+/**
+ * Open the sheet that explains a bet and offers to add to it. The amount on its button stays as it
+ * was first shown, or a node could change it under the player's finger.
+ *
+ * @param {string} name
+ * @param {number} [wanted] The chips to offer if they fit. The default is the stake, or one chip.
+ */
+export function openBetSheet(name, wanted = game.displayedBets[name]) {
+  let offer = 0;
+  openSheet(() => {
+    if (offer <= 0 && roomOn(game, name) > 0)
+      offer = Math.min(wanted ?? roundStake(game, name, chip), roomOn(game, name));
+    return betSheet(name, offer);
+  });
+}
+
+/**
+ * @param {string} name
+ * @param {number} offer The chips that the sheet's button adds, or 0 if none fit.
+ */
+function betSheet(name, offer) {
   const area = game.areas.get(name);
   const [title, rule] = describeBet(game, name);
   if (!area) return [title, h("p", TEXT.odds.decided)];
   const reason = closedReason(game, name);
   const stake = game.displayedBets[name];
   const others = game.otherBets[name] ?? [];
-  const n = reason ? area.min_bet : roundStake(game, name, chip);
+  const n = offer || area.min_bet;
+  const warning = reason || (n >= roomOn(game, name) && fill(TEXT.maxBet, { n: area.max_bet }));
   return [
     title,
     area.pays &&
@@ -110,40 +142,55 @@ export function betSheet(name) {
         "p",
         `${TEXT.otherBets}: ${others.map(([player, chips]) => `${player} ${chips}`).join(", ")}`,
       ),
-    reason && h("p.warning", reason),
+    warning && h("p.warning", warning),
     h(
       "div.row",
       stake && h("button.secondary", { onclick: closeThen(() => takeDown(name)) }, TEXT.takeDown),
       !reason &&
+        offer > 0 &&
         h(
           "button.primary",
-          { onclick: closeThen(() => placeBet(name, stake)) },
-          h("strong", stake ? TEXT.pressBet : fill(TEXT.placeBet, { n })),
+          { onclick: closeThen(() => placeBet(name, n)) },
+          h("strong", fill(stake ? TEXT.pressBet : TEXT.placeBet, { n })),
         ),
     ),
   ];
 }
 
-/** Open a sheet that offers amounts for each of the named odds bets. */
+/**
+ * Open a sheet that offers amounts for each of the named odds bets. They stay as first shown.
+ *
+ * @param {string[]} names
+ */
 export function openOddsSheet(names) {
+  /** @type {Map<string, [number, number[]]>} */
+  const offers = new Map();
   openSheet(() => {
     // A roll can decide a bet while the sheet is open.
-    const areas = names.map((name) => game.areas.get(name));
-    const current = areas.filter((area) => area && game.displayedBets[area.flat]);
+    const areas = names.flatMap((name) => game.areas.get(name) ?? []);
+    const current = areas.filter((area) => game.displayedBets[area.flat]);
     if (!current.length) return [TEXT.odds.title, h("p", TEXT.odds.decided)];
-    const [[title, ...body], ...others] = current.map(oddsSection);
+    const [[title, ...body], ...others] = current.map((area) => oddsSection(area, offers));
     return [title, body, others.map(([heading, ...rest]) => [h("h3", heading), rest])];
   }, "odds-sheet");
 }
 
-/** Return [title, ...elements] with a button for each suggested amount of an odds bet. */
-function oddsSection(area) {
+/**
+ * Return [title, ...elements] with a button for each suggested amount of an odds bet.
+ *
+ * @param {BettingArea} area
+ * @param {Map<string, [number, number[]]>} offers The maximum and the amounts shown, by bet name.
+ */
+function oddsSection(area, offers) {
   const { name, flat } = area;
   // If no amount is sure to be accepted, the player may still try one, but none is suggested.
-  const max = maxStake(game, name);
-  const amounts = oddsAmounts(game, name, max || affordableStake(game, name));
+  const most = maxStake(game, name);
+  const current = oddsAmounts(game, name, most || affordableStake(game, name));
+  const [max, amounts] = offers.get(name) ?? [most, current];
+  if (amounts.length) offers.set(name, [max, amounts]);
   const reason = closedReason(game, name) || (!amounts.length && TEXT.notEnoughChips);
   const stake = game.displayedBets[name];
+  /** @param {number} n */
   const amountButton = (n) => {
     const isMax = n === max;
     return h(
@@ -171,6 +218,7 @@ export const openMyBets = () => openSheet(myBetsSheet, "my-bets");
 function myBetsSheet() {
   const isBlocked = Boolean(blockedReason(game));
   const controls = [...game.betControls.values()].filter(({ name }) => game.displayedBets[name]);
+  /** @param {boolean} isOn */
   const callAllButton = (isOn) => {
     const names = controls
       .filter((control) => control.can_call && control.is_working !== isOn)
@@ -181,8 +229,10 @@ function myBetsSheet() {
       isOn ? TEXT.myBets.allOn : TEXT.myBets.allOff,
     );
   };
+  /** @param {Api<"BetControl">} control */
   const row = ({ name, can_call: canCall, can_take_down: canTakeDown, is_working: isOn }) => {
     const [bet] = describeBet(game, name);
+    /** @param {string} label @param {OnClick} onclick */
     const button = (label, onclick) =>
       h(
         "button.compact",

@@ -1,5 +1,6 @@
 /** @file Submits the viewer's bets, and tracks the changes that are not final yet. */
 
+import { isOwner } from "../../lib/api.js";
 import { cue } from "../../lib/cues.js";
 import { toast } from "../../lib/dialog.js";
 import { redraw } from "../../lib/dom.js";
@@ -11,6 +12,7 @@ import {
   availableChips,
   combinationStakes,
   repeatableBets,
+  roomOn,
   roundStake,
   totalStake,
 } from "./amounts.js";
@@ -18,13 +20,19 @@ import { setReceipt } from "./checks.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
+/** @typedef {keyof typeof TEXT.toolPrompt} Tool */
+
 export let chip = 5;
-export let tool = null; // The tool that the next tap on a bet applies: "press", "down" or "explain".
-// Unconfirmed changes by bet name: {chips: new stake, inFlight: request count, height}.
+/** @type {?Tool} The tool that the next tap on a bet applies: "press", "down" or "explain". */
+export let tool = null;
+
+/** @type {Pending} */
 export let pending = {};
-let undoStack = []; // The `deltas` of each change since the last roll.
+/** @type {[string, number][][]} The `deltas` of each change since the last roll. */
+let undoStack = [];
 export let hasBetSinceRoll = false; // A new bet clears the last roll's winnings from the felt.
 
+/** @param {number} n */
 export function selectChip(n) {
   chip = n;
   redraw();
@@ -43,28 +51,37 @@ export function forgetBets() {
   setReceipt(null);
 }
 
+/** @param {string} name */
 const stakeItem = (name) => `stake ${game.chain} ${name}`;
 
 /**
- * Return the resolved bets whose stake is at most what this tab last showed after a tap on them.
- * Repeat does not show what it will bet, so a node must not be able to make up those bets.
+ * Return the stake that this tab's own taps last made on a bet. A node cannot raise it.
+ *
+ * @param {string} name
  */
-export const onlyTappedStakes = (bets) =>
-  Object.fromEntries(
-    Object.entries(bets).filter(
-      ([name, { stake }]) => stake <= Number(sessionStorage.getItem(stakeItem(name))),
-    ),
-  );
+const tappedStake = (name) => Number(sessionStorage.getItem(stakeItem(name)));
+
+/**
+ * Return true if Press and Repeat may bet a stake that the node reports. Their buttons show no
+ * amount, so a guest's node must not be able to make one up.
+ *
+ * @param {string} name
+ * @param {number} stake
+ */
+export const isKnownStake = (name, stake) => isOwner || stake === tappedStake(name);
 
 /**
  * Submit an operation that changes stakes. The changes are drawn immediately as pending, and are
  * reverted if the table refuses the operation.
  *
  * @param {[string, number][]} deltas Each bet's name, and the chips to add, which may be negative.
+ * @param {Operation} operation
  */
 async function changeStakes(deltas, operation) {
   const changes = deltas.map(([name, chips]) => {
     pending[name] ??= { chips: game.myBets[name] ?? 0, inFlight: 0, height: 0 };
+    const tapped = Math.max(0, Math.min(pending[name].chips, tappedStake(name)));
+    sessionStorage.setItem(stakeItem(name), String(tapped + chips));
     pending[name].chips += chips;
     pending[name].inFlight += 1;
     return { name, chips, change: pending[name] };
@@ -80,7 +97,7 @@ async function changeStakes(deltas, operation) {
     change.height = Math.max(change.height, height);
     if (!height) change.chips -= chips;
     else if (chips > 0) setReceipt({ n: chips, name, roll, operation });
-    if (height) sessionStorage.setItem(stakeItem(name), String(change.chips));
+    if (!height) sessionStorage.setItem(stakeItem(name), String(tappedStake(name) - chips));
   }
   if (!height) undoStack = undoStack.filter((entry) => entry !== deltas);
   dropConfirmedChanges();
@@ -93,24 +110,31 @@ export function dropConfirmedChanges() {
     if (!change.inFlight && change.height <= game.height) delete pending[name];
 }
 
-/** Add `amount` chips to a bet, up to its maximum. The default is one tap of the selected chip. */
+/**
+ * Add exactly `amount` chips to a bet, or none. The default is one tap of the selected chip.
+ *
+ * @param {string} name
+ * @param {number} [amount]
+ */
 export function placeBet(name, amount) {
   const reason = closedReason(game, name);
   if (reason) return toast(reason);
-  const area = game.areas.get(name);
+  const area = /** @type {BettingArea} */ (game.areas.get(name));
   const stake = game.displayedBets[name] ?? 0;
-  const n = Math.min(amount ?? roundStake(game, name, chip), area.max_bet - stake);
-  if (n <= 0) return toast(fill(TEXT.maxBet, { n: area.max_bet }));
+  const n = amount ?? roundStake(game, name, chip);
+  if (n > roomOn(game, name)) return toast(fill(TEXT.maxBet, { n: area.max_bet }));
   if (n > availableChips(game)) return toast(TEXT.notEnoughChips);
-  const requested = amount ?? chip;
-  const values = { n, chip: requested, max: area.max_bet };
-  if (n === requested)
+  if (n === (amount ?? chip))
     toast(fill(TEXT.placed, { n: stake + n, bet: describeBet(game, name)[0] }), true);
-  else toast(fill(stake + n === area.max_bet ? TEXT.capped : TEXT.rounded, values));
+  else toast(fill(TEXT.rounded, { n }));
   return changeStakes([[name, n]], op.bet(name, n));
 }
 
-/** Bet the selected chip on a combination such as the horn. */
+/**
+ * Bet the selected chip on a combination such as the horn.
+ *
+ * @param {Combination} combination
+ */
 export function placeCombination(combination) {
   const stakes = combinationStakes(combination, chip);
   const n = totalStake(stakes);
@@ -121,13 +145,22 @@ export function placeCombination(combination) {
   return changeStakes(stakes, op.bets(stakes));
 }
 
-/** Turn the named bets on or off for the coming rolls. */
+/**
+ * Turn the named bets on or off for the coming rolls.
+ *
+ * @param {string[]} names
+ * @param {boolean} isOn
+ */
 export async function callBets(names, isOn) {
   if (await submit(names.map((name) => op.call(name, isOn))))
     toast(isOn ? TEXT.myBets.turnedOn : TEXT.myBets.turnedOff, true);
 }
 
-/** Take `amount` chips off a bet. The default is the whole bet. */
+/**
+ * Take `amount` chips off a bet. The default is the whole bet.
+ *
+ * @param {string} name
+ */
 export function takeDown(name, amount = Infinity) {
   const stake = game.displayedBets[name];
   if (!stake) return toast(TEXT.noBetHere);
@@ -144,16 +177,18 @@ export function repeatBets() {
   for (const [name, n] of bets) placeBet(name, n);
 }
 
+/** @param {?Tool} name */
 export function selectTool(name) {
   tool = name;
   document.body.dataset.tool = name ?? "";
   redraw();
 }
 
+/** @param {string} name */
 export function onToolButton(name) {
   if (name in TEXT.toolPrompt) {
-    selectTool(tool === name ? null : name);
-    return tool && toast(TEXT.toolPrompt[name], true);
+    selectTool(tool === name ? null : /** @type {Tool} */ (name));
+    return tool && toast(TEXT.toolPrompt[tool], true);
   }
   if (name === "repeat") return repeatBets();
   const last = undoStack.pop();

@@ -43,12 +43,17 @@ export const bigScreenButton = () =>
     icon("tv"),
   );
 
-/** Return the line below the table's name that shows the time left, if the game has a length. */
+/**
+ * Return the line below the table's name that shows the time left, if the game has a length.
+ *
+ * @param {Game} game
+ */
 export const clockLine = (game) =>
   clockText(game) && h("small", { id: "clock", class: !game.minutesLeft && "up" }, clockText(game));
 
 /** Move the table's parts to their places on the big screen, and remove the controls. */
 export function arrangeBigScreen() {
+  /** @param {string} tag @param {string} id */
   const create = (tag, id) => Object.assign(document.createElement(tag), { id });
   const aside = create("aside", "standings");
   aside.append(create("header", "table-name"), $("players"), create("div", "join-code"));
@@ -60,7 +65,7 @@ export function arrangeBigScreen() {
   $("table").append(footer, aside);
   $("table").classList.add("big-screen");
   for (const id of ["bar", "recent", "seats", "side", "rail"]) $(id).hidden = true;
-  document.querySelector("meta[name=viewport]").setAttribute("content", `width=${WIDTH_PX}`);
+  document.querySelector("meta[name=viewport]")?.setAttribute("content", `width=${WIDTH_PX}`);
   const fit = () =>
     $("table").style.setProperty(
       "zoom",
@@ -70,7 +75,11 @@ export function arrangeBigScreen() {
   fit();
 }
 
-/** Follow the table's state as a spectator. `onDisconnect` is called after each failure. */
+/**
+ * Follow the table's state as a spectator. `onDisconnect` is called after each failure.
+ *
+ * @param {() => void} onDisconnect
+ */
 export function connectBigScreen(onDisconnect) {
   [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
   subscribe(
@@ -106,6 +115,7 @@ export function drawBigScreen() {
   drawCountdown(countdownOf(game));
   const lastRoll = game.recentRolls.at(-1);
   const showsRoll = lastRoll && !game.rolling && $("status").className === "call";
+  /** @param {number[]} entry */
   const winner = ([index, net]) => h("li", avatar(game.names[index], colorOf(index)), signed(net));
   patch(
     $("winners"),
@@ -141,7 +151,11 @@ export function drawBigScreen() {
 
 let ring = { deadline: 0, fullSeconds: 0 };
 
-/** Draw the seconds that are left, in a ring that was full when their deadline first appeared. */
+/**
+ * Draw the seconds that are left, in a ring that was full when their deadline first appeared.
+ *
+ * @param {?Countdown} countdown
+ */
 function drawCountdown(countdown) {
   const element = $("countdown");
   element.hidden = !countdown;

@@ -10,23 +10,37 @@ import { genesisValidators } from "../../verify/finality.js";
 import { fromHex, toHex } from "../../verify/proof.js";
 import { verifyAccepted, verifyBlock, verifyRoll } from "../../verify/verify.js";
 import { outcomeOf } from "./calls.js";
-import { HISTORY_ROLLS } from "./history.js";
+import { HISTORY_ROLLS, rollKey } from "./history.js";
 import { buildGame } from "./model.js";
 import { TEXT } from "./texts.js";
 
-/** @type {import("../../lib/types.js").RollValidity} */
+/** @typedef {{n: number, name: string, roll: number, operation: Operation}} Receipt */
+/** @typedef {{chain: string, descriptor: Bytes, validatorSet: ValidatorSet}} GuestTable */
+
+/** @type {Game["rollValidity"]} */
 export let rollValidity = new Map();
 let isVerifying = false;
-let verifiedRedrawTimer; // Draws a new check mark if no state update does so first.
+/** @type {Timer} Draws a new check mark if no state update does so first. */
+let verifiedRedrawTimer;
 const VERIFIED_REDRAW_MS = 150;
 
-export let receipt = null; // For the viewer's last bet.
+/**
+ * For the viewer's last bet.
+ *
+ * @type {?Receipt}
+ */
+export let receipt = null;
 
+/** @param {?Receipt} value */
 export function setReceipt(value) {
   receipt = value;
 }
 
-/** The guest's table: {chain, descriptor, validatorSet}, all verified from the table id. */
+/**
+ * The guest's table, verified from the table id.
+ *
+ * @type {?GuestTable}
+ */
 let table = null;
 let requestedHeight = 0; // The last block that was requested to prove the validators.
 
@@ -35,6 +49,8 @@ let requestedHeight = 0; // The last block that was requested to prove the valid
  * guest, the bets, their limits and the validators are those that the page has verified.
  *
  * Throws an Error with a message for the player if the descriptor does not belong to the table.
+ *
+ * @param {TableState} state
  */
 export function checkedGame(state) {
   const { chain } = state;
@@ -52,17 +68,26 @@ export function checkedGame(state) {
   return { ...model, verificationFailed, validatorSet: table.validatorSet };
 }
 
-/** Follow the changes of validators, which come with the proof of any block. */
+/**
+ * Follow the changes of validators, which come with the proof of any block.
+ *
+ * @param {GuestTable} verified
+ * @param {PageState} state
+ */
 async function verifyValidators(verified, { view: { height }, oldest_provable: oldest }) {
   if (height < oldest || height === requestedHeight) return;
   requestedHeight = height;
   const { newestSet } = await verifyBlock(verified.chain, height);
   if (!newestSet || verified !== table) return;
-  game.validatorSet = table.validatorSet = newestSet;
+  game.validatorSet = verified.validatorSet = newestSet;
   redraw();
 }
 
-/** The dice that a node has shown and whose settlement has not arrived, oldest first. */
+/**
+ * The dice that a node has shown and whose settlement has not arrived, oldest first.
+ *
+ * @type {{number: number, dice: number[], chain: string, session: number, serial?: number}[]}
+ */
 let earlyRolls = [];
 
 /**
@@ -76,6 +101,7 @@ export function trackEarlyRoll() {
   // The serial number of a settled roll is verified, so it takes precedence.
   const serial = (recentRolls.at(-1) ?? view.early_roll)?.serial;
   const next = { number: game.rolls + 1, dice: view.early_roll?.dice };
+  /** @param {{number: number}} roll */
   const shownAs = ({ number }) =>
     earlyRolls.find(
       (roll) =>
@@ -84,7 +110,10 @@ export function trackEarlyRoll() {
         (serial === undefined ? roll.session === session : roll.serial === serial),
     );
   if (game.rolling && next.dice && !shownAs(next))
-    earlyRolls = [...earlyRolls, { ...next, chain, session, serial }].slice(-HISTORY_ROLLS);
+    earlyRolls = [...earlyRolls, { ...next, dice: next.dice, chain, session, serial }].slice(
+      -HISTORY_ROLLS,
+    );
+  /** @param {{number: number, dice?: number[]}} roll */
   const differs = (roll) => roll.dice && String((shownAs(roll) ?? roll).dice) !== String(roll.dice);
   if (!game.verificationFailed && [...recentRolls, next].some(differs)) reportVerificationFailure();
   const settled = recentRolls.map(shownAs);
@@ -100,13 +129,13 @@ export async function verifyRecentRolls() {
   if (isVerifying) return;
   isVerifying = true;
   const nextUnverified = () =>
-    game.recentRolls.slice(-HISTORY_ROLLS).findLast((roll) => !rollValidity.has(roll.number));
+    game.recentRolls.slice(-HISTORY_ROLLS).findLast((roll) => !rollValidity.has(rollKey(roll)));
   for (let roll = nextUnverified(); roll; roll = nextUnverified()) {
     const results = rollValidity; // The map may be replaced during the await.
     const { chain } = game;
     const { isValid, house } = await verifyRoll(chain, roll, game.oldestProvable);
     if (chain !== game.chain) continue; // The proof may be from the next game.
-    results.set(roll.number, isValid && (typeof house === "string" ? { house } : true));
+    results.set(rollKey(roll), isValid && (typeof house === "string" ? { house } : true));
     if (isValid === false) reportVerificationFailure();
     clearTimeout(verifiedRedrawTimer);
     verifiedRedrawTimer = setTimeout(redraw, VERIFIED_REDRAW_MS);
@@ -121,16 +150,20 @@ function reportVerificationFailure() {
   toast(TEXT.trust.failed.join(" "));
 }
 
-/** The guest's named operations that a verified block has accepted. */
+/**
+ * The guest's named operations that a verified block has accepted.
+ *
+ * @type {WeakSet<Operation>}
+ */
 export const verifiedOperations = new WeakSet();
 
 /**
  * Verify that a block has accepted the operations of a guest's action that the node says it has.
  *
  * @param {string} chain The id of the table for which the action was signed.
- * @param {Uint8Array} envelope The signed action.
- * @param {object[]} operations Its operations, in their named form.
- * @param {{height: number, refused: string}[]} results The node's result for each of them.
+ * @param {Bytes} envelope The signed action.
+ * @param {Operation[]} operations Its operations, in their named form.
+ * @param {Api<"OperationResult">[]} results The node's result for each of them.
  */
 export async function verifyResults(chain, envelope, operations, results) {
   const positions = [...operations.keys()].filter((position) => !results[position]?.refused);
@@ -142,7 +175,11 @@ export async function verifyResults(chain, envelope, operations, results) {
   refreshSheet();
 }
 
-/** Keep only the results for which `shouldKeep(isValid)` is true. The rest are verified again. */
+/**
+ * Keep only the results for which `shouldKeep(isValid)` is true. The rest are verified again.
+ *
+ * @param {(validity: Validity) => boolean} [shouldKeep]
+ */
 export function resetRollValidity(shouldKeep = (_isValid) => false) {
   rollValidity = new Map([...rollValidity].filter(([, isValid]) => shouldKeep(isValid)));
 }

@@ -10,7 +10,11 @@ import { TEXT } from "./texts.js";
 const COMPACT = new Intl.NumberFormat("en", { notation: "compact" });
 const STAKES_SPOKEN = 8;
 
-/** Format a stake in at most four characters, such as "250" or "1.2K". */
+/**
+ * Format a stake in at most four characters, such as "250" or "1.2K".
+ *
+ * @param {number} n
+ */
 export const shortAmount = (n) => (n < 1000 ? n : COMPACT.format(n));
 
 /**
@@ -26,12 +30,20 @@ export const shortAmount = (n) => (n < 1000 ? n : COMPACT.format(n));
  * @property {boolean} [offersOdds] The viewer has no odds on this bet, and could add them.
  */
 
-/** Return a player's stakes by bet name. The viewer's include the pending changes. */
+/**
+ * Return a player's stakes by bet name. The viewer's include the pending changes.
+ *
+ * @param {Game} game
+ * @param {Player} player
+ */
 export const betsOf = (game, player) => (player.me ? game.displayedBets : player.stakes);
 
 /**
  * Return every player's stake on the bet `name`, with the bet `oddsName` as its odds.
  *
+ * @param {Game} game
+ * @param {Pending} pending
+ * @param {string} name
  * @returns {Stake[]}
  */
 export function stakesOn(game, pending, name, oddsName = "") {
@@ -60,6 +72,7 @@ export function stakesOn(game, pending, name, oddsName = "") {
  * @param {number} room How many chips fit. Further chips fold into three dots.
  */
 export function chipRow(stakes, room) {
+  /** @param {Stake} stake */
   const rank = ({ player }) => (player.index === highlightedIndex ? 0 : player.me ? 1 : 2);
   const sorted = [...stakes].sort((a, b) => rank(a) - rank(b));
   const isCrowded = stakes.length > room;
@@ -82,7 +95,11 @@ export function chipRow(stakes, room) {
 
 const DOTS = h("b.folded", "···");
 
-/** Return the classes for a player's color, and for the highlighting of one player's bets. */
+/**
+ * Return the classes for a player's color, and for the highlighting of one player's bets.
+ *
+ * @param {Stake["player"]} player
+ */
 function colorClass({ index }) {
   const emphasis = index === highlightedIndex ? " highlighted" : " dimmed";
   return playerClass(colorOf(index)) + (highlightedIndex < 0 ? "" : emphasis);
@@ -133,8 +150,15 @@ export const describeStakes = (stakes) =>
 
 export const CHIPS = [1, 5, 25, 100, 500];
 
-/** Return the chip selector. `onSelect` is called with the value of the tapped chip. */
+/**
+ * Return the chip selector. `onSelect` is called with the value of the tapped chip.
+ *
+ * @param {number} selected
+ * @param {(chip: number) => void} onSelect
+ * @param {boolean} isDisabled
+ */
 export function chipTray(selected, onSelect, isDisabled, name = "chip") {
+  /** @param {number} n */
   const chipOption = (n) =>
     h(
       "label",

@@ -27,7 +27,11 @@ const BIG_SCREEN_GROUP_BETS = 16;
 export const wideScreen = matchMedia("(min-width: 1160px)");
 export const smallScreen = matchMedia("(max-width: 359px), (max-height: 739px)");
 
-/** How many chips fit on a betting area: [small phone, phone, computer, big screen]. */
+/**
+ * How many chips fit on a betting area: [small phone, phone, computer, big screen].
+ *
+ * @type {Record<string, number[]>}
+ */
 const ROOM = {
   place: [2, 4, 5, 4],
   lane: [1, 2, 2, 2],
@@ -41,22 +45,39 @@ const ROOM = {
   other: [1, 2, 2, 2],
 };
 
+/** @param {string} kind */
 function roomOn(kind) {
   const size = isBigScreen ? 3 : wideScreen.matches ? 2 : smallScreen.matches ? 0 : 1;
   return (ROOM[kind] ?? ROOM.other)[size];
 }
 
-/** Return a button with a label for screen readers, or a plain box on the big screen. */
+/**
+ * Return a button with a label for screen readers, or a plain box on the big screen.
+ *
+ * @param {string} className
+ * @param {Properties} attributes
+ * @param {Child[]} labelParts
+ * @param {...Child} children
+ */
 function control(className, attributes, labelParts, ...children) {
   if (isBigScreen) return h("div", { class: className, id: attributes.id }, children);
   const label = labelParts.filter(Boolean).join(", ");
   return h("button", { class: className, "aria-label": label, ...attributes }, children);
 }
 
+/** @param {number} won */
 const winBadge = (won) =>
   Boolean(won) && h("span", { class: won < 0 ? "won lost" : "won" }, signed(won));
 
-/** Return the button for a betting area, or null if the table does not offer the bet. */
+/**
+ * Return the button for a betting area, or null if the table does not offer the bet.
+ *
+ * @param {Game} game
+ * @param {Pending} pending
+ * @param {string} name
+ * @param {Child} [label]
+ * @param {Child} [extra]
+ */
 function betButton(game, pending, name, label, extra) {
   const area = game.areas.get(name);
   if (!area) return null;
@@ -94,7 +115,13 @@ function betButton(game, pending, name, label, extra) {
   );
 }
 
-/** Return the payout printed on a betting area, with the barred total or the field's bonuses. */
+/**
+ * Return the payout printed on a betting area, with the barred total or the field's bonuses.
+ *
+ * @param {Game} game
+ * @param {BettingArea} area
+ * @param {string} payout
+ */
 function payoutLabel({ bar }, { name, pays: allPayouts }, payout) {
   if (BARRED_BETS.includes(name)) return fill(TEXT.paysBarred, { bar, payout });
   if (!BETS_WITH_PAYS_LABEL.includes(name)) return payout;
@@ -105,7 +132,13 @@ function payoutLabel({ bar }, { name, pays: allPayouts }, payout) {
   return fill(two === twelve ? TEXT.paysField : TEXT.paysFieldEach, { payout, two, twelve });
 }
 
-/** Return a number's box: the Place bet, and below it the lane to which Come bets travel. */
+/**
+ * Return a number's box: the Place bet, and below it the lane to which Come bets travel.
+ *
+ * @param {Game} game
+ * @param {Pending} pending
+ * @param {number} n
+ */
 function numberBox(game, pending, n) {
   const stakes = Object.entries(LANE_BETS).flatMap(([flat, odds]) =>
     stakesOn(game, pending, `${flat} ${n}`, `${odds} ${n}`),
@@ -138,8 +171,15 @@ const FIELD_NUMBERS_ROW = h(
   FIELD_NUMBERS.map((n) => h(n === 2 || n === 12 ? "span.double" : "span", n)),
 );
 
-/** Return the main felt of a craps table. A crapless table has ten numbers and no Don't bets. */
+/**
+ * Return the main felt of a craps table. A crapless table has ten numbers and no Don't bets.
+ *
+ * @param {Game} game
+ * @param {Pending} pending
+ * @param {OnClick} onMoreBets
+ */
 function crapsLayout(game, pending, onMoreBets) {
+  /** @param {string} name @param {Child} [extra] */
   const bet = (name, extra) => betButton(game, pending, name, null, extra);
   const [come, dontCome, dont] = [bet("come"), bet("dontcome"), bet("dont")];
   const field = bet("field", FIELD_NUMBERS_ROW);
@@ -162,13 +202,22 @@ function crapsLayout(game, pending, onMoreBets) {
   );
 }
 
-/** Return the names of the bets on the main felt. All others are under "More bets". */
+/**
+ * Return the names of the bets on the main felt. All others are under "More bets".
+ *
+ * @param {Game} game
+ */
 const mainFeltBets = (game) =>
   new Set([...game.pointNumbers.map((n) => `place ${n}`), ...MAIN_BETS, lineOddsBet(game)]);
 
-/** Return the names of the bets that have chips but no area on the main felt, largest first. */
+/**
+ * Return the names of the bets that have chips but no area on the main felt, largest first.
+ *
+ * @param {Game} game
+ */
 function otherBetsInAction(game) {
   const drawn = mainFeltBets(game).add("odds").add("lay");
+  /** @type {Map<string, number>} */
   const totals = new Map();
   for (const player of game.players)
     for (const [name, chips] of Object.entries(player.stakes))
@@ -176,12 +225,20 @@ function otherBetsInAction(game) {
   return [...totals].sort(([, a], [, b]) => b - a).map(([name]) => name);
 }
 
-/** Return the "More bets" button, with each player's total on the bets that only it leads to. */
+/**
+ * Return the "More bets" button, with each player's total on the bets that only it leads to.
+ *
+ * @param {Game} game
+ * @param {Pending} pending
+ * @param {OnClick} onclick
+ */
 function moreBetsButton(game, pending, onclick) {
   const drawn = mainFeltBets(game).add("odds").add("lay");
   if (wideScreen.matches)
     for (const name of [...HARD_NUMBERS.map((n) => `hard ${n}`), ...ONE_ROLL_BETS]) drawn.add(name);
+  /** @param {string} name */
   const isHidden = (name) => !drawn.has(areaOf(name));
+  /** @param {Stakes} amounts */
   const sum = (amounts) =>
     Object.entries(amounts).reduce((total, [name, n]) => total + (isHidden(name) ? n : 0), 0);
   const isPending = Object.keys(pending).some(isHidden);
@@ -208,9 +265,15 @@ const HOP_BETS = [1, 2, 3, 4, 5, 6].flatMap((a) =>
   [1, 2, 3, 4, 5, 6].filter((b) => b >= a).map((b) => `hop ${a} ${b}`),
 );
 
+/** @param {(name: string, label?: Child) => ?VNode} bet */
 const hardways = (bet) => HARD_NUMBERS.map((n) => bet(`hard ${n}`, [die(n / 2), die(n / 2)]));
 
-/** Return the common craps side bets, grouped as on a casino layout. `bet` creates a button. */
+/**
+ * Return the common craps side bets, grouped as on a casino layout. `bet` creates a button.
+ *
+ * @param {(name: string, label?: Child) => ?VNode} bet
+ * @returns {Record<string, (?VNode)[]>}
+ */
 const standardGroups = (bet) => ({
   hard: hardways(bet),
   "one-roll": ONE_ROLL_BETS.map((name) => bet(name)),
@@ -220,24 +283,39 @@ const standardGroups = (bet) => ({
   bonus: ["fire", "small", "tall", "all"].map((name) => bet(name)),
 });
 
-/** How often a sic bo bet's label shows each of its numbers as a die. */
+/**
+ * How often a sic bo bet's label shows each of its numbers as a die.
+ *
+ * @type {Record<string, number>}
+ */
 const DICE_PER_NUMBER = { single: 1, pair: 1, double: 2, triple: 3 };
 
-/** Return the label of a bet below its group's heading: its numbers, as dice or as text. */
+/**
+ * Return the label of a bet below its group's heading: its numbers, as dice or as text.
+ *
+ * @param {string} name
+ */
 function labelInGroup(name) {
   const [word, ...numbers] = name.split(" ");
   const length = DICE_PER_NUMBER[word];
   return length ? numbers.map((n) => Array.from({ length }, () => die(+n))) : numbers.join(" ");
 }
 
-/** Return a section for each group of bets that are not on the main felt. */
+/**
+ * Return a section for each group of bets that are not on the main felt.
+ *
+ * @param {Game} game
+ * @param {Pending} pending
+ */
 export function moreBetGroups(game, pending, heading = "h3") {
+  /** @param {string} name @param {Child} [label] */
   const bet = (name, label) => betButton(game, pending, name, label);
   const displayed = mainFeltBets(game);
   const groups = game.hasPuck ? standardGroups(bet) : {};
   for (const button of Object.values(groups).flat())
-    if (button) displayed.add(button.properties["data-bet"]);
+    if (button) displayed.add(String(button.properties["data-bet"]));
   const standardKeys = Object.keys(groups);
+  /** @type {Map<string, string[]>} */
   const remaining = new Map();
   for (const { name, group } of game.areas.values())
     if (!displayed.has(name)) remaining.set(group, [...(remaining.get(group) ?? []), name]);
@@ -260,8 +338,14 @@ export function moreBetGroups(game, pending, heading = "h3") {
     );
 }
 
-/** Return the hardways and the one-roll bets, which a computer shows beside the felt. */
+/**
+ * Return the hardways and the one-roll bets, which a computer shows beside the felt.
+ *
+ * @param {Game} game
+ * @param {Pending} pending
+ */
 function sideGroups(game, pending) {
+  /** @param {Combination} combination */
   const combinationButton = (combination) =>
     h(
       "button.bet",
@@ -272,6 +356,7 @@ function sideGroups(game, pending) {
       h("span.name", combination.title),
       h("span.pay", TEXT.combinationNumbers[combination.name]),
     );
+  /** @param {string} name @param {Child} [label] */
   const bet = (name, label) => betButton(game, pending, name, label);
   const groups = {
     hard: hardways(bet),
@@ -289,7 +374,12 @@ function sideGroups(game, pending) {
     );
 }
 
-/** Return the felt of a game without a puck. The big screen cannot scroll, so it selects bets. */
+/**
+ * Return the felt of a game without a puck. The big screen cannot scroll, so it selects bets.
+ *
+ * @param {Game} game
+ * @param {Pending} pending
+ */
 function groupLayout(game, pending) {
   if (!isBigScreen) return h("div.groups", moreBetGroups(game, pending, "h2"));
   const names = [...game.areas.keys()];
@@ -304,7 +394,13 @@ function groupLayout(game, pending) {
   );
 }
 
-/** Draw the betting areas. */
+/**
+ * Draw the betting areas.
+ *
+ * @param {Game} game
+ * @param {Pending} pending
+ * @param {OnClick} onMoreBets
+ */
 export function drawFelt(game, pending, onMoreBets) {
   patch($("felt"), (game.hasPuck ? crapsLayout : groupLayout)(game, pending, onMoreBets));
   patch($("side"), game.hasPuck && wideScreen.matches && !isBigScreen && sideGroups(game, pending));

@@ -22,12 +22,28 @@ import { TEXT } from "./texts.js";
 /** How many rolls the strip above the felt shows. The page verifies each of them. */
 export const HISTORY_ROLLS = isBigScreen ? 12 : 7;
 
+/** @param {string} name */
 const rolledBy = (name) => fill(name ? TEXT.rolledBy : TEXT.rolledByOne, { name });
 
-/** Draw the strip of recent rolls. */
+/**
+ * Return the key of a roll in `RollValidity`. It has all that is verified, so that a node cannot
+ * change a roll and keep its check mark.
+ *
+ * @param {Partial<Roll>} [roll]
+ */
+export const rollKey = ({ serial, number, dice, payouts } = {}) =>
+  JSON.stringify([serial, number, dice, payouts]);
+
+/**
+ * Draw the strip of recent rolls.
+ *
+ * @param {Game} game
+ */
 export function drawHistory(game) {
-  const rollItem = ({ number, dice, outcome }) => {
-    const validity = game.rollValidity.get(number);
+  /** @param {Roll} roll */
+  const rollItem = (roll) => {
+    const { number, dice, outcome } = roll;
+    const validity = game.rollValidity.get(rollKey(roll));
     const attributes = {
       class: validity === true ? `${outcome} verified` : outcome,
       title: validity && (validity === true ? TEXT.verified : rolledBy(validity.house)),
@@ -45,26 +61,50 @@ export function drawHistory(game) {
   patch($("history"), game.recentRolls.slice(-HISTORY_ROLLS).map(rollItem));
 }
 
+/** @param {number[]} dice */
 const smallDice = (dice) =>
   h(
     "span.small-dice",
     dice.map((n) => die(n)),
   );
 
-/** Return [player index, net] for each player who won or lost on a roll, largest win first. */
+/**
+ * Return [player index, net] for each player who won or lost on a roll, largest win first.
+ *
+ * @param {RollView} roll
+ */
 export function netsOf({ payouts }) {
+  /** @type {Map<number, number>} */
   const nets = new Map();
   for (const { player, chips } of payouts) nets.set(player, (nets.get(player) ?? 0) + chips);
   return [...nets].filter(([, net]) => net).sort(([, a], [, b]) => b - a);
 }
 
-const proofCache = new Map(); // Keyed by table id and request path.
+/**
+ * @typedef {object} ProofEntry
+ * @property {?number[]} dice
+ * @property {[number, Bytes][]} secrets
+ * @property {string} message
+ * @property {Bytes} [proof]
+ * @property {number} [epoch]
+ */
 
-/** Return the cache entry for a roll's proof. `refresh` is called once a new entry has loaded. */
+/** @type {Map<string, ProofEntry>} Keyed by table id and request path. */
+const proofCache = new Map();
+
+/**
+ * Return the cache entry for a roll's proof. `refresh` is called once a new entry has loaded.
+ *
+ * @param {string} chain
+ * @param {number} serial
+ * @param {number} number
+ * @param {() => void} refresh
+ */
 function loadProof(chain, serial, number, refresh) {
-  const path = `rolls/${number}?session=${serial}`;
+  const path = /** @type {const} */ (`rolls/${number}?session=${serial}`);
   const key = `${chain} ${path}`;
   if (!proofCache.has(key)) {
+    /** @type {ProofEntry} */
     const entry = { dice: null, secrets: [], message: "" };
     proofCache.set(key, entry);
     request("GET", path).then((reply) => {
@@ -80,22 +120,32 @@ function loadProof(chain, serial, number, refresh) {
       refresh();
     });
   }
-  return proofCache.get(key);
+  return /** @type {ProofEntry} */ (proofCache.get(key));
 }
 
-/** Return the elements that list a roll's secrets, with a button that verifies the dice. */
+/**
+ * Return the elements that list a roll's secrets, with a button that verifies the dice.
+ *
+ * @param {Game} game
+ * @param {number} number
+ * @param {() => void} refresh
+ */
 export function fairnessSection(game, number, refresh) {
-  const { serial, game: gameName } = game.recentRolls.at(-1);
+  if (!game.recentRolls.length) return null; // The rolls can be gone while the sheet is open.
+  const { serial, game: gameName } = game.recentRolls[game.recentRolls.length - 1];
   const entry = loadProof(game.chain, serial, number, refresh);
-  const dice = game.recentRolls.find((roll) => roll.number === number)?.dice ?? entry.dice;
+  const roll = game.recentRolls.find((recent) => recent.number === number);
+  const dice = roll?.dice ?? entry.dice;
   // The page knows only the current validators, so it cannot name those of an earlier epoch.
   const { epoch, names } = game.validatorSet;
   const isCurrentEpoch = (entry.epoch ?? epoch) === epoch;
+  /** @param {number} dealer */
   const secretLabel = (dealer) => {
     const name = isCurrentEpoch && names[dealer];
     if (!name) return fill(TEXT.fairness.unnamedSecret, { n: dealer + 1 });
     return name === game.myName ? TEXT.fairness.mySecret : fill(TEXT.fairness.secret, { name });
   };
+  /** @param {[number, Bytes]} secret */
   const secretItem = ([dealer, bytes]) =>
     h(
       "li",
@@ -105,12 +155,12 @@ export function fairnessSection(game, number, refresh) {
   const verify = async () => {
     entry.message = TEXT.fairness.verifying;
     refresh();
-    const roll = game.recentRolls.find((recent) => recent.number === number);
+    /** @type {Partial<Awaited<ReturnType<typeof verifyRoll>>>} */
     const { error, proof, isValid, house } = roll
       ? await verifyRoll(game.chain, roll, game.oldestProvable)
       : entry;
     if (error !== undefined) entry.message = error || TEXT.blocked.disconnected;
-    else {
+    else if (proof && dice) {
       const recomputed = diceFromProof(proof, { serial, number, dice, game: gameName });
       const matches = isValid !== false && String(recomputed) === String(dice);
       const valid = typeof house === "string" ? "validAlone" : "valid";
@@ -120,7 +170,10 @@ export function fairnessSection(game, number, refresh) {
     refresh();
   };
   // A set never shrinks to one validator, but it may have grown since the roll.
-  const house = names.length === 1 ? names[0] : game.rollValidity?.get(number)?.house;
+  const house =
+    names.length === 1
+      ? names[0]
+      : /** @type {{house?: string}} */ (game.rollValidity?.get(rollKey(roll)))?.house;
   const isSolo = house !== undefined || entry.secrets.length === 1;
   const source = !isSolo ? "shared" : house ? "house" : "formerHouse";
   return [
@@ -140,7 +193,12 @@ export function fairnessSection(game, number, refresh) {
   ];
 }
 
-/** Return [title, ...elements] that list each player's wins and losses on a roll. */
+/**
+ * Return [title, ...elements] that list each player's wins and losses on a roll.
+ *
+ * @param {Game} game
+ * @param {number} number
+ */
 function payoutSection(game, number) {
   const roll = game.recentRolls.find((recent) => recent.number === number);
   const title = fill(roll ? TEXT.rollSheet.title : TEXT.rollSheet.shortTitle, {
@@ -149,16 +207,19 @@ function payoutSection(game, number) {
     total: roll && total(roll.dice),
   });
   if (!roll) return [title];
+  /** @type {Map<number, Api<"PayoutView">[]>} */
   const byPlayer = new Map();
   for (const payout of roll.payouts) {
     if (!byPlayer.has(payout.player)) byPlayer.set(payout.player, []);
-    byPlayer.get(payout.player).push(payout);
+    byPlayer.get(payout.player)?.push(payout);
   }
+  /** @param {Api<"PayoutView">} payout */
   const payoutText = ({ name, chips, moved_to: movedTo }) => {
     const [bet] = describeBet(game, name);
     if (movedTo) return fill(TEXT.rollSheet.moved, { bet, n: movedTo.split(" ").pop() });
     return chips ? `${bet} ${signed(chips)}` : fill(TEXT.rollSheet.returned, { bet });
   };
+  /** @param {[number, Api<"PayoutView">[]]} entry */
   const playerItem = ([player, payouts]) =>
     h(
       "li",
@@ -166,7 +227,7 @@ function payoutSection(game, number) {
       ": ",
       formatList(payouts.map(payoutText)),
     );
-  const validity = game.rollValidity.get(number);
+  const validity = game.rollValidity.get(rollKey(roll));
   return [
     title,
     byPlayer.size
@@ -179,6 +240,7 @@ function payoutSection(game, number) {
 
 let selectedRoll = 0; // The number of the roll that the roll sheet shows.
 
+/** @param {number} number */
 function openRollSheet(number) {
   selectedRoll = number;
   openSheet(rollSheet);
@@ -186,6 +248,7 @@ function openRollSheet(number) {
 
 /** Return the recent rolls with each player's result, newest first. A tap selects a roll. */
 function rollList() {
+  /** @param {number[]} entry */
   const result = ([index, net]) =>
     h(
       "b",
@@ -194,6 +257,7 @@ function rollList() {
       h("span.visually-hidden", `${game.names[index]} `),
       signed(net),
     );
+  /** @param {Roll} roll */
   const rollItem = (roll) => {
     const select = () => {
       selectedRoll = roll.number;
@@ -210,6 +274,7 @@ function rollList() {
 }
 
 function rollSheet() {
+  /** @param {"earlier" | "later"} id @param {number} delta */
   const navButton = (id, delta) => {
     const target = selectedRoll + delta;
     const select = () => {

@@ -1,11 +1,21 @@
 /** @file Handles taps, long presses and keys on the betting areas, and the shooter's swipe. */
 
-import { openSheet, toast } from "../../lib/dialog.js";
+import { toast } from "../../lib/dialog.js";
 import { $ } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
-import { betSheet, openMyBets, openOddsSheet } from "./bet_sheets.js";
-import { onToolButton, placeBet, selectChip, selectTool, takeDown, tool } from "./betting.js";
+import { roomOn, roundStake } from "./amounts.js";
+import { openBetSheet, openMyBets, openOddsSheet } from "./bet_sheets.js";
+import {
+  chip,
+  isKnownStake,
+  onToolButton,
+  placeBet,
+  selectChip,
+  selectTool,
+  takeDown,
+  tool,
+} from "./betting.js";
 import { CHIPS } from "./chips.js";
 import { areaOf } from "./model.js";
 import { closedReason } from "./next_step.js";
@@ -16,6 +26,7 @@ const LONG_PRESS_MS = 480;
 const SWIPE_PX = 60; // Far more than a finger slips during a tap.
 const SWIPE_AREAS = ".may-throw :is(#dice, #primary, #felt:not(.scrolls))"; // As in roll.css.
 
+/** @param {string} name */
 function onBetTap(name) {
   const selected = tool;
   if (selected) selectTool(null);
@@ -23,11 +34,18 @@ function onBetTap(name) {
   // A line bet cannot grow once the point is set, so a tap on it asks for its odds.
   const lineOdds = game.point && game.myBets[name] && { pass: "odds", dont: "lay" }[name];
   if (lineOdds && game.areas.has(lineOdds)) return openOddsSheet([lineOdds]);
-  const hasOdds = game.areas.get(name).flat && !closedReason(game, name) && !$("sheet").open;
-  return hasOdds ? openOddsSheet([name]) : placeBet(name);
+  const hasOdds = game.areas.get(name)?.flat && !closedReason(game, name) && !$("sheet").open;
+  if (hasOdds) return openOddsSheet([name]);
+  // The node says how much fits, so the player has to see a lower amount before it is signed.
+  const [n, room] = [roundStake(game, name, chip), roomOn(game, name)];
+  return room > 0 && room < n ? openBetSheet(name, n) : placeBet(name);
 }
 
-/** Offer odds on the viewer's bets that have traveled to a number. */
+/**
+ * Offer odds on the viewer's bets that have traveled to a number.
+ *
+ * @param {number} number
+ */
 function onLaneTap(number) {
   if (tool) selectTool(null);
   const odds = [...game.areas.values()].filter(
@@ -38,32 +56,48 @@ function onLaneTap(number) {
   return hasMovedBet ? openMyBets() : toast(fill(TEXT.odds.emptyLane, { n: number }));
 }
 
-/** Apply a tool to a betting area. If it holds only bets that moved there, list them instead. */
+/**
+ * Apply a tool to a betting area. If it holds only bets that moved there, list them instead.
+ *
+ * @param {string} toolName
+ * @param {string} name
+ */
 function applyTool(toolName, name) {
   const stakes = game.displayedBets;
-  if (toolName === "explain") return openSheet(() => betSheet(name));
-  if (stakes[name]) return toolName === "press" ? placeBet(name, stakes[name]) : takeDown(name);
+  if (toolName === "explain") return openBetSheet(name);
+  const stake = stakes[name];
+  if (stake && toolName === "down") return takeDown(name);
+  if (stake) {
+    const isAsTapped = isKnownStake(name, stake) && stake <= roomOn(game, name);
+    return isAsTapped || closedReason(game, name) ? placeBet(name, stake) : openBetSheet(name);
+  }
   return Object.keys(stakes).some((bet) => areaOf(bet) === name)
     ? openMyBets()
     : toast(TEXT.noBetHere);
 }
 
-const targetBet = (event) => event.target.closest?.("[data-bet]")?.dataset.bet;
-const targetLane = (event) => event.target.closest?.("[data-lane]")?.dataset.lane;
+/** @type {(event: Event, selector: string) => Found} */
+const closest = ({ target }, selector) =>
+  target instanceof Element ? target.closest(selector) : null;
+/** @param {Event} event */
+const targetBet = (event) => closest(event, "[data-bet]")?.dataset.bet;
+/** @param {Event} event */
+const targetLane = (event) => closest(event, "[data-lane]")?.dataset.lane;
 let isGesture = false; // The current or last touch is a long press or a swipe, and so no tap.
+/** @type {?PointerEvent} */
 let swipeStart = null;
+/** @type {Timer} */
 let longPressTimer;
 
 addEventListener("pointerdown", (event) => {
   const name = targetBet(event);
   isGesture = false;
-  const isOnSwipeArea = event.target instanceof Element && event.target.closest(SWIPE_AREAS);
-  swipeStart = event.isPrimary && isOnSwipeArea ? event : null; // Two fingers zoom.
+  swipeStart = event.isPrimary && closest(event, SWIPE_AREAS) ? event : null; // Two fingers zoom.
   clearTimeout(longPressTimer);
   if (name) {
     longPressTimer = setTimeout(() => {
       isGesture = true;
-      openSheet(() => betSheet(name));
+      openBetSheet(name);
     }, LONG_PRESS_MS);
   }
 });
@@ -107,7 +141,9 @@ document.addEventListener("click", (event) => {
   else if (name) onBetTap(name);
 });
 
+/** @type {Record<string, string>} */
 const TOOL_KEYS = { i: "explain", p: "press", Delete: "down" };
+/** @type {Record<string, number[]>} */
 const ARROW_KEYS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 
 document.addEventListener("keydown", (event) => {
@@ -115,17 +151,23 @@ document.addEventListener("keydown", (event) => {
   const name = targetBet(event);
   if (!(name || targetLane(event)) || event.ctrlKey || event.metaKey || event.altKey) return;
   if (event.key in ARROW_KEYS) {
-    nearestBet(event.target, ARROW_KEYS[event.key])?.focus();
+    nearestBet(/** @type {Element} */ (event.target), ARROW_KEYS[event.key])?.focus();
     event.preventDefault();
   } else if (/^[1-5]$/.test(event.key)) selectChip(CHIPS[Number(event.key) - 1]);
   else if (event.key === "u") onToolButton("undo");
   else if (name && event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], name);
 });
 
-/** Return the bet button nearest to `current` in the direction [x, y], or null if there is none. */
+/**
+ * Return the bet button nearest to `current` in the direction [x, y], or null if there is none.
+ *
+ * @param {Element} current
+ * @param {number[]} direction
+ */
 function nearestBet(current, [x, y]) {
   const from = current.getBoundingClientRect();
   const scope = $("sheet").open ? $("sheet") : $("table");
+  /** @param {Element} button */
   const distance = (button) => {
     const to = button.getBoundingClientRect();
     const forward = x
@@ -140,7 +182,7 @@ function nearestBet(current, [x, y]) {
       : Math.max(0, to.left - from.right, from.left - to.right);
     return forward < -3 ? Infinity : forward + 3 * sideways + Math.abs(to.left - from.left) / 1000;
   };
-  const nearest = [...scope.querySelectorAll(".bet, [data-lane]")]
+  const nearest = /** @type {HTMLElement[]} */ ([...scope.querySelectorAll(".bet, [data-lane]")])
     .filter((button) => button !== current && button.offsetParent)
     .map((button) => ({ button, distance: distance(button) }))
     .sort((a, b) => a.distance - b.distance)[0];

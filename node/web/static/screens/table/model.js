@@ -12,7 +12,11 @@ import { outcomesOf } from "./calls.js";
 
 export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
 
-/** Return the game model for a `PageState` (docs/openapi.json). */
+/**
+ * Return the game model for a `PageState` (docs/openapi.json).
+ *
+ * @param {TableState} state
+ */
 export function buildGame({
   host,
   chain,
@@ -148,13 +152,24 @@ export function buildGame({
   };
 }
 
-/** Return the URL of the QR code for phones, which changes with its link; or "" if there is none. */
+/**
+ * Return the URL of the QR code for phones, which changes with its link; or "" if there is none.
+ *
+ * @param {Game} game
+ */
 export function qrSource({ guestAddress: address, guestInvite: invite, siteLink }) {
   if (isOnSite || !(address || siteLink)) return "";
   return `guests.svg?${new URLSearchParams(siteLink ? { link: siteLink } : { invite, address })}`;
 }
 
-/** Return a key of `TEXT.playerStatus`, which is also the player's CSS class. */
+/**
+ * Return a key of `TEXT.playerStatus`, which is also the player's CSS class.
+ *
+ * @param {PlayerView} player
+ * @param {boolean} isShooter
+ * @param {boolean} isOffline
+ * @returns {"offline" | "watching" | "shooter" | "sitting-out" | "ready" | "betting"}
+ */
 function playerStatus(player, isShooter, isOffline) {
   if (isOffline) return "offline";
   if (!player.seated) return "watching";
@@ -166,10 +181,14 @@ function playerStatus(player, isShooter, isOffline) {
 /**
  * Return {reason, previous} if the shooter has changed since the last roll, otherwise null.
  * `before` is the previous game model.
+ *
+ * @param {Game} game
+ * @param {?Game} before
+ * @returns {Game["shooterChange"]}
  */
 export function detectShooterChange(game, before) {
   const [previous, current] = [before?.shooter, game.shooter];
-  if (!previous || !current || before.session !== game.session || before.rolls !== game.rolls)
+  if (!previous || !current || before?.session !== game.session || before.rolls !== game.rolls)
     return null;
   if (previous.name === current.name) return before.shooterChange;
   const previousNow = game.players.find((player) => player.name === previous.name);
@@ -181,8 +200,13 @@ export function detectShooterChange(game, before) {
     : null;
 }
 
-/** Return the other players' stakes as {bet name: [[player name, stake], ...]}. */
+/**
+ * Return the other players' stakes as {bet name: [[player name, stake], ...]}.
+ *
+ * @param {TableView} view
+ */
 function otherPlayersBets(view) {
+  /** @type {Record<string, [string, number][]>} */
   const stakes = {};
   view.players.forEach((player, index) => {
     if (index === view.me) return;
@@ -191,8 +215,14 @@ function otherPlayersBets(view) {
   return stakes;
 }
 
-/** Return a player's net win (negative for a loss) on a roll, by betting area. */
+/**
+ * Return a player's net win (negative for a loss) on a roll, by betting area.
+ *
+ * @param {RollView} roll
+ * @param {number} player
+ */
 function winningsByArea(roll, player) {
+  /** @type {Stakes} */
   const winnings = {};
   for (const payout of roll.payouts) {
     if (payout.player === player && payout.chips)
@@ -201,7 +231,11 @@ function winningsByArea(roll, player) {
   return winnings;
 }
 
-/** Return the betting area that displays a bet. Come bets and their odds sit on the box number. */
+/**
+ * Return the betting area that displays a bet. Come bets and their odds sit on the box number.
+ *
+ * @param {string} name
+ */
 export function areaOf(name) {
   const [word, number] = name.split(" ");
   return number && ["come", "dontcome", "odds", "layodds", "put", "putodds"].includes(word)
@@ -212,8 +246,12 @@ export function areaOf(name) {
 /**
  * Return {bet name: payout} for the viewer's bets from the most recent roll that resolved any.
  * Bets that are on the layout now are left out.
+ *
+ * @param {TableView} view
+ * @param {Api<"BetView">[]} bets
  */
 function lastResolvedBets(view, bets) {
+  /** @param {Api<"PayoutView">} payout */
   const isResolved = (payout) =>
     payout.player === view.me &&
     payout.stake &&
@@ -227,22 +265,39 @@ function lastResolvedBets(view, bets) {
   return Object.fromEntries(resolved.map((payout) => [payout.name, payout]));
 }
 
-/** Return the viewer's stakes by bet name, with the pending changes already applied. */
+/**
+ * Return the viewer's stakes by bet name, with the pending changes already applied.
+ *
+ * @param {Game} game
+ * @param {Pending} pending
+ * @returns {Stakes}
+ */
 export function withPendingBets(game, pending) {
+  /** @type {[string, number][]} */
   const changed = Object.entries(pending).map(([name, change]) => [name, change.chips]);
   const stakes = { ...game.myBets, ...Object.fromEntries(changed) };
   return Object.fromEntries(Object.entries(stakes).filter(([, chips]) => chips > 0));
 }
 
-/** Return the name of the odds bet that goes with the viewer's line bet. */
+/**
+ * Return the name of the odds bet that goes with the viewer's line bet.
+ *
+ * @param {Game} game
+ */
 export const lineOddsBet = (game) => (game.myBets.dont && !game.myBets.pass ? "lay" : "odds");
 
 // The owner's server is on the same computer, so being unreachable this long means it has exited.
 const EXPIRED_AFTER_MS = 5_000;
 const LOST_AFTER_MS = 15_000; // Enough for a guest's page to try three servers that do not answer.
 
-/** Return "reconnecting", or "expired" or a guest's "lost" once the viewer has to act; else "". */
+/**
+ * Return "reconnecting", or "expired" or a guest's "lost" once the viewer has to act; else "".
+ *
+ * @param {Game} game
+ * @returns {"" | "reconnecting" | "expired" | "lost"}
+ */
 export function outageOf({ connectionError, disconnectedAt = Infinity }) {
+  /** @type {[number, "expired" | "lost"]} */
   const [limitMs, key] = isOwner ? [EXPIRED_AFTER_MS, "expired"] : [LOST_AFTER_MS, "lost"];
   if (!connectionError) return "";
   return performance.now() - disconnectedAt > limitMs ? key : "reconnecting";

@@ -7,9 +7,18 @@ import { outageOf } from "./model.js";
 import { rollWaitText } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
-/** Return [label, rule] of a bet. Falls back to the node's wording if `TEXT` has none. */
+/** @typedef {keyof typeof TEXT.step} Step */
+/** @typedef {[step: Step, placeholders?: object, secondary?: Step | false]} NextStep */
+
+/**
+ * Return [label, rule] of a bet. Falls back to the node's wording if `TEXT` has none.
+ *
+ * @param {Game} game
+ * @param {string} name
+ */
 export function describeBet({ hasPuck, areas, pointNumbers, bar }, name) {
   const [word, ...numbers] = name.split(" ");
+  /** @type {Record<string, string | false | undefined>} */
   const aliases = numbers.length
     ? { odds: "comeodds", layodds: "dontcomeodds" }
     : { lay: "layodds", pass: pointNumbers.includes(11) && "craplessPass" };
@@ -23,7 +32,11 @@ export function describeBet({ hasPuck, areas, pointNumbers, bar }, name) {
   return [fill(label, { n }), fill(texts[1], { n, bar })];
 }
 
-/** Return why the viewer cannot place any bet now, or "" if betting is open. */
+/**
+ * Return why the viewer cannot place any bet now, or "" if betting is open.
+ *
+ * @param {Game} game
+ */
 export function blockedReason(game) {
   if (game.isInOtherTab) return TEXT.status.otherTab[0];
   if (game.connectionError) return TEXT.blocked.disconnected;
@@ -35,15 +48,24 @@ export function blockedReason(game) {
   return game.isSeated ? "" : TEXT.blocked.notSeated;
 }
 
-/** Return why the viewer cannot add chips to the named bet now, or "" if the bet is open. */
+/**
+ * Return why the viewer cannot add chips to the named bet now, or "" if the bet is open.
+ *
+ * @param {Game} game
+ * @param {string} name
+ */
 export function closedReason(game, name) {
   if (blockedReason(game)) return blockedReason(game);
-  const { closed_reason: reason, max_bet: max } = game.areas.get(name);
+  const { closed_reason: reason, max_bet: max } = /** @type {BettingArea} */ (game.areas.get(name));
   if (reason && max) return fill(TEXT.maxBet, { n: max });
   return reason && (TEXT.betClosed[name] ?? `${capitalize(reason)}.`);
 }
 
-/** Return true if the viewer's bets allow a roll. Pending changes to a line bet count. */
+/**
+ * Return true if the viewer's bets allow a roll. Pending changes to a line bet count.
+ *
+ * @param {Game} game
+ */
 function hasBetToRoll({ hasPuck, point, hasShooterBet, rollAllowedMs, myBets, displayedBets }) {
   const hasBets = Object.keys(displayedBets).length > 0;
   if (!hasPuck) return hasBets;
@@ -55,12 +77,12 @@ function hasBetToRoll({ hasPuck, point, hasShooterBet, rollAllowedMs, myBets, di
 /**
  * Choose what the primary button, and possibly the secondary button, should offer.
  *
- * @param {object} game The game model.
+ * @param {Game} game The game model.
  * @param {object} ui State that only the page has.
  * @param {number} ui.chip The selected chip value.
- * @param {?string} ui.tool The selected tool, if any.
+ * @param {?keyof typeof TEXT.toolPrompt} ui.tool The selected tool, if any.
  * @param {boolean} ui.hasBetSinceRoll Whether the viewer has bet since the last roll.
- * @returns {Array} [key in `TEXT.step`, placeholder values, key of the secondary step].
+ * @returns {NextStep}
  */
 export function nextStep(game, ui) {
   if (ui.tool) return ["tool", { prompt: TEXT.toolPrompt[ui.tool] }];
@@ -75,14 +97,23 @@ export function nextStep(game, ui) {
   return bettingStep(game, ui);
 }
 
-/** Like `nextStep`, for a seated player while betting is open. */
+/**
+ * Like `nextStep`, for a seated player while betting is open.
+ *
+ * @param {Game} game
+ * @param {{chip: number, hasBetSinceRoll: boolean}} ui
+ * @returns {NextStep}
+ */
 function bettingStep(game, { chip, hasBetSinceRoll }) {
   const myBets = game.displayedBets;
   const hasBets = Object.keys(myBets).length > 0;
+  /** @param {string} name */
   const stake = (name) => suggestedStake(game, name, chip);
   const canBet = [...game.areas.keys()].some((name) => affordableStake(game, name));
   const isShort =
-    !canBet || (game.hasPuck && availableChips(game) < game.areas.get("pass").min_bet);
+    !canBet ||
+    (game.hasPuck &&
+      availableChips(game) < /** @type {BettingArea} */ (game.areas.get("pass")).min_bet);
   if (!hasBets && isShort && game.rebuy) return ["rebuy", { n: game.rebuy }];
   if (!hasBets && !canBet) return ["outOfChips"];
   if (game.pausedBy) return ["pausedByPlayer"];
@@ -97,8 +128,11 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
 
   const repeatable = repeatableBets(game);
   if ((game.decision || !game.hasPuck) && !hasBetSinceRoll && repeatable.length) {
-    const text = ([name, n]) => fill(TEXT.placed, { n, bet: describeBet(game, name)[0] });
-    return ["repeat", { bets: repeatable.map(text).join(", ") }, skipStep];
+    // A list of bets would be cut off, and hide what the tap costs.
+    const n = repeatable.reduce((total, [, chips]) => total + chips, 0);
+    const count = repeatable.length;
+    const bet = count > 1 ? fill(TEXT.betCount, { count }) : describeBet(game, repeatable[0][0])[0];
+    return ["repeat", { bets: fill(TEXT.placed, { n, bet }) }, skipStep];
   }
   if (!game.hasPuck && !hasBets) return ["tapBet", {}, skipStep];
   if (game.hasPuck && !game.point && !myBets.pass && !myBets.dont && stake("pass"))
@@ -116,10 +150,11 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
   if (game.mayPassDice) return ["passDice"];
   if (game.isReady) return ["waiting", {}, stayStep];
   const isKnown = game.shooter && !game.shooter.me && !game.isShooterTentative;
-  return ["ready", { shooter: isKnown ? fill(TEXT.isShooter, game.shooter) : "" }, stayStep];
+  return ["ready", { shooter: isKnown ? fill(TEXT.isShooter, { ...game.shooter }) : "" }, stayStep];
 }
 
 // A tap that was meant for one of these steps is also right for the others.
+/** @type {NextStep[2][]} */
 const ROLL_STEPS = ["roll", "rollAnyway", "rollSoon", "mayRollSoon"];
 const TAP_GUARD_MS = 500;
 
@@ -128,7 +163,7 @@ const TAP_GUARD_MS = 500;
  * probably meant for the previous action.
  *
  * @param {{actions: string, enabledAt: number}} guard The previous result of this function.
- * @param {Array<?string>} steps The steps now on the primary and secondary buttons.
+ * @param {NextStep[2][]} steps The steps now on the primary and secondary buttons.
  * @param {boolean} causedByTap Whether a tap on one of the buttons caused this update.
  * @returns {{actions: string, enabledAt: number}} `enabledAt` is in `performance.now()` time.
  */

@@ -12,22 +12,28 @@ const PLAYERS_WITHOUT_SCROLLING = 8;
 /** The index of the player whose bets are highlighted on the felt, or -1. */
 export let highlightedIndex = -1;
 
+/** @param {number} index */
 function toggleHighlight(index) {
   highlightedIndex = index === highlightedIndex ? -1 : index;
   redraw();
 }
 
-/** Draw the players in seat order. The big screen lists them by net result. */
+/**
+ * Draw the players in seat order. The big screen lists them by net result.
+ *
+ * @param {Game} game
+ */
 export function drawPlayers(game) {
   if (!game.players.some((player) => player.index === highlightedIndex)) highlightedIndex = -1;
   const isCrowded = game.players.length > PLAYERS_WITHOUT_SCROLLING;
   const players = [...game.players];
   if (isBigScreen) players.sort((a, b) => b.net - a.net);
-  else if (isCrowded) players.sort((a, b) => b.me - a.me);
+  else if (isCrowded) players.sort((a, b) => Number(b.me) - Number(a.me));
   $("players").className = isCrowded ? "crowded" : "";
   patch($("players"), players.map(playerItem));
 }
 
+/** @param {Player} player */
 function playerItem({ name, index, me, status, stack, net }) {
   const shownName = me ? TEXT.you : name;
   const statusText = (me && TEXT.myStatus[status]) || TEXT.playerStatus[status];

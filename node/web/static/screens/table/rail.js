@@ -19,22 +19,33 @@ import {
 } from "./betting.js";
 import { chipTray } from "./chips.js";
 import { blockedReason, nextStep, updateTapGuard } from "./next_step.js";
-import { showThrow } from "./stage.js";
+import { hidesResult, showThrow } from "./stage.js";
 import { countdownOf } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
+/** @import { NextStep, Step } from "./next_step.js" */
+
 let tapGuard = { actions: "", enabledAt: 0 }; // See `updateTapGuard`.
+/** @type {Timer} */
 let tapGuardTimer;
 let isHandlingTap = false; // True while a tap on the primary or secondary button is handled.
 
+let myChips = { available: 0, inPlay: 0 }; // As shown.
+
+/** @type {NextStep[2][]} */
 const THROW_STEPS = ["roll", "rollAnyway"];
 const touchScreen = matchMedia("(pointer: coarse)");
 
-/** Throw the dice if a button offers that. `aim` is from -1 (to the left) to 1 (to the right). */
+/**
+ * Throw the dice if a button offers that. `aim` is from -1 (to the left) to 1 (to the right).
+ *
+ * @param {number} aim
+ */
 export function onSwipe(aim) {
   if ($("table").classList.contains("may-throw")) onStepButton("roll", aim);
 }
 
+/** @param {Step} step @param {number} [aim] */
 function onStepButton(step, aim = undefined) {
   if (performance.now() < tapGuard.enabledAt) return;
   isHandlingTap = true;
@@ -75,7 +86,8 @@ export function drawRail() {
   const mayThrow = THROW_STEPS.includes(step) || THROW_STEPS.includes(secondaryStep);
   $("table").classList.toggle("may-throw", mayThrow);
   const isBlocked = Boolean(blockedReason(game));
-  const toolButton = (name) =>
+  /** @param {[string, string]} tool */
+  const toolButton = ([name, text]) =>
     h(
       "button",
       {
@@ -83,15 +95,16 @@ export function drawRail() {
         "aria-pressed": name in TEXT.toolPrompt ? String(tool === name) : null,
         onclick: () => onToolButton(name),
       },
-      TEXT.tools[name],
+      text,
     );
-  const inPlay = chipsInPlay(game);
+  if (!hidesResult(game)) myChips = { available: availableChips(game), inPlay: chipsInPlay(game) };
+  const { available, inPlay } = myChips;
   const stack = h(
     "p",
-    h("strong", chips(availableChips(game))),
+    h("strong", chips(available)),
     h("span", inPlay ? fill(TEXT.inPlay, { n: inPlay }) : TEXT.chips),
   );
-  const isBroke = step === "rebuy" && !availableChips(game);
+  const isBroke = step === "rebuy" && !available;
   const countdown = !isBlocked && !tool && countdownOf(game);
   const ring = countdown && countdownRing(countdown);
   $("rail").className = isBroke ? "broke" : "";
@@ -100,7 +113,7 @@ export function drawRail() {
     isBroke && h("div", h("h2", TEXT.broke[0]), h("p", TEXT.broke[1])),
     !isBroke && [
       h("div.stack", stack, chipTray(chip, selectChip, isBlocked)),
-      h("div.tools", { inert: isBlocked }, Object.keys(TEXT.tools).map(toolButton)),
+      h("div.tools", { inert: isBlocked }, Object.entries(TEXT.tools).map(toolButton)),
     ],
     h(
       "div.actions",
@@ -136,7 +149,11 @@ export function drawRail() {
 
 let ringStart = { deadline: 0, seconds: 0 }; // The ring is full when a deadline first appears.
 
-/** Return the ring of a countdown. Screen readers get the countdown from the status area. */
+/**
+ * Return the ring of a countdown. Screen readers get the countdown from the status area.
+ *
+ * @param {Countdown} countdown
+ */
 function countdownRing({ deadline, seconds }) {
   if (deadline !== ringStart.deadline) ringStart = { deadline, seconds };
   const circle = { cx: 20, cy: 20, r: 18 };
@@ -151,6 +168,7 @@ function countdownRing({ deadline, seconds }) {
   );
 }
 
+/** @param {Step} step */
 export function performStep(step, aim = 0.5) {
   switch (step) {
     case "playHere":

@@ -2,11 +2,10 @@
  * @file Animates a roll: the dice tumble from the throw until their result is known, and then the
  * chips move.
  *
- * The animations only illustrate. The table below them is always current, and they run in a layer
- * that takes no taps. All of them end within 1.45 s of the result.
+ * The animations run in a layer that takes no taps. All of them end within 1.45 s of the result.
  */
 
-import { $, h, patch } from "../../lib/dom.js";
+import { $, h, patch, redraw } from "../../lib/dom.js";
 import { die } from "../../lib/icons.js";
 import { colorOf, playerClass } from "../../lib/player.js";
 import { shortAmount } from "./chips.js";
@@ -17,7 +16,11 @@ const LANDING_MS = 350; // The least time in which a spinning die comes to rest.
 const AFTER_LANDING_MS = 800; // The dice are shown and put away while the chips move.
 const SPIN_MS = 1800;
 const SPIN_DEGREES = [1440, 1080, 360]; // Around x, y and z. Whole turns, so that the spin repeats.
-/** The rotation around x and y that turns each face of the cube in roll.css to the viewer. */
+/**
+ * The rotation around x and y that turns each face of the cube in roll.css to the viewer.
+ *
+ * @type {Record<number, number[]>}
+ */
 const FACE_DEGREES = { 1: [0, 0], 2: [-90, 0], 3: [0, -90], 4: [0, 90], 5: [90, 0], 6: [0, 180] };
 const MOVING_CHIPS_MAX = 32;
 
@@ -27,15 +30,24 @@ const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 let tumbling = [];
 let thrownAt = 0;
 let landsAt = 0;
+/** @type {?Animation} Runs from a result until its dice lie still. */
+let landing = null;
 let elementCount = 0; // A new id makes `patch` create a new element, which has no animations.
 
 /** Return the animation time in ms. It is constant within a redraw, so animations start together. */
 const now = () => Number(document.timeline.currentTime);
 
+/** Return true while dice with a known result are still moving. A redraw follows. */
+export const isLanding = () => landing !== null && landing.playState !== "finished";
+
 /** Return the milliseconds until the dice of the latest result lie still. */
 export const msUntilLanded = () => Math.max(0, landsAt - now());
 
-/** Return a point of an element in the layer's pixels, which the big screen zooms. */
+/**
+ * Return a point of an element in the layer's pixels, which the big screen zooms.
+ *
+ * @param {Element} element
+ */
 function pointOf(element, across = 0.5, down = 0.5) {
   const [box, layer] = [element, $("motion")].map((each) => each.getBoundingClientRect());
   const scale = $("motion").offsetWidth / layer.width;
@@ -50,16 +62,27 @@ const at = ([x, y], scale = 1) => `translate(${x}px, ${y}px) scale(${scale})`;
 const turned = ([x, y, z]) =>
   `rotateX(14deg) rotateY(-10deg) rotateZ(${z}deg) rotateX(${x}deg) rotateY(${y}deg)`;
 
-/** Draw new elements in a part of the layer, in place of its old ones, and return them. */
+/**
+ * Draw new elements in a part of the layer, in place of its old ones, and return them.
+ *
+ * @param {string} part
+ * @param {Child[]} nodes
+ */
 function spawn(part, nodes) {
   patch(
     $(part),
     nodes.map((node) => h("div", { id: `moving-${elementCount++}` }, node)),
   );
-  return [...$(part).children];
+  return /** @type {HTMLElement[]} */ ([...$(part).children]);
 }
 
-/** Empty a part of the layer when an animation of one of its current elements finishes. */
+/**
+ * Empty a part of the layer when an animation of one of its current elements finishes.
+ *
+ * @param {string} part
+ * @param {Element} element
+ * @param {Animation} animation
+ */
 function clearAfter(part, element, animation) {
   animation.onfinish = () => element.isConnected && patch($(part));
 }
@@ -78,6 +101,7 @@ export function tumble(count, aim) {
   tumbling = spawn("thrown", Array(count).fill(h("div.cube", faces))).map((element, index) => {
     const place = index - (count - 1) / 2;
     const scatter = Math.random() / 8;
+    /** @param {number} across @param {number} down @param {number} spread @param {number} scale */
     const step = (across, down, spread, scale) => {
       const [x, y] = pointOf($("felt"), 0.5 + across * aim, down);
       return at([x + place * spread * size, y], scale);
@@ -91,7 +115,7 @@ export function tumble(count, aim) {
       { transform: step(0.08, 0.4 + scatter, 1.4, 1), opacity: 1 },
     ];
     element.animate(path, { duration: FLIGHT_MS, fill: "forwards" });
-    const spin = element.firstElementChild.animate(
+    const spin = element.children[0].animate(
       { transform: [turned([0, 0, 0]), turned(SPIN_DEGREES)] },
       { duration: SPIN_MS, iterations: Infinity, iterationStart: Math.random() },
     );
@@ -105,18 +129,23 @@ export function stopTumbling() {
   tumbling = [];
 }
 
-/** Let the dice come to rest on `faces`, and then move to their place above the felt. */
+/**
+ * Let the dice come to rest on `faces`, and then move to their place above the felt.
+ *
+ * @param {number[]} faces
+ */
 export function land(faces) {
   tumble(faces.length, 0.5); // The result can arrive without any news of the throw.
   const duration = Math.max(LANDING_MS, thrownAt + FLIGHT_MS - now());
   landsAt = now() + duration;
   if (reducedMotion.matches) return stopTumbling();
   tumbling.splice(0).forEach(({ element, spin }, index) => {
-    const from = SPIN_DEGREES.map((degrees) => degrees * spin.effect.getComputedTiming().progress);
+    const progress = spin.effect?.getComputedTiming().progress ?? 0;
+    const from = SPIN_DEGREES.map((degrees) => degrees * progress);
     const rest = [...FACE_DEGREES[faces[index]], index % 2 ? 11 : -8];
     const to = rest.map((degrees, axis) => degrees + 360 * Math.ceil(from[axis] / 360 + 0.5));
     spin.cancel();
-    element.firstElementChild.animate(
+    element.children[0].animate(
       { transform: [turned(from), turned(to)] },
       { duration, easing: "cubic-bezier(0.3, 0.5, 0.5, 1)", fill: "forwards" },
     );
@@ -130,22 +159,36 @@ export function land(faces) {
     clearAfter("thrown", element, leaving);
     home.animate({ opacity: [0, 0] }, duration + AFTER_LANDING_MS);
   });
+  if (isLanding()) return; // A quick series of rolls must not put off the redraw.
+  landing = $("thrown").animate(null, duration);
+  landing.onfinish = redraw;
 }
 
-/** Keep an element that tells the result invisible until the dice have landed. */
+/**
+ * Keep an element that tells the result invisible until the dice have landed.
+ *
+ * @param {?Element} element
+ */
 export function revealOnLanding(element) {
   if (reducedMotion.matches) return;
+  /** @type {EffectTiming} */
   const timing = { delay: msUntilLanded(), duration: 200, fill: "backwards" };
   element?.animate({ opacity: [0, 1] }, timing);
 }
 
+/** @param {...(?HTMLElement)} elements */
 const firstShown = (...elements) => elements.find((element) => element?.offsetParent);
 
-/** Return a player's chip on a bet, or else the nearest thing to it that the screen shows. */
+/**
+ * Return a player's chip on a bet, or else the nearest thing to it that the screen shows.
+ *
+ * @param {string} name
+ * @param {string} color
+ */
 function chipOn(name, color) {
   const isInLane = areaOf(name) !== name;
   const own = $(isInLane ? `lane-${name.split(" ")[1]}` : `bet-${name.replaceAll(" ", "-")}`);
-  const line = $({ odds: "bet-pass", lay: "bet-dont" }[name]);
+  const line = $({ odds: "bet-pass", lay: "bet-dont" }[name] ?? "");
   const area = firstShown(own, line, $("more")) ?? $("felt");
   return firstShown(area.querySelector(`.chips .${color.split(" ")[0]}`)) ?? area;
 }
@@ -154,6 +197,9 @@ function chipOn(name, color) {
  * Rake in the losing chips of a roll, and slide each win to its bet and on to its owner.
  *
  * Call this while the felt still shows the bets from before the roll.
+ *
+ * @param {RollView} roll
+ * @param {number} myIndex
  */
 export function moveChips({ payouts }, myIndex) {
   if (reducedMotion.matches) return;
@@ -162,13 +208,16 @@ export function moveChips({ payouts }, myIndex) {
     .sort((a, b) => Number(b.player === myIndex) - Number(a.player === myIndex))
     .slice(0, MOVING_CHIPS_MAX)
     .map((payout) => ({ ...payout, color: playerClass(colorOf(payout.player)) }));
+  /** @param {{chips: number, color: string}} move */
   const chip = ({ chips, color }) =>
     h(`b.my-chip ${color}`, `${chips > 0 ? "+" : ""}${shortAmount(Math.abs(chips))}`);
   spawn("paid", moves.map(chip)).forEach((element, index) => {
     const { name, player, chips, color } = moves[index];
     const bank = pointOf($("felt"), 0.5, 0);
     const bet = pointOf(chipOn(name, color));
+    /** @type {Found} */
     const stack = player === myIndex ? document.querySelector("#rail .stack strong") : null;
+    /** @type {Found} */
     const seat = document.querySelector(`#players [data-seat="${player}"]`);
     const owner = pointOf(firstShown(stack, seat) ?? $("felt"));
     const raked = [
@@ -183,7 +232,8 @@ export function moveChips({ payouts }, myIndex) {
       { transform: at(owner, 1.1), opacity: 1, offset: 0.92 },
     ];
     const end = { transform: at(chips > 0 ? owner : bank, 0.5), opacity: 0 };
-    const timing = { delay: msUntilLanded(), duration: AFTER_LANDING_MS, fill: "both" };
+    /** @type {EffectTiming} */
+    const timing = { duration: AFTER_LANDING_MS, fill: "both" };
     clearAfter("paid", element, element.animate([...(chips > 0 ? paid : raked), end], timing));
   });
 }

@@ -8,23 +8,52 @@ import { die } from "../../lib/icons.js";
 import { handLength } from "./calls.js";
 import { drawHistory } from "./history.js";
 import { drawPlayers } from "./players.js";
-import { land, moveChips, msUntilLanded, revealOnLanding, stopTumbling, tumble } from "./roll.js";
+import {
+  isLanding,
+  land,
+  moveChips,
+  msUntilLanded,
+  revealOnLanding,
+  stopTumbling,
+  tumble,
+} from "./roll.js";
 import { countdownOf, statusOf } from "./stickman.js";
 import { TEXT } from "./texts.js";
+
+/** @typedef {ReturnType<typeof statusOf>} Status */
+/**
+ * @typedef {object} Shown
+ * @property {string} chain
+ * @property {number} rolls
+ * @property {number} landed
+ * @property {boolean} isOut
+ * @property {string} turn
+ * @property {number} [seconds]
+ */
 
 const HOT_ROLLS = 6; // A hand glows from this length on.
 const HOTTEST_ROLLS = 18;
 export const LAST_SECONDS = 3;
 
-/** What the previous call of `drawStage` showed. Cues announce the changes. */
-let shown = null;
+/** @type {Shown} What the previous call of `drawStage` showed. Cues announce the changes. */
+let shown;
 /** The viewer's last throw. `height` is that of its block, and 0 if the table has refused it. */
 let myThrow = { chain: "", rolls: 0, aim: 0, height: 0 };
+let hand = 0; // The length of the hand, as shown.
+let hasUnshownPayouts = false;
+
+/**
+ * Return true while the chips, the puck and the history stay as they were, so that they do not give
+ * away the result of the moving dice. A new bet ends this, because its chip must appear at once.
+ *
+ * @param {Game} game
+ */
+export const hidesResult = (game) => isLanding() && !game.hasBetSinceRoll;
 
 /**
  * Let the dice tumble at once, while the table decides on the viewer's throw.
  *
- * @param {any} game
+ * @param {Game} game
  * @param {Promise<number>} answer The height of the block that accepts the throw, or 0.
  * @param {number} aim The direction, from -1 (to the left) to 1 (to the right).
  */
@@ -36,13 +65,21 @@ export async function showThrow({ chain, rolls }, answer, aim) {
   redraw();
 }
 
-/** Return true if the dice have been thrown and their result is not known. */
+/**
+ * Return true if the dice have been thrown and their result is not known.
+ *
+ * @param {Game} game
+ */
 function areDiceOut(game) {
   const isMine = myThrow.chain === game.chain && myThrow.rolls === game.rolls;
   return !game.earlyRoll && (game.rolling || (isMine && game.height < myThrow.height));
 }
 
-/** Draw everything above the felt. */
+/**
+ * Draw everything above the felt.
+ *
+ * @param {Game} game
+ */
 export function drawStage(game) {
   const status = statusOf(game);
   const before = shown?.chain === game.chain ? shown : null;
@@ -59,14 +96,18 @@ export function drawStage(game) {
   $("table").classList.toggle("my-turn", Boolean(shown.turn));
   drawStatus(game, status, isNewRoll);
   drawDice(game);
-  drawHistory(game);
-  drawPlayers(game);
   animateRoll(game, before ?? shown);
+  hasUnshownPayouts = before !== null && (hasUnshownPayouts || game.rolls > before.rolls);
+  if (!hidesResult(game)) drawOutcome(game);
   // A big screen that only watches is silent: it often runs beside a player's tab.
   if (before && hasControls) playCues(game, status, before);
 }
 
-/** Return "" if the viewer is not the shooter, "awaited" if the others wait, or else "shooter". */
+/**
+ * Return "" if the viewer is not the shooter, "awaited" if the others wait, or else "shooter".
+ *
+ * @param {Game} game
+ */
 function turnOf(game) {
   if (!game.shooter?.me || game.isShooterTentative || game.hasEnded) return "";
   const others = game.players.filter((player) => !player.me);
@@ -75,6 +116,7 @@ function turnOf(game) {
   return isAwaited && !game.rolling && !game.isPaused ? "awaited" : "shooter";
 }
 
+/** @param {Game} game @param {Shown} before */
 function animateRoll(game, before) {
   const roll = game.earlyRoll ?? game.recentRolls.at(-1);
   const isStuck = game.connectionError || game.waitingFor.length || game.isInOtherTab;
@@ -83,13 +125,9 @@ function animateRoll(game, before) {
     land(roll.dice);
     revealOnLanding($("status"));
   } else stopTumbling();
-  if (game.rolls > before.rolls && game.recentRolls.length) {
-    $("table").style.setProperty("--landing", `${msUntilLanded()}ms`);
-    revealOnLanding($("history").lastElementChild);
-    moveChips(game.recentRolls.at(-1), game.myIndex);
-  }
 }
 
+/** @param {Game} game @param {Status} status @param {Shown} before */
 function playCues(game, { net }, before) {
   if (shown.isOut && !before.isOut) cue("throw");
   if (shown.landed > before.landed) cue("roll");
@@ -99,9 +137,11 @@ function playCues(game, { net }, before) {
   }
   if (shown.turn !== before.turn && (!before.turn || shown.turn === "awaited")) cue("turn");
   const hasToAct = game.isSeated && (!game.isReady || shown.turn);
-  if (hasToAct && shown.seconds !== before.seconds && shown.seconds <= LAST_SECONDS) cue("tick");
+  if (hasToAct && shown.seconds !== before.seconds && Number(shown.seconds) <= LAST_SECONDS)
+    cue("tick");
 }
 
+/** @param {Game} game @param {Status} status @param {boolean} isNewRoll */
 function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
   $("versions").hidden = !game.versionNotice;
   patch(
@@ -116,14 +156,14 @@ function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
   patch($("hint"), h("b", { class: net < 0 && "down" }, result), ` ${hint}`);
 }
 
+/** @param {Game} game */
 function drawDice(game) {
   const roll = shown.isOut ? null : (game.earlyRoll ?? game.recentRolls.at(-1));
   const dice = roll?.dice ?? (game.hasPuck ? [0, 0] : [0, 0, 0]);
-  const hand = game.hasPuck ? handLength(game.recentRolls) : 0;
   const heat = Math.min(1, Math.max(0, hand - HOT_ROLLS + 1) / (HOTTEST_ROLLS - HOT_ROLLS + 1));
   // The page knows only the recent rolls, and the hand may have begun before them.
   const n = hand === game.recentRolls.length && hand < game.rolls ? `${hand}+` : hand;
-  $("table").style.setProperty("--heat", heat);
+  $("table").style.setProperty("--heat", String(heat));
   patch(
     $("dice"),
     dice.map((face, index) => die(face, `die-${shown.landed}-${index}`)),
@@ -131,6 +171,21 @@ function drawDice(game) {
   );
   const blank = shown.isOut ? TEXT.diceOut : TEXT.fairness.noRolls;
   $("dice").setAttribute("aria-label", roll ? formatList(dice) : blank);
+}
+
+/**
+ * Draw the parts that tell the last roll's result, and move its chips.
+ *
+ * @param {Game} game
+ */
+function drawOutcome(game) {
+  hand = game.hasPuck ? handLength(game.recentRolls) : 0;
+  drawDice(game);
+  drawHistory(game);
+  drawPlayers(game);
+  const roll = game.recentRolls.at(-1);
+  if (hasUnshownPayouts && roll) moveChips(roll, game.myIndex);
+  hasUnshownPayouts = false;
   $("puck").className = game.point ? "is-on" : "";
   patch(
     $("puck"),

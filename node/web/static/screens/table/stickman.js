@@ -12,6 +12,7 @@ const AUTO_ROLL_SECONDS = 10; // The automatic roll is counted down only in its 
 /**
  * Return the texts above the felt.
  *
+ * @param {Game} game
  * @returns {{headline: string, result: string, hint: string, net: number, isCall: boolean}}
  *   `result` states `net`, the viewer's win or loss on the last roll, or is "". `isCall` is true if
  *   the headline is a stickman's call with a hint that fits on one line.
@@ -32,7 +33,11 @@ export function statusOf(game) {
   return { headline, result: hidesResult ? "" : result, hint, net, isCall: !key };
 }
 
-/** Return the time left or, once it is up, "Last shooter". It is "" in an open-ended game. */
+/**
+ * Return the time left or, once it is up, "Last shooter". It is "" in an open-ended game.
+ *
+ * @param {Game} game
+ */
 export function clockText({ minutesLeft: n, hasPuck }) {
   if (n === 0) return TEXT.clock[hasPuck ? "lastHand" : "lastRoll"];
   return n ? fill(TEXT.clock.left, { n }) : "";
@@ -40,13 +45,18 @@ export function clockText({ minutesLeft: n, hasPuck }) {
 
 let lastCall = { chain: "", rolls: 0 }; // When this page first saw that time is up.
 
-/** Return true from the moment that time is up until the dice are out again. */
+/**
+ * Return true from the moment that time is up until the dice are out again.
+ *
+ * @param {Game} game
+ */
 function isLastCall({ minutesLeft, rolling, chain, rolls }) {
   if (minutesLeft !== 0 || rolling) return false;
   if (lastCall.chain !== chain) lastCall = { chain, rolls };
   return lastCall.rolls === rolls;
 }
 
+/** @param {Game} game */
 function callOf(game) {
   if (isLastCall(game)) return `${clockText(game)}!`;
   return stickmanCall({
@@ -56,7 +66,12 @@ function callOf(game) {
   });
 }
 
-/** Return the sentence below the call. It is shorter if it shares its line with a `result`. */
+/**
+ * Return the sentence below the call. It is shorter if it shares its line with a `result`.
+ *
+ * @param {Game} game
+ * @param {string} result
+ */
 function hintOf(game, result) {
   if (game.rolling) return TEXT.hint.noMoreBets;
   if (isLastCall(game) && game.hasPuck && !result) return TEXT.hint.lastHand;
@@ -75,10 +90,15 @@ function hintOf(game, result) {
   }
   if (!shooter) return TEXT.hint.placeBets;
   const verb = game.decision && game.decision !== "sevenOut" ? "keepsDice" : "hasDice";
-  return fill(TEXT.hint[shooter.me ? `${verb}Me` : verb], values);
+  return fill(TEXT.hint[shooter.me ? /** @type {const} */ (`${verb}Me`) : verb], values);
 }
 
-/** Return [headline, hint] for a key in `TEXT.status`. */
+/**
+ * Return [headline, hint] for a key in `TEXT.status`.
+ *
+ * @param {Game} game
+ * @param {keyof typeof TEXT.status} key
+ */
 function noticeTexts(game, key) {
   const values = { ...game, name: formatList(game.waitingFor) };
   return TEXT.status[key].map((text) => fill(text, values));
@@ -88,7 +108,8 @@ function noticeTexts(game, key) {
  * Return the running countdown, or null: first the time to bet, then the last seconds before the
  * automatic roll. `deadline` is in milliseconds on the table's clock.
  *
- * @returns {?{kind: "betting" | "autoRoll", seconds: number, deadline: number}}
+ * @param {Game} game
+ * @returns {?Countdown}
  */
 export function countdownOf(game) {
   const isStopped = game.isPaused || game.rolling || game.hasEnded || game.waitingFor.length;
@@ -101,14 +122,22 @@ export function countdownOf(game) {
   return { kind: isBetting ? "betting" : "autoRoll", seconds, deadline };
 }
 
-/** Return the names of the other players who are neither ready, sitting out, nor the shooter. */
+/**
+ * Return the names of the other players who are neither ready, sitting out, nor the shooter.
+ *
+ * @param {Game} game
+ */
 const playersStillBetting = (game) =>
   game.players
     .filter((player) => !(player.isReady || player.staysReady || player.sitsOut))
     .filter((player) => !player.me && player !== game.shooter)
     .map((player) => player.name);
 
-/** Return the caption that shows the shooter which players are still betting, and for how long. */
+/**
+ * Return the caption that shows the shooter which players are still betting, or else the wait.
+ *
+ * @param {Game} game
+ */
 export function rollWaitText(game) {
   const stillBetting = playersStillBetting(game);
   const s = Math.ceil(msUntil(game.rollAllowedMs) / 1000);
@@ -121,7 +150,11 @@ export function rollWaitText(game) {
     : "";
 }
 
-/** Return the key in `TEXT.status` of the notice that replaces the call, or "" during play. */
+/**
+ * Return the key in `TEXT.status` of the notice that replaces the call, or "" during play.
+ *
+ * @param {Game} game
+ */
 function noticeKey(game) {
   if (game.isInOtherTab) return "otherTab";
   if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";

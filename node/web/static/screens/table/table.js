@@ -23,7 +23,7 @@ import {
   dropConfirmedChanges,
   forgetBets,
   hasBetSinceRoll,
-  onlyTappedStakes,
+  isKnownStake,
   pending,
   startBettingRound,
 } from "./betting.js";
@@ -40,12 +40,13 @@ import { drawFelt, smallScreen, wideScreen } from "./felt.js";
 import "./input.js";
 import { detectShooterChange, withPendingBets } from "./model.js";
 import { drawRail, performStep } from "./rail.js";
-import { drawStage } from "./stage.js";
+import { drawStage, hidesResult } from "./stage.js";
 import { TEXT } from "./texts.js";
 
 const SECOND_MS = 1000;
 
-let countdownTimer; // Redraws once a second while one of the table's timers is running.
+/** @type {Timer} Redraws once a second while one of the table's timers is running. */
+let countdownTimer;
 // A guest who returns to the tab or reconnects is seated again, in case the seat has timed out.
 let shouldSit = !isOwner;
 document.addEventListener("visibilitychange", () => (shouldSit ||= !isOwner && !document.hidden));
@@ -59,16 +60,19 @@ export function updateModel() {
     countdownTimer = setTimeout(redraw, Math.min(...remaining.map((ms) => ms % SECOND_MS)) + 1);
   game.displayedBets = withPendingBets(game, pending);
   game.hasBetSinceRoll = hasBetSinceRoll;
-  if (!isOwner) game.resolvedBets = onlyTappedStakes(game.resolvedBets);
+  game.resolvedBets = Object.fromEntries(
+    Object.entries(game.resolvedBets).filter(([name, { stake }]) => isKnownStake(name, stake)),
+  );
 }
 
 export function drawTable() {
   drawStage(game);
-  drawFelt(game, pending, () => openSheet(moreBetsSheet));
-  if (isBigScreen) drawBigScreen();
-  else drawRail();
+  if (!hidesResult(game)) drawFelt(game, pending, () => openSheet(moreBetsSheet));
+  if (!isBigScreen) drawRail();
+  else if (!hidesResult(game)) drawBigScreen();
   // A swipe that has to scroll the felt into view must not throw the dice.
   if ($("table").classList.contains("may-throw")) {
+    /** @param {HTMLElement} element */
     const scrolls = (element) => element.scrollHeight > element.clientHeight + 1;
     $("felt").classList.toggle("scrolls", [$("felt"), document.documentElement].some(scrolls));
   }
@@ -91,7 +95,11 @@ function forgetTable() {
   closeSheet();
 }
 
-/** Follow the table's state until the page closes. `onDisconnect` is called after each failure. */
+/**
+ * Follow the table's state until the page closes. `onDisconnect` is called after each failure.
+ *
+ * @param {() => void} onDisconnect
+ */
 export async function connect(onDisconnect) {
   shouldSit ||= !isTableScreen && (hasShownLobby || app.practice);
   for (const size of [smallScreen, wideScreen])

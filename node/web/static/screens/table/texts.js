@@ -61,6 +61,7 @@ export const TEXT = {
   withOddsOff: "odds {n} off",
   dontComeMark: "DC",
   highlightBets: "highlight bets",
+  /** @type {Record<string, string>} */
   combinationNumbers: { horn: "2, 3, 11, 12", ce: "craps or 11", hilo: "2 or 12" },
   shooterChange: {
     left: "{previous} left.",
@@ -96,7 +97,7 @@ export const TEXT = {
     tool: ["{prompt}", "Or tap here to cancel"],
     rolling: ["Rolling…", ""],
   },
-  rollWait: { forPlayers: "Waiting up to {s}s for {name}", forTimer: "In {s}s" },
+  rollWait: { forPlayers: "Waiting for {name}", forTimer: "In {s}s" },
   tools: { undo: "Undo", repeat: "Repeat", press: "Press", down: "Take down", explain: "Explain" },
   toolPrompt: {
     press: "Tap a bet to double it",
@@ -111,6 +112,7 @@ export const TEXT = {
     offline: "offline",
     watching: "watching",
   },
+  /** @type {Record<string, string>} */
   myStatus: { "sitting-out": "sit out" },
   you: "You",
   chips: "chips",
@@ -142,17 +144,18 @@ export const TEXT = {
   pending: "pending",
   otherBets: "Other players",
   placeBet: "Bet {n}",
-  pressBet: "Press it",
+  pressBet: "Press by {n}",
   takeDown: "Take it down",
   takenDown: "Bet taken down.",
   nothingToUndo: "Nothing to undo.",
+  betCount: "{count} bets",
   nothingToRepeat: "No bets to repeat yet.",
   noBetHere: "You have no bet here.",
   notEnoughChips: "You don’t have enough chips.",
   rounded: "Rounded to {n} for a full payout.",
-  capped: "Bet {n} instead of {chip}. Max bet here is {max}.",
   placed: "{n} on {bet}",
   // Why one bet is closed, by the name of the bet.
+  /** @type {Record<string, string>} */
   betClosed: {
     pass: "Pass opens again on the next come-out roll.",
     dont: "Don’t Pass opens again on the next come-out roll.",
@@ -205,6 +208,7 @@ export const TEXT = {
     offExplained: "A bet that is off stays on the table, but can’t win or lose.",
   },
   // The winning totals. The node lists the numbers of inside, outside and across.
+  /** @type {Record<string, string>} */
   combinations: {
     horn: "2, 3, 11, 12",
     ce: "Any craps and 11",
@@ -212,6 +216,7 @@ export const TEXT = {
     world: "Horn and any 7",
     hardways: "Hard 4, 6, 8, 10",
   },
+  /** @type {Record<string, string>} */
   groups: {
     combinations: "Several bets in one tap",
     hard: "Hardways: this pair before a 7",
@@ -231,6 +236,7 @@ export const TEXT = {
     repeater: "Repeaters: the number repeats before a 7",
   },
   // [label, rule] by the first word of the bet's name.
+  /** @type {Record<string, string[]>} */
   bets: {
     pass: [
       "Pass line",

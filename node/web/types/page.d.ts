@@ -1,0 +1,111 @@
+/** @file The types that several of the web UI's modules share. They are global, and never served. */
+import type { VNode as VirtualNode } from "../static/lib/dom.js";
+import type { linkedTable } from "../static/lib/site.js";
+import type { Outcome } from "../static/screens/table/calls.js";
+import type { buildGame } from "../static/screens/table/model.js";
+import type { readBlock } from "../static/verify/finality.js";
+
+type Handler<E> = ((event: E) => unknown) | false;
+
+declare global {
+  /* ---- Drawing ---- */
+
+  type VNode = VirtualNode;
+  /** What can be drawn. Null, undefined, false and "" draw nothing. */
+  type Child = VNode | string | number | false | null | undefined | Child[];
+  type FieldEvent = Event & { target: HTMLInputElement };
+  type OnClick = (event: MouseEvent) => unknown;
+  /** The attributes and event handlers of a virtual element. */
+  interface Properties {
+    id?: string;
+    onclick?: Handler<MouseEvent>;
+    onchange?: Handler<FieldEvent>;
+    oninput?: Handler<FieldEvent>;
+    [attribute: string]: string | number | boolean | null | undefined | Handler<never>;
+  }
+  /** The result of `querySelector`, for a selector that only HTML elements match. */
+  type Found = HTMLElement | null;
+  /** The class of the element with an id. */
+  type ElementWithId<Id> = Id extends "sheet" | "confirm"
+    ? HTMLDialogElement
+    : Id extends "reset-link" | "rule-minutes"
+      ? HTMLInputElement
+      : HTMLElement;
+  type Timer = ReturnType<typeof setTimeout> | undefined;
+
+  /* ---- State ---- */
+
+  /** `isOffline` is set while the page cannot reach the lobby. */
+  type App = Api<"AppState"> & { isOffline?: boolean };
+  /** A server of the API. The object is replaced whenever the page switches servers. */
+  type Server = { url: string; requests: AbortController };
+  type TableState = PageState & { server: Server };
+  /** The table in the link, which every page on a static site has once it has started. */
+  type LinkedTable = NonNullable<typeof linkedTable>;
+  /** What a screen is drawn from. */
+  type State = { app: App; game: Game };
+
+  /** The part of the game model that follows from the node's state. */
+  type NodeGame = ReturnType<typeof buildGame>;
+  /** The game model. */
+  interface Game extends NodeGame {
+    /** The viewer's stakes with the pending changes. */
+    displayedBets: Stakes;
+    /** By `rollKey`. */
+    rollValidity: Map<string, Validity>;
+    isInOtherTab?: boolean;
+    hasBetSinceRoll: boolean;
+    /** Shown, but not settled. */
+    earlyRoll?: { number: number; dice: number[]; outcome: Outcome } | null;
+    verificationFailed?: boolean;
+    shooterChange?: ShooterChange | null;
+    /** In `performance.now()` time. */
+    disconnectedAt?: number;
+  }
+  type Player = NodeGame["players"][number];
+  type Roll = NodeGame["recentRolls"][number];
+  type ShooterChange = { reason: "left" | "passed"; previous: Player };
+  /** Null without a proof. `house` made a valid roll alone, and so could have chosen it. */
+  type Validity = boolean | null | { house: string };
+  /** Chips by bet name. */
+  type Stakes = Record<string, number>;
+  /** Unconfirmed changes by bet name: the new stake, the open requests, and the latest block. */
+  type Pending = Record<string, { chips: number; inFlight: number; height: number }>;
+  type Countdown = { kind: "betting" | "autoRoll"; seconds: number; deadline: number };
+  /** A line of a ledger. `row` is its index in the standings. */
+  type Ranked = Api<"PlayerStanding"> & { row: number; isMe: boolean };
+
+  /* ---- Verification ---- */
+
+  /** The shapes in lib/bet_codes.js. */
+  type GameCodes = {
+    name: string;
+    defaults: Record<string, number | number[]>;
+    kinds: (BetKind & { bets: [name: string, number: number, step: number, more?: BetExtras][] })[];
+  };
+  type BetKind = { kind: number; group: string; limits: string };
+  type BetExtras = { flat?: string; win?: number; exactStep?: number };
+
+  type Bytes = Uint8Array<ArrayBuffer>;
+  type ByteList = Uint8Array | number[];
+  type Encodable = number | bigint | string | Uint8Array | Encodable[];
+  /** Decoded CBOR or JSON, or a caught error. Its reader checks the shape, or throws. */
+  // biome-ignore lint/suspicious/noExplicitAny: This is the boundary at which no type is known.
+  type Decoded = any;
+  /** The validators of one epoch. `seed` decides the order of their turns as the leader. */
+  type Validators = { table: Bytes; epoch: number; keys: Bytes[]; names: string[]; seed: Bytes };
+  type ValidatorSet = Pick<Validators, "epoch" | "names">;
+  /** `chips` has each player's net win, by the player's index. */
+  type SettledRoll = {
+    serial: number;
+    number: number;
+    dice: number[];
+    chips: Record<string, number>;
+    seed: string;
+  };
+  type VerifiedBlock = ReturnType<typeof readBlock> & {
+    house: string | null;
+    newestSet: ValidatorSet;
+  };
+  type BlockResult = Partial<VerifiedBlock & Failure & { invalid: string }>;
+}

@@ -1,0 +1,38 @@
+"""Serves the static site on loopback."""
+
+import ssl
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+from bench.servers import LOOPBACK, Authority
+from node.web.site import write_site
+
+
+class FileHandler(SimpleHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"  # Otherwise each file costs two TLS handshakes.
+
+    def handle(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        with suppress(OSError):  # Chromium rejects the certificate once before it accepts it.
+            super().handle()
+
+
+@contextmanager
+def serving_site(authority: Authority, directory: Path) -> Iterator[str]:
+    """Yield the address of a site that is served over https, below the root of its origin."""
+    write_site(directory / "craps")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*authority.issue(LOOPBACK))
+    handler = partial(FileHandler, directory=directory)
+    with ThreadingHTTPServer((LOOPBACK, 0), handler) as server:
+        server.socket = context.wrap_socket(
+            server.socket, server_side=True, do_handshake_on_connect=False
+        )
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield f"https://{LOOPBACK}:{server.server_port}/craps/"
+        finally:
+            server.shutdown()

@@ -1,0 +1,231 @@
+"""What an unmodified page from the static site signs and shows for a node that lies to it."""
+
+import json
+import re
+from collections.abc import AsyncGenerator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from pathlib import Path
+from queue import Queue
+from typing import Any
+
+import pytest
+import trio
+from playwright.sync_api import Locator, Page, expect
+
+from bench.servers import Server
+from consensus.crypto.signing import parse_envelope
+from consensus.encoding import decode_as
+from node.game.craps.bets import CrapsBet
+from node.game.craps.params import CrapsParams
+from node.game.operations import PlaceBet, PlaceBets, Ready
+from node.network.site_link import site_link
+from node.replica.mempool import ActionBody
+from node.storage.internet import InternetOptions
+from node.web.guests import GuestServer
+from node.web.http import EventStream, Request, Response
+from tests.node.web.apps import TIMEOUT_SECONDS
+from tests.node.web.guest_host import GuestHost, hosting_lobby
+from tests.node.web.test_guest_failover import bet_on_field
+from tests.node.web.test_lobby_page import ask_for_seat, shows
+from tests.node.web.test_site import phone, site  # noqa: F401  (fixtures)
+
+pytestmark = pytest.mark.extended
+
+HONEST_API = GuestServer.handle_api
+Forge = Callable[[Any], object]
+
+
+class Liar:
+    """The modified part of the host's node, and Ben's page, which reaches it through a broker.
+
+    Attributes:
+        replies: The false reply to each kind of request, such as "actions".
+        requests: The requests that got a false reply.
+    """
+
+    def __init__(self, page: Page) -> None:
+        self.page = page
+        self.replies: dict[str, object] = {}
+        self.requests: Queue[Request] = Queue()
+        self._lie: tuple[int, Forge] = (0, lambda _state: None)
+
+    async def answer(self, server: GuestServer, request: Request) -> Response | EventStream:
+        kind = request.path.split("/")[3]
+        if kind in self.replies:
+            self.requests.put(request)
+            return Response(200, json.dumps(self.replies[kind]).encode())
+        if kind == "table" and request.headers.get("accept") == "text/event-stream":
+            return EventStream(self._states(server, replace(request, headers={})))
+        return await HONEST_API(server, request)
+
+    async def _states(self, server: GuestServer, request: Request) -> AsyncGenerator[bytes, None]:
+        while True:
+            response = await HONEST_API(server, request)
+            assert isinstance(response, Response)
+            if response.status == 200:
+                state, (number, forge) = json.loads(response.body), self._lie
+                state["view"]["table"] = f"Lie {number}"
+                forge(state)
+                yield json.dumps(state).encode()
+            await trio.sleep(0.25)
+
+    def tell(self, forge: Forge) -> None:
+        """Change every state from now on, and wait until the page shows one."""
+        self._lie = (self._lie[0] + 1, forge)
+        expect(self.page.locator("#bar")).to_contain_text(f"Lie {self._lie[0]}")
+
+    def signed_by(self, button: Locator) -> object:
+        """Tap a button, and return the operation of the next action that the page has signed."""
+        button.click()
+        envelope = parse_envelope(self.requests.get(timeout=TIMEOUT_SECONDS).body)
+        (operation,) = decode_as(envelope.payload, ActionBody).operations
+        expect(self.page.locator(".my-chip.pending")).to_have_count(0)
+        return operation
+
+
+@pytest.fixture
+def liar(
+    phone: Page,  # noqa: F811
+    site: str,  # noqa: F811
+    mosquitto: Server,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> Iterator[Liar]:
+    """Ben is seated at a table whose only node has not lied yet."""
+    liar, done = Liar(phone), trio.Event()
+    monkeypatch.setattr(GuestServer, "handle_api", lambda *arguments: liar.answer(*arguments))  # noqa: PLW0108  (it must bind)
+    started: Queue[tuple[GuestHost, str, trio.lowlevel.TrioToken]] = Queue()
+
+    async def run() -> None:
+        internet = InternetOptions(enabled=True, relays=(mosquitto.url,), site=site)
+        async with hosting_lobby(tmp_path / "anna", internet, 5 * TIMEOUT_SECONDS) as host:
+            place = await host.node.place()
+            link = site_link(place.internet, place.group.identity, place.group.secret)
+            started.put((host, link, trio.lowlevel.current_trio_token()))
+            await done.wait()
+
+    with ThreadPoolExecutor(1) as thread:  # Playwright's event loop occupies this thread.
+        running = thread.submit(trio.run, run)
+        host, link, loop = started.get(timeout=TIMEOUT_SECONDS)
+        try:
+            phone.goto(link)
+            shows(ask_for_seat(phone, "Ben"), "You’re in, Ben.")
+            trio.from_thread.run(host.start_game, trio_token=loop)
+            phone.locator("#primary", has_text="on Pass").wait_for()
+            yield liar
+        finally:
+            loop.run_sync_soon(done.set)
+        running.result()
+
+
+def with_bets(stakes: dict[str, int], resolved: dict[str, int] | None = None) -> Forge:
+    """Return the lie that Ben has these stakes, and that the last roll took the `resolved` ones."""
+
+    def forge(state: Any) -> None:
+        view = state["view"]
+        bets = [{"name": name, "stake": stake} for name, stake in stakes.items()]
+        view["players"][view["me"]] |= {"bets": bets, "stack": 1_000}
+        lost = [
+            {"player": view["me"], "name": name, "chips": -stake, "stake": stake, "vig": 0}
+            for name, stake in (resolved or {}).items()
+        ]
+        view["recent_rolls"] = [{"serial": 0, "number": 1, "dice": [1, 1], "payouts": lost}]
+
+    return forge
+
+
+def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
+    def swap_bets(state: Any) -> None:
+        any_craps = {"kind": CrapsBet.ANY_CRAPS, "number": 0}
+        for area in state["betting_areas"]:
+            area.update(any_craps, min_bet=500, step=500, max_bet=500)
+        for combination in state["combinations"]:
+            part = any_craps | {"name": "anycraps", "chips": 250}
+            combination.update(parts=[part, part], min_units=9)
+        with_bets({"field": -495}, {"anycraps": 50})(state)
+
+    def on_field(chips: int) -> PlaceBet:
+        return PlaceBet(0, CrapsBet.FIELD, 0, chips, roll=1)
+
+    def assert_nothing_to_repeat() -> None:
+        page.locator("#tool-repeat").click()
+        expect(page.locator("body > .toast")).to_have_text("No bets to repeat yet.")
+
+    page = liar.page
+    field, offer = page.locator("#bet-field"), page.locator("#sheet button.primary")
+    liar.replies["actions"] = [{"height": 0, "refused": "sign it again"}]
+    liar.tell(swap_bets)
+    assert_nothing_to_repeat()
+    assert liar.signed_by(field) == on_field(5)
+    assert liar.signed_by(page.locator("#bet-place-6")) == PlaceBet(0, CrapsBet.PLACE, 6, 6, 1)
+    page.locator("#more").click()
+    hi_lo = liar.signed_by(page.locator(".combinations button:has-text('Hi-Lo')"))
+    assert hi_lo == PlaceBets(0, ((CrapsBet.HORN, 2, 2), (CrapsBet.HORN, 12, 2)), 1)
+    page.keyboard.press("Escape")
+
+    # The number 0 would stand for any roll.
+    liar.tell(lambda state: state["view"].update(rolls=-1))
+    assert liar.signed_by(page.get_by_role("button", name="Done betting")) == Ready(0, roll=1)
+
+    # Only 2 of the chip's 5 seem to fit.
+    liar.tell(with_bets({"field": CrapsParams().field.maximum - 2}))
+    field.click()
+    expect(offer).to_have_text("Press by 2")
+    liar.tell(with_bets({"field": 10}))
+    assert liar.signed_by(offer) == on_field(2)
+
+    # Ben has not tapped this stake, and it changes again under his finger.
+    liar.tell(with_bets({"field": 7}))
+    page.locator("#tool-press").click()
+    field.click()
+    expect(offer).to_have_text("Press by 7")
+    liar.tell(with_bets({"field": 500}))
+    assert liar.signed_by(offer) == on_field(7)
+
+    def with_odds(flat: int) -> Forge:
+        def forge(state: Any) -> None:
+            with_bets({"pass": flat})(state)
+            odds = {"name": "odds", "closed_reason": "", "max_bet": 5 * flat}
+            others = [area for area in state["betting_areas"] if area["name"] != "odds"]
+            state.update(point=6, betting_areas=[*others, others[0] | odds])
+
+        return forge
+
+    liar.tell(with_odds(5))
+    page.locator("#bet-pass").click()
+    expect(offer).to_contain_text("25")
+    liar.tell(with_odds(100))
+    assert liar.signed_by(offer) == PlaceBet(0, CrapsBet.PASS_ODDS, 0, 25, 1)
+
+    # One tap on a false stake does not make all of it Ben's own.
+    liar.replies |= {"actions": [{"height": 1, "refused": ""}], "blocks": {"error": ""}}
+    liar.tell(with_bets({"field": 495}))
+    assert liar.signed_by(field) == on_field(5)
+    for stake in (500, 1):
+        liar.tell(with_bets({}, {"field": stake}))
+        assert_nothing_to_repeat()
+    assert all("blocks" in request.path for request in liar.requests.queue)
+
+
+def test_page_shows_only_the_rolls_and_validators_that_it_has_verified(liar: Liar) -> None:
+    def change_dice(state: Any) -> None:
+        roll = state["view"]["recent_rolls"][-1]
+        roll["dice"] = [die % 6 + 1 for die in roll["dice"]]
+
+    page = liar.page
+    bet_on_field(page, 5)
+    page.locator("#primary", has_text="on Pass").click()
+    page.locator("#primary", has_text="Roll the dice").click()
+    expect(page.locator("#history li")).to_have_attribute("title", re.compile(r"^Rolled by"))
+
+    liar.replies["blocks"] = {"error": "", "newestSet": {"epoch": 1, "names": ["Carl", "Dora"]}}
+    liar.tell(lambda state: state["view"].update(epoch=1))
+    liar.requests.get(timeout=TIMEOUT_SECONDS)
+    liar.tell(lambda _state: None)  # It arrives after that reply.
+    expect(page.locator(".trust")).to_contain_text("is the house here")
+
+    liar.replies.clear()
+    liar.tell(change_dice)
+    expect(page.locator(".trust")).to_contain_text("Verification failed")
+    expect(page.locator("#history li[title]")).to_have_count(0)
