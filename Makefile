@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 PYTEST := $(BIN)/python -m pytest -q
 
-.PHONY: demo test test-all test-extended test-fast test-long test-windows test-bluetooth programs check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots docs clean
+.PHONY: demo test test-all test-extended test-fast test-long test-windows test-dist test-bluetooth programs check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots docs dist clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
@@ -143,6 +143,14 @@ screenshots: programs
 docs: $(VENV)/.dev
 	$(BIN)/python -m tests.docs.build $(or $(DIR),runs/docs)
 
+# One file for this system that needs no Python, in dist/. See CONTRIBUTING.md.
+dist: $(VENV)/.dist
+	$(BIN)/python -m PyInstaller --clean --log-level WARN --workpath $(VENV)/build .ci/standalone/bitcraps.spec
+
+# Builds that file, and the one for Windows under Wine. They then play each other. Needs root.
+test-dist: programs dist $(VENV)/.wine
+	$(BIN)/python -m tests.windows --standalone
+
 $(VENV)/.wine: $(VENV)/.dev
 	@command -v wine >/dev/null || $(BIN)/python -m tests.programs --no-install-recommends wine wine64 binutils
 	@touch $@
@@ -165,6 +173,10 @@ $(VENV)/.test: requirements-test.lock $(VENV)/.runtime
 
 $(VENV)/.dev: requirements-dev.lock $(VENV)/.test
 	$(PIP) install --require-hashes -r requirements-dev.lock
+	@touch $@
+
+$(VENV)/.dist: requirements-dist.lock $(VENV)/.test
+	$(PIP) install --require-hashes -r requirements-dist.lock
 	@touch $@
 
 node_modules/.package-lock.json: package-lock.json

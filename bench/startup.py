@@ -3,6 +3,9 @@
 Run `python -m bench.startup`. It prints the median for each command line, in seconds.
 
 `COMMAND --help` imports the command's module and exits, so it measures that command's imports.
+
+With `--standalone FILE`, it instead starts the app with that file and with the installed command in
+turn, and prints the median times until the link appears. It fails if the file is too slow.
 """
 
 import argparse
@@ -11,8 +14,16 @@ import os
 import statistics
 import subprocess
 import sys
+import sysconfig
+import tempfile
+import time
+from pathlib import Path
+
+import psutil
 
 COMMAND_LINES = ("--help", "host --help", "join --help", "status --help", "run --help")
+STANDALONE_RATIO_MAX = 2
+"""The standalone file, which first unpacks itself, may take this many times as long."""
 REPORT_CPU_TIME = """
 import atexit, sys, time
 atexit.register(lambda: print(time.process_time(), file=sys.stderr))
@@ -31,10 +42,46 @@ def measure_cpu_seconds(command_line: str) -> float:
     return float(process.stderr)
 
 
+def measure_seconds_until_link(program: Path) -> float:
+    """Start the app of a new player, and return the wall-clock time until it prints its link."""
+    with tempfile.TemporaryDirectory() as directory:
+        start = time.perf_counter()
+        with subprocess.Popen(
+            [program, "app", "--no-browser", "--data", Path(directory, "data")],
+            env={**os.environ, "PYTHONDONTWRITEBYTECODE": ""},
+            stdin=subprocess.DEVNULL, stderr=subprocess.PIPE,
+        ) as app:  # fmt: skip
+            if not any(b"http://" in line for line in app.stderr or ()):
+                sys.exit(f"{program} printed no link")
+            seconds = time.perf_counter() - start
+            # The app may be the child of a launcher, which then cleans up and exits by itself.
+            launcher = psutil.Process(app.pid)
+            [launcher, *launcher.children(recursive=True)][-1].terminate()
+            app.communicate()
+    return seconds
+
+
+def compare_standalone(file: Path, runs: range) -> None:
+    programs = (Path(sysconfig.get_path("scripts"), "bitcraps"), file.resolve())
+    for program in programs:  # Fills the caches of bytecode and of the disk.
+        measure_seconds_until_link(program)
+    samples = [[measure_seconds_until_link(program) for program in programs] for _ in runs]
+    installed, standalone = map(statistics.median, zip(*samples, strict=True))
+    figures = {"installed": installed, "standalone": standalone, "ratio": standalone / installed}
+    print(json.dumps({name: round(value, 2) for name, value in figures.items()}))
+    if figures["ratio"] > STANDALONE_RATIO_MAX:
+        sys.exit(f"the ratio must be at most {STANDALONE_RATIO_MAX}")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runs", type=int, default=5, help="runs of each command line")
-    runs = range(parser.parse_args().runs)
+    parser.add_argument("--standalone", type=Path, metavar="FILE", help="what `make dist` built")
+    arguments = parser.parse_args()
+    runs = range(arguments.runs)
+    if arguments.standalone:
+        compare_standalone(arguments.standalone, runs)
+        return
     medians = {
         line: round(statistics.median(measure_cpu_seconds(line) for _ in runs), 3)
         for line in COMMAND_LINES

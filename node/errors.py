@@ -8,6 +8,8 @@ from pathlib import Path
 
 from node.system import quote_path
 
+UNEXPECTED_ERROR = "BitCraps has run into a bug"
+
 
 class ErrorCode(enum.StrEnum):
     """Why a request failed, for programs. Only the last three are worth a retry."""
@@ -19,18 +21,28 @@ class ErrorCode(enum.StrEnum):
     WRONG_METHOD = "wrong_method"
     REFUSED = "refused"
     NO_TABLE = "no_table"
+    INTERNAL = "internal"
     RATE_LIMITED = "rate_limited"
     UNAVAILABLE = "unavailable"
     NODE_ENDED = "node_ended"
 
 
 class OperatorError(Exception):
-    """An error in a request, the configuration, files or environment, shown to the user."""
+    """An error in a request, the configuration, files or environment, shown to the user.
 
-    def __init__(self, message: str, code: ErrorCode = ErrorCode.REFUSED) -> None:
-        """Create an error. The API passes `code` on to its client."""
+    The page can show the message, so it must not name a command or an option.
+
+    Attributes:
+        code: What the API passes on to its client.
+        terminal_text: The message, followed by the hint.
+    """
+
+    def __init__(self, message: str, code: ErrorCode = ErrorCode.REFUSED, hint: str = "") -> None:
+        """Create an error. `hint` is advice that only a terminal shows, such as an option."""
         super().__init__(message)
         self.code = code
+        separator = "; " if ": " in message else ": "
+        self.terminal_text = message + separator + hint if hint else message
 
 
 class RemovedError(OperatorError):
@@ -101,6 +113,12 @@ def unwrap_operator_error(error: BaseException) -> BaseException:
     if not isinstance(error, BaseExceptionGroup) or error.split(OperatorError)[1] is not None:
         return error
     return unwrap_operator_error(error.exceptions[0])
+
+
+def describe_error(error: BaseException) -> str:
+    """Return one line on any error for the player. The details of a bug belong in the log."""
+    error = unwrap_operator_error(error)
+    return printable_line(str(error)) if isinstance(error, OperatorError) else UNEXPECTED_ERROR
 
 
 def install_hint(extra: str) -> str:

@@ -36,6 +36,8 @@ STOP_SIGNAL_NAMES = ("SIGINT", "SIGTERM", "SIGBREAK") if IS_WINDOWS else ("SIGIN
 """The signals that ask a process to stop. Ctrl-Break sends SIGBREAK."""
 PYTHON_COMMAND = "py" if IS_WINDOWS else "python3"
 """What a user types to start Python. On Windows, `python3` may only offer the Microsoft Store."""
+OWN_COMMAND = (sys.executable, "-P", "-m", "node")
+"""Starts this program. Without -P, Python would run a `node.py` in the current directory."""
 BUSY_RETRIES, BUSY_RETRY_SECONDS = 200, 0.01
 """How long Windows may refuse to replace or remove a file because another program has it open.
 Two seconds are enough for a reader or a virus scanner to finish with one of our small files.
@@ -118,6 +120,18 @@ def privacy_problem(path: Path) -> str:
         return ""
     command = f"chmod 600 {quote_path(path)}"
     return f"{path} has mode {mode:04o}, so other users can access it: run `{command}`"
+
+
+def disk_keeps_private(probe: Path, *, by_chmod: bool) -> bool:
+    """Return True if a file that `create_private` has just made is private. FAT has no such files.
+
+    With `by_chmod`, the disk must also obey the `chmod` that `privacy_problem` advises.
+    """
+    if IS_WINDOWS or not by_chmod:
+        return not privacy_problem(probe)
+    with suppress(OSError):  # Some drivers refuse, and others only pretend.
+        probe.chmod(stat.S_IRWXU)
+    return stat.S_IMODE(probe.stat().st_mode) == stat.S_IRWXU
 
 
 def is_own(path: Path) -> bool:

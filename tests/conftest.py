@@ -39,6 +39,9 @@ sys.dont_write_bytecode = False
 os.environ[upnp.DISABLE_VARIABLE] = "1"
 # Nor may they use the built-in relays and STUN servers.
 os.environ[NO_PUBLIC_SERVERS_VARIABLE] = "1"
+# The tests' relays cannot be reached through the developer's proxy.
+for _name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+    del os.environ[_name]
 # A shell script starts background jobs with SIGINT ignored, and their children inherit that.
 # Restore the default handler so that tests can send Ctrl-C to the processes they start.
 signal.signal(signal.SIGINT, signal.default_int_handler)

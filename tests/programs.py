@@ -77,6 +77,8 @@ REQUIREMENTS = {
         {"WebKitWebDriver": "webkit2gtk-driver", "Xvfb": "xvfb"},
     ),
     "servers": Requirement("mosquitto, nats-server, nginx and coturn", SERVER_PACKAGES),
+    "tinyproxy": Requirement("tinyproxy", {"tinyproxy": "tinyproxy-bin"}),
+    "dnsmasq": Requirement("dnsmasq", {"dnsmasq": "dnsmasq-base"}),
     "strace": Requirement(
         "strace, and the permission to trace processes",
         {"strace": "strace"},
@@ -94,6 +96,11 @@ REQUIREMENTS = {
     ),
     "mount-namespaces": Requirement(
         "Linux with unprivileged mount namespaces", {}, lambda: _succeeds("unshare", "-rm", "true")
+    ),
+    "bindfs": Requirement(
+        "bindfs, and the permission to mount it in a mount namespace",
+        {"bindfs": "bindfs"},
+        lambda: _succeeds("unshare", "-rmpf", "bindfs", "-n", "-o", "nonempty", "/mnt", "/mnt"),
     ),
     "dbus-daemon": Requirement("dbus-daemon", {"dbus-daemon": "dbus-daemon"}),
     "systemd-analyze": Requirement("systemd-analyze", {"systemd-analyze": "systemd"}),

@@ -65,6 +65,18 @@ def private_relay(authority: Authority, password: str) -> Iterator[Server]:
             yield server
 
 
+@contextmanager
+def running_tinyproxy(host: str, *settings: str) -> Iterator[Server]:
+    """Run an HTTP proxy on a free port, with further lines for its configuration."""
+    address = Address(host, unused_port(host))
+    with tempfile.TemporaryDirectory() as directory:
+        lines = f"Listen {host}", f"Port {address.port}", "LogLevel Connect", *settings
+        Path(directory, "proxy.conf").write_text("\n".join(lines) + "\n")
+        command = ["tinyproxy", "-d", "-c", "proxy.conf"]
+        with running_server(command, directory, address, f"http://{address}") as server:
+            yield server
+
+
 @pytest.fixture
 def authority(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Authority:
     """A certificate authority that this test and its child processes trust."""

@@ -107,7 +107,7 @@ def test_documented_messages_appear_in_the_source_code(document: str, pattern: s
 
 def all_options(group: click.Group) -> set[str]:
     """Return the option names of all commands in a click group, including nested groups."""
-    options = {"--help", "--version"}
+    options = {"--help", "--version", "--licenses"}  # Only the standalone file has the last one.
     for command in group.commands.values():
         options |= {
             option

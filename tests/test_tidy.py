@@ -57,7 +57,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "consensus/vss": ("consensus.vss", *PROTOCOL),
     "consensus/beacon": ("consensus.beacon", "consensus.evidence", "consensus.vss", *PROTOCOL),
     "consensus/simplex": ("consensus.simplex", "consensus.evidence", *PROTOCOL),
-    "transport/udp": ("transport.udp", "transport.base", "transport.features"),
+    "transport/udp": ("transport.udp", "transport.base", "transport.dns", "transport.features"),
     "transport/ble": (
         "transport.ble",
         "transport.asyncio_thread",
@@ -92,7 +92,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "node/terminal": ("transport.asyncio_thread", *CLIENT),
     "node/bots": ("node.bots", *CLIENT),
     "node/web": ("node.web", "node.terminal", "node.control", *LIFECYCLE),
-    "node/app": ("node.app", "node.web", "node.bots", "node.terminal", "node.control", *LIFECYCLE),
+    "node/app": ("node.app", "node.web", "node.bots", "node.doctor", *CLIENT, *LIFECYCLE),
     "node": ("node", "consensus", "transport"),
     "netsim": ("netsim", "node", "consensus", "transport"),
     "bench": ("bench", "netsim", "node", "consensus", "transport"),

@@ -28,12 +28,14 @@ class LinkFault(enum.StrEnum):
     IDENTITY = "invalid identity signature"
     NOT_ON_ROSTER = "identity is not on the roster"
     SELF = "peer has this node's own identity key"
+    COPY = "peer is another program with this node's identity key"
     TOO_MANY = "too many connections or half-open handshakes"
     BAD_RECORD = "record was altered, replayed or out of order"
     OVERSIZED = "frame length exceeds the limit"
     IDLE_TIMEOUT = "idle timeout: no data received"
     STALLED = "write timeout: the peer is not reading"
     BROKEN = "connection failed or was lost"
+    LOOKUP = "name lookup failed"
     CLOSED = "closed by the peer"
     LOCAL = "closed by this node"
     CRASHED = "handler failed, see the traceback"
@@ -51,6 +53,10 @@ class LinkError(Exception):
 
 class LinkRefused(LinkError):  # noqa: N818  (the base class has the suffix)
     """The connection attempt or the handshake failed, so no link was established."""
+
+
+class PortClosed(LinkRefused):
+    """The address refused a TCP connection: nothing listens there, or a firewall rejects it."""
 
 
 class LinkClosed(LinkError):  # noqa: N818  (the base class has the suffix)
@@ -171,6 +177,11 @@ class Address(NamedTuple):
             return ipaddress.ip_address(self.host).is_loopback
         except ValueError:
             return self.host == "localhost"
+
+    @property
+    def is_name(self) -> bool:
+        """True if the host is a name, and not an IP address."""
+        return ":" not in self.host and not self.host.replace(".", "").isdigit()
 
     @property
     def is_wildcard(self) -> bool:

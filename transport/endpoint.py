@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TypeVar
 
 import trio
@@ -23,8 +24,10 @@ from transport.base import (
     LinkError,
     LinkFault,
     LinkRefused,
+    PortClosed,
     unpack_address,
 )
+from transport.dns import NameLookupError, look_up
 from transport.link import Credentials, Link, open_link
 from transport.stream_carrier import StreamCarrier
 from transport.udp.connection import HELLO_ATTEMPTS_MAX, DatagramStream, UdpListener, connect
@@ -32,6 +35,7 @@ from transport.udp.sockets import SocketAddress
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
+C = TypeVar("C", bound=Link | StreamCarrier | trio.SocketStream)
 
 DIAL_TIMEOUT_SECONDS = 5
 NEXT_ADDRESS_SECONDS = 0.5
@@ -79,19 +83,26 @@ async def dial(
 ) -> Link:
     """Connect to `address` and return an authenticated link.
 
-    Connecting and the handshake each time out after 5 s. If `is_trusted` is False, the address may
-    belong to an uninvolved host, so the attempt sends fewer packets and ends sooner. The other
-    arguments are as in `open_link`.
+    After the lookup of a name, connecting and the handshake each time out after 5 s. If
+    `is_trusted` is False, the address may belong to an uninvolved host, so the attempt sends fewer
+    packets and ends sooner. The other arguments are as in `open_link`.
 
     Raises:
-        LinkRefused: The connection attempt or the handshake failed.
+        LinkRefused: The lookup, the connection attempt or the handshake failed.
     """
-    carrier = await _connect_fastest(address, is_trusted=is_trusted)
+    connect_to = partial(_connect_fastest, remote=str(address), is_trusted=is_trusted)
+    if address.is_name:
+        try:
+            carrier = await dial_first(await look_up(address), connect_to)
+        except NameLookupError as error:
+            raise LinkRefused(LinkFault.LOOKUP, str(error)) from None
+    else:
+        carrier = await connect_to(address)
     return await open_link(carrier, credentials, prologue, roster, counters, initiator=True)
 
 
-async def dial_first(addresses: Sequence[T], dial_one: Callable[[T], Awaitable[Link]]) -> Link:
-    """Dial several addresses of one peer, and return the first link that opens.
+async def dial_first(addresses: Sequence[T], dial_one: Callable[[T], Awaitable[C]]) -> C:
+    """Dial several addresses of one peer, and return the first connection that opens.
 
     The attempts overlap, as in RFC 8305, because some of a computer's addresses are silent from
     any given network. Each starts when the previous one fails or has had `NEXT_ADDRESS_SECONDS`.
@@ -99,7 +110,7 @@ async def dial_first(addresses: Sequence[T], dial_one: Callable[[T], Awaitable[L
     Raises:
         LinkRefused: All attempts failed. This is the error of the last one to fail.
     """
-    links: list[Link] = []
+    links: list[C] = []
     refusal = LinkRefused(LinkFault.BROKEN, "no address was given")
 
     async def attempt(address: T, failed: trio.Event) -> None:
@@ -127,14 +138,14 @@ async def dial_first(addresses: Sequence[T], dial_one: Callable[[T], Awaitable[L
                 await redundant.aclose()
 
 
-async def _connect_fastest(address: Address, *, is_trusted: bool) -> StreamCarrier:
+async def _connect_fastest(address: Address, *, remote: str, is_trusted: bool) -> StreamCarrier:
     """Race a UDP and a TCP connection attempt, and return the first that succeeds.
 
     UDP gets a head start, because it copes better with packet loss and address changes. Neither
     occurs on loopback, so TCP is preferred there for its lower CPU cost.
 
     Raises:
-        LinkRefused: Both attempts failed or timed out.
+        LinkRefused: Both attempts failed or timed out. It is a `PortClosed` if TCP was refused.
     """
     carriers: list[StreamCarrier] = []
     tcp_errors: list[Exception] = []
@@ -169,7 +180,7 @@ async def _connect_fastest(address: Address, *, is_trusted: bool) -> StreamCarri
             on_connected(stream)
 
     def on_connected(stream: trio.SocketStream | DatagramStream) -> None:
-        carriers.append(StreamCarrier(stream, str(address)))
+        carriers.append(StreamCarrier(stream, remote))
         attempts.cancel_scope.cancel()
 
     try:
@@ -186,7 +197,10 @@ async def _connect_fastest(address: Address, *, is_trusted: bool) -> StreamCarri
     if carriers:
         return carriers[0]
     reason = tcp_errors[0] if tcp_errors else f"no response within {timeout} s"
-    raise LinkRefused(LinkFault.BROKEN, f"{address}: {reason}")
+    # trio reports the attempts at a host's addresses as the cause of one error.
+    causes = tcp_errors[0].__cause__ if tcp_errors else None
+    is_closed = isinstance(causes, ExceptionGroup) and causes.subgroup(ConnectionRefusedError)
+    raise (PortClosed if is_closed else LinkRefused)(LinkFault.BROKEN, f"{remote}: {reason}")
 
 
 async def _open_tcp_listeners(address: Address) -> list[trio.SocketListener]:
@@ -320,10 +334,11 @@ class LinkListener:
         mapped: dict[int, Address] = {}
 
         async def query(udp_listener: UdpListener, server: Address) -> None:
-            if (binding := await udp_listener.query_stun(server)) is not None:
-                if not mapped:
-                    queries.cancel_scope.deadline = trio.current_time() + STUN_GRACE_SECONDS
-                mapped.setdefault(udp_listener.family, binding.mapped)
+            with suppress(NameLookupError):
+                if (binding := await udp_listener.query_stun(server)) is not None:
+                    if not mapped:
+                        queries.cancel_scope.deadline = trio.current_time() + STUN_GRACE_SECONDS
+                    mapped.setdefault(udp_listener.family, binding.mapped)
 
         async with trio.open_nursery() as queries:
             for udp_listener in self._udp_listeners.values():

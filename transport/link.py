@@ -69,7 +69,8 @@ _PAYLOAD = struct.Struct(">c32s64s32s4H")
 class Credentials:
     """A node's keys for the link handshake, with functions to sign and verify identities.
 
-    `static` is the Noise static private key and `identity` is the public identity key.
+    `static` is the Noise static private key, which is new each time that the program starts.
+    `identity` is the public identity key.
     """
 
     static: bytes
@@ -116,6 +117,7 @@ async def open_link(
     Raises:
         LinkRefused: The handshake failed. The fault has been counted and logged.
     """
+    started_at = trio.current_time()
     try:
         with trio.fail_after(HANDSHAKE_TIMEOUT_SECONDS):
             handshake = Handshake(
@@ -142,8 +144,9 @@ async def open_link(
     counters.opened += 1
     sending, receiving = handshake.split()
     return Link(
-        carrier, peer, sending, receiving, counters, peer_chain_id=chain_id, peer_version=version
-    )
+        carrier, peer, sending, receiving, counters, peer_chain_id=chain_id, peer_version=version,
+        peer_static=handshake.remote_static, started_at=started_at,
+    )  # fmt: skip
 
 
 async def _refuse(carrier: Carrier, counters: Counters, refusal: LinkRefused) -> LinkRefused:
@@ -181,14 +184,20 @@ async def _run_handshake(
         if not credentials.verify(peer, handshake_hash, signature):
             raise LinkRefused(LinkFault.IDENTITY)
         if peer == credentials.identity:
-            raise LinkRefused(LinkFault.SELF)
+            raise LinkRefused(LinkFault.SELF if handshake.is_reflected else LinkFault.COPY)
         if not roster(peer):
             raise LinkRefused(LinkFault.NOT_ON_ROSTER, peer[:8].hex())
         return peer, chain_id, tuple(version)
 
     if initiator:
         await carrier.send_frames([handshake.write(lambda _: b"")])
-        peer = authenticate(await _receive_handshake_message(carrier))
+        try:
+            peer = authenticate(await _receive_handshake_message(carrier))
+        except LinkRefused as refusal:
+            if refusal.fault is LinkFault.COPY:  # Give the other copy the same proof.
+                with contextlib.suppress(LinkClosed):
+                    await carrier.send_frames([handshake.write(identity_payload)])
+            raise
         await carrier.send_frames([handshake.write(identity_payload)])
         return peer
     if handshake.read(await _receive_handshake_message(carrier))[0]:
@@ -241,6 +250,8 @@ class Link:
         *,
         peer_chain_id: bytes,
         peer_version: tuple[int, ...],
+        peer_static: bytes,
+        started_at: float,
     ) -> None:
         """Wrap a carrier whose handshake is complete. Use `open_link` to create a link."""
         self.peer = peer
@@ -249,6 +260,10 @@ class Link:
         """The chain id that the peer stated in the handshake."""
         self.peer_version = peer_version
         """The software version that the peer stated in the handshake."""
+        self.peer_static = peer_static
+        """The peer's Noise static key. It tells apart the programs that have one identity key."""
+        self.started_at = started_at
+        """When the handshake began, on trio's clock. The peer signed it after that time."""
         self.has_received = False
         """True once a frame other than a ping has been received."""
         self.in_transit = InTransit()

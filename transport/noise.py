@@ -137,6 +137,17 @@ class Handshake:
         hash_before_payload = self.hash
         return self._decrypt(message[offset:]), hash_before_payload
 
+    @property
+    def is_reflected(self) -> bool:
+        """True if the peer has sent this party's own static key."""
+        return self._remote_static == self._static.public_key()
+
+    @property
+    def remote_static(self) -> bytes:
+        """The peer's static public key (32 bytes). Its message must have been read."""
+        assert self._remote_static is not None, "the peer has not sent its static key yet"
+        return self._remote_static.public_bytes_raw()
+
     def split(self) -> tuple[CipherState, CipherState]:
         """Return the sending and receiving cipher states of the completed handshake."""
         assert self._step == 3, f"handshake is incomplete after {self._step} of 3 messages"

@@ -9,6 +9,7 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Protocol, TypeAlias
 
@@ -36,6 +37,12 @@ BYTES_PER_SECOND = 1 << 20
 """The rates at which a group link is read, so that it cannot slow down the table."""
 BURST_SECONDS = 2.0
 """How much of the pause that their frames have earned is waived for links that were idle."""
+COPY_SECONDS = 30.0
+"""How long a key counts as copied after the last evidence. Copies replace each other's links to a
+table about every 5 s."""
+KEYS_WATCHED = 256
+PROGRAMS_WATCHED = 4
+"""The most keys, and programs with one key, that are remembered to find copies."""
 
 Send: TypeAlias = Callable[[bytes], Awaitable[None]]
 
@@ -63,6 +70,7 @@ class Peer:
         outgoing: The presence for the peer. It is sent whenever it changes.
         refusal: Why its join request was refused. It stands until the peer stops asking.
         scope: A group link closes at the deadline of this scope.
+        close: Makes the link close, without blocking.
     """
 
     def __init__(self, link: Link, *, is_member: bool, is_stranger: bool = False) -> None:
@@ -72,6 +80,7 @@ class Peer:
         self.outgoing = Watched[Presence | None](None)
         self.refusal = ""
         self.scope = trio.CancelScope()
+        self.close: Callable[[], None] = self.scope.cancel
 
     async def send_presences(self, send: Send) -> None:
         """Send each new value of `outgoing`, until cancelled. A slow link skips values."""
@@ -99,6 +108,37 @@ class _Turns:
             return outcome
 
 
+@dataclass(slots=True)
+class _Programs:
+    """The programs that have opened links with one identity key (PROTOCOL 15.2).
+
+    A program that has been restarted never returns. One that opens a link before and after another
+    program's link was therefore running at the same time as that program.
+
+    Attributes:
+        statics: Their Noise static keys, the one with the latest link last.
+        changed_at: When the last of them took that place.
+        copied_until: Until when the identity key counts as copied.
+    """
+
+    statics: tuple[bytes, ...] = ()
+    changed_at: float = -math.inf
+    copied_until: float = -math.inf
+
+    def add(self, link: Link, now: float) -> bool:
+        """Record a new link. Return True if it is from a program other than the latest one.
+
+        A handshake that began before the last change is ignored, because it can be the delayed last
+        message of a program that has stopped.
+        """
+        if link.peer_static in self.statics[-1:] or link.started_at < self.changed_at:
+            return False
+        if link.peer_static in self.statics:
+            self.copied_until = now + COPY_SECONDS
+        self.statics, self.changed_at = (*self.statics, link.peer_static)[-PROGRAMS_WATCHED:], now
+        return True
+
+
 class Peers:
     """A node's open links in one group. It implements `GroupLinks`."""
 
@@ -118,6 +158,7 @@ class Peers:
         self.knows = knows
         self._open_session, self._on_change = open_session, on_change
         self._peers: dict[Link, Peer] = {}  # Oldest first.
+        self._programs: dict[bytes, _Programs] = {}  # By identity key; the latest link last.
         self._closed = Watched(0)
         self._strangers_turns, self._known_turns = _Turns(), _Turns()
 
@@ -133,11 +174,37 @@ class Peers:
         """Return the presences in `heard`."""
         return {identity: presence for identity, (_, presence) in self.heard().items()}
 
+    def check_copies(self) -> set[bytes]:
+        """Return the keys that two programs are using. Call it more often than `COPY_SECONDS`."""
+        now = trio.current_time()
+        copied = {key for key, programs in self._programs.items() if now < programs.copied_until}
+        for key in copied:
+            if len({peer.link.peer_static for peer in self if peer.link.peer == key}) > 1:
+                self._programs[key].copied_until = now + COPY_SECONDS
+        return copied
+
+    def _add(self, peer: Peer) -> None:
+        """Add a link, and close those of another program with its key, unless that is a known copy.
+
+        If the other program still runs, it dials again, which shows that the key was copied.
+        """
+        link, now = peer.link, trio.current_time()
+        programs = self._programs[link.peer] = self._programs.pop(link.peer, _Programs())
+        if len(self._programs) > KEYS_WATCHED:
+            del self._programs[next(iter(self._programs))]
+        if programs.add(link, now) and now >= programs.copied_until:
+            for other in self:
+                if other.link.peer == link.peer and other.link.peer_static != link.peer_static:
+                    other.close()
+        self._peers[link] = peer
+
     def register(self, mesh: Mesh) -> None:
         """Exchange presences on each link of `mesh`."""
 
         def start(nursery: trio.Nursery, channel: Channel) -> None:
-            peer = self._peers[channel.link] = Peer(channel.link, is_member=True)
+            peer = Peer(channel.link, is_member=True)
+            peer.close = partial(channel.close, "another program has linked with its key")
+            self._add(peer)
             nursery.start_soon(self._run_member, peer, channel)
 
         mesh.register(
@@ -165,7 +232,7 @@ class Peers:
             # The oldest link without a waiting request frees the listener's last place.
             for other in [other for other in strangers if other.scope.deadline < math.inf][:1]:
                 other.scope.cancel()
-        self._peers[link] = peer
+        self._add(peer)
         peer.scope.deadline = trio.current_time() + STRANGER_SECONDS
         session, send = self._open_session(link.peer), partial(_send, link, trio.Lock())
         fault = None

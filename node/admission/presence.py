@@ -162,6 +162,7 @@ class Presence(Record, frozen=True):
         declined: The ids of the pending requests that its player has declined.
         answer: The answer to the recipient's request.
         serial: Grows with each presence on a link, because a slow link sends small frames first.
+        sees_copy: 1 if two programs use the recipient's identity key on their links to the node.
     """
 
     sender: Computer
@@ -178,6 +179,7 @@ class Presence(Record, frozen=True):
     declined: Annotated[tuple[Bytes32, ...], Meta(max_length=DECLINED_MAX)] = ()
     answer: Annotated[tuple[Answer, ...], _OPTIONAL] = ()
     serial: Uint = 0
+    sees_copy: Bit = 0
 
 
 def presence_frame(presence: Presence) -> bytes:

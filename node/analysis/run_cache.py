@@ -175,14 +175,13 @@ def _cache_key(run: RecordedRun) -> str:
 
 @cache
 def _source_fingerprint() -> bytes:
-    """Return a hash of the source files' metadata; changed code may replay differently."""
+    """Return a hash of the source files; changed code may replay differently.
+
+    Paths and times do not count, because the standalone file is unpacked anew at each start.
+    """
     root = Path(__file__).parent.parent.parent
-    stamps = sorted(
-        (str(path), path.stat().st_size, path.stat().st_mtime_ns)
-        for package in ("consensus", "node")
-        for path in (root / package).rglob("*.py")
-    )
-    return blake2b(repr(stamps).encode(), digest_size=16).digest()
+    paths = sorted(path for name in ("consensus", "node") for path in (root / name).rglob("*.py"))
+    return blake2b(b"".join(path.read_bytes() for path in paths), digest_size=16).digest()
 
 
 def _evict_oldest() -> None:

@@ -7,7 +7,6 @@ even if it is killed.
 
 import shutil
 import subprocess
-import sys
 import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
@@ -34,7 +33,7 @@ from node.settings.defaults import BUY_IN
 from node.settings.table_rules import parse_params
 from node.storage.config import DataDir, read_config, write_config
 from node.storage.keystore import create_keys
-from node.system import OWN_PROCESS_GROUP
+from node.system import OWN_COMMAND, OWN_PROCESS_GROUP
 from node.terminal.table_text import render_roll
 from node.views.table import TableView
 
@@ -87,8 +86,7 @@ class NodeProcess:
 
     async def start(self, stdin_text: str = "") -> None:
         """Start or restart the process, and write `stdin_text` to its standard input."""
-        # Without -P, Python would run a `node.py` that it finds in the current directory.
-        command = [sys.executable, "-P", "-m", "node", *self.arguments, "--exit-on-eof"]
+        command = [*OWN_COMMAND, *self.arguments, "--exit-on-eof"]
         with self.log.open("ab") as log:
             self.process = await trio.lowlevel.open_process(
                 [*self.wrapper, *command],

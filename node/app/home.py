@@ -22,12 +22,14 @@ from node.control.api import Route
 from node.errors import (
     ErrorCode,
     OperatorError,
+    describe_error,
     invalid_input,
     printable_line,
     unwrap_operator_error,
 )
 from node.group.result_store import ResultStore
 from node.group.standings import standings
+from node.lifecycle.log_setup import log_failure
 from node.lifecycle.node import AtHome, AtTable, Node
 from node.lifecycle.seating import NewTable, report_version
 from node.network.interfaces import local_addresses
@@ -49,7 +51,6 @@ AwayTask: TypeAlias = Callable[[], Awaitable[None]]
 
 GAMES_LISTED = 100
 """Number of earlier games on Home. `bitcraps tables` lists all of them."""
-UNEXPECTED_ERROR = "BitCraps stopped because of a bug; the terminal has the details to report."
 
 
 class Home(OwnerPage):
@@ -340,15 +341,20 @@ class Home(OwnerPage):
         await self.state.wait_for(lambda state: state.stage == "home")
         self._update(error="")
 
+    async def replace_player(self) -> None:
+        """Go to Home and start as a new player, if the node has warned of a copy."""
+        if self._node.notices.copy_warning:
+            await self.go_home()
+        if not self._node.notices.copy_warning:  # Another tab may have been faster.
+            raise OperatorError("no other computer is known to play as you")
+        self._node.replace_player()
+        self._remember("")
+        self._update(groups=self._load_groups())
+
 
 def _parse_link(text: str) -> Invite:
     """Return the invite in a pasted link or message. Raises `OperatorError`."""
     with invalid_input():
-        if ("#invite=" in text or "#node=" in text) and "table=" not in text:
-            raise OperatorError(
-                "this link is for phones: open it in a browser, or ask the host to copy the "
-                "full link"
-            )
         return parse_invite(text)
 
 
@@ -368,12 +374,13 @@ def _saved_nickname(data_dir: DataDir) -> str:
 
 
 def _report(error: BaseException) -> str:
-    """Print an error, and return a sentence on it for Home."""
+    """Log and print an error, and return a sentence on it for Home."""
+    log_failure(error)
     if not isinstance(error, OperatorError):
         traceback.print_exception(error)
-        return UNEXPECTED_ERROR
-    tell(sentence := as_sentence(printable_line(str(error))))
-    return sentence
+    else:
+        tell(as_sentence(printable_line(error.terminal_text)))
+    return as_sentence(describe_error(error))
 
 
 def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: bytes) -> HomeGroup:

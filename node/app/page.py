@@ -7,11 +7,13 @@ from typing import Any
 import trio
 
 from node.control.api import Route, operation_rate
-from node.errors import NoTableError
+from node.errors import NoTableError, printable_line
+from node.lifecycle.log_setup import LOG_FILE
 from node.lifecycle.node import AtTable, Hosting, Joining, Node
 from node.network.adapter import bluetooth_notice
 from node.network.site_link import guest_link
-from node.runtime.events import StageChanged, WarningsChanged
+from node.runtime.events import GroupChanged, StageChanged, WarningsChanged
+from node.storage.config import APP_LOG_FILE
 from node.views.lobby import LobbyView
 from node.watched import Watched
 from node.web.app_state import AppState
@@ -20,6 +22,9 @@ from node.web.guests import GuestServer
 from node.web.lobby import owners_lobby
 from node.web.routes import Visitor
 from node.web.server import OwnerServer, listen_again, page_link
+
+QUIT_DELAY_SECONDS = 0.5
+"""Time after Quit in which the reply and the last state reach the open tabs over loopback."""
 
 
 class NodePages:
@@ -88,12 +93,18 @@ class OwnerPage:
     Attributes:
         state: Selects the page's screen.
         shown: The node whose table the page shows.
+        has_quit: Set when the process should end.
+        log_file: The file that errors are written to.
     """
 
     def __init__(self, node: Node, routes: Sequence[Route], nursery: trio.Nursery) -> None:
         """Create the page of `node`. Its server starts in `nursery` when `link` is first called."""
         self._node, self._routes, self._nursery = node, routes, nursery
-        self.state = Watched(AppState(stage="joining", has_home=node.options.has_home))
+        has_home = node.options.has_home
+        self.log_file = node.data_dir.root.absolute() / (APP_LOG_FILE if has_home else LOG_FILE)
+        shown_path = printable_line(str(self.log_file))  # A path need not be valid Unicode.
+        self.state = Watched(AppState(stage="joining", has_home=has_home, log_file=shown_path))
+        self.has_quit = trio.Event()
         self._viewers = Watched(0)
         self.shown = self._own_pages = NodePages(node, routes)
         self._rate = operation_rate()
@@ -105,7 +116,7 @@ class OwnerPage:
         """Keep the state up to date with the node, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._own_pages.run)
-            with self._node.events.subscribe(StageChanged, WarningsChanged) as events:
+            with self._node.events.subscribe(StageChanged, WarningsChanged, GroupChanged) as events:
                 while not events.is_closed:
                     self._show_stage()
                     await events.wait()
@@ -114,7 +125,7 @@ class OwnerPage:
         """Return the owner's private link, and start its server unless that is running.
 
         Raises:
-            OperatorError: `port` is not available. The message names `option`, which sets it.
+            OperatorError: `port` is not available. The hint names `option`, which sets it.
         """
         async with self._listening:
             if not self._link:
@@ -124,6 +135,18 @@ class OwnerPage:
                     OwnerServer(self._routes, token, self._owner).run, listener
                 )
         return self._link
+
+    def quit(self) -> None:
+        """Tell the open tabs, and then end the process as Ctrl-C does. The seat is kept."""
+
+        async def stop() -> None:
+            await trio.sleep(QUIT_DELAY_SECONDS)
+            self.has_quit.set()
+            if not self._node.options.has_home:
+                self._node.go_home()
+
+        self._update(has_quit=True)
+        self._nursery.start_soon(stop)
 
     def _owner(self) -> Owner:
         feed = self.shown.feed
@@ -137,7 +160,11 @@ class OwnerPage:
     def _show_stage(self) -> None:
         """Show the node's stage. While a table is starting or closing, the screen stays."""
         notice = bluetooth_notice() if (is_on := self._node.uses_bluetooth.value) else ""
-        self._update(warnings=self._node.notices.warnings, bluetooth=is_on, bluetooth_notice=notice)
+        notices = self._node.notices
+        self._update(
+            warnings=notices.warnings, copy_warning=notices.copy_warning, bluetooth=is_on,
+            bluetooth_notice=notice,
+        )  # fmt: skip
         group = self._node.group
         match self._node.stage.value:
             case Hosting(lobby) if self._is_lobby_ready and group is not None:

@@ -1,17 +1,29 @@
-"""The requests of the owner's page that open and close tables, and let players in."""
+"""The requests of the owner's page that open and close tables, let players in, and quit."""
 
 from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import msgspec
+import trio
 
 from node.app.home import Home
 from node.app.page import Owner
 from node.control import requests as control
 from node.control.api import ALL_FIELDS, Request, Routes
-from node.errors import OperatorError
+from node.doctor.diagnostics import DiagnosticResult, check_local_network
+from node.doctor.server_checks import check_servers
+from node.errors import OperatorError, trying_to
+from node.lifecycle.log_setup import log_failure
+from node.lifecycle.seating import HostedLobby
+from node.network.site_link import internet_notice
 from node.settings.new_table import TableForm, TableRequest
+from node.system import OWN_COMMAND
+from node.terminal.status_text import as_sentence
 from node.web import requests as web
 from node.web.app_state import AppState
+from node.web.http import Response
+from transport.base import parse_address
 
 ROUTES = Routes([*control.ROUTES, *web.ROUTES])
 """All routes of the web servers."""
@@ -19,7 +31,7 @@ ROUTES = Routes([*control.ROUTES, *web.ROUTES])
 
 def _home(caller: Owner) -> Home:
     if not isinstance(caller.page, Home):
-        raise OperatorError("a terminal command runs this node: stop it, and start `bitcraps`")
+        raise OperatorError("a terminal command runs this node: press Quit, and start the app")
     return caller.page
 
 
@@ -123,6 +135,104 @@ class GoHome(Request, frozen=True):
         return caller.app.value
 
 
+def _hosted_lobby(caller: Owner) -> HostedLobby:
+    group = caller.node.group
+    if group is None or not isinstance(group.place, HostedLobby):
+        raise OperatorError("you are not hosting a lobby")
+    return group.place
+
+
+@dataclass(frozen=True, slots=True)
+class DoctorReply:
+    """What `bitcraps doctor` finds for a lobby.
+
+    Attributes:
+        findings: The result of each check.
+        can_switch: Whether the lobby has no internet play, and can turn it on.
+        internet_notice: Which servers internet play uses or would use, or why it cannot be used.
+    """
+
+    findings: tuple[DiagnosticResult, ...]
+    can_switch: bool
+    internet_notice: str
+
+
+@ROUTES.add("POST /app/doctor")
+class CheckConnections(Request, frozen=True):
+    """Look for reasons why nobody can connect to the hosted lobby. This can take several seconds.
+
+    Relays and STUN servers are contacted only if the lobby has internet play.
+    """
+
+    async def handle(self, caller: Owner) -> DoctorReply:
+        lobby, findings = _hosted_lobby(caller), []
+        if addresses := [*map(parse_address, lobby.invite().addresses)]:
+            guests = caller.feed.guest_address
+            host, port = parse_address(guests) if guests else ("", 0)
+            findings += await check_local_network(addresses, host, port)
+        if (internet := lobby.internet) is not None:
+            findings += await check_servers(internet.brokers, internet.stun_servers)
+        try:
+            notice = internet_notice(lobby.internet_offer(), is_host=True)
+        except OperatorError as error:
+            return DoctorReply(tuple(findings), False, as_sentence(str(error)))
+        return DoctorReply(tuple(findings), lobby.internet is None, notice)
+
+
+@ROUTES.add("POST /app/internet")
+class SwitchToInternet(Request, frozen=True):
+    """Turn on internet play in the hosted lobby. Everyone stays, and the link gains the relays."""
+
+    async def handle(self, caller: Owner) -> None:
+        _hosted_lobby(caller).switch_to_internet()
+
+
+@ROUTES.add("POST /app/quit")
+class Quit(Request, frozen=True):
+    """End the program and its practice bots. The player keeps their seat."""
+
+    async def handle(self, caller: Owner) -> AppState:
+        caller.page.quit()
+        return caller.app.value
+
+
+@ROUTES.add("GET /app/problem-report", media_type="application/zip")
+class GetProblemReport(Request, frozen=True):
+    """Get the bundle of the current or latest table's recording, with pseudonyms."""
+
+    async def handle(self, caller: Owner) -> Response:
+        # Making a bundle replays the game. In this process, that would hold up the table.
+        with trying_to("write the report"), TemporaryDirectory(prefix="bitcraps-") as directory:
+            file, data_dir = Path(directory, "report.zip"), caller.node.data_dir
+            if data_dir.current() is None:
+                raise OperatorError("no game is recorded on this computer: send only the log file")
+            command = (*OWN_COMMAND, "log", "bundle", file, data_dir.root.absolute())
+            result = await trio.run_process(
+                command, capture_stdout=True, capture_stderr=True, check=False
+            )
+            if result.returncode:
+                log_failure(OperatorError(result.stderr.decode(errors="replace")))
+                raise OperatorError("the report could not be made: the log file has the reason")
+            return Response(200, await trio.Path(file).read_bytes())
+
+
+@ROUTES.add("GET /app/log-file", media_type="text/plain")
+class GetLogFile(Request, frozen=True):
+    """Get the log file that the state names. File managers hide the folder that it is in."""
+
+    async def handle(self, caller: Owner) -> Response:
+        with trying_to("read the log file"):
+            return Response(200, await trio.Path(caller.page.log_file).read_bytes())
+
+
+@ROUTES.add("POST /app/new-player")
+class ReplacePlayer(Request, frozen=True):
+    """Go to Home with new keys, and set the old data aside. It needs a `copy_warning`."""
+
+    async def handle(self, caller: Owner) -> None:
+        await _home(caller).replace_player()
+
+
 @dataclass(frozen=True, slots=True)
 class GuestsReply:
     """The `host:port` address that guests open in their browsers, and the invite's secret."""
@@ -146,3 +256,13 @@ class HostGuests(Request, frozen=True):
         else:
             await caller.page.shown.require_guests().open(self.seats or None)
         return GuestsReply(caller.feed.guest_address, caller.feed.guest_invite)
+
+
+@ROUTES.add("POST /guests/network", body=ALL_FIELDS)
+class ChooseGuestNetwork(Request, frozen=True):
+    """Put the address of this network interface into the link and the QR code for phones."""
+
+    interface: str
+
+    async def handle(self, caller: Owner) -> None:
+        caller.page.shown.require_guests().choose_network(self.interface)

@@ -27,6 +27,7 @@ from node.errors import (
     OperatorError,
     install_hint,
 )
+from node.lifecycle.log_setup import app_log
 from node.lifecycle.node import AtTable, Node, NodeOptions, Starting, Stopped
 from node.runtime.events import Event, EventsDropped, Notice, StageChanged
 from node.storage.app_settings import load_app_settings
@@ -194,10 +195,17 @@ async def _invite_guests(
 async def _show_link(link: str, *, opens_browser: bool) -> None:
     """Print the owner's link, and open it if that is wanted and the user would see the browser."""
     tell(f"Your private link:\n  {link}")
-    if opens_browser and "SSH_CONNECTION" not in os.environ and has_desktop():
-        import webbrowser
+    if opens_browser:
+        await open_browser(link)
 
-        await trio.to_thread.run_sync(webbrowser.open, link, abandon_on_cancel=True)
+
+async def open_browser(link: str) -> bool:
+    """Open a link if the user would see the browser. Return False if none was started."""
+    if "SSH_CONNECTION" in os.environ or not has_desktop():
+        return False
+    import webbrowser
+
+    return await trio.to_thread.run_sync(webbrowser.open, link, abandon_on_cancel=True)
 
 
 async def run_app(
@@ -209,7 +217,7 @@ async def run_app(
     opens_browser: bool = True,
     demo: "tuple[DemoPlan, int | None] | None" = None,
 ) -> None:
-    """Run the app until the process is stopped, or show the page of the node that already runs.
+    """Run the app until it is quit or stopped, or show the page of the node that already runs.
 
     Args:
         data_dir: The player's data directory.
@@ -228,6 +236,7 @@ async def run_app(
     bluetooth = load_app_settings(data_dir).bluetooth
     node = Node(data_dir, NodeOptions(has_home=True, bluetooth=bluetooth, internet=internet), keys)
     async with AsyncExitStack() as stack:
+        stack.enter_context(app_log(data_dir.root))
         await stack.enter_async_context(_printing(node, lambda _change: None))
         while (nursery := await _try_to_run(node, stack)) is None:
             if demo is not None:
@@ -237,7 +246,7 @@ async def run_app(
                 await _show_link(link, opens_browser=opens_browser)
                 return
         servers = Servers(node, nursery)
-        home, has_quit = servers.page, trio.Event()
+        home = servers.page
         assert isinstance(home, Home), "the node has a Home"
         await home.start(resumes=demo is None)
         nursery.start_soon(node.for_each_table, partial(serve_table, node))
@@ -248,9 +257,9 @@ async def run_app(
             tell("Keep this window open while you play. Ctrl-C quits.")
         else:
             tell("Seating the bots. `help` lists the commands, `quit` ends the demo.")
-            home.demonstrate(demo[0], partial(_play_demo, guests=demo[1], has_quit=has_quit))
+            home.demonstrate(demo[0], partial(_play_demo, guests=demo[1], has_quit=home.has_quit))
         await _show_link(link, opens_browser=opens_browser)
-        await has_quit.wait()
+        await home.has_quit.wait()
 
 
 async def _try_to_run(node: Node, stack: AsyncExitStack) -> trio.Nursery | None:

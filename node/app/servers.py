@@ -17,6 +17,7 @@ from node.lifecycle.node import Node
 from node.lifecycle.open_table import OpenTable
 from node.network.channel import PathRank
 from node.network.interfaces import ADDRESS_POLL_SECONDS, is_in_own_subnet, is_on_local_network
+from node.storage.keystore import VERSION
 from transport.base import parse_address
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
 ROUTES = Routes(control.ROUTES)
 """All routes of the local socket."""
+OTHER_VERSION = "You started another version of BitCraps. To use it, quit this one first."
 
 
 class Servers:
@@ -111,13 +113,18 @@ class GetLinks(Request, frozen=True):
     Attributes:
         port: The port for a server that is not running yet, or 0 for the previous or any one.
         guests: If not 0, also admit this many guests at the table.
+        version: That of the program which asks. If the node has another, its page says so: after a
+            double-click, the player sees nothing else.
     """
 
     port: Annotated[int, Meta(ge=0, le=65_535)] = 0
     guests: Annotated[int, Meta(ge=0, le=GUEST_SEATS_MAX)] = 0
+    version: tuple[int, ...] = VERSION
 
     async def handle(self, caller: LocalCaller) -> Links:
         """Start the servers, and return their links."""
+        if self.version != VERSION:
+            caller.node.notices.warn(OTHER_VERSION)
         page = caller.servers.page
         link = await page.link(self.port, "--page-port")
         return Links(link, await page.shown.invite_guests(self.guests) if self.guests else "")

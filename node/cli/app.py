@@ -48,7 +48,7 @@ def ask_for_passphrase(data_dir: DataDir) -> Keys | None:
     with suppress(OperatorError):
         if (
             is_terminal(sys.stdin)
-            and not is_locked(data_dir.root)
+            and not (is_locked(data_dir.root) or data_dir.setting_aside.exists())
             and is_encrypted(data_dir.identity)
         ):
             with input_validation():

@@ -12,10 +12,12 @@ import trio
 
 from node.cli.options import data_option, input_validation, internet_options
 from node.cli.status import query_node
-from node.control.requests import GetStatus
+from node.control.requests import GetInvite, GetStatus
 from node.doctor.diagnostics import DiagnosticResult, check_paths, run_diagnostics
 from node.doctor.server_checks import check_servers
 from node.network.address_book import load_address_book
+from node.network.invite import parse_invite
+from node.storage.app_settings import load_app_settings
 from node.storage.config import Config, DataDir, load_internet, parse_config, read_config
 from node.storage.internet import InternetOptions, InternetSettings, choose_internet
 from node.storage.table_file import load_table
@@ -30,11 +32,11 @@ COLUMNS = 100
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per check.")
 @internet_options
 def doctor(data_dir: DataDir, as_json: bool, internet: InternetOptions) -> int:
-    """Check whether other players can reach this computer.
+    """Look for reasons why other players cannot connect.
 
     Tests each connection method, queries the node if it is running, and suggests a fix for each
-    failure. Works without a data directory. The exit code is 1 if no other player could connect to
-    this computer.
+    failure. "?" marks what only another device could test, such as a firewall. Works without a data
+    directory. The exit code is 1 if every connection method has failed its test.
 
     Relays and STUN servers are tested only if you ask for internet play, here or in the
     configuration file, or if your current table uses it.
@@ -55,21 +57,27 @@ async def _run_checks(
 ) -> int:
     live = await query_node(data_dir, GetStatus())
     observed_addresses = None if live is None else live["observed_addresses"]
-    is_reachable = False
-    async with aclosing(
-        run_diagnostics(config, _listen_port(data_dir, config, live), observed_addresses)
-    ) as results:
+    port = _listen_port(data_dir, config, live)
+    if live is None and (lobby := await query_node(data_dir, GetInvite())) is not None:
+        addresses = parse_invite(lobby.invite).addresses
+        port, observed_addresses = parse_address(addresses[0]).port if addresses else port, ()
+    saved = load_app_settings(data_dir)
+    checks = run_diagnostics(
+        config, port, observed_addresses, saved.guest_port, saved.guest_network
+    )
+    may_connect = False
+    async with aclosing(checks) as results:
         async for result in results:
             _print_result(result, as_json)
-            is_reachable |= result.is_sufficient and result.works
+            may_connect |= result.is_sufficient and bool(result.works)
     if internet is not None:
         click.echo(internet.notice, err=True)
         for result in await check_servers(internet.brokers, internet.stun_servers):
             _print_result(result, as_json)
-            is_reachable |= result.is_sufficient and result.works
+            may_connect |= result.is_sufficient and bool(result.works)
     for result in check_paths(() if live is None else live["peers"]):
         _print_result(result, as_json)
-    return int(not is_reachable)
+    return int(not may_connect)
 
 
 def _print_result(result: DiagnosticResult, as_json: bool) -> None:
@@ -78,7 +86,7 @@ def _print_result(result: DiagnosticResult, as_json: bool) -> None:
 
 def _listen_port(data_dir: DataDir, config: Config, live: Mapping[str, Any] | None) -> int:
     """Return the node's current or last used port, else the configured one (possibly 0)."""
-    if live is not None:
+    if live is not None and live["listening"]:  # A relay-only node does not listen.
         return parse_address(live["listening"][0]).port
     if (table_dir := data_dir.current()) is None:
         return config.listen.port
@@ -94,7 +102,7 @@ def _listen_port(data_dir: DataDir, config: Config, live: Mapping[str, Any] | No
 
 
 def _result_text(result: DiagnosticResult) -> str:
-    answer = "yes" if result.works else "no"
+    answer = {True: "yes", False: "no", None: "?"}[result.works]
     message = as_sentence(result.message) + (
         f" {as_sentence(result.advice)}" if result.advice else ""
     )

@@ -9,6 +9,7 @@ Every error is one line on standard error that names the offending value and the
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from importlib import import_module
 from keyword import iskeyword
 from pathlib import Path
@@ -127,12 +128,27 @@ def commands() -> None:
     """
 
 
+def _run_app() -> object:
+    """Run plain `bitcraps`, which a double-click starts. Show its error in a browser too."""
+    try:
+        return commands.main(["app"], prog_name="bitcraps", standalone_mode=False)
+    except click.Abort:
+        raise
+    except Exception as error:
+        from node.app.failure_page import show_failure
+        from node.app.signals import run_until_ended
+
+        run_until_ended(partial(show_failure, error))
+        raise
+
+
 def run_command(arguments: Sequence[str]) -> int:
     """Run one command line and return its exit code."""
     try:
-        code = commands.main(
-            list(arguments) or ["app"], prog_name="bitcraps", standalone_mode=False
-        )
+        if arguments:
+            code = commands.main(list(arguments), prog_name="bitcraps", standalone_mode=False)
+        else:
+            code = _run_app()
     except click.exceptions.NoArgsIsHelpError as error:
         click.echo(error.format_message(), err=True)
         return error.exit_code
@@ -142,7 +158,7 @@ def run_command(arguments: Sequence[str]) -> int:
         command = context.command_path.split()[1:2] if context else ()
         return EXIT_USAGE if _CHECKING_COMMANDS.intersection(command) else error.exit_code
     except OperatorError as error:
-        click.echo(f"bitcraps: {printable_line(str(error))}", err=True)
+        click.echo(f"bitcraps: {printable_line(error.terminal_text)}", err=True)
         return 0 if isinstance(error, RemovedError) else 1
     except OSError as error:
         if error.filename is None:

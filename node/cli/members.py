@@ -25,8 +25,6 @@ from node.control.requests import (
 )
 from node.errors import OperatorError
 from node.game.receipts import describe
-from node.network.invite import parse_invite
-from node.network.upnp import unreachable_warning
 from node.replica.membership import EndGame, SetLocked
 from node.replica.mempool import AnyOperation
 from node.storage.config import DataDir
@@ -44,7 +42,6 @@ from node.terminal.status_text import (
 )
 from node.views.lobby import JoinRequestView
 from node.views.table import TableView
-from transport.base import parse_address
 
 FINALIZE_TIMEOUT_SECONDS = 60
 """How long a command waits for finalization. The operation stays pending after a timeout."""
@@ -84,10 +81,6 @@ async def invite(client: ControlClient, *, reset: bool, qr: bool) -> None:
     print_invite(text, qr=qr)
     if reset:
         tell(INVITE_WAS_RESET)
-    parsed = parse_invite(text)
-    addresses = [parse_address(address) for address in parsed.addresses]
-    if not parsed.relays:
-        tell(unreachable_warning(addresses, "invite them"))
     tell(
         "Send this invite to your friends, who run `bitcraps join` with it. At a running "
         f"table, let them in with {command_text(DataDir(client.data_dir), 'admit NAME')}."

@@ -19,6 +19,7 @@ from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, distinct_games, lan_address
 from node.storage.config import DataDir, TableDir
+from node.storage.files import REDIRECT_FILE, read_if_present
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
 from node.storage.player import NO_PASSPHRASE, PASSPHRASE_VARIABLE, unlock_keys
@@ -28,6 +29,9 @@ from transport.base import Address
 
 DATA_VARIABLE = "BITCRAPS_HOME"
 DEFAULT_DATA_DIR = platformdirs.user_data_dir("bitcraps", appauthor=False)
+REDIRECTS_MAX = 8
+"""Limit on a chain of `REDIRECT_FILE`s, which may be a loop."""
+PATH_BYTES_MAX = 4096
 
 
 R = TypeVar("R")
@@ -37,9 +41,21 @@ class NoInviteError(OperatorError):
     """Standard input ended without any text where an invite was expected."""
 
 
+def _follow_redirects(path: Path) -> Path:
+    """Return the directory that `REDIRECT_FILE` names in place of `path`, or else `path`."""
+    for _ in range(REDIRECTS_MAX):
+        if not (file := path / REDIRECT_FILE).is_file():
+            return path
+        text = (read_if_present(file, PATH_BYTES_MAX) or b"").decode("utf-8-sig", "replace")
+        path = Path(text.strip().strip('"')).expanduser()  # Windows copies a path with quotes.
+        if not (path.is_absolute() and str(path).isprintable()):
+            raise click.UsageError(f"{file} must hold the full path of a folder, as plain text")
+    raise click.UsageError(f"more than {REDIRECTS_MAX} files {REDIRECT_FILE} lead to {path}")
+
+
 def _to_data_dir(_context: click.Context, _parameter: click.Parameter, value: str) -> DataDir:
     try:
-        path = Path(value).expanduser()
+        path = _follow_redirects(Path(value).expanduser())
     except RuntimeError:
         raise click.BadParameter(f"the home directory in {value!r} does not exist") from None
     if not value or (path.exists() and not path.is_dir()):
@@ -77,7 +93,7 @@ def input_validation() -> Iterator[None]:
     try:
         yield
     except OperatorError as error:
-        raise click.UsageError(str(error)) from None
+        raise click.UsageError(error.terminal_text) from None
 
 
 def internet_options(command: Callable[..., R]) -> Callable[..., R]:

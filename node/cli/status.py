@@ -17,6 +17,8 @@ from node.cli.options import (
     session_option,
     table_option,
 )
+from node.control.api import Handled
+from node.control.control import R
 from node.control.control_socket import open_control
 from node.control.requests import GetDiagnosis, GetStatus
 from node.errors import OperatorError
@@ -158,8 +160,8 @@ def _member_text(member: Mapping[str, object]) -> str:
     return f"{member['name']} ({', '.join(notes)})" if notes else str(member["name"])
 
 
-async def query_node(data_dir: DataDir, request: GetStatus | GetDiagnosis) -> dict[str, Any] | None:
-    """Return the reply of the node that runs the current table, or None if none does."""
+async def query_node(data_dir: DataDir, request: Handled[Any, R]) -> R | None:
+    """Return the reply of the running node, or None if none runs or it refuses the request."""
     with suppress(OperatorError):
         async with await open_control(data_dir.root) as client:
             return await client.call(request)

@@ -149,7 +149,7 @@ class _ServerConnection:
                 reply = await self._route(line.do).decode(line.fields).handle(self._caller)
                 await self._reply({"id": request_id, "reply": reply})
         except OperatorError as error:
-            await self._reply({"id": request_id, "error": str(error), "code": error.code})
+            await self._reply({"id": request_id, "error": error.terminal_text, "code": error.code})
         finally:
             self._request_slots.release()
 

@@ -222,8 +222,9 @@ class SetGuestSeats(Request, frozen=True):
         group = table.place.group
         if self.seats and not (group.desk.guest_seats or group.roster.declines_phones):
             raise OperatorError(
-                "this computer does not host guests: start it with --guests N, or press Invite "
-                "and then Let phones join on your page"
+                "this computer does not host guests: press Invite and then Let phones join on "
+                "your page",
+                hint="or start it with --guests N",
             )
         group.set_guest_seats(self.seats)
         return GuestSeatsReply(self.seats, table.runtime.replica.final.membership.guest_count)

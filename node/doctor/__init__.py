@@ -1,1 +1,1 @@
-"""Connectivity checks for `bitcraps doctor`."""
+"""Connectivity checks for `bitcraps doctor` and for "Nobody can connect?" in the lobby."""

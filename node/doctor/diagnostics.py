@@ -1,14 +1,20 @@
-"""Connectivity checks for `bitcraps doctor`, each with advice for the case that it fails."""
+"""Connectivity checks for `bitcraps doctor` and for the lobby, each with its advice.
+
+A result claims only what was tested. No check can show that another device gets in, because a
+connection from this computer to itself uses the loopback interface, which firewalls let through.
+"""
 
 import socket
 from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+import trio
+
 from node.errors import OperatorError
 from node.network import mdns
 from node.network.adapter import Adapter
-from node.network.interfaces import LocalAddress, current_addresses, local_addresses
+from node.network.interfaces import LocalAddress, current_addresses, local_addresses, local_networks
 from node.network.upnp import find_router
 from node.storage.config import Config
 from node.views.diagnosis import stalling_text
@@ -22,21 +28,26 @@ class DiagnosticResult:
 
     Attributes:
         name: What was checked, such as "TCP" or "Bluetooth".
-        works: True if the check passed.
+        works: True if the check passed, False if it failed, and None if only another device could
+            tell.
         message: The result, worded for the user.
-        advice: How to fix a failed check, or "".
-        is_sufficient: True if passing this check alone is enough to reach other players.
+        advice: What to do about it, or "".
+        is_sufficient: True if this check is about a way to connect that needs no other.
     """
 
     name: str
-    works: bool
+    works: bool | None
     message: str
     advice: str = ""
     is_sufficient: bool = False
 
 
 async def run_diagnostics(
-    config: Config, port: int, observed_addresses: Sequence[str] | None
+    config: Config,
+    port: int,
+    observed_addresses: Sequence[str] | None,
+    guest_port: int = 0,
+    guest_network: str = "",
 ) -> AsyncGenerator[DiagnosticResult]:
     """Run the connectivity checks and yield their results.
 
@@ -45,22 +56,58 @@ async def run_diagnostics(
         port: The port to test if `config` specifies none; 0 for any free port.
         observed_addresses: The addresses at which peers see the running node, or None if the node
             is not running.
+        guest_port: The guest server's port, or 0 if it has never had one.
+        guest_network: The interface that the player has chosen for the guests' QR code, or "".
     """
     listen = Address(config.listen.host, config.listen.port or port)
     can_listen = observed_addresses is not None
     if not can_listen:
         for result in _check_port(listen):
-            can_listen |= result.works
+            can_listen |= bool(result.works)
             yield result
-    addresses, local = current_addresses(listen, config.public), local_addresses()
-    network = _check_network(addresses, local, can_listen=can_listen)
-    yield network
-    if local:
-        yield _check_guests(local[0])
-    if network.works:
-        yield await _check_internet(addresses, local, observed_addresses)
-        yield _check_mdns()
+    addresses = current_addresses(listen, config.public)
+    guest_host = local_networks().get(guest_network, "").strip("[]")
+    results = await check_local_network(addresses, guest_host, guest_port, can_listen=can_listen)
+    for result in results:
+        yield result
+    if results[0].works:
+        yield await _check_internet(addresses, local_addresses(), observed_addresses)
     yield await _check_bluetooth()
+
+
+async def check_local_network(
+    addresses: Sequence[Address], guest_host: str, guest_port: int, *, can_listen: bool = True
+) -> list[DiagnosticResult]:
+    """Check the way to this node from the same room, starting with the result "network".
+
+    This contacts no other computer, apart from one empty multicast query on the local network.
+
+    Args:
+        addresses: The addresses that the node gives to other computers.
+        guest_host: The IP address in the guests' QR code, or "" for the one that it has by default.
+        guest_port: The guest server's port, or 0 if that is not known.
+        can_listen: False if the node cannot bind its port.
+    """
+    local = local_addresses()
+    results = [network := _check_network(addresses, local, can_listen=can_listen)]
+    if local:
+        results.append(_check_guests(next((a for a in local if str(a.ip) == guest_host), local[0])))
+    if network.works:
+        results.append(await trio.to_thread.run_sync(_check_mdns))
+        results.append(_describe_firewall(addresses[0].port, guest_port))
+    return results
+
+
+def _describe_firewall(port: int, guest_port: int) -> DiagnosticResult:
+    computers = f"port {port}" if port else "the port that the lobby names"
+    phones = f"port {guest_port}" if guest_port else "the port beside the QR code"
+    return DiagnosticResult(
+        "firewall", None,
+        "only another device can test whether a firewall or the Wi-Fi blocks incoming connections",
+        f"in this computer's firewall, allow {computers} (TCP and UDP) for computers, and {phones} "
+        "(TCP) for phones. Guest Wi-Fi often keeps devices apart: use another network, or "
+        "internet play",
+    )  # fmt: skip
 
 
 def _check_network(
@@ -78,15 +125,8 @@ def _check_network(
         message, advice = "this node is unreachable because it cannot listen on its port", ""
     else:
         tunnel_hosts = {str(address.ip) for address in local if address.is_tunnel}
-        hosts = [address.host for address in addresses]
-        message = "; ".join(
-            f"players on {network} can reach this node at {' or '.join(reachable)}"
-            for network, reachable in (
-                ("this network", [host for host in hosts if host not in tunnel_hosts]),
-                ("your VPN", [host for host in hosts if host in tunnel_hosts]),
-            )
-            if reachable
-        )
+        hosts = [f"{a.host} (VPN)" if a.host in tunnel_hosts else a.host for a in addresses]
+        message = f"other computers are told to connect at {' or '.join(hosts)}"
         return DiagnosticResult("network", True, message, is_sufficient=True)
     return DiagnosticResult("network", False, message, advice, is_sufficient=True)
 
@@ -99,7 +139,7 @@ def check_paths(peers: Iterable[Mapping[str, Any]]) -> Iterator[DiagnosticResult
         elif peer["datagram_limit"]:
             message = (
                 f"the network between this computer and {peer['name']} drops large packets, so "
-                f"this node sends at most {peer['datagram_limit']:,} bytes in each and play works"
+                f"this node sends at most {peer['datagram_limit']:,} bytes in each"
             )
             yield DiagnosticResult("path", True, message)
 
@@ -107,7 +147,7 @@ def check_paths(peers: Iterable[Mapping[str, Any]]) -> Iterator[DiagnosticResult
 def _check_guests(address: LocalAddress) -> DiagnosticResult:
     """Report the address that the guests' QR code holds."""
     if address.is_tunnel:
-        message = f"only phones on your VPN can reach this computer, at {address.ip}"
+        message = f"only phones on your VPN can use the address in the QR code, {address.ip}"
         return DiagnosticResult("guests", False, message, "connect to the guests' Wi-Fi")
     message = f"the QR code for guests leads to {address.ip} on {address.interface}"
     return DiagnosticResult("guests", True, message)
@@ -137,25 +177,22 @@ async def _check_internet(
     local: Sequence[LocalAddress],
     observed_addresses: Sequence[str] | None,
 ) -> DiagnosticResult:
-    """Check whether players outside the local network can reach this node."""
+    """Report what is known about direct connections from outside the local network."""
     if public := [text for text in observed_addresses or () if parse_address(text).is_public]:
-        message = f"remote players see this node at {' or '.join(public)}"
+        message = f"other computers see this node at the public address {' or '.join(public)}"
         return DiagnosticResult("internet", True, message)
     outbound = [address for address in local if address.has_default_route]
     if not outbound:
         message = "this computer has no route to the internet"
         return DiagnosticResult("internet", False, message, "this is fine if everyone is nearby")
     if public := [address.host for address in addresses if address.is_public]:
-        message = (
-            f"{public[0]} is a public address; remote players can reach it unless a firewall "
-            "blocks them"
-        )
-        return DiagnosticResult("internet", True, message)
+        message = f"{public[0]} is a public address; whether it can be reached was not tested"
+        return DiagnosticResult("internet", None, message)
     if tunnels := [address.interface for address in outbound if address.is_tunnel]:
         return DiagnosticResult(
             "internet", False,
-            f"your VPN ({tunnels[0]}) carries all internet traffic, so remote players outside it "
-            "cannot connect",
+            f"your VPN ({tunnels[0]}) has the route to the internet, so remote players outside it "
+            "probably cannot connect directly",
             "this is fine if everyone can reach at least one other player. Otherwise, turn it off",
         )  # fmt: skip
     address = Address(str(outbound[0].ip), addresses[0].port)
@@ -163,16 +200,17 @@ async def _check_internet(
     if outbound[0].ip.version == 6:
         return DiagnosticResult(
             "internet", False,
-            "this network has only IPv6, so remote players without IPv6 cannot connect",
+            "the internet route has only IPv6, so players without IPv6 cannot connect directly",
             f"for those who have it, allow {port} in your router's firewall",
         )  # fmt: skip
     if (router := await find_router()) is not None:
-        message = f"the router at {router} supports automatic port forwarding (UPnP)"
-        return DiagnosticResult("internet", True, message)
+        message = f"the router at {router} answers UPnP requests; port forwarding was not tested"
+        return DiagnosticResult("internet", None, message)
     return DiagnosticResult(
         "internet", False,
-        "your router (NAT) blocks incoming connections from remote players",
-        "this is fine if the host chooses internet play (`--internet`). Otherwise, "
+        "this computer has a private address, and a router (NAT) usually blocks incoming "
+        "connections to such an address",
+        "this is fine if the host chooses internet play. Otherwise, "
         f"forward {port} to {address.host} on your router and set `public` in bitcraps.toml to "
         "the router's address",
     )  # fmt: skip
@@ -183,17 +221,18 @@ async def _check_bluetooth() -> DiagnosticResult:
         try:
             await adapter.check()
         except OperatorError as error:
-            return DiagnosticResult("Bluetooth", False, str(error), is_sufficient=True)
-    message = "use --bluetooth to play with nearby players without a network"
-    return DiagnosticResult("Bluetooth", True, message, is_sufficient=True)
+            return DiagnosticResult("Bluetooth", False, error.terminal_text, is_sufficient=True)
+    advice = "use --bluetooth to play with nearby players without a network"
+    return DiagnosticResult("Bluetooth", True, "the adapter is on", advice, is_sufficient=True)
 
 
 def _check_mdns() -> DiagnosticResult:
     if not mdns.multicast_works():
         return DiagnosticResult(
-            "discovery", False, "a firewall on this computer blocks table discovery (mDNS)",
+            "discovery", False,
+            "a test message for table discovery (mDNS) was lost, so a firewall on this computer "
+            "probably blocks it",
             "allow UDP port 5353, or use invites",
         )  # fmt: skip
-    return DiagnosticResult(
-        "discovery", True, "tables on this network can be found without an invite"
-    )
+    message = "this computer received its own test message for table discovery (mDNS)"
+    return DiagnosticResult("discovery", True, message)

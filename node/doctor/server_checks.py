@@ -1,6 +1,5 @@
 """Checks of `bitcraps doctor` for internet play: each relay, each STUN server, and the NAT."""
 
-import os
 import socket
 from collections.abc import Sequence
 
@@ -8,15 +7,14 @@ import trio
 
 from node.doctor.diagnostics import DiagnosticResult
 from node.errors import printable_line
+from node.network.broker_links import relay_advice
 from transport.base import Address
 from transport.broker.mqtt import connect_broker
 from transport.broker.session import BrokerError, BrokerUrl
+from transport.dns import NameLookupError
 from transport.udp.connection import UdpListener
 from transport.udp.sockets import is_own_address
 from transport.udp.stun import Binding
-
-ECHO_TIMEOUT_SECONDS = 5
-"""How long a connected broker may take to accept a subscription and deliver one message."""
 
 
 async def check_servers(
@@ -36,39 +34,33 @@ async def check_servers(
 
 
 async def _check_relay(url: BrokerUrl) -> DiagnosticResult:
-    """Publish a message to a random topic, and wait until the broker delivers it back."""
-    topic, payload = os.urandom(16).hex(), os.urandom(16)
-    problem = f"it did not deliver a test message within {ECHO_TIMEOUT_SECONDS} s"
+    """Connect as a node does, which includes a test message."""
+    started_at = trio.current_time()
     try:
-        async with connect_broker(url) as session:
-            with trio.move_on_after(ECHO_TIMEOUT_SECONDS):
-                await session.subscribe(topic)
-                sent_at = trio.current_time()
-                session.publish(topic, payload)
-                while await session.receive() != (topic, payload):
-                    pass
-                milliseconds = round(1000 * (trio.current_time() - sent_at))
-                message = f"the relay {url} delivered a test message in {milliseconds} ms"
-                return DiagnosticResult("relay", True, message, is_sufficient=True)
+        async with connect_broker(url):
+            milliseconds = round(1000 * (trio.current_time() - started_at))
     except BrokerError as error:
-        problem = printable_line(str(error))
-    return DiagnosticResult(
-        "relay", False, f"the relay {url} cannot be used: {problem}",
-        "if no other relay works, the host must correct its URL or name another with `--relay`",
-    )  # fmt: skip
+        message = f"the relay {url} cannot be used: {printable_line(str(error))}"
+        return DiagnosticResult("relay", False, message, relay_advice({url: error}))
+    message = f"the relay {url} connected and delivered a test message in {milliseconds} ms"
+    return DiagnosticResult("relay", True, message, is_sufficient=True)
 
 
 async def _check_stun(servers: Sequence[Address]) -> list[DiagnosticResult]:
     """Query all servers over IPv4 from one port, so that their answers can be compared."""
     bindings: dict[Address, Binding] = {}
+    lookups: dict[Address, str] = {}
     try:
         listener = UdpListener(Address("0.0.0.0", 0), lambda stream, _: stream.abort())  # noqa: S104
     except OSError as error:
         return [DiagnosticResult("STUN", False, f"no UDP port can be opened: {error.strerror}")]
 
     async def query(server: Address) -> None:
-        if (binding := await listener.query_stun(server)) is not None:
-            bindings[server] = binding
+        try:
+            if (binding := await listener.query_stun(server)) is not None:
+                bindings[server] = binding
+        except NameLookupError as error:
+            lookups[server] = str(error)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(listener.serve)
@@ -81,9 +73,13 @@ async def _check_stun(servers: Sequence[Address]) -> list[DiagnosticResult]:
             "STUN", True, f"the server {server} sees this computer at {bindings[server].mapped}"
         )
         if server in bindings
-        else DiagnosticResult("STUN", False, f"the server {server} did not respond over IPv4")
+        else DiagnosticResult(
+            "STUN", False, lookups.get(server, f"the server {server} did not respond over IPv4")
+        )
         for server in servers
     ]
+    if len(lookups) == len(servers):  # Nothing was sent, so nothing is known about UDP.
+        return results
     return [*results, describe_nat(list(bindings.values()))]
 
 
@@ -97,7 +93,7 @@ def describe_nat(bindings: Sequence[Binding]) -> DiagnosticResult:
     if not mapped:
         return DiagnosticResult(
             "NAT", False, "no STUN server responded, so this network probably blocks UDP",
-            "you can still play through a relay",
+            "without UDP, play goes through a relay",
         )  # fmt: skip
     if all(is_own_address(socket.AF_INET, address.host) for address in mapped):
         message = "there is no NAT between this computer and the STUN servers"
@@ -105,16 +101,16 @@ def describe_nat(bindings: Sequence[Binding]) -> DiagnosticResult:
         return DiagnosticResult(
             "NAT", False,
             "this network has a symmetric NAT, which uses a new public port for each destination",
-            "direct connections will mostly fail, but you can still play through a relay",
+            "direct connections mostly fail there, and play then goes through a relay",
         )  # fmt: skip
     elif len({binding.server.host for binding in bindings}) > 1:
         message = (
-            "this network has a cone NAT, which keeps one public port for all destinations, so "
-            "direct connections to most other homes should work"
+            "this network has a cone NAT, which keeps one public port for the servers that "
+            "responded. That usually allows direct connections, but none was tested"
         )
     else:
         return DiagnosticResult(
             "NAT", True, "this network has a NAT of unknown kind",
-            "to find out which, name STUN servers at two different addresses with `--stun`",
+            "to find out which, STUN servers at two different addresses must respond",
         )  # fmt: skip
     return DiagnosticResult("NAT", True, message)

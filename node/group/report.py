@@ -203,9 +203,9 @@ def find_result(held: Iterable[HeldResult], result: str) -> HeldResult:
         if entry.id.hex()[:ID_CHARS] == result.lower():
             return entry
     raise OperatorError(
-        f"there is no result {result[:40]!r}, or a later one has replaced it: "
-        "`bitcraps standings --results` lists the ids",
+        f"there is no result {result[:40]!r}, or a later one has replaced it",
         ErrorCode.NOT_FOUND,
+        hint="`bitcraps standings --results` lists the ids",
     )
 
 
@@ -230,7 +230,7 @@ def _latest_table(
 ) -> HeldResult:
     if not games:
         raise OperatorError(
-            "there are no results yet: open a table with `host`, or `join` one", ErrorCode.NOT_FOUND
+            "there are no results yet: open a table, or join one", ErrorCode.NOT_FOUND
         )
     if not group:
         return games[-1]
@@ -239,9 +239,9 @@ def _latest_table(
     ] or [entry for group_id, entry in latest.items() if group_id.hex().startswith(group.lower())]
     if len(matches) != 1:
         raise OperatorError(
-            f"{group[:40]!r} names {len(matches)} groups: "
-            "use an id that `bitcraps standings --groups` lists",
+            f"{group[:40]!r} names {len(matches)} groups",
             ErrorCode.NOT_FOUND,
+            hint="use an id that `bitcraps standings --groups` lists",
         )
     return matches[0]
 

@@ -280,9 +280,9 @@ class ResultStore:
         matches = [key for key in keys if key.hex().startswith(device.lower())]
         if len(matches) != 1:
             raise OperatorError(
-                f"{device[:70]!r} names {len(matches)} devices: use an id that `bitcraps standings "
-                "--devices` lists",
+                f"{device[:70]!r} names {len(matches)} devices",
                 ErrorCode.NOT_FOUND,
+                hint="use an id that `bitcraps standings --devices` lists",
             )
         aliases = dict(self.labels.aliases) | {matches[0]: name}
         self._set_labels(

@@ -63,7 +63,7 @@ from node.storage.table_file import Table, sign_join
 from node.views.lobby import Agreement, JoinRequestView
 from node.views.versions import OTHER_RULES_REFUSAL, versions_text
 from node.watched import Watched
-from transport.base import BROKER_PATH
+from transport.base import BROKER_PATH, Counters, LinkFault
 from transport.link import NO_CHAIN
 
 log = logging.getLogger(__name__)
@@ -82,6 +82,8 @@ Otherwise a flood of short connections would change the list faster than anyone 
 """
 PHONE_REQUEST_MS = 30_000
 """A page repeats its request every second, so this leaves room for a short loss of the Wi-Fi."""
+COPY_ADVICE = "because a data directory was copied: one of the two must start as a new player."
+COPY_FOUND = f"Another computer is playing as you, {COPY_ADVICE}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,6 +121,8 @@ class OpenGroup:
         peers: The links to the other computers.
         place: Where the node is, or None before it is anywhere.
         woken: The event that starts the next step.
+        copy_reports: A warning for each peer that last said that it sees a copy of this node.
+        copied_peers: The warning for each peer of which this node sees a copy.
     """
 
     def __init__(
@@ -138,6 +142,8 @@ class OpenGroup:
         self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
         self.place: Place | None = None
         self.woken = trio.Event()
+        self.copy_reports: dict[bytes, str] = {}
+        self.copied_peers: dict[bytes, str] = {}
 
     @property
     def internet(self) -> InternetSettings | None:
@@ -240,6 +246,7 @@ class Place(ABC):
         self._asking: tuple[bytes, bytes] | None = None  # A peer, and the secret of its invite.
         self._checked_params: set[bytes] = set()
         self._checking = trio.Lock()
+        self._counters = Counters()  # Those of the place's link handshakes.
         self._earlier_members = _last_computers(group.results, group.id, before=chain_id)
         group.place = self
         group.desk.clear()
@@ -280,6 +287,11 @@ class Place(ABC):
     def _members_for(self, _newcomer: Computer) -> tuple[AddressEntry, ...]:
         """Return the member list for a member that asks for the table."""
         return ()
+
+    @property
+    def _has_met_copy(self) -> bool:
+        """True if this node has seen its own key's signature from another program."""
+        return self._counters.faults[LinkFault.COPY] > 0
 
     def _presence_for(self, _peer: Peer, presence: Presence) -> Presence:
         """Add what this place tells a peer who may watch."""
@@ -569,10 +581,35 @@ class Place(ABC):
             else:
                 self.agreement = self._lobby.view(situation, now_ms)
                 self._update(situation)
-        presence = self._presence()
+        presence, copied = self._presence(), group.peers.check_copies()
         for peer, answer in answers.items():
-            peer.outgoing.set(self._address(presence, peer, answer))
+            addressed = self._address(presence, peer, answer)
+            peer.outgoing.set(replace(addressed, sees_copy=int(peer.link.peer in copied)))
+        self._warn_of_copies(copied)
         self.stepped.set(self.stepped.value + 1)
+
+    def _warn_of_copies(self, copied: Collection[bytes]) -> None:
+        """Say that two computers have this player's keys, or those of the peers in `copied`.
+
+        A peer's report cannot be checked, so the warning names that peer and changes nothing else.
+        Warnings stand while a link is down, because copies keep replacing each other's links.
+        """
+        group, notices = self.group, self.group.notices
+        for identity in group.copied_peers.keys() - copied:
+            notices.withdraw(group.copied_peers.pop(identity))
+        for identity, (peer, presence) in group.peers.heard().items():
+            name = self._known_name(identity) or presence.sender.member.nickname
+            is_trusted = self.knows(identity) or identity in (self._asking or ())[:1]
+            if presence.sees_copy and is_trusted:
+                report = f"{name}'s computer sees two computers playing as you, {COPY_ADVICE}"
+                group.copy_reports[identity] = report
+            else:
+                group.copy_reports.pop(identity, None)
+            if identity in copied and identity not in group.copied_peers and self._may_watch(peer):
+                group.copied_peers[identity] = f"Two computers are playing as {name}, {COPY_ADVICE}"
+                notices.warn(group.copied_peers[identity])
+        report = next(iter(group.copy_reports.values()), "")
+        notices.warn_of_copy(COPY_FOUND if self._has_met_copy else report)
 
     def _tidy_desk(self, venue: Venue, answers: dict[Peer, Answer | None], now_ms: int) -> None:
         """Drop the requests of those who have gone, and approve what counts as clicked."""

@@ -1,6 +1,9 @@
 """The node's rotating log file, `DIR/node.log`, with one key=value line per event.
 
 The log is for troubleshooting and monitoring. The authoritative record of play is the journal.
+
+`node.log` is open only at a table. The app has no terminal that its player reads, so it also writes
+all warnings and errors to `DIR/bitcraps-app.log`: even those of its start and of lobbies.
 """
 
 import json
@@ -19,7 +22,11 @@ from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 
-from node.errors import OperatorError
+from node.errors import OperatorError, unwrap_operator_error
+from node.storage.config import APP_LOG_FILE
+from node.storage.files import make_directory, require_regular
+
+log = logging.getLogger(__name__)
 
 LOG_FILE = "node.log"
 LOG_BYTES_MAX = 4 << 20
@@ -156,22 +163,23 @@ class _LogFile(RotatingFileHandler):
 
 @contextmanager
 def logging_to(
-    data_dir: Path, level: int = logging.INFO, *, as_json: bool = False
+    data_dir: Path, level: int = logging.INFO, *, as_json: bool = False, name: str = LOG_FILE
 ) -> Iterator[None]:
-    """Send log records at `level` and above to `node.log` for the duration of a `with` block.
+    """Send log records at `level` and above to the file `name` for the duration of a `with` block.
 
     With `as_json`, each line is a JSON object, for log collectors.
 
     Raises:
         OperatorError: The log file cannot be opened for writing.
     """
-    path = data_dir / LOG_FILE
+    path = data_dir / name
     try:
         handler = _LogFile(path)
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
     text = "%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s"
     handler.setFormatter(_JsonFormatter() if as_json else _TextFormatter(text, "%Y-%m-%dT%H:%M:%S"))
+    handler.setLevel(level)
     root = logging.getLogger()
     previous_level = root.level
     root.addHandler(handler)
@@ -182,3 +190,30 @@ def logging_to(
         root.setLevel(previous_level)
         root.removeHandler(handler)
         handler.close()
+
+
+def log_failure(error: BaseException) -> None:
+    """Log an error that ends a request, a table or the program. A bug gets its traceback."""
+    error = unwrap_operator_error(error)
+    is_bug = not isinstance(error, OperatorError)
+    log.error("failed reason=%s", repr(error) if is_bug else error, exc_info=is_bug and error)
+
+
+@contextmanager
+def app_log(data_dir: Path) -> Iterator[None]:
+    """Write the app's log during a `with` block, including the error that ends the block.
+
+    That error gets a note that names the log.
+
+    Raises:
+        OperatorError: The log file cannot be opened for writing.
+    """
+    make_directory(data_dir)
+    require_regular(path := data_dir.absolute() / APP_LOG_FILE)
+    with logging_to(data_dir, logging.WARNING, name=APP_LOG_FILE):
+        try:
+            yield
+        except Exception as error:
+            log_failure(error)
+            unwrap_operator_error(error).add_note(f"The log is in {path}.")
+            raise

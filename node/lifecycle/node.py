@@ -54,10 +54,16 @@ from node.replica.genesis import NONCE_BYTES
 from node.runtime.events import EventDispatcher, StageChanged
 from node.runtime.personal_limits import PersonalLimits
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
-from node.storage.files import LOCK_FILE, lock_data_dir
+from node.storage.files import LOCK_FILE, lock_data_dir, require_private_disk
 from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
-from node.storage.player import create_player, created_text, is_new_player, unlock_keys
+from node.storage.player import (
+    create_player,
+    created_text,
+    is_new_player,
+    replace_player,
+    unlock_keys,
+)
 from node.storage.table_file import Table
 from node.views.lobby import LobbyView
 from node.watched import Watched
@@ -166,7 +172,6 @@ class Node:
         self.events = EventDispatcher()
         self.notices = Notices(self.events)
         self.adapter = Adapter(self._show_bluetooth_problem)
-        self._bluetooth_warning = ""
         self.uses_bluetooth = Watched(options.bluetooth)
         self.decisions = Watched(0)
         self._keys = keys
@@ -181,10 +186,14 @@ class Node:
 
         Raises:
             DirectoryInUseError: Another process has locked the data directory.
-            OperatorError: An activity of a node without Home failed. It is in an exception group.
+            OperatorError: The disk cannot keep files private. Or an activity of a node without
+                Home failed, and the error is in an exception group.
         """
         with lock_data_dir(self.data_dir.root) as lock:
             try:
+                require_private_disk(self.data_dir.root)  # The page's token is a secret too.
+                if self.options.has_home and self.data_dir.setting_aside.exists():
+                    self.replace_player()
                 async with self.adapter.running(), trio.open_nursery() as nursery:
                     nursery.start_soon(self._run)
                     yield nursery
@@ -260,6 +269,7 @@ class Node:
             json_log=options.json_log,
         )  # fmt: skip
         group = OpenGroup(player, group_id, self.results, self.events, self.notices)
+        self.notices.warn_of_copy("")
         self.notices.clear()
         self._activity.set(_Activity(group, find_table))
         self._enter(stage)
@@ -327,7 +337,6 @@ class Node:
         except OperatorError as error:
             if not self.options.has_home:
                 raise
-            self._bluetooth_warning = ""  # The warnings of the last game are gone.
             self._show_bluetooth_problem(str(error))
         else:
             self.notices.tell_once(bluetooth_notice())
@@ -335,11 +344,7 @@ class Node:
     def _show_bluetooth_problem(self, problem: str) -> None:
         """Warn that Bluetooth does not work, or withdraw that warning if `problem` is ""."""
         warning = problem and f"{problem}. Until then, this game uses only the network."
-        if warning != self._bluetooth_warning:
-            self.notices.withdraw(self._bluetooth_warning)
-            if warning:
-                self.notices.warn(warning)
-        self._bluetooth_warning = warning
+        self.notices.warn_about("bluetooth", warning)
 
     async def _play_at(
         self, group: OpenGroup, table: Table, handover: Handover | None
@@ -363,6 +368,14 @@ class Node:
         """The player's keys. Raises `OperatorError` if they are missing or cannot be unlocked."""
         self._keys = self._keys or unlock_keys(self.data_dir)
         return self._keys
+
+    def replace_player(self) -> None:
+        """Start as a new player, and keep the old files. Raises `OperatorError` unless at Home."""
+        self.require_home()
+        self._keys = self._results = None
+        old = replace_player(self.data_dir)
+        self.notices.warn_of_copy("")
+        self.notices.warn(f"You are a new player: choose another name. The old data is in {old}")
 
     @property
     def results(self) -> ResultStore:

@@ -19,6 +19,15 @@ class Notices:
         self._events = events
         self._told_last = ""
         self.warnings: tuple[str, ...] = ()
+        self._by_topic: dict[str, str] = {}
+
+    @property
+    def copy_warning(self) -> str:
+        """The warning that another computer has this player's keys, or "".
+
+        The app offers beside it to start as a new player.
+        """
+        return self._by_topic.get("copy", "")
 
     def tell(self, text: str) -> None:
         """Publish a notice. A page leaves it out, because its screens show the same facts."""
@@ -36,13 +45,30 @@ class Notices:
             self.tell(line)
             self._set_warnings((*self.warnings, line)[-WARNINGS_MAX:])
 
+    def warn_about(self, topic: str, text: str) -> None:
+        """Replace the warning about `topic`, or withdraw it if `text` is ""."""
+        previous, line = self._by_topic.get(topic, ""), printable_line(text)
+        self._by_topic[topic] = line
+        if line != previous:
+            self.withdraw(previous)
+        if line:
+            self.warn(line)
+
+    def warn_of_outage(self, outage: str) -> None:
+        """Show why no relay can be reached, or withdraw that warning if `outage` is ""."""
+        self.warn_about("relays", outage and f"Warning: {outage}.")
+
+    def warn_of_copy(self, text: str) -> None:
+        """Replace `copy_warning`, or withdraw it if `text` is ""."""
+        self.warn_about("copy", text)
+
     def withdraw(self, text: str) -> None:
         """Drop a warning that no longer applies."""
         self._set_warnings(tuple(warning for warning in self.warnings if warning != text))
 
     def clear(self) -> None:
-        """Drop all warnings."""
-        self._set_warnings(())
+        """Drop all warnings but `copy_warning`, which the player may act on from Home."""
+        self._set_warnings(tuple(filter(None, [self.copy_warning])))
 
     def _set_warnings(self, warnings: tuple[str, ...]) -> None:
         self.warnings = warnings

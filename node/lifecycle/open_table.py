@@ -29,6 +29,8 @@ from node.lifecycle.stored_tables import (
 )
 from node.lifecycle.table_place import TablePlace
 from node.network.address_book import AddressBook, load_address_book
+from node.network.broker_links import watch_outage
+from node.network.interfaces import is_port_free
 from node.network.upnp import maintain_port_mapping
 from node.recording.entries import InputKind, describe_error
 from node.recording.recorder import RecordedReplica, RecordingTape
@@ -48,7 +50,7 @@ from node.runtime.saved_statistics import (
     read_history,
     save_statistics_periodically,
 )
-from node.storage.config import Config, TableDir, load_internet
+from node.storage.config import Config, TableDir, load_internet, reserve_port
 from node.storage.encryption import EncryptedJournal
 from node.storage.files import restrict_directory
 from node.storage.internet import (
@@ -97,6 +99,9 @@ class OpenTable:
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.place.serve)
+            if (links := self.runtime.mesh.broker_links) is not None:
+                notices = self.place.group.notices
+                nursery.start_soon(watch_outage, links.rendezvous, notices.warn_of_outage)
             if self._is_seating:
                 nursery.start_soon(self._take_seat)
             with suppress(NoTableError):
@@ -214,8 +219,8 @@ async def open_table(
 ) -> AsyncIterator[OpenTable]:
     """Run a stored table until the context exits. The caller holds the data directory's lock.
 
-    If the configured port is 0, the node listens on the port that it announced earlier. It
-    announces its current addresses to its peers; links over Bluetooth need no address.
+    If the configured port is 0, the node listens on the port that it announced earlier, unless
+    that is taken. It announces its current addresses to its peers; Bluetooth needs no address.
 
     Raises:
         OperatorError: A file is invalid, or listening or a disk write failed.
@@ -226,7 +231,6 @@ async def open_table(
     identity, table_dir = keys.identity.public_key, data_dir.table_dir(table.chain_id)
     book = load_address_book(table_dir.address_book, table)
     port = announced_port(table, book, keys)
-    listen = Address(config.listen.host, config.listen.port or port)
     restrict_directory(table_dir.root)
     watermark = SigningWatermark(table_dir.root, table.chain_id)
     table_roots = [stored.root for stored in data_dir.tables()]
@@ -243,6 +247,7 @@ async def open_table(
         replica = resume()
         restored = load_statistics(table_dir.root, store, rules_of(table), replica.pop_replayed())
         internet, inherited = _choose_internet(table_dir, player.internet, config)
+        listen = _listen_address(group, port, internet)
         bluetooth = player.bluetooth and player.bluetooth(table.descriptor.group, table.chain_id)
         runtime = ProtocolRuntime(
             replica, journal, table, credentials_of(keys),
@@ -262,7 +267,7 @@ async def open_table(
             nursery.start_soon(ring.run)
             public = public_hosts(config.public, internet)
             nursery.start_soon(runtime.announcer.run, keys.identity, listen, public)
-            if not public:
+            if internet is not None and not public:
                 nursery.start_soon(
                     maintain_port_mapping, listen, runtime.announcer.set_external_address
                 )
@@ -290,6 +295,19 @@ def announced_port(table: Table, book: AddressBook, keys: Keys) -> int:
     if not addresses:
         raise OperatorError(f"this node has no address at the table {table.descriptor.name!r}")
     return parse_address(addresses[0]).port
+
+
+def _listen_address(group: OpenGroup, port: int, internet: InternetSettings | None) -> Address:
+    """Return the configured address, with the announced `port` or a free one if it has none."""
+    listen = group.player.config.listen
+    if listen.port or (internet is not None and internet.relay_only) or is_port_free(port):
+        return Address(listen.host, listen.port or port)
+    with reserve_port(listen) as free:
+        group.notices.warn(
+            f"Port {port} is in use, so this table now uses port {free.port}. Earlier links may "
+            "no longer work: if a player stays offline, send them a new one."
+        )
+    return free
 
 
 def _load_replica(

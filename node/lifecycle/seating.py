@@ -28,16 +28,15 @@ from node.admission.peers import Peer
 from node.admission.presence import Computer, Presence, Room, SignedRequest, Terms, presence_frame
 from node.errors import OperatorError, trying_to
 from node.game.params import decode_params
-from node.lifecycle.group import LocalPlayer, OpenGroup, Place
+from node.lifecycle.group import COPY_FOUND, LocalPlayer, OpenGroup, Place
 from node.lifecycle.notices import Notices
 from node.network.adapter import hosting_warning
 from node.network.address_book import AddressEntry, load_address_book
-from node.network.broker_links import open_rendezvous, relay_outage
-from node.network.interfaces import announced_addresses
+from node.network.broker_links import open_rendezvous, watch_outage
+from node.network.interfaces import announced_addresses, is_port_free
 from node.network.invite import Invite
 from node.network.invite_dialing import dial_inviter
 from node.network.mdns import advertise_table, browse_tables, lan_address
-from node.network.upnp import add_port_mapping, unreachable_warning
 from node.offline.stored_games import latest_game, list_games
 from node.replica.genesis import MEMBERS_MAX, RULES_VERSION, Descriptor, chain_id_of, lobby_id_of
 from node.replica.membership import Membership, new_member
@@ -58,15 +57,11 @@ from node.storage.table_file import Table, member_of
 from node.views.lobby import LobbyPlayer, LobbyView
 from node.views.versions import versions_text
 from node.views.wording import fault_tolerance_text
-from transport.base import Address, Counters, LinkClosed, LinkFault
+from transport.base import Address, LinkClosed, LinkFault
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import LinkListener
 from transport.link import NO_CHAIN, Link
 
-UPNP_TIMEOUT_SECONDS = 2.5
-"""How long `host` waits for a UPnP port mapping before it opens the lobby."""
-RELAY_CHECK_SECONDS = 5
-"""Interval between checks that a relay is connected. A slow connection takes a few seconds."""
 REDIAL_SECONDS = 0.5
 ANSWER_SECONDS = 10
 """How long a joiner waits for the host's first presence, however often the link closes."""
@@ -81,6 +76,11 @@ _UNKNOWN_HOST = (
     "Warning: this game counts toward the standings of one of your groups, but you have not played "
     "in that group with the computer that this link leads to."
 )
+_OWN_LINK = (
+    "This link was made with your own keys: if another computer sent it, a data directory was "
+    "copied, and one of the two must start as a new player."
+)
+"""For an own link that leads to no copy. It may be outdated, or have only a relay."""
 
 Show = Callable[[LobbyView | None, str], None]
 """Receives the lobby if the player is in one, and a sentence on what the node waits for or ""."""
@@ -131,6 +131,9 @@ class HostedLobby(Place):
         self._membership = Membership.genesis([host], [0])
         self._room: Room | None = None
         self._relay_warning = ""
+        self._has_internet = trio.Event()
+        if internet is not None:
+            self._has_internet.set()
 
     @property
     def own(self) -> Computer:  # type: ignore[explicit-override]  # typing.override is 3.12
@@ -158,15 +161,14 @@ class HostedLobby(Place):
             await group.peers.serve(link)
 
         listener = LinkListener(
-            credentials_of(player.keys), group.id, lambda _: True, Counters(), serve_link,
+            credentials_of(player.keys), group.id, lambda _: True, self._counters, serve_link,
             is_member=self.knows,
         )  # fmt: skip
         async with trio.open_nursery() as nursery:
             if not is_hidden:
                 with trying_to(f"listen on {listen}"):
                     await nursery.start(listener.serve, listen)
-            if internet is not None:
-                nursery.start_soon(self._accept_brokered, internet, listener)
+            nursery.start_soon(self._accept_brokered, listener)
             if player.bluetooth is not None:
                 local_links = player.bluetooth(group.id, NO_CHAIN)
                 if self.is_advertised:
@@ -176,17 +178,46 @@ class HostedLobby(Place):
                 nursery.start_soon(advertise_table, listen, advertise)
             task_status.started()
 
-    async def _accept_brokered(self, internet: InternetSettings, listener: LinkListener) -> None:
-        credentials = credentials_of(self.group.player.keys)
+    def internet_offer(self) -> InternetSettings:
+        """Return the settings for internet play that are in use, or that a switch would choose.
+
+        Raises:
+            OperatorError: There is no relay, or the player wants to hide their address.
+        """
+        if self.internet is not None:
+            return self.internet
+        plan = replace(self._plan, internet=InternetOptions(enabled=True))
+        internet = _host_internet(self.group.player, plan)
+        assert internet is not None, "it was asked for"
+        if internet.relay_only:
+            raise OperatorError(
+                "this table would show your IP address to remote players, and you have chosen to "
+                "hide it: close it, and create one with “Over the internet”"
+            )
+        return internet
+
+    def switch_to_internet(self) -> None:
+        """Accept links through relays too, and name those in the invite (PROTOCOL 15.2).
+
+        Open links and old invites stay valid. Raises `OperatorError` as `internet_offer` does, or
+        if the table is already stored.
+        """
+        if self.next_table is not None:
+            raise OperatorError("the game has already started")
+        self.internet = self._inherited = self.internet_offer()
+        self.group.notices.tell_once(self.internet.notice)
+        self._has_internet.set()
+        self.step()
+
+    async def _accept_brokered(self, listener: LinkListener) -> None:
+        await self._has_internet.wait()
+        internet, credentials = self.internet_offer(), credentials_of(self.group.player.keys)
         rendezvous = Rendezvous(
             internet.brokers, internet.secret, credentials, is_member=self.knows
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(rendezvous.run, listener.accept_brokered)
-            while True:
-                await trio.sleep(RELAY_CHECK_SECONDS)
-                if bool(warning := relay_outage(rendezvous)) != bool(self._relay_warning):
-                    self._relay_warning = warning
+            await watch_outage(rendezvous, partial(setattr, self, "_relay_warning"))
 
     def _arrivals(self) -> list[Request]:
         """Return the requests that Start approves, in order of arrival."""
@@ -272,14 +303,19 @@ class Joiner(Place):
 
         async def dial() -> Link:
             player = group.player
-            return await dial_inviter(player.keys, self._invite, player.bluetooth, rendezvous)
+            return await dial_inviter(
+                player.keys, self._invite, player.bluetooth, rendezvous, self._counters
+            )
 
         try:
             link = await self._dial_here_or_nearby(dial)
         except OperatorError:
-            if (table := self._unfinished_table()) is None:
+            if not self._has_met_copy and (table := self._unfinished_table()) is not None:
+                return self._return_to(table)
+            if not (self._has_met_copy or self._invite.host == group.identity):
                 raise
-            return self._return_to(table)
+            group.notices.warn_of_copy(COPY_FOUND if self._has_met_copy else _OWN_LINK)
+            raise OperatorError("you cannot join a computer that has your own keys") from None
         host = self._invite.host
         if group.results.results(group.id) and not self.knows(host):
             group.notices.warn(_UNKNOWN_HOST)
@@ -288,6 +324,8 @@ class Joiner(Place):
             nursery.start_soon(self._ask)
             nursery.start_soon(self._keep_linked, link, dial)
             nursery.start_soon(self._require_answer)
+            if rendezvous is not None:
+                nursery.start_soon(watch_outage, rendezvous, group.notices.warn_of_outage)
             if group.player.confirms:
                 nursery.start_soon(self._confirm)
             table = await self.run()
@@ -498,18 +536,12 @@ async def host_table(group: OpenGroup, plan: NewTable, show: Show) -> Table:
         raise OperatorError(problem)
     if not 1 <= plan.seats <= MEMBERS_MAX:
         raise OperatorError(f"a table needs 1 to {MEMBERS_MAX} seats, not {plan.seats}")
-    known = load_internet(data_dir.table_dir(plan.previous)) if plan.previous else None
-    options = plan.internet.over(player.internet)
-    internet = choose_internet(options, config.internet, known, is_new_table=True)
-    with reserve_port(config.listen, load_app_settings(data_dir).table_port) as address:
+    internet = _host_internet(player, plan)
+    with reserve_port(config.listen, _saved_port(data_dir)) as address:
         pass
-    if internet is None:
-        hosts = await _invite_hosts(address, config.public, plan.seats, notices)
-    else:
+    if internet is not None:
         notices.tell_once(internet.notice)
-        public = public_hosts(config.public, internet)
-        hosts = [own.host for own in announced_addresses(address, public)]
-    own = _own_computer(player, [Address(host, address.port) for host in hosts])
+    own = _own_computer(player, announced_addresses(address, public_hosts(config.public, internet)))
     with _with_status(data_dir, show) as show_lobby:
         lobby = HostedLobby(group, plan, own, internet, show_lobby)
         async with trio.open_nursery() as nursery:
@@ -535,7 +567,7 @@ async def join_table(group: OpenGroup, invite: Invite, show: Show) -> Table:
     meeting = internet if invite.relays else None
     with (
         _with_status(data_dir, show) as show_lobby,
-        reserve_port(config.listen, load_app_settings(data_dir).table_port) as address,
+        reserve_port(config.listen, _saved_port(data_dir)) as address,
     ):
         addresses = announced_addresses(address, public_hosts(config.public, internet))
         own = _own_computer(player, addresses)
@@ -571,6 +603,13 @@ def _own_computer(player: LocalPlayer, addresses: Sequence[Address]) -> Computer
     return Computer(member, tuple(map(str, addresses)), int(player.votes))
 
 
+def _host_internet(player: LocalPlayer, plan: NewTable) -> InternetSettings | None:
+    """Return a host's settings. Raises `OperatorError` as `choose_internet` does."""
+    known = load_internet(player.data_dir.table_dir(plan.previous)) if plan.previous else None
+    options = plan.internet.over(player.internet)
+    return choose_internet(options, player.config.internet, known, is_new_table=True)
+
+
 def _joiner_internet(invite: Invite, group: OpenGroup) -> InternetSettings | None:
     """Return a joiner's settings. Raises `OperatorError` if they rule out reaching the host.
 
@@ -586,10 +625,14 @@ def _joiner_internet(invite: Invite, group: OpenGroup) -> InternetSettings | Non
     if options.relay_only and not invite.relays:
         raise OperatorError(
             "this invite names no relay, so joining would reveal your IP address: ask for an "
-            "invite with internet play, or add --direct"
+            "invite with internet play",
+            hint="or add --direct",
         )
     if options.enabled is False and not invite.addresses:
-        raise OperatorError("this host can be reached only through a relay: add --internet")
+        raise OperatorError(
+            "this host can be reached only through a relay, but internet play is turned off",
+            hint="add --internet",
+        )
     return choose_internet(player.internet, saved, invite.internet)
 
 
@@ -603,10 +646,10 @@ def lobby_status(lobby: LobbyView | None, progress: str = "") -> str:
     if not missing:
         status = "the table is about to start: all seats are filled and the players are agreeing"
     elif lobby.seats == MEMBERS_MAX:
-        status = f"the table has not started: the host must `start` it; {joined}"
+        status = f"the table has not started: the host must start it; {joined}"
     else:
         needed = "1 more player needs" if missing == 1 else f"{missing} more players need"
-        status = f"the table has not started: {needed} to `join` with the invite; {joined}"
+        status = f"the table has not started: {needed} to join with the invite; {joined}"
     return f"{status}; {lobby.warning}" if lobby.warning else status
 
 
@@ -620,25 +663,13 @@ def _describe(descriptor: Descriptor, notices: Notices) -> None:
     notices.tell(fault_tolerance_text(members, faults_tolerated(validators), validators))
 
 
+def _saved_port(data_dir: DataDir) -> int:
+    """Return the port of the last table, or 0 if there is none or another program has it."""
+    port = load_app_settings(data_dir).table_port
+    return port if is_port_free(port) else 0
+
+
 def _save_port(data_dir: DataDir, config: Config, address: Address) -> None:
     """Save the port if the node picked it, so that the next table can use it too."""
     if not config.listen.port:
         update_app_settings(data_dir, table_port=address.port)
-
-
-async def _invite_hosts(
-    listen: Address, public: Sequence[str], seats: int, notices: Notices
-) -> list[str]:
-    """Return the hosts to put in the invite, trying UPnP if none is publicly reachable.
-
-    Gives a port-forwarding hint if remote players will be unable to connect.
-    """
-    addresses = announced_addresses(listen, public)
-    hosts = [address.host for address in addresses]
-    if public or seats == 1 or not (warning := unreachable_warning(addresses, "open the table")):
-        return hosts
-    with trio.move_on_after(UPNP_TIMEOUT_SECONDS):
-        if (external := await add_port_mapping(listen.port)) is not None:
-            return [*hosts, external.host]
-    notices.tell(warning)
-    return hosts

@@ -108,6 +108,7 @@ class TablePlace(Place):
         self.offer: OfferView | None = None
         self.offer_text = ""
         self._runtime, self._exchange = runtime, exchange
+        self._counters = runtime.mesh.counters
         self._same_terms = continuing_terms(table.descriptor, table.chain_id)
         self._checked_params.add(self._same_terms.params)
         self._member = member_of(group.player.keys, dict(runtime.book.members)[group.identity])
@@ -167,6 +168,12 @@ class TablePlace(Place):
             return "" if member.guest or member.removed else member.nickname
         is_barred = key_id(identity) in self._runtime.replica.setup.params.barred
         return "" if is_barred else super()._known_name(identity)
+
+    @property
+    def _has_met_copy(self) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Also True after a vote with this node's key that it did not cast (PROTOCOL 9.2)."""
+        sign_guard = self._runtime.replica.engine.sign_guard
+        return super()._has_met_copy or bool(sign_guard.disabled_reason)
 
     def open_session(self, identity: bytes) -> Session:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Return the exchange of results for a new group link."""

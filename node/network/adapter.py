@@ -71,7 +71,8 @@ class Adapter:
             from transport.ble.adapter import NoBluetoothError
         except ImportError:
             raise OperatorError(
-                f"Bluetooth needs a package that is not installed: {install_hint('ble')}"
+                "Bluetooth needs a package that is not installed: see the installation guide",
+                hint=install_hint("ble"),
             ) from None
         async with self._opening:
             if self._bluetooth is None:

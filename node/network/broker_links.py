@@ -6,7 +6,7 @@ of its links are direct, because a newcomer or a member who missed a game may di
 """
 
 import operator
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
@@ -19,11 +19,15 @@ from node.network.channel import Channel, PathRank
 from node.network.group_links import GroupLinks
 from node.network.nat_traversal import LinkOwner, NatTraversal
 from node.network.peer import PeerState
-from node.storage.internet import InternetSettings
+from node.storage.internet import PUBLIC_RELAYS, InternetSettings
 from transport.base import Counters
 from transport.broker.rendezvous import Rendezvous
+from transport.broker.session import BrokerError, BrokerUrl, Obstacle
 from transport.link import Credentials, Link, open_link
 
+HTTPS_PORT = 443
+OUTAGE_CHECK_SECONDS = 2
+"""Interval between checks that a relay is connected."""
 FAILOVER_SECONDS = 1.0
 """How long a better link may be unresponsive before the broker is tried."""
 ASK_MEMBERS_SECONDS = 8.0
@@ -59,14 +63,39 @@ async def _refuse(*_: object) -> None:
 
 
 def relay_outage(rendezvous: Rendezvous) -> str:
-    """Return a message for the player if no broker is connected, and otherwise ""."""
-    if any(broker.is_connected for broker in rendezvous.status):
+    """Return a message for the player if every broker has failed, and otherwise ""."""
+    failures = {broker.url: broker.error for broker in rendezvous.status if broker.error}
+    if len(failures) < len({broker.url for broker in rendezvous.status}):
         return ""
-    errors = (f"{b.url.host}: {b.error or 'it did not respond'}" for b in rendezvous.status)
-    return (
-        f"no relay can be reached ({printable_line('; '.join(errors))}): check your internet "
-        "connection; if it works, the host must choose another relay with --relay"
-    )
+    reasons = printable_line("; ".join(f"{url.host}: {error}" for url, error in failures.items()))
+    return f"no relay can be reached ({reasons}): {relay_advice(failures)}"
+
+
+async def watch_outage(rendezvous: Rendezvous, show: Callable[[str], None]) -> None:
+    """Pass `relay_outage` to `show` at intervals, until cancelled."""
+    while True:
+        await trio.sleep(OUTAGE_CHECK_SECONDS)
+        show(relay_outage(rendezvous))
+
+
+def relay_advice(failures: Mapping[BrokerUrl, BrokerError]) -> str:
+    """Return what the player can do about these failed connections."""
+    obstacles = {error.obstacle for error in failures.values()}
+    if obstacles == {Obstacle.DNS}:
+        return "check your internet connection and this computer's DNS settings"
+    if obstacles == {Obstacle.PROXY}:
+        return "check this computer's proxy settings"
+    if obstacles == {Obstacle.PORT} and all(url.port != HTTPS_PORT for url in failures):
+        # Only a connection to some third party could show whether that port is open.
+        ports = ", ".join(map(str, sorted({url.port for url in failures})))
+        is_built_in = all(str(url) in PUBLIC_RELAYS for url in failures)
+        return (
+            f"some networks allow only port {HTTPS_PORT}, and "
+            f"{'the built-in' if is_built_in else 'the chosen'} relays use other ports ({ports}); "
+            "if web pages load, try another network, such as a phone's hotspot, or the host must "
+            f"choose a relay on port {HTTPS_PORT}"
+        )
+    return "check your internet connection; if it works, the host must choose another relay"
 
 
 async def dial_brokered(

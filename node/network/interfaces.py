@@ -4,6 +4,7 @@ The route to the internet is only a tie-breaker. A VPN takes that route away fro
 computer that is itself the hotspot has none.
 """
 
+import errno
 import ipaddress
 import re
 import socket
@@ -14,6 +15,7 @@ from itertools import chain
 
 from node.replica.genesis import ADDRESSES_MAX
 from transport.base import Address
+from transport.features import ignore_closing_connections
 from transport.udp.sockets import local_address_for
 
 ADDRESS_POLL_SECONDS = 1
@@ -71,6 +73,33 @@ def local_addresses() -> tuple[LocalAddress, ...]:
     for address in ranked:
         distinct.setdefault(address.ip.packed[:8], address)
     return tuple(distinct.values())[:INTERFACE_ADDRESSES_MAX]
+
+
+def local_networks() -> dict[str, str]:
+    """Return each interface's best address as the host of a URL, ranked like `local_addresses`."""
+    networks: dict[str, str] = {}
+    for address in local_addresses():
+        ip = address.ip
+        networks.setdefault(address.interface, f"[{ip}]" if ip.version == 6 else str(ip))
+    return networks
+
+
+def is_port_free(port: int) -> bool:
+    """Return True if no program listens on this TCP port at any address that a link can name.
+
+    Binding a wildcard address does not show that. On macOS and Windows it succeeds next to a
+    program that has bound one address, and that program then gets the connections to it.
+    """
+    own = (str(address.ip) for address in local_addresses())
+    for host in "0.0.0.0", "::", "127.0.0.1", "::1", *own:  # noqa: S104  (it does not listen)
+        try:
+            with socket.socket(Address(host, port).family) as probe:
+                ignore_closing_connections(probe)
+                probe.bind((host, port))
+        except OSError as error:  # Any other error means that this computer lacks the address.
+            if error.errno in {errno.EADDRINUSE, errno.EACCES}:
+                return False
+    return True
 
 
 def _usable_addresses() -> Iterator[LocalAddress]:

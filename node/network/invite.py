@@ -3,6 +3,7 @@
 import base64
 import re
 from typing import Annotated
+from urllib.parse import unquote
 
 import msgspec
 
@@ -19,9 +20,14 @@ INVITE_BYTES_MIN = 48
 """Minimum size of an encoded invite: its group id and host key alone take this much."""
 _CHECKSUM_BYTES = 4
 _ANY_PREFIX = re.compile(r"bitcraps([1-9][0-9]{0,3}):", re.IGNORECASE)
-_BASE64URL = re.compile(r"[A-Za-z0-9_-]*")
-_QUOTE_MARKERS = re.compile(r"^[\s>|]+", re.MULTILINE)
-"""Matches the quote markers that email and chat apps put at the start of a line."""
+_LINE_BREAK = re.compile(r"=?\s[\s>|]*")
+"""White space with the quote markers after it, or a soft line break (RFC 2045, section 6.7)."""
+_QUOTED_BYTE = re.compile(r"=[0-9A-F]{2}")
+"""A byte in quoted-printable. No character of an invite needs that encoding."""
+_FOREIGN = re.compile(r"&(?:amp|gt|nbsp|#[0-9]+);|[^A-Za-z0-9_:-]")
+"""An HTML entity, or a character that no invite contains."""
+_PHONE_LINK = re.compile(r"#(invite|node)=(?!.*table=)")
+_COPY_AGAIN = "copy the whole link again, or ask the host for a new one"
 
 
 class Invite(Record, frozen=True):
@@ -69,42 +75,49 @@ class OtherRulesError(OperatorError):
 
 def format_invite(invite: Invite) -> str:
     """Return an invite as text: `INVITE_PREFIX`, then length, checksum and body in base64url."""
-    body = encode(invite)
+    return INVITE_PREFIX + _encode_body(encode(invite))
+
+
+def _encode_body(body: bytes) -> str:
     data = len(body).to_bytes(2, "big") + digest("invite", body)[:_CHECKSUM_BYTES] + body
-    return INVITE_PREFIX + base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
 def parse_invite(text: str) -> Invite:
     """Extract the single invite from a text that may have been pasted from a chat or email.
 
-    Surrounding text is ignored, as are line breaks, quote markers and invisible characters inside
-    the invite.
+    Surrounding text is ignored, as is whatever mail programs and messengers insert: line breaks,
+    quote markers, quotation marks and invisible characters. The text may be in quoted-printable,
+    and percent-encoded up to twice, as in a "safe link". The checksum rules out a wrong reading.
 
     Raises:
-        OperatorError: The text contains no invite or several different ones, or the invite has an
-            invalid character, is truncated or is corrupt.
+        OperatorError: The text contains no invite or several different ones, or the invite is
+            truncated or corrupt.
     """
-    compact = "".join(
-        c for c in _QUOTE_MARKERS.sub("", text) if c.isprintable() and not c.isspace()
-    )
-    prefixes = [*_ANY_PREFIX.finditer(compact)]
-    if not prefixes:
-        raise OperatorError(
-            f"{compact[:24]!r} is not an invite: paste the host's whole link, or the line that "
-            f"starts with {INVITE_PREFIX!r}"
-        )
-    ends = [match.start() for match in prefixes[1:]] + [len(compact)]
+    joined = unquote(unquote(_LINE_BREAK.sub("", text)))
     invites, errors = set[Invite](), list[OperatorError]()
-    for prefix, end in zip(prefixes, ends, strict=True):
-        try:
-            invites.add(_decode_invite(int(prefix[1]), compact[prefix.end() : end]))
-        except OperatorError as error:
-            errors.append(error)
+    # If a text field has dropped the line breaks, `=AB` is a quoted byte or a soft line break.
+    for reading in _QUOTED_BYTE.sub("", joined), joined:
+        _, *parts = _ANY_PREFIX.split(_FOREIGN.sub("", reading))
+        for version, rest in zip(parts[::2], parts[1::2], strict=True):
+            try:
+                invites.add(_decode_invite(int(version), rest.replace(":", "")))
+            except OperatorError as error:
+                errors.append(error)
     if len(invites) > 1:
         raise OperatorError(f"the text contains {len(invites)} different invites; paste only one")
-    if not invites:
-        raise errors[-1]
-    return invites.pop()
+    if invites:
+        return invites.pop()
+    if errors:
+        raise next((error for error in errors if isinstance(error, OtherRulesError)), errors[-1])
+    if _PHONE_LINK.search(joined):
+        raise OperatorError(
+            "this link is for phones: open it in a browser, or ask the host to copy the full link"
+        )
+    raise OperatorError(
+        f"{joined[:24]!r} is not an invite: paste the host's whole link, or the line that starts "
+        f"with {INVITE_PREFIX!r}"
+    )
 
 
 def _decode_invite(version: int, text: str) -> Invite:
@@ -146,39 +159,16 @@ def _decode_body(text: str) -> bytes:
     """Decode the base64url text, verify its length and checksum, and return the invite body.
 
     Raises:
-        OperatorError: The text has an invalid character, is truncated or fails the checksum.
+        OperatorError: The text is truncated or fails the checksum.
     """
-    header_bytes, prefix_chars = 2 + _CHECKSUM_BYTES, len(INVITE_PREFIX)
-    match = _BASE64URL.match(text)
-    assert match is not None, "the pattern also matches the empty string"
-    valid_chars = match.end()
-    size = (
-        int.from_bytes(base64.urlsafe_b64decode(text[:3] + "A")[:2], "big")
-        if valid_chars > 2
-        else None
-    )
-    expected_chars = valid_chars + 1 if size is None else (8 * (header_bytes + size) + 5) // 6
-    if size is not None and not (
-        size >= INVITE_BYTES_MIN and expected_chars + prefix_chars <= INVITE_CHARS_MAX
-    ):
-        excerpt = (INVITE_PREFIX + text[:valid_chars])[:24]
-        raise OperatorError(f"{excerpt!r} is not an invite: copy the whole line that the host sent")
-    if valid_chars < expected_chars <= len(text):
-        raise OperatorError(
-            f"the invite has an invalid character at position {prefix_chars + valid_chars + 1}: "
-            f"{text[valid_chars]!r}"
-        )
-    if valid_chars < expected_chars:
-        raise OperatorError(
-            f"the invite is cut off: it has {prefix_chars + valid_chars} characters"
-            + (f" of {prefix_chars + expected_chars}" if size is not None else "")
-        )
-    data = base64.urlsafe_b64decode(text[:expected_chars] + "=" * (-expected_chars % 4))
-    body = data[header_bytes:]
-    canonical = base64.urlsafe_b64encode(data).rstrip(b"=").decode()
-    if (
-        digest("invite", body)[:_CHECKSUM_BYTES] != data[2:header_bytes]
-        or canonical != text[:expected_chars]
-    ):
-        raise OperatorError("the invite is damaged (wrong checksum); copy it again")
-    return body
+    header_bytes = 2 + _CHECKSUM_BYTES
+    size = int.from_bytes(base64.urlsafe_b64decode(text[:3].ljust(4, "A"))[:2], "big")
+    chars = (8 * (header_bytes + size) + 5) // 6
+    is_plausible = size >= INVITE_BYTES_MIN and len(INVITE_PREFIX) + chars <= INVITE_CHARS_MAX
+    if len(text) < (chars if is_plausible else 3):
+        raise OperatorError(f"the invite is cut off: {_COPY_AGAIN}")
+    if is_plausible:
+        data = base64.urlsafe_b64decode(text[:chars] + "=" * (-chars % 4))
+        if _encode_body(body := data[header_bytes:]) == text[:chars]:
+            return body
+    raise OperatorError(f"the invite is damaged: {_COPY_AGAIN}")

@@ -1,15 +1,17 @@
 """Open a group link to the sender of an invite (PROTOCOL 15.5)."""
 
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 
 from node.errors import OperatorError
 from node.network.address_book import dialable
 from node.network.broker_links import dial_brokered, relay_outage
+from node.network.interfaces import is_in_own_subnet
 from node.network.invite import Invite
 from node.network.mesh import LocalLinkFactory
 from node.storage.keystore import Keys, credentials_of
-from transport.base import Counters, LinkFault, LinkRefused, parse_address
+from transport.base import Counters, LinkFault, LinkRefused, PortClosed, parse_address
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import dial, dial_first
 from transport.link import NO_CHAIN, Link
@@ -20,31 +22,32 @@ async def dial_inviter(
     invite: Invite,
     bluetooth: LocalLinkFactory | None,
     rendezvous: Rendezvous | None,
+    counters: Counters | None = None,
 ) -> Link:
     """Race the invite's addresses and the broker, then try Bluetooth. Raises `OperatorError`."""
-    failures, may_be_host = [], True
-    credentials = credentials_of(keys)
+    failures: dict[str, LinkRefused] = {}
+    credentials, counters = credentials_of(keys), counters or Counters()
 
     async def dial_one(text: str) -> Link:
-        nonlocal may_be_host
         try:
             return await dial(
                 parse_address(text),
                 credentials,
                 invite.group,
                 lambda key: key == invite.host,
-                Counters(),
+                counters,
             )
         except LinkRefused as error:
-            failures.append(f"{text}: {error.fault}")
-            may_be_host = may_be_host and error.fault is not LinkFault.HANDSHAKE
+            failures[text] = error
             raise
+
+    async def dial_relayed(rendezvous: Rendezvous) -> Link:
+        await rendezvous.tried.wait()  # A slow lookup or proxy must not use up the host's time.
+        return await dial_brokered(rendezvous, invite.host, credentials, invite.group, counters)
 
     attempts = [partial(dial_first, dialable(invite.addresses), dial_one)]
     if rendezvous is not None:
-        attempts.append(
-            partial(dial_brokered, rendezvous, invite.host, credentials, invite.group, Counters())
-        )
+        attempts.append(partial(dial_relayed, rendezvous))
     with suppress(LinkRefused):
         return await dial_first(attempts, lambda attempt: attempt())
     if bluetooth is not None:
@@ -55,17 +58,53 @@ async def dial_inviter(
             relay_outage(rendezvous)
             or "the host is not responding through the relay: ask whether the table is still open"
         )
-    if bluetooth is not None:
-        raise OperatorError(
+    raise OperatorError(_failure_text(failures, has_bluetooth=bluetooth is not None))
+
+
+def _failure_text(failures: Mapping[str, LinkRefused], *, has_bluetooth: bool) -> str:
+    """Name the causes that fit how each address failed.
+
+    A firewall that drops packets, guest Wi-Fi and an absent computer look alike. So does another
+    home with the same subnet. If some addresses are in this computer's subnet, only those count.
+    """
+    near = {text: error for text, error in failures.items() if _is_neighbor(text)}
+    if has_bluetooth and not near:
+        return (
             "the host is not responding over the network or Bluetooth: move closer, and ask "
             "whether the table is still open"
         )
-    addresses = " or ".join(invite.addresses)
-    if not may_be_host:
-        raise OperatorError(
-            f"the node at {addresses} is playing with another group: ask for a new invite"
+    for text, error in failures.items():
+        if error.fault is LinkFault.HANDSHAKE:
+            return f"the node at {text} is playing with another group: ask for a new invite"
+    relevant = (near or failures).items()
+    for text, error in relevant:
+        if error.fault is LinkFault.LOOKUP:
+            return f"{error.detail}: check your internet connection and the DNS settings"
+        if error.fault is not LinkFault.BROKEN:
+            return f"the host is not responding ({text}: {error.fault}): try again"
+    if closed := [text for text, error in relevant if isinstance(error, PortClosed)]:
+        return (
+            f"the host is not responding ({' and '.join(sorted(closed))} refused the connection): "
+            "ask whether the table is still open. If it is, a firewall may be rejecting you. The "
+            "host can press “Nobody can connect?” in the lobby, and switch to internet play"
         )
-    raise OperatorError(
-        f"the host is not responding ({'; '.join(failures)}): ask whether the table is still open; "
-        "from another network, you need an invite for internet play (`host --internet`)"
+    if near:
+        return (
+            f"the host is not responding at {' or '.join(near)}, which is in your network's "
+            "address range. If the table is open and you are on the same Wi-Fi, a firewall may be "
+            "blocking you, or this is a guest Wi-Fi that keeps devices apart. Ask the host to "
+            "press “Nobody can connect?” in the lobby"
+        )
+    return (
+        f"the host is not responding at {' or '.join(failures) or 'any address'}, which is outside "
+        "your network: ask whether the table is still open. If it is, connect to the host's "
+        "Wi-Fi, or ask for a link with internet play"
     )
+
+
+def _is_neighbor(text: str) -> bool:
+    """Return True if `HOST:PORT` is that of another computer in one of this one's subnets."""
+    address = parse_address(text)
+    with suppress(ValueError):  # It is a host name.
+        return not address.is_loopback and is_in_own_subnet(address.host)
+    return False

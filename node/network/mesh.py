@@ -610,7 +610,8 @@ class Mesh:
             old.link.send_probe()
             await trio.sleep(PROBE_TIMEOUT_SECONDS)
             old = peer.channel
-        if old is not None and old.outranks(channel):
+        # After a restart of the peer the old link is dead. If it is not, `Peers` finds the copy.
+        if old is not None and old.link.peer_static == link.peer_static and old.outranks(channel):
             log.debug("link refused peer=%d reason=a better link exists", peer.index)
             return
         if reason := peer.refuse_new_link():

@@ -167,6 +167,9 @@ class NatTraversal:
         self, peer: PeerState, carrier: ForwardedCarrier, *, initiator: bool
     ) -> float:
         """Run the handshake and the link over `carrier`. Return its lifetime in seconds."""
+        if carrier.path.forwarder == peer.identity:  # It would replace the link that carries it.
+            await carrier.aclose()
+            return 0.0
         opening = open_link(
             carrier, self._credentials, self._prologue, partial(operator.eq, peer.identity),
             self._mesh.counters, initiator=initiator,

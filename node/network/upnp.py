@@ -1,6 +1,8 @@
 """UPnP port mapping on the local NAT router (UPnP Device Architecture 1.1, sections 1 to 3).
 
-The node finds the router by multicast (SSDP), reads its description over HTTP, and calls two SOAP
+Only a table with internet play uses it. A game on the local network sends nothing to the router.
+
+The node finds the router by multicast (SSDP), reads its description over HTTP, and calls three SOAP
 actions of its WANIPConnection or WANPPPConnection service. Any device on the LAN can respond, so
 responses are limited in size and time, and the node connects only to the device that responded.
 
@@ -12,7 +14,8 @@ import ipaddress
 import logging
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from urllib.parse import urljoin, urlsplit
 from xml.etree import ElementTree as ET
@@ -33,10 +36,13 @@ DISCOVERY_SECONDS = 1.2
 """How long to wait for a router to respond to a search. It may delay its response by one second."""
 TIMEOUT_SECONDS = 10
 """Time limit for the exchange with a router, which normally consists of four requests."""
+DELETE_SECONDS = 1
+"""Time limit for deleting the mappings, which delays the closing of a table."""
 RESPONSE_BYTES_MAX = 128 * 1024
 """Limit on one response. The largest is the router's description, which has a few kilobytes."""
 LEASE_SECONDS = 3_600
-"""Lease time of a port mapping. Some routers also lose their mappings on a restart."""
+"""Lease time of a port mapping, which ends it after a crash. A router's restart can end it too."""
+_FAILURES = OSError, ValueError, trio.BrokenResourceError
 _SERVICE_TYPE = re.compile(r"urn:schemas-upnp-org:service:WAN(IP|PPP)Connection:\d")
 
 
@@ -48,76 +54,76 @@ class _Router:
     local_host: str
 
 
-def are_private_addresses(addresses: Sequence[Address]) -> bool:
-    """Return True if all addresses are LAN addresses: none is public and none is loopback."""
-    if any(address.is_public for address in addresses):
-        return False
-    return not any(address.is_loopback for address in addresses)
+@dataclass(frozen=True, slots=True)
+class _Service:
+    """A router's connection service of the type `kind`, whose control URL is `url`."""
 
+    router: _Router
+    url: str
+    kind: str
 
-def unreachable_warning(addresses: Sequence[Address], alternative: str) -> str:
-    """Return a warning if an invite's addresses work only on the LAN, otherwise "".
-
-    `alternative` completes the sentence "have a reachable player ...", for example with "open the
-    table".
-    """
-    if not are_private_addresses(addresses):
-        return ""
-    address = addresses[0]
-    if address.is_routable:
-        return (
-            f"Remote players can reach you only over IPv6, and only if your router allows port "
-            f"{address.port} (TCP and UDP); otherwise have a reachable player {alternative}."
+    async def call(self, action: str, **arguments: object) -> ET.Element:
+        """Call a SOAP action, and return the response. Raises like `_fetch`."""
+        fields = "".join(f"<New{name}>{value}</New{name}>" for name, value in arguments.items())
+        body = (
+            '<?xml version="1.0"?><s:Envelope xmlns:s="http://schemas.xmlsoap.org/soap/envelope/" '
+            's:encodingStyle="http://schemas.xmlsoap.org/soap/encoding/">'
+            f'<s:Body><u:{action} xmlns:u="{self.kind}">{fields}</u:{action}></s:Body></s:Envelope>'
         )
-    return (
-        f"Remote players can't reach you: forward port {address.port} (TCP and UDP) to "
-        f"{address.host} on your router and set `public` in bitcraps.toml to the router's "
-        f"address, have a reachable player {alternative}, or restart with --internet."
-    )
+        return await _fetch(self.router, self.url, f"{self.kind}#{action}", body.encode())
 
 
 async def maintain_port_mapping(
     listen: Address, on_change: Callable[[Address | None], None]
 ) -> None:
-    """Keep a UPnP port mapping open until cancelled.
+    """Keep a UPnP port mapping open until cancelled, and then delete it.
 
-    The mapping is renewed after half of its lease, and whenever the LAN address changes.
+    The mapping is renewed after half of its lease, and replaced whenever the LAN address changes.
 
     Args:
         listen: The address on which this node listens.
         on_change: Called after each attempt with the external address, or None if it failed.
     """
     while True:
-        address = lan_address(listen)
-        on_change(None if address is None else await add_port_mapping(address.port))
-        renew_at = trio.current_time() + LEASE_SECONDS / 2
-        while lan_address(listen) == address and trio.current_time() < renew_at:  # noqa: ASYNC110
-            await trio.sleep(LAN_POLL_SECONDS)
+        address, renew_at = lan_address(listen), trio.current_time()
+        created: dict[str, _Service] = {}
+        try:
+            while lan_address(listen) == address:
+                if trio.current_time() >= renew_at:
+                    on_change(address and await add_port_mapping(listen.port, created))
+                    renew_at = trio.current_time() + LEASE_SECONDS / 2
+                await trio.sleep(LAN_POLL_SECONDS)
+        finally:
+            with trio.move_on_after(DELETE_SECONDS, shield=True):
+                for protocol, service in created.items():
+                    with suppress(*_FAILURES):
+                        await service.call(
+                            "DeletePortMapping", RemoteHost="", ExternalPort=listen.port,
+                            Protocol=protocol,
+                        )  # fmt: skip
 
 
-async def add_port_mapping(port: int) -> Address | None:
+async def add_port_mapping(port: int, created: dict[str, _Service]) -> Address | None:
     """Map a TCP and UDP port on the router to this computer, and return the external address.
 
     Args:
         port: The port number, used both externally and internally.
+        created: Receives the service for each protocol that the router has mapped. Only those may
+            be deleted, because a port that it has refused can belong to another computer.
 
     Returns:
         None if no router created the mapping, or if the router is itself behind another NAT.
     """
-    host = await _request_mapping(port)
-    address = Address(host, port)
-    if host and not address.is_routable:
-        log.info("UPnP router is behind another NAT address=%s", host)
-        return None
-    return address if host else None
+    host = await _request_mapping(port, created)
+    return Address(host, port) if host else None
 
 
 async def find_router() -> str | None:
     """Return the external IP address of a UPnP router, or None if there is none. Maps no port."""
-    return await _request_mapping(0) or None
+    return await _request_mapping(0, {}) or None
 
 
-async def _request_mapping(port: int) -> str:
+async def _request_mapping(port: int, created: dict[str, _Service]) -> str:
     """Map `port` on the router and return its external IP address, or "" on failure.
 
     With port 0, only the address is queried.
@@ -137,10 +143,10 @@ async def _request_mapping(port: int) -> str:
                 if _SERVICE_TYPE.fullmatch(kind):
                     url = urljoin(base, service.findtext("controlURL", "").strip())
                     try:
-                        return await _use_service(router, url, kind, port)
+                        return await _use_service(_Service(router, url, kind), port, created)
                     except ValueError as error:
                         reason = str(error)
-        except (OSError, ValueError, trio.BrokenResourceError) as error:
+        except _FAILURES as error:
             reason = str(error)
     log.info("UPnP port mapping failed port=%d reason=%s", port, printable_line(reason[:200]))
     return ""
@@ -168,28 +174,21 @@ async def _discover() -> tuple[_Router, str]:
     raise ValueError("no router responded")
 
 
-async def _use_service(router: _Router, url: str, kind: str, port: int) -> str:
-    """Like `_request_mapping`, for the service of type `kind` at `url`. Raises like `_fetch`."""
-
-    async def call(action: str, **arguments: object) -> ET.Element:
-        fields = "".join(f"<New{name}>{value}</New{name}>" for name, value in arguments.items())
-        body = (
-            '<?xml version="1.0"?><s:Envelope xmlns:s="http://schemas.xmlsoap.org/soap/envelope/" '
-            's:encodingStyle="http://schemas.xmlsoap.org/soap/encoding/">'
-            f'<s:Body><u:{action} xmlns:u="{kind}">{fields}</u:{action}></s:Body></s:Envelope>'
-        )
-        return await _fetch(router, url, f"{kind}#{action}", body.encode())
-
-    response = await call("GetExternalIPAddress")
+async def _use_service(service: _Service, port: int, created: dict[str, _Service]) -> str:
+    """Like `_request_mapping`, for one service. Raises like `_fetch`."""
+    response = await service.call("GetExternalIPAddress")
     host = ipaddress.IPv4Address(response.findtext(".//NewExternalIPAddress", "").strip())
     if host.is_unspecified:
         raise ValueError("the router is not connected")
+    if port and not Address(str(host), port).is_routable:
+        raise ValueError(f"the router is behind another NAT, at {host}")
     for protocol in ("TCP", "UDP") if port else ():
-        await call(
+        await service.call(
             "AddPortMapping", RemoteHost="", ExternalPort=port, Protocol=protocol,
-            InternalPort=port, InternalClient=router.local_host, Enabled=1,
+            InternalPort=port, InternalClient=service.router.local_host, Enabled=1,
             PortMappingDescription="BitCraps", LeaseDuration=LEASE_SECONDS,
         )  # fmt: skip
+        created[protocol] = service
     return str(host)
 
 

@@ -130,9 +130,9 @@ def find_group(games: Sequence[StoredGame], group: str) -> StoredGame:
         last := latest_game(matches)
     ) is None:
         raise OperatorError(
-            f"{group[:40]!r} names {count} of your groups: use an id that `bitcraps standings "
-            "--groups` lists",
+            f"{group[:40]!r} names {count} of your groups",
             ErrorCode.NOT_FOUND,
+            hint="use an id that `bitcraps standings --groups` lists",
         )
     return last
 

@@ -80,7 +80,7 @@ class ClockChanged:
 
 @dataclass(frozen=True, slots=True)
 class GroupChanged:
-    """Event: the view's join requests, next game, offer or removed names have changed."""
+    """Event: the join requests, next game, offer, removed names or link have changed."""
 
 
 @dataclass(frozen=True, slots=True)

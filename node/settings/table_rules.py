@@ -126,8 +126,10 @@ def _parse_rule(
     name, equals, value = text.partition("=")
     if name not in defaults:
         suggestions = difflib.get_close_matches(name, defaults, 1)
-        hint = f"did you mean {suggestions[0]!r}?" if suggestions else "`bitcraps rules` lists them"
-        raise OperatorError(f"unknown rule {name[:VALUE_CHARS_MAX]!r}; {hint}")
+        problem = f"unknown rule {name[:VALUE_CHARS_MAX]!r}"
+        if suggestions:
+            raise OperatorError(f"{problem}; did you mean {suggestions[0]!r}?")
+        raise OperatorError(problem, hint="`bitcraps rules` lists them")
     if not equals or len(value) > VALUE_CHARS_MAX:
         raise OperatorError(f"rule {text[:VALUE_CHARS_MAX]!r} is not NAME=VALUE")
     if name in formats:

@@ -27,6 +27,7 @@ class AppSettings(Record, frozen=True):
         guest_port: The guest server's port, or 0. A browser keeps a guest's key for each port.
         table_port: The port that the node picked for its last table, or 0.
         bluetooth: True if the player has turned on the app's Bluetooth switch.
+        guest_network: The interface whose address the player has chosen for the QR code, or "".
     """
 
     port: Port = 0
@@ -38,6 +39,7 @@ class AppSettings(Record, frozen=True):
     guest_port: Port = 0
     table_port: Port = 0
     bluetooth: bool = False
+    guest_network: str = ""
 
 
 def load_app_settings(data_dir: DataDir) -> AppSettings:

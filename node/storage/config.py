@@ -49,10 +49,11 @@ SEAT_DIRS = ("tables", "results")
 """The subdirectories that move with a seat."""
 LOCAL_FILES = (
     "lobby.txt", "moved.txt", "node.log", "node.log.1", "node.log.2", "node.log.3",
-    "bitcraps-import",
+    "bitcraps-import", "bitcraps-setting-aside",
 )  # fmt: skip
 """The other names that a node writes or deletes in its data directory, apart from the lock."""
-APP_FILES = ("bitcraps-app.bin", "control.sock")
+APP_LOG_FILE = "bitcraps-app.log"
+APP_FILES = ("bitcraps-app.bin", APP_LOG_FILE, "control.sock")
 """The files of a running app. They do not move with a seat, and may precede the player."""
 TABLE_FILES = (
     "table.bin", "peers.bin", "store.db", "store.db-wal", "steps.bin", "sign.mark",
@@ -143,6 +144,14 @@ class DataDir:
         """The path of the directory in which `import` unpacks and verifies a seat."""
         return self.root / "bitcraps-import"
 
+    @property
+    def setting_aside(self) -> Path:
+        """The path of the directory that collects the old player's files for a new player's start.
+
+        While it exists, no node may use the keys in this directory.
+        """
+        return self.root / "bitcraps-setting-aside"
+
     def roster(self, group: bytes) -> Path:
         """Return the path of a group's roster: the approved and the removed devices."""
         return self.results / f"{group.hex()}.roster"
@@ -181,7 +190,7 @@ class DataDir:
             return None
         name = data.decode(errors="replace").strip()
         if not CHAIN_ID_HEX.fullmatch(name):
-            raise OperatorError(f"{path} is damaged: delete it, then `host` or `join` your table")
+            raise OperatorError(f"{path} is damaged: delete it, then open or join your table")
         return self.table_dir(bytes.fromhex(name))
 
     def require_current(self) -> TableDir:
@@ -196,7 +205,7 @@ class DataDir:
             return table_dir
         problem = "has no current table" if self.table_ids() else "has no table yet"
         raise OperatorError(
-            f"{self.root} {problem}: open one with `host`, or use an invite with `join`"
+            f"{self.root} {problem}", hint="open one with `host`, or use an invite with `join`"
         )
 
     def make_current(self, chain_id: bytes) -> None:
@@ -258,13 +267,16 @@ def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
 
 
 def require_not_exported(data_dir: DataDir) -> None:
-    """Raise `OperatorError` if `export` or an interrupted `import` has disabled the directory."""
+    """Raise `OperatorError` if `export` or an interrupted change of player disabled the keys."""
+    if data_dir.setting_aside.exists():
+        raise OperatorError("starting as a new player was interrupted: start the app to finish it")
     if data_dir.moved.exists():
         with open_regular(data_dir.moved) as stream:
             file = stream.readline(MARKER_BYTES_MAX).decode(errors="replace").rstrip("\n")
         raise OperatorError(
             f"the seat in {data_dir.root} was exported to {file}: play on the computer that "
-            "imported that file, or `import` it here"
+            "imported that file",
+            hint="or `import` it here",
         )
 
 
@@ -275,9 +287,9 @@ def require_no_links(data_dir: DataDir) -> None:
     files. The key, the settings and the table file may be links: they are verified when read, and
     never written in place.
     """
-    exempt = {data_dir.identity.name, data_dir.config.name, data_dir.import_staging.name}
+    exempt = {data_dir.identity, data_dir.config, data_dir.import_staging, data_dir.setting_aside}
     for name in (*SEAT_FILES, *LOCAL_FILES, *APP_FILES):
-        if name not in exempt and not name.endswith(".sock"):
+        if data_dir.root / name not in exempt and not name.endswith(".sock"):
             require_regular(data_dir.root / name)
     table_dirs = [data_dir.table_dir(chain_id) for chain_id in data_dir.table_ids()]
     for directory in (data_dir.tables_root, *(table_dir.root for table_dir in table_dirs)):
@@ -300,7 +312,8 @@ def read_config(data_dir: DataDir) -> Config:
     path = data_dir.config
     if (data := read_if_present(path, CONFIG_BYTES_MAX + 1)) is None:
         raise OperatorError(
-            f"{path} does not exist: create this data directory with `host`, `join` or `init`"
+            f"{path} does not exist",
+            hint="create this data directory with `host`, `join` or `init`",
         )
     if len(data) > CONFIG_BYTES_MAX:
         raise OperatorError(f"{path} is longer than {CONFIG_BYTES_MAX} bytes")

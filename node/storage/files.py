@@ -27,6 +27,8 @@ LOCK_RETRIES, LOCK_RETRY_SECONDS = 100, 0.002
 """Retries for taking the lock. A process that checks whether a node is running holds the lock
 briefly, and that must not prevent a node from starting.
 """
+REDIRECT_FILE = "use-folder.txt"
+"""A file in a data directory that names another one to use instead. It needs no command line."""
 STATUS_BYTES_MAX = 1 << 16
 PROBE_RETRIES = 10
 """Retries when checking a lock, so that two processes that check it do not mistake each other for
@@ -114,6 +116,25 @@ def restrict_directory(path: Path) -> None:
     """Call `system.restrict_directory` for one of the node's own. Raises `OperatorError`."""
     with trying_to(f"make {path} private"):
         system.restrict_directory(path)
+
+
+def require_private_disk(directory: Path, *, by_chmod: bool = False) -> None:
+    """Raise `OperatorError` if a data directory's disk fails `system.disk_keeps_private`.
+
+    A directory that cannot be written passes. Whatever needs to write there reports that.
+    """
+    probe = directory / f".probe.{secrets.token_hex(4)}"
+    with suppress(OSError), ExitStack() as cleanup:
+        system.create_private(probe).close()
+        cleanup.callback(system.remove, probe)
+        if not system.disk_keeps_private(probe, by_chmod=by_chmod):
+            raise OperatorError(
+                f"the disk of {directory} cannot keep keys private, because it ignores file "
+                "permissions: choose a folder on another disk, write its full path into a new "
+                f"text file {directory / REDIRECT_FILE}, and start BitCraps again. If you have "
+                "played before, first move your files to that folder",
+                hint="a command can also name the folder with --data",
+            )
 
 
 def write_file(path: Path, data: bytes, *, replace: bool) -> None:

@@ -183,8 +183,8 @@ def choose_internet(
     is_hidden = known is not None and not is_new_table and (saved.relay_only or known.relay_only)
     if enabled is False and (is_hidden if options.relay_only is None else options.relay_only):
         raise OperatorError(
-            "playing without a relay would reveal your IP address: use --internet, or use "
-            "--direct instead of --relay-only"
+            "playing without a relay would reveal your IP address",
+            hint="use --internet, or use --direct instead of --relay-only",
         )
     is_asked_for = enabled if is_new_table else options.over(NO_OPTIONS).enabled
     if enabled is False or not (known or is_asked_for):
@@ -199,7 +199,9 @@ def choose_internet(
         )
     if not (relays := options.relays or known.relays):
         raise OperatorError(
-            f"{NO_PUBLIC_SERVERS_VARIABLE} turns the built-in relays off: name one with --relay"
+            f"{NO_PUBLIC_SERVERS_VARIABLE} turns the built-in relays off: set `relays` in "
+            "bitcraps.toml",
+            hint="or name one with --relay",
         )
     relay_only = saved.relay_only or known.relay_only
     return InternetSettings(
@@ -229,7 +231,7 @@ def read_internet(path: Path) -> InternetSettings | None:
         InternetOptions(relays=settings.relays, stun=settings.stun, site=settings.site).validated()
     except (DecodeError, OperatorError) as error:
         raise OperatorError(
-            f"the internet settings cannot be used ({error}): delete {path}, then `join` with a "
+            f"the internet settings cannot be used ({error}): delete {path}, then join with a "
             "new invite"
         ) from None
     return settings

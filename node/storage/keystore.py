@@ -31,12 +31,13 @@ from consensus.encoding import DecodeError, Record, decode_as, encode
 from node import system
 from node.errors import OperatorError
 from node.replica.genesis import RULES_VERSION
-from node.storage.files import read_checksummed, write_atomic
+from node.storage.files import make_directory, read_checksummed, require_private_disk, write_atomic
 from transport.link import NO_CHAIN, Credentials
 
 VERSION = (RULES_VERSION, *map(int, re.findall(r"\d+", metadata.version("bitcraps"))[:3]))
 """The rules version and the three release numbers, which a node states in each link handshake."""
 SECRET_BYTES = 32
+LINK_SALT_BYTES = 16
 KEY_FILE_BYTES_MAX = 4096
 PASSPHRASE_CHARS_MAX = 1024
 _FILE_TAG = "identity-file"
@@ -58,6 +59,8 @@ class Keys:
     """The private keys that a node derives from its 32-byte master secret with HKDF (RFC 5869)."""
 
     master: bytes = field(repr=False)
+    link_salt: bytes = field(default=b"", repr=False)
+    """Random for each use of a key file, so that two copies of the file have two link keys."""
     identity: SigningKey = field(init=False, repr=False)
     """Signs actions, join requests, acceptances and link handshakes."""
     consensus: SigningKey = field(init=False, repr=False)
@@ -82,7 +85,7 @@ class Keys:
             "dealing_public",
             X25519PrivateKey.from_private_bytes(dealing).public_key().public_bytes_raw(),
         )
-        object.__setattr__(self, "link_secret", self._derive(b"link"))
+        object.__setattr__(self, "link_secret", self._derive(b"link" + self.link_salt))
         object.__setattr__(self, "storage_secret", self._derive(b"storage", 64))
 
     def _derive(self, purpose: bytes, size: int = 32) -> bytes:
@@ -114,9 +117,12 @@ def create_keys(path: Path, passphrase: str = "") -> Keys:
     The secret is encrypted unless `passphrase` is empty.
 
     Raises:
-        OperatorError: The file exists or cannot be written, or the passphrase is too long.
+        OperatorError: The file exists, cannot be written or would not be private, or the
+            passphrase is too long.
     """
     _check_passphrase(passphrase)
+    make_directory(path.parent)
+    require_private_disk(path.parent)
     master = os.urandom(SECRET_BYTES)
     if passphrase:
         salt, nonce = os.urandom(16), os.urandom(12)
@@ -125,7 +131,7 @@ def create_keys(path: Path, passphrase: str = "") -> Keys:
     else:
         record = _KeyFile(1, _PLAIN, b"", b"", master)
     write_atomic(path, _FILE_TAG, encode(record), replace=False)
-    return Keys(master)
+    return Keys(master, os.urandom(LINK_SALT_BYTES))
 
 
 def is_encrypted(path: Path) -> bool:
@@ -142,7 +148,7 @@ def load_keys(path: Path, passphrase: str = "") -> Keys:
     """
     record = _read_key_file(path)
     if record.scheme == _PLAIN:
-        return Keys(record.secret)
+        return Keys(record.secret, os.urandom(LINK_SALT_BYTES))
     if not passphrase:
         raise OperatorError(f"{path} is encrypted and needs a passphrase")
     _check_passphrase(passphrase)
@@ -152,17 +158,20 @@ def load_keys(path: Path, passphrase: str = "") -> Keys:
         )
     except InvalidTag:
         raise OperatorError(f"wrong passphrase for {path}") from None
-    return Keys(master)
+    return Keys(master, os.urandom(LINK_SALT_BYTES))
 
 
 def _read_key_file(path: Path) -> _KeyFile:
     try:
         problem = system.privacy_problem(path)
     except FileNotFoundError:
-        raise OperatorError(f"{path} does not exist: create an identity with `init`") from None
+        raise OperatorError(
+            f"{path} does not exist", hint="create an identity with `init`"
+        ) from None
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None
     if problem:
+        require_private_disk(path.resolve().parent, by_chmod=True)
         raise OperatorError(problem)
     data = read_checksummed(path, _FILE_TAG, KEY_FILE_BYTES_MAX)
     try:

@@ -4,9 +4,13 @@ import getpass
 import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from itertools import count
+from pathlib import Path
 
-from node.errors import OperatorError
+from node import system
+from node.errors import OperatorError, trying_to
 from node.storage.config import (
+    CONFIG_BYTES_MAX,
     Config,
     DataDir,
     parse_config,
@@ -18,11 +22,13 @@ from node.storage.config import (
     require_unused,
     write_config,
 )
+from node.storage.files import make_directory, read_if_present, write_file
 from node.storage.keystore import Keys, create_keys, is_encrypted, load_keys
 
 PASSPHRASE_VARIABLE = "BITCRAPS_PASSPHRASE"  # noqa: S105  (a name, not a secret)
 NO_PASSPHRASE = (
-    f"a passphrase is needed and there is no terminal to type it: set {PASSPHRASE_VARIABLE}"
+    "a passphrase is needed and there is no terminal to type it: start BitCraps in a terminal, "
+    f"or set {PASSPHRASE_VARIABLE}"
 )
 
 
@@ -80,7 +86,9 @@ def _new_nickname(ask: Callable[[str | None], str] | None) -> str:
     if ask is not None:
         return ask(user_name)
     if user_name is None:
-        raise OperatorError("your user name cannot be a nickname: choose one with --nickname")
+        raise OperatorError(
+            "your user name cannot be a nickname", hint="choose one with --nickname"
+        )
     return user_name
 
 
@@ -92,6 +100,36 @@ def create_player(data_dir: DataDir, config: Config) -> Keys:
     if not data_dir.config.exists():
         write_config(data_dir, config.nickname, str(config.listen))
     return create_keys(data_dir.identity)
+
+
+def replace_player(data_dir: DataDir) -> Path:
+    """Set the player's keys, tables and results aside, and create keys without a passphrase.
+
+    The settings and the personal limits stay. The caller holds the lock, and runs no table. If this
+    is interrupted, `DataDir.setting_aside` disables the directory, and another call finishes it.
+
+    Returns:
+        The subdirectory with the old files, which is a complete data directory.
+
+    Raises:
+        OperatorError: A file cannot be moved or written.
+    """
+    old = DataDir(data_dir.setting_aside)
+    make_directory(old.root)
+    with trying_to(f"set the old player aside in {old.root}"):
+        for path in (old.identity, old.current_marker, old.tables_root, old.results):
+            if os.path.lexists(source := data_dir.root / path.name) and not os.path.lexists(path):
+                system.replace(source, path)
+        if (settings := read_if_present(data_dir.config, CONFIG_BYTES_MAX)) is not None:
+            write_file(old.config, settings, replace=True)
+        system.sync_directory(old.root)
+        system.sync_directory(data_dir.root)
+        if not os.path.lexists(data_dir.identity):
+            create_keys(data_dir.identity)
+        names = (data_dir.root / f"old-player-{number}" for number in count(1))
+        system.replace(old.root, target := next(p for p in names if not os.path.lexists(p)))
+        system.sync_directory(data_dir.root)
+    return target
 
 
 def created_text(data_dir: DataDir, nickname: str, keys: Keys) -> str:

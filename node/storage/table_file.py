@@ -192,7 +192,7 @@ def _rules_version(data: bytes) -> int:
 
 
 def _version_mismatch_message(directory: Path, version: int) -> str:
-    advice = "update BitCraps" if version > RULES_VERSION else "start a new game with `host`"
+    advice = "update BitCraps" if version > RULES_VERSION else "start a new game"
     return (
         f"the table in {directory} uses rules version {version}, but this version of "
         f"BitCraps uses {RULES_VERSION}: {advice}"

@@ -66,6 +66,8 @@ class AppState:
     Attributes:
         stage: The screen. `joining` covers every wait for a lobby or a table.
         has_home: True if the server is the app, and so can open other tables.
+        has_quit: True once the player has pressed Quit. The server then stops.
+        log_file: For the owner, the absolute path of the log file that errors are written to.
         nickname: The name that the player last used, or "".
         practice: True at a practice table, which is deleted afterwards.
         error: One sentence on why the app has returned to Home, or "".
@@ -73,6 +75,7 @@ class AppState:
         internet_notice: In the stage `joining`, which servers the invite names, or "".
         warnings: The node's warnings for its owner, as complete sentences. In the stage `table`,
             the page shows those of the `PageState` instead.
+        copy_warning: The warning which says that another computer has the player's keys, or "".
         lobby: The lobby, in the stage `lobby`.
         bluetooth: Whether the player has turned Bluetooth on.
         bluetooth_notice: Which computers a table needs over Bluetooth, or "" if that is off.
@@ -83,12 +86,15 @@ class AppState:
 
     stage: Literal["home", "joining", "lobby", "table"] = "table"
     has_home: bool = False
+    has_quit: bool = False
+    log_file: str = ""
     nickname: str = ""
     practice: bool = False
     error: str = ""
     progress: str = ""
     internet_notice: str = ""
     warnings: tuple[str, ...] = ()
+    copy_warning: str = ""
     lobby: LobbyState | None = None
     bluetooth: bool = False
     bluetooth_notice: str = ""

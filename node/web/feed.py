@@ -6,7 +6,7 @@ owner (the player who runs the node) by `b""`.
 
 from collections.abc import AsyncGenerator
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 
 import msgspec
@@ -70,11 +70,13 @@ class PageState:
         may_pass_dice: True if the viewer is the shooter and may pass the dice now.
         has_shooter_bet: True if the viewer's bets would allow them to roll.
         guest_address: The address of this node's guest server, or "" if it is not running.
+        guest_networks: For the owner, the address on each interface at which that server listens.
         guest_invite: The secret in the guests' QR code. It is "" for every viewer but the owner.
         backs_up: For the owner, the member for whose phones that server has opened unasked, or "".
         site_link: The https link for phones, or "" without a site. Only the owner gets it.
         internet_notice: For the owner, which servers internet play uses, or "" if it is off.
         warnings: For the owner, the node's warnings as complete sentences.
+        copy_warning: The warning which says that another computer has the owner's keys, or "".
         full: True if the table has as many guests as this node offers seats.
         node_error: Why the node has no table, or "". If set, the other fields are the last known
             values.
@@ -97,11 +99,13 @@ class PageState:
     may_pass_dice: bool = False
     has_shooter_bet: bool = False
     guest_address: str = ""
+    guest_networks: dict[str, str] = field(default_factory=dict)
     guest_invite: str = ""
     backs_up: str = ""
     site_link: str = ""
     internet_notice: str = ""
     warnings: tuple[str, ...] = ()
+    copy_warning: str = ""
     full: bool = False
     node_error: str = ""
     proof: BlockReply | None = None
@@ -208,6 +212,7 @@ class TableFeed:
     Attributes:
         node: The node.
         guest_address: The address of the node's guest server, or "" if it is not running.
+        guest_networks: The `local_networks` on which that server listens.
         backs_up: The member for whose phones that server has opened unasked, or "".
     """
 
@@ -215,6 +220,7 @@ class TableFeed:
         """Create the feed. Its subscribers get updates while `run` is running."""
         self.node = node
         self.guest_address = self.backs_up = ""
+        self.guest_networks: dict[str, str] = {}
         self._proofs: TableProofs | None = None
         self._updated = trio.Event()
         self._update_timer = trio.CancelScope()
@@ -234,11 +240,6 @@ class TableFeed:
             return ""
         group = table.place.group
         return site_link(table.place.internet, group.identity, group.secret)
-
-    def set_guest_address(self, address: str) -> None:
-        """Show the guest server's address to all viewers."""
-        self.guest_address = address
-        self._schedule_update()
 
     def proofs(self, table: OpenTable) -> TableProofs:
         """Return the proofs of the node's current table."""
@@ -327,11 +328,13 @@ class TableFeed:
             return state
         return replace(
             state,
+            guest_networks=self.guest_networks,
             guest_invite=self.guest_invite,
             backs_up=self.backs_up,
             site_link=self.site_link,
             internet_notice=internet_notice(runtime.mesh.internet, is_host=True),
             warnings=self.node.notices.warnings,
+            copy_warning=self.node.notices.copy_warning,
         )
 
     async def events(self, member: bytes = b"") -> AsyncGenerator[bytes, None]:

@@ -28,8 +28,13 @@ from node.group.game_report import GameReport
 from node.lifecycle.group import OpenGroup
 from node.lifecycle.node import AtTable, Hosting, Joining
 from node.lifecycle.open_table import OpenTable
-from node.network.interfaces import ADDRESS_POLL_SECONDS, is_on_local_network, local_addresses
-from node.runtime.events import BlockFinalized
+from node.network.interfaces import (
+    ADDRESS_POLL_SECONDS,
+    is_on_local_network,
+    is_port_free,
+    local_networks,
+)
+from node.runtime.events import BlockFinalized, GroupChanged
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.keystore import credentials_of
 from node.watched import Watched
@@ -46,8 +51,6 @@ PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
 because browser storage is tied to the origin and open pages reconnect to that port.
 """
-RETRY_SECONDS = 1
-"""Delay between attempts to bind the saved port while it is in use."""
 REPORT_LIFETIME_SECONDS = 10
 """How long the guests' report is reused without a new block. Other games' results can change."""
 DEFAULT_GUEST_SEATS = 16
@@ -97,6 +100,7 @@ class GuestServer(BaseServer):
         self._app = Watched(AppState(stage="lobby" if has_lobby else "table"))
         self._rate = operation_rate()
         self._port = 0
+        self._network = load_app_settings(self._node.data_dir).guest_network
         self._opening = trio.Lock()
         self._listeners: list[trio.SocketListener] = []
         self._report: tuple[object, float, GameReport] | None = None  # With its block and expiry.
@@ -148,11 +152,15 @@ class GuestServer(BaseServer):
         await self._node.stage.wait_for(lambda _: group.place)  # It has the internet settings.
         if group.internet is None or not group.internet.relay_only:
             async with self._opening:
-                host = _lan_host()
-                self._port = self._port or await self._bind()
+                host = self._lan_host()
+                if not self._port:
+                    await self._bind()
             self._announce(f"{host}:{self._port}")
         elif not group.internet.site:
-            raise OperatorError("with --relay-only, phones can join only through a site (--site)")
+            raise OperatorError(
+                "while your IP address is hidden, phones can join only through a site",
+                hint="name one with --site, or leave out --relay-only",
+            )
         group.set_guest_seats(seats or group.desk.guest_seats or DEFAULT_GUEST_SEATS)
 
     async def open_unasked(self, host: str) -> None:
@@ -167,23 +175,61 @@ class GuestServer(BaseServer):
             "`guests 0`."
         )
 
-    async def _bind(self) -> int:
-        """Return the saved port, even if it is in use, or else a free one, which is saved."""
-        port = load_app_settings(self._node.data_dir).guest_port
-        self._listeners = self._listeners or await _listen((port,) if port else PORTS)
-        if not (port or self._listeners):
+    def choose_network(self, interface: str) -> None:
+        """Give phones this interface's address from now on, whenever it is connected.
+
+        The server listens on all networks, so phones that have another address keep playing.
+
+        Raises:
+            OperatorError: The server is closed, the interface has no address, or a file cannot be
+                written.
+        """
+        if not (self._port and interface in local_networks()):
+            raise OperatorError(f"this computer serves no phones on {interface[:40]!r}")
+        update_app_settings(self._node.data_dir, guest_network=interface)
+        self._network = interface
+        self._announce(f"{self._lan_host()}:{self._port}")
+
+    def _lan_host(self) -> str:
+        """Return the chosen or else best address as the host of a URL, or raise `OperatorError`."""
+        if not (networks := local_networks()):
+            raise OperatorError(
+                "phones need Wi-Fi, and this computer is not connected to a network"
+            )
+        return networks.get(self._network) or next(iter(networks.values()))
+
+    async def _bind(self) -> None:
+        """Listen on the saved port or else on a free one, which is saved.
+
+        The listeners use the wildcard address, because the computer can change networks.
+        """
+        saved = load_app_settings(self._node.data_dir)
+        # The node may not listen on its table's port yet.
+        reserved = {0, self._group.player.config.listen.port or saved.table_port}
+        for port in saved.guest_port, *PORTS:
+            if port not in reserved and is_port_free(port):
+                with suppress(OSError):  # Another program was faster.
+                    self._listeners = await trio.open_tcp_listeners(port)
+                    break
+        else:
             raise OperatorError(
                 f"cannot listen for guests on any port from {PORTS[0]} to {PORTS[-1]}"
             )
-        if not port:
-            port = self._listeners[0].socket.getsockname()[1]
-            update_app_settings(self._node.data_dir, guest_port=port)
-        return port
+        self._port = port  # The listeners stay in use if the next line fails.
+        update_app_settings(self._node.data_dir, guest_port=port)
+        if saved.guest_port not in {0, port}:
+            self._node.notices.warn(
+                f"Port {saved.guest_port} is in use, so phones now join on port {port}. Earlier "
+                "links and open pages no longer work: guests scan the new QR code, and those who "
+                "had a seat ask to restore it."
+            )
 
     def _announce(self, address: str) -> None:
         """Publish the server's address to the pages and to the other members."""
         self.address.set(address)
-        self._feed.set_guest_address(address)
+        self._feed.guest_address = address
+        self._feed.guest_networks = local_networks() if address else {}
+        self._node.events.publish(GroupChanged())
         if (table := self._node.table) is not None:
             table.runtime.announcer.set_guest_address(address)
 
@@ -200,17 +246,6 @@ class GuestServer(BaseServer):
             await self._node.stage.changed.wait()
 
     async def _serve_local_guests(self) -> None:
-        """Serve guests on the local network. If the saved port is in use, wait until it is free."""
-        warning = (
-            f"Port {self._port} is in use by another program. Your guests' phones connect to that "
-            "port, so they can join as soon as it is free."
-        )
-        while not self._listeners:
-            self._node.notices.warn(warning)
-            await trio.sleep(RETRY_SECONDS)
-            self._listeners = await _listen((self._port,))
-        self._node.notices.withdraw(warning)
-        # The listeners use the wildcard address, because the computer can change networks.
         server = HttpServer(
             self.handle_request,
             now_ms=monotonic_ms,
@@ -224,11 +259,12 @@ class GuestServer(BaseServer):
         """Announce changes of this computer's address, until the server must close."""
         while self._group.may_open_guest_port:
             with suppress(OperatorError):  # The network is down.
-                if (address := f"{_lan_host()}:{self._port}") != self.address.value:
-                    if not self._feed.site_link:
-                        self._node.notices.warn(
-                            "This computer's address has changed, so guests need the new QR code."
-                        )
+                address = f"{self._lan_host()}:{self._port}"
+                if address != self.address.value and not self._feed.site_link:
+                    self._node.notices.warn(
+                        "This computer's address has changed, so guests need the new QR code."
+                    )
+                if (address, local_networks()) != (self.address.value, self._feed.guest_networks):
                     self._announce(address)
             await trio.sleep(ADDRESS_POLL_SECONDS)
 
@@ -324,20 +360,3 @@ class GuestServer(BaseServer):
 
 def _newest_block(table: OpenTable) -> tuple[bytes, int]:
     return table.runtime.table.chain_id, table.runtime.replica.final.height
-
-
-def _lan_host() -> str:
-    """Return this computer's best address as the host of a URL, or raise `OperatorError`."""
-    addresses = local_addresses()
-    if not addresses:
-        raise OperatorError("phones need Wi-Fi, and this computer is not connected to a network")
-    ip = addresses[0].ip
-    return f"[{ip}]" if ip.version == 6 else str(ip)
-
-
-async def _listen(ports: Sequence[int]) -> list[trio.SocketListener]:
-    """Listen on all interfaces at the first free port. Return no listeners if none is free."""
-    for port in ports:
-        with suppress(OSError):
-            return await trio.open_tcp_listeners(port)  # IPv4 and IPv6
-    return []

@@ -123,6 +123,7 @@ STATUSES = {
     ErrorCode.REFUSED: 409,
     ErrorCode.NO_TABLE: 409,
     ErrorCode.RATE_LIMITED: 429,
+    ErrorCode.INTERNAL: 500,
     ErrorCode.UNAVAILABLE: 503,
     ErrorCode.NODE_ENDED: 503,
 }

@@ -10,7 +10,7 @@ from node.game.params import JoinRule, decode_params
 from node.game.registry import valid_rules
 from node.lifecycle.group import OpenGroup
 from node.network.adapter import hosting_warning
-from node.network.interfaces import local_addresses
+from node.network.interfaces import local_networks
 from node.network.site_link import guest_link, internet_notice, site_link
 from node.replica.genesis import lobby_id_of
 from node.settings.new_table import table_summary
@@ -40,6 +40,7 @@ class LobbyState:
         removed_names: On a computer, the names on its player's removed list.
         link: The link for phones and computers, or only the invite if phones cannot join.
         address: The guest server's `host:port`, or "" if phones cannot join or use the site.
+        networks: The host's address on each interface. Any of them can become that of `address`.
         qr: The QR code for phones as rows of "0" and "1", without a margin.
         has_network: False if the host has no IP network, so that its link cannot be sent.
         bluetooth: Whether computers in the host's Bluetooth range can join.
@@ -61,6 +62,7 @@ class LobbyState:
     removed_names: tuple[str, ...] = ()
     link: str = ""
     address: str = ""
+    networks: dict[str, str] = field(default_factory=dict)
     qr: tuple[str, ...] = ()
     has_network: bool = True
     bluetooth: bool = False
@@ -116,7 +118,7 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
         state, is_host=True, players=lobby.players, requests=lobby.requests, link=lobby.invite,
         bluetooth=group.player.bluetooth is not None and not hosting_warning(),
     )  # fmt: skip
-    if not (guest_address or local_addresses()):
+    if not (guest_address or local_networks()):
         return replace(state, has_network=False)
     # Phones do not need the invite, and a smaller code scans from farther away.
     phone_link = site_link(internet, group.identity, group.secret)
@@ -127,7 +129,7 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
     secret = group.secret.hex()
     return replace(
         state, address=guest_address, link=guest_link(guest_address, secret, lobby.invite),
-        qr=_qr_rows(guest_link(guest_address, secret)),
+        qr=_qr_rows(guest_link(guest_address, secret)), networks=local_networks(),
     )  # fmt: skip
 
 

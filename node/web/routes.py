@@ -134,12 +134,15 @@ class BaseServer(ABC):
             return EventStream(decoded.events(visitor))
         reply = await decoded.handle(visitor)
         if isinstance(reply, Response):
-            return replace(reply, content_type=f"{route.media_type}; charset=utf-8")
+            charset = "; charset=utf-8" if route.media_type.startswith("text/") else ""
+            return replace(reply, content_type=route.media_type + charset)
         return Response(200, msgspec.json.encode(reply), JSON)
 
     def _serve_file(self, request: Request) -> Response:
         if request.method not in {"GET", "HEAD"}:
             return Response(405, headers=(("Allow", "GET, HEAD"),))
+        if request.path.startswith("/%23"):  # A messenger has percent-encoded the link's `#`.
+            return Response(302, headers=(("Location", request.path.replace("%23", "#", 1)),))
         query = query_parameters(request)
         if request.path == "/guests.svg" and (link := query.get("link")):
             # The request must contain the link, because that holds a secret.

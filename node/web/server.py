@@ -13,11 +13,12 @@ import trio
 
 from node.clock import monotonic_ms, wall_clock_ms
 from node.control.api import Callers, Route
-from node.errors import ErrorCode, OperatorError
+from node.errors import UNEXPECTED_ERROR, ErrorCode, OperatorError
+from node.lifecycle.log_setup import log_failure
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.web.feed import TableFeed
-from node.web.http import HttpServer, Request
+from node.web.http import EventStream, HttpServer, Request, Response, error_response
 from node.web.routes import BaseServer, Visitor
 
 TOKEN_IDLE_MS_MAX = 24 * 3_600_000
@@ -40,13 +41,14 @@ async def listen_on_loopback(port: int, option: str) -> trio.SocketListener:
     """Return a listener for the owner's server. Port 0 selects a free port.
 
     Raises:
-        OperatorError: `port` is not available. The message names `option` as the way to change it.
+        OperatorError: `port` is not available. The hint names `option` as the way to change it.
     """
     try:
         (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
     except OSError as error:
         raise OperatorError(
-            f"cannot serve the page on port {port}: {error.strerror}; choose another with {option}"
+            f"cannot serve the page on port {port}: {error.strerror}",
+            hint=f"choose another with {option}",
         ) from None
     return listener
 
@@ -94,6 +96,15 @@ class OwnerServer(BaseServer):
             is_rate_limited=self._has_token,
         )
         await trio.serve_listeners(server.handle, [listener])
+
+    async def handle_api(self, request: Request) -> Response | EventStream:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Serve an API route. After a bug, the page must not claim that the program has ended."""
+        try:
+            return await super().handle_api(request)
+        except Exception as error:  # noqa: BLE001  # The page shows it.
+            log_failure(error)
+            text = f"{UNEXPECTED_ERROR}: the details are in {self._owner().app.value.log_file}"
+            return error_response(ErrorCode.INTERNAL, text)
 
     def allows_origin(self, _origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Reject all cross-origin requests: no other site may use the owner's seat."""

@@ -256,7 +256,7 @@ def test_failed_join_reports_a_duplicate_name_an_offline_inviter_or_a_reset_invi
     nodes.open_table(["anna"], bot=())
     first = nodes.cli("anna", "invite")
     write_config(DataDir(nodes.data_dir("double")), "anna", "127.0.0.1:0")
-    assert "choose different ones" in join_error(nodes, "double", first)
+    assert "choose another name" in join_error(nodes, "double", first)
     nodes.processes["anna"].terminate()
     nodes.processes["anna"].communicate()
     assert "is not responding" in join_error(nodes, "ben", first)

@@ -175,7 +175,7 @@ def _feed_upnp(replies: RouterReplies, sandbox: Sandbox) -> bool:
             sandbox.patch.delenv(upnp.DISABLE_VARIABLE)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(answer_search, udp, await sandbox.serve(respond, nursery))
-                mapped = await upnp.add_port_mapping(7_000)
+                mapped = await upnp.add_port_mapping(7_000, {})
                 nursery.cancel_scope.cancel()
         return mapped is not None
 

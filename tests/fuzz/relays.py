@@ -8,6 +8,7 @@ from typing import Annotated, NamedTuple, TypeAlias
 import msgspec
 import trio
 from wsproto import ConnectionType, WSConnection, events
+from wsproto.connection import Connection
 from wsproto.utilities import generate_accept_token
 
 from netsim.model.broker import SimulatedBrokers
@@ -31,7 +32,7 @@ from transport.broker.session import BrokerError, BrokerUrl
 from transport.framing import join_frames
 from transport.stream_carrier import StreamCarrier
 
-ACCEPT_TOKEN, STREAM_ADDRESS = b"<accept token>", b"<stream>"
+ACCEPT_TOKEN, STREAM_ADDRESS, TEST_TOPIC = b"<accept token>", b"<stream>", b"<topic>".ljust(32)
 """In an input, these stand for values that differ in each run."""
 Uint64: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
 StreamId: TypeAlias = Annotated[bytes, msgspec.Meta(min_length=8, max_length=8)]
@@ -53,6 +54,8 @@ def _mqtt_seeds() -> Iterator[list[BrokerWrite]]:
     packets = (
         encode_packet(0x20, b"\0\0"),
         encode_packet(0x90, b"\0\1\0"),
+        encode_packet(0x30, b"\0\x20" + TEST_TOPIC),
+        encode_packet(0x90, b"\0\1\0"),
         publish[:9],
         publish[9:],
     )
@@ -72,14 +75,20 @@ def _feed_mqtt(writes: list[BrokerWrite], sandbox: Sandbox) -> bool:
         websocket.receive_data(request)
         websocket.send(events.AcceptConnection())
         token = generate_accept_token(request.partition(b"-Key: ")[2].partition(b"\r")[0])
+        topic, client = TEST_TOPIC, Connection(ConnectionType.SERVER)
         with suppress(trio.BrokenResourceError):
             for is_mqtt, data in writes[:40]:
                 await stream.send_all(
-                    websocket.send(events.BytesMessage(data))
+                    websocket.send(events.BytesMessage(data.replace(TEST_TOPIC, topic)))
                     if is_mqtt
                     else data.replace(ACCEPT_TOKEN, token)
                 )
-                await trio.sleep(0.01)
+                with trio.move_on_after(0.01):
+                    async for received in stream:
+                        client.receive_data(bytes(received))
+                for event in client.events():
+                    if isinstance(event, events.BytesMessage) and event.data[:2] == b"\x82\x25":
+                        topic = bytes(event.data[6:38])  # The first SUBSCRIBE.
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:

@@ -165,6 +165,13 @@ def summarize_soak(results: Sequence[Result]) -> str:
     return ", ".join(f"{counters[name]:,} {name}" for name in names)
 
 
+def summarize_standalone(results: Sequence[Result]) -> str:
+    games, start = results
+    sizes = " and ".join(re.findall(r"bitcraps-\S+: ([\d.]+ MB)", games.output))
+    ratio = json.loads(find_last(r"^\{.*", start)[0])["ratio"]
+    return f"{count_tests(games)}; {sizes}; starts in {ratio} times the installed command's time"
+
+
 def summarize_long_tests(results: Sequence[Result]) -> str:
     return f"{count_tests(results[0])}, and {len(results) - 1} runs of property tests"
 
@@ -243,6 +250,11 @@ _KILL_JOBS = [
     for number in range(1, KILL_ROUNDS + 1)
 ]
 _CRASH_POINT_JOBS = [Job("all", (*STRESS, "crash-points"))]
+_STANDALONE_JOBS = [
+    Job("games", ("make", "test-dist")),
+    Job("start", (sys.executable, "-m", "bench.startup", "--runs", "9", "--standalone",
+                  "dist/bitcraps-linux-x86_64")),
+]  # fmt: skip
 _MUTANTS = (sys.executable, "-m", "tests.mutation", "--results", "{directory}/progress.jsonl")
 _FUZZ = (sys.executable, "-m", "tests.fuzz", "--directory", "{directory}/progress")
 _FLOOD_JOBS = [
@@ -259,6 +271,8 @@ STEPS = (
          summarize_both_parts, (NEWEST_PYTHON, *TEST_PROGRAMS)),
     Step("windows", "`make test-windows`", [Job("wine", ("make", "test-windows"))],
          lambda results: find_last("under Wine: (.*)", results[0])[1], tuple(REQUIRED_PROGRAMS)),
+    Step("standalone", "`make test-dist`, and the start of the Linux file", _STANDALONE_JOBS,
+         summarize_standalone, (*REQUIRED_PROGRAMS, "chromium", "mosquitto", "unshare")),
     Step("bluetooth", "`make test-bluetooth`", [Job("lab", ("make", "test-bluetooth"))],
          lambda results: count_tests(results[0]), tuple(LAB_PROGRAMS)),
     Step("long", "Tests marked `long`, and property tests", long_test_jobs(), summarize_long_tests,

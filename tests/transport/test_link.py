@@ -126,6 +126,16 @@ REFUSALS = {
         LinkEnd(credentials(A)),
         (LinkFault.SELF, LinkFault.CLOSED),
     ),
+    "connection to a copy": (
+        LinkEnd(credentials(A)),
+        LinkEnd(credentials(replace(A, link_salt=b"copy"))),
+        (LinkFault.COPY, LinkFault.COPY),
+    ),
+    "claim to be a copy": (
+        LinkEnd(credentials(A)),
+        LinkEnd(IMPERSONATING),
+        (LinkFault.IDENTITY, LinkFault.CLOSED),
+    ),
     "invalid signature": (LinkEnd(FORGED), LinkEnd(credentials(B)), (None, LinkFault.IDENTITY)),
     "initiator claims another identity": (
         LinkEnd(IMPERSONATING),

@@ -88,8 +88,8 @@ async def dial_fault(address: Address, prologue: bytes = TABLE, keys: object = N
 
 
 @pytest.mark.parametrize("host", ["a..b", "a" * 64])
-async def test_dialing_a_malformed_host_name_fails_like_an_unreachable_host(host: str) -> None:
-    assert await dial_fault(Address(host, 1)) is LinkFault.BROKEN
+async def test_dialing_a_malformed_host_name_is_a_failed_lookup(host: str) -> None:
+    assert await dial_fault(Address(host, 1)) is LinkFault.LOOKUP
 
 
 async def test_listener_closes_counts_and_logs_a_link_from_an_unknown_identity(

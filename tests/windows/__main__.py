@@ -2,6 +2,7 @@
 
 Arguments are passed to pytest under Wine, and the mixed table is then left out. For example:
 `python -m tests.windows tests/node/storage`. With `--mixed-table`, only that is played.
+With `--standalone` (`make test-dist`), it builds the file for Windows and runs `standalone.py`.
 """
 
 import subprocess
@@ -47,9 +48,9 @@ def run_suite(arguments: Sequence[str]) -> int:
     return pytest.returncode
 
 
-def play_mixed_table() -> int:
-    """Run `mixed_table.py` with this system's pytest, and return the exit code."""
-    tests = Path(__file__).with_name("mixed_table.py")
+def run_on_linux(module: str) -> int:
+    """Run a module of this directory with this system's pytest, and return the exit code."""
+    tests = Path(__file__).with_name(module)
     return subprocess.run([sys.executable, *PYTEST, "-rs", tests], cwd=ROOT, check=False).returncode
 
 
@@ -58,9 +59,15 @@ def main(arguments: Sequence[str]) -> int:
     REPORT.unlink(missing_ok=True)
     with wine.server():
         if not arguments:
-            codes = [run_suite(["-n", "logical", "--dist", "worksteal"]), play_mixed_table()]
+            codes = [run_suite(["-n", "logical", "--dist", "worksteal"])]
+            codes.append(run_on_linux("mixed_table.py"))
+        elif "--mixed-table" in arguments:
+            codes = [run_on_linux("mixed_table.py")]
+        elif "--standalone" in arguments:
+            wine.build_standalone()
+            codes = [run_on_linux("standalone.py")]
         else:
-            codes = [play_mixed_table() if "--mixed-table" in arguments else run_suite(arguments)]
+            codes = [run_suite(arguments)]
     if REPORT.exists():
         print(summarize(REPORT))
     return int(any(codes))

@@ -51,17 +51,20 @@ WINDOWS, LINUX = System(wine.PYTHON, wine.windows_path), System((sys.executable,
 
 
 class Computer:
-    """A bot's node behind a firewall, and everything that its processes have printed."""
+    """A bot's node, and everything that its processes have printed.
+
+    `firewall` has the first two arguments of `firewall.py`, or is empty if nothing is blocked.
+    """
 
     def __init__(self, system: System, data: Path, port: int, firewall: Sequence[str]) -> None:
         self.system, self.data, self.output = system, data, ""
-        self._firewall = firewall
+        self._program = (FIREWALL, *firewall) if firewall else ("-m", "node")
         self._running: tuple[Process, threading.Thread] | None = None
         system.run("node", "init", "--data", data, "--nickname", data.name,
                    "--listen", f"{HOST}:{port}")  # fmt: skip
 
     def launch(self, *args: object) -> None:
-        process = self.system.start(FIREWALL, *self._firewall, *args, *BOT, "--data", self.data)
+        process = self.system.start(*self._program, *args, *BOT, "--data", self.data)
         reader = threading.Thread(target=self._collect_output, args=(process,))
         reader.start()
         self._running = process, reader

@@ -19,8 +19,9 @@ DIRECTORY = ROOT / ".venv" / "windows"
 """Holds everything that is installed here, about 1.5 GB."""
 CPYTHON, PREFIX = DIRECTORY / "cpython", DIRECTORY / "prefix"
 SITE_PACKAGES = CPYTHON / "Lib" / "site-packages"
-LOCK_FILES = (ROOT / "requirements.lock", ROOT / "requirements-dev.lock")
+LOCK_FILES = tuple(ROOT / f"requirements{part}.lock" for part in ("", "-dev", "-dist"))
 WINE_FIXES = Path(__file__).with_name("wine_fixes.py")
+SPEC, STANDALONE_DIRECTORY = ROOT / ".ci/standalone/bitcraps.spec", DIRECTORY / "dist"
 PYTHON = ("wine", str(CPYTHON / "python.exe"))
 """Starts Windows CPython. It needs `environment()`, and Wine 8 rejects files as its streams."""
 
@@ -102,6 +103,23 @@ def server() -> Iterator[None]:
     finally:
         _run("wineserver", "--kill")
         _run("wineserver", "--wait")
+
+
+def build_standalone() -> None:
+    """Build the standalone file as `make dist` would on Windows, but with the fixes for Wine.
+
+    It goes into `STANDALONE_DIRECTORY`, so that nobody publishes it. Call this inside `server`.
+    """
+    options = ("--clean", "--log-level=WARN", f"--workpath={windows_path(DIRECTORY / 'build')}",
+               f"--distpath={windows_path(STANDALONE_DIRECTORY)}")  # fmt: skip
+    build = subprocess.run(
+        [*PYTHON, "-P", "-m", "PyInstaller", *options, windows_path(SPEC), "--",
+         windows_path(WINE_FIXES)],
+        env=environment(), check=False,
+        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+    )  # fmt: skip
+    print(build.stdout.decode(errors="replace"), flush=True)
+    build.check_returncode()
 
 
 def _run(*argv: object, quiet: bool = False) -> None:

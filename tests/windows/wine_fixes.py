@@ -4,10 +4,10 @@ import importlib
 import sys
 
 
-class TrioFix:
-    """An import hook that finds no module, and patches trio while trio is being imported.
+class ImportFixes:
+    """An import hook that finds no module, and patches packages while they are being imported.
 
-    Importing trio here instead would slow down every process, and change its loaded modules.
+    Importing them here instead would slow down every process, and change its loaded modules.
     """
 
     def find_spec(self, name: str, *_: object, **__: object) -> None:
@@ -17,8 +17,15 @@ class TrioFix:
             module = vars(importlib.import_module("trio._core._io_windows"))
             base_socket = module["_get_underlying_socket"]
             module["_get_underlying_socket"] = lambda sock, **_: base_socket(sock)
+        elif name == "truststore._api":
+            # Wine matches no IP address in a certificate, and rejects truststore's request for a
+            # private authority. So OpenSSL checks certificates, as it does on Linux.
+            windows = vars(importlib.import_module("truststore._windows"))
+            openssl = vars(importlib.import_module("truststore._openssl"))
+            for function in ("_configure_context", "_verify_peercerts_impl"):
+                windows[function] = openssl[function]
 
 
-sys.meta_path.insert(0, TrioFix())
+sys.meta_path.insert(0, ImportFixes())
 # Wine aborts in this function. Without it, `shutil.copy2` reads and writes the file itself.
 vars(importlib.import_module("_winapi")).pop("CopyFile2", None)

@@ -4,18 +4,22 @@ The broker is not trusted. The client never buffers more than one packet of `PAC
 it pauses reading when the broker sends too much. `wsproto` handles the WebSocket protocol.
 """
 
-import functools
 import os
 import socket
-import ssl
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 
-import certifi
 import trio
 from wsproto import ConnectionType, WSConnection, events
 from wsproto.utilities import ProtocolError
 
+from transport.broker.dialing import (
+    NO_RESPONSE,
+    RESPONSE_TIMEOUT_SECONDS,
+    STREAM_ERRORS,
+    describe,
+    dial_broker,
+)
 from transport.broker.session import (
     PAYLOAD_BYTES_MAX,
     BrokerError,
@@ -32,10 +36,8 @@ RECEIVE_QUEUE_MESSAGES_MAX = 16
 READ_BYTES_PER_SECOND = 4 << 20
 ITEM_COST_BYTES = 1 << 10
 """Charge for each read, WebSocket frame and MQTT packet, so that tiny ones are limited too."""
-RESPONSE_TIMEOUT_SECONDS = 5
-"""Time limit for connecting, and for the response to a subscription or a ping."""
-PING_SECONDS = 15
-"""Interval between pings. It is short enough to keep a NAT's mapping."""
+TEST_SECONDS = 15
+"""Interval between test messages. They stand in for pings, and keep a NAT's mapping."""
 ADDRESS_POLL_SECONDS = 1
 """Interval between checks that the connection's local address is still the one in use."""
 CLOSE_TIMEOUT_SECONDS = 0.2
@@ -43,11 +45,13 @@ CLOSE_TIMEOUT_SECONDS = 0.2
 
 # The first byte of each packet type (MQTT 3.1.1, section 2.2).
 _CONNECT, _CONNACK, _PUBLISH, _SUBSCRIBE, _SUBACK = 0x10, 0x20, 0x30, 0x82, 0x90
-_PINGREQ, _PINGRESP, _DISCONNECT = 0xC0, 0xD0, 0xE0
+_DISCONNECT = 0xE0
 _RETAIN = 0x01
 _CLEAN_SESSION, _HAS_PASSWORD, _HAS_USER = 0x02, 0x40, 0x80
 _BAD_LOGIN, _NOT_AUTHORIZED = b"\x04", b"\x05"
-_STREAM_ERRORS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError, ProtocolError)
+_NO_DELIVERY = (
+    f"it accepted the connection, but delivered no test message within {RESPONSE_TIMEOUT_SECONDS} s"
+)
 
 
 def encode_packet(first_byte: int, body: bytes = b"") -> bytes:
@@ -67,7 +71,7 @@ def _encode_string(text: str) -> bytes:
 def _connect_packet(url: BrokerUrl) -> bytes:
     """Return a CONNECT packet with a random client id, which links no two connections."""
     flags = _CLEAN_SESSION | (_HAS_USER if url.user else 0) | (_HAS_PASSWORD if url.password else 0)
-    header = _encode_string("MQTT") + bytes((4, flags)) + (4 * PING_SECONDS).to_bytes(2, "big")
+    header = _encode_string("MQTT") + bytes((4, flags)) + (4 * TEST_SECONDS).to_bytes(2, "big")
     fields = filter(None, (os.urandom(11).hex(), url.user, url.password))
     return encode_packet(_CONNECT, header + b"".join(map(_encode_string, fields)))
 
@@ -111,46 +115,14 @@ class PacketReader:
                 yield buffer[0], bytes(buffer[start : start + size])
 
 
-@functools.lru_cache(1)
-def _tls_context(ca_file: str | None) -> ssl.SSLContext:
-    """Trust the system's authorities, and those in `ca_file` or else Mozilla's.
-
-    Some Python builds for macOS find no authorities on the system.
-    """
-    context = ssl.create_default_context()
-    context.load_verify_locations(ca_file or certifi.where())
-    return context
-
-
-def _describe(error: BaseException) -> str:
-    """Return the reason for a failure of the network, TLS or WebSocket layer."""
-    while error.__cause__ is not None:
-        error = error.__cause__
-    match error:
-        case BaseExceptionGroup():
-            return _describe(error.exceptions[0])
-        case ssl.SSLCertVerificationError():
-            return f"its certificate is not trusted ({error.verify_message})"
-        case socket.gaierror() | UnicodeError():
-            return "its name was not found"
-        case ConnectionRefusedError():
-            return "it refused the connection"
-        case ProtocolError():
-            return "it does not follow the WebSocket protocol"
-        case OSError(strerror=str(reason)):
-            return f"the connection failed ({reason})"
-        case _:
-            return "the connection was lost"
-
-
 class _MqttSession:
     """`BrokerSession` on a connected socket. Its tasks store the first failure and never raise."""
 
-    def __init__(self, url: BrokerUrl, tcp: trio.SocketStream, tls: ssl.SSLContext | None) -> None:
-        self._url, self._socket = url, tcp.socket
-        self._stream: trio.abc.Stream = tcp
-        if tls is not None:
-            self._stream = trio.SSLStream(tcp, tls, server_hostname=url.host, https_compatible=True)
+    def __init__(
+        self, url: BrokerUrl, tcp: trio.socket.SocketType, stream: trio.abc.Stream
+    ) -> None:
+        self._url, self._socket, self._stream = url, tcp, stream
+        self._test_topic = os.urandom(16).hex()
         self._websocket = WSConnection(ConnectionType.CLIENT)
         self._packets = PacketReader()
         self._read_limit = TokenBucket(READ_BYTES_PER_SECOND, READ_BYTES_PER_SECOND // 16)
@@ -167,7 +139,7 @@ class _MqttSession:
         self._error = ""
 
     async def open(self, nursery: trio.Nursery) -> None:
-        """Start the tasks, and complete the WebSocket and MQTT handshakes. Raises `BrokerError`."""
+        """Start the tasks, complete the handshakes, and test the delivery. Raises `BrokerError`."""
         self._send(events.Request(self._url.authority, self._url.path, subprotocols=["mqtt"]))
         nursery.start_soon(self._write)
         nursery.start_soon(self._read)
@@ -176,7 +148,9 @@ class _MqttSession:
             raise BrokerError("it refused the user name or password")
         if code != b"\0":
             raise BrokerError(f"it refused the connection with MQTT code {code[:1].hex()}")
-        nursery.start_soon(self._ping)
+        await self.subscribe(self._test_topic)
+        await self._test_delivery()
+        nursery.start_soon(self._keep_testing)
         nursery.start_soon(self._watch_address)
 
     async def close(self) -> None:
@@ -216,12 +190,12 @@ class _MqttSession:
         self._deliver.close()
         self._changed.set()
 
-    async def _response(self, first_byte: int) -> bytes:
+    async def _response(self, first_byte: int, if_late: str = NO_RESPONSE) -> bytes:
         with trio.move_on_after(RESPONSE_TIMEOUT_SECONDS):
             while first_byte not in self._responses and not self._error:
                 await self._changed.wait()
         if first_byte not in self._responses:
-            self._fail(f"it did not respond within {RESPONSE_TIMEOUT_SECONDS} s")
+            self._fail(if_late)
             raise BrokerError(self._error)
         return self._responses[first_byte]
 
@@ -231,8 +205,8 @@ class _MqttSession:
                 await self._has_unsent.wait()
                 data, self._unsent, self._has_unsent = self._unsent, bytearray(), trio.Event()
                 await self._stream.send_all(data)
-        except _STREAM_ERRORS as error:
-            self._fail(_describe(error))
+        except STREAM_ERRORS as error:
+            self._fail(describe(error))
         self._write_ended.set()
 
     async def _read(self) -> None:
@@ -246,8 +220,8 @@ class _MqttSession:
             self._fail("it closed the connection")
         except BrokerError as error:
             self._fail(str(error))
-        except (*_STREAM_ERRORS, ValueError) as error:  # ValueError: a header is not ASCII.
-            self._fail(_describe(error))
+        except (*STREAM_ERRORS, ValueError) as error:  # ValueError: a header is not ASCII.
+            self._fail(describe(error))
 
     async def _handle_event(self, event: events.Event) -> None:
         match event:
@@ -269,22 +243,36 @@ class _MqttSession:
     async def _handle_packet(self, first_byte: int, body: bytes) -> None:
         if first_byte & ~_RETAIN == _PUBLISH:
             start = 2 + int.from_bytes(body[:2], "big")
-            if 0 <= len(body) - start <= PAYLOAD_BYTES_MAX:
-                await self._deliver.send((body[2:start].decode(errors="replace"), body[start:]))
-        elif first_byte in {_CONNACK, _SUBACK, _PINGRESP}:
-            self._responses[first_byte] = body
-            self._changed.set()
-            self._changed = trio.Event()
+            topic = body[2:start].decode(errors="replace")
+            if topic == self._test_topic:
+                self._store_response(_PUBLISH, b"")
+            elif 0 <= len(body) - start <= PAYLOAD_BYTES_MAX:
+                await self._deliver.send((topic, body[start:]))
+        elif first_byte in {_CONNACK, _SUBACK}:
+            self._store_response(first_byte, body)
         else:
             raise BrokerError(f"it sent an unexpected MQTT packet of type {first_byte >> 4}")
 
-    async def _ping(self) -> None:
+    def _store_response(self, first_byte: int, body: bytes) -> None:
+        self._responses[first_byte] = body
+        self._changed.set()
+        self._changed = trio.Event()
+
+    async def _test_delivery(self) -> None:
+        """Raise `BrokerError` unless the broker returns a message to its sender.
+
+        A broker may confirm everything, answer pings and deliver nothing. A node that only waits
+        for callers would never notice that.
+        """
+        self._responses.pop(_PUBLISH, None)
+        self.publish(self._test_topic, os.urandom(16))
+        await self._response(_PUBLISH, _NO_DELIVERY)
+
+    async def _keep_testing(self) -> None:
         with suppress(BrokerError):
             while True:
-                await trio.sleep(PING_SECONDS)
-                self._responses.pop(_PINGRESP, None)
-                self._send(events.BytesMessage(encode_packet(_PINGREQ)))
-                await self._response(_PINGRESP)
+                await trio.sleep(TEST_SECONDS)
+                await self._test_delivery()
 
     async def _watch_address(self) -> None:
         """Fail when the system would reach the broker from another address, or not at all.
@@ -309,25 +297,18 @@ class _MqttSession:
 
 @asynccontextmanager
 async def connect_broker(url: BrokerUrl) -> AsyncIterator[BrokerSession]:
-    """Connect to a broker. The environment variable `SSL_CERT_FILE` names a private authority.
+    """Connect to a broker, and check that it delivers a test message.
+
+    The connection uses the system's proxy and certificate authorities. The environment variable
+    `SSL_CERT_FILE` names a private authority.
 
     Raises:
-        BrokerError: The broker cannot be reached, is not trusted, or refuses the connection.
+        BrokerError: The broker cannot be reached, is not trusted, refuses, or delivers nothing.
     """
-    try:
-        tls = _tls_context(os.environ.get("SSL_CERT_FILE")) if url.is_secure else None
-    except OSError as error:
-        raise BrokerError(f"SSL_CERT_FILE cannot be read ({error.strerror})") from None
-    try:
-        with trio.fail_after(RESPONSE_TIMEOUT_SECONDS):
-            tcp = await trio.open_tcp_stream(url.host, url.port)
-    except trio.TooSlowError:
-        raise BrokerError(f"it did not respond within {RESPONSE_TIMEOUT_SECONDS} s") from None
-    except (OSError, UnicodeError) as error:
-        raise BrokerError(_describe(error)) from None
+    tcp, stream = await dial_broker(url)
     failure: Exception | None = None
-    with tcp.socket:
-        session = _MqttSession(url, tcp, tls)
+    with tcp:
+        session = _MqttSession(url, tcp, stream)
         async with trio.open_nursery() as nursery:
             # The tasks outlive a cancellation, so that `close` can send the last messages.
             with trio.CancelScope(shield=True):  # A cancelled `start` would wait for them forever.

@@ -46,7 +46,7 @@ __all__ = ["SECRET_BYTES", "BrokerStatus", "Rendezvous"]
 log = logging.getLogger(__name__)
 
 PUBLISHES_PER_SECOND, PUBLISH_BURST = 15, 8
-"""Pacing. No second has more than 24 publishes on one broker, and some brokers allow only 25."""
+"""Pacing: at most 24 publishes and a test message per second. Some brokers allow only 25."""
 COALESCE_SECONDS = 0.004
 """Delay before a publish, so that the copies of a broadcast for all peers share it."""
 PUBLISH_DATA_BYTES_MAX = 32 << 10
@@ -92,8 +92,8 @@ class BrokerStatus(NamedTuple):
     is_connected: bool
     is_in_use: bool
     """True if the node publishes there, or would if it had a stream."""
-    error: str
-    """Why the latest connection failed. It is empty while connected, and before any failure."""
+    error: BrokerError | None
+    """Why the latest connection failed. It is None while connected, and before any failure."""
 
 
 @dataclass(eq=False, slots=True)
@@ -104,7 +104,7 @@ class _Broker:
     url: BrokerUrl
     session: BrokerSession | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
-    error: str = ""
+    error: BrokerError | None = None
     failed_at: float = -math.inf
     unechoed: deque[bytes] = field(default_factory=deque)
     waiting_since: float = math.inf
@@ -175,6 +175,8 @@ class Rendezvous:
         self.is_member = is_member
         self.publishes = 0
         """The number of messages published so far, on all brokers together."""
+        self.tried = trio.Event()
+        """Set once a broker has been connected, or a connection to each has failed."""
         self._brokers = [_Broker(index, url) for index, url in enumerate(urls)]
         self._cipher = GroupCipher(secret, credentials)
         self._identity, self._connect = credentials.identity, connect
@@ -289,12 +291,14 @@ class Rendezvous:
                 async with self._connect(broker.url) as session:
                     await session.subscribe(self._cipher.topic)
                     await self._use_session(broker, session, accept)
-                reason = f"it delivered nothing for {ECHO_TIMEOUT_SECONDS} s"
+                reason = BrokerError(f"it delivered nothing for {ECHO_TIMEOUT_SECONDS} s")
             except BrokerError as error:
-                reason = str(error)
-            if reason != broker.error:
+                reason = error
+            if str(reason) != str(broker.error):
                 log.info("relay unavailable url=%s reason=%s", broker.url, reason)
             broker.error, failed_at = reason, trio.current_time()
+            if all(each.error for each in self._brokers):
+                self.tried.set()
             if failed_at - started_at > RECONNECT_SECONDS_MAX:
                 backoff = RECONNECT_SECONDS_MIN
             while (left := failed_at + backoff - trio.current_time()) > 0.001:
@@ -308,7 +312,8 @@ class Rendezvous:
     ) -> None:
         """Receive until the echo times out. Raises `BrokerError` if the connection is lost."""
         log.info("relay connected url=%s", broker.url)
-        broker.session, broker.error, broker.scope = session, "", trio.CancelScope()
+        broker.session, broker.error, broker.scope = session, None, trio.CancelScope()
+        self.tried.set()
         for stream in self._streams.values():
             if self._route(stream) in {None, broker}:
                 stream.resend()

@@ -3,6 +3,7 @@
 `mqtt.connect_broker` implements the interface over a network. The simulator has its own version.
 """
 
+import enum
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
@@ -19,8 +20,21 @@ PAYLOAD_BYTES_MAX = 64 << 10
 """Maximum payload of a publish. A session discards larger ones without buffering them."""
 
 
+class Obstacle(enum.Enum):
+    """What stopped a connection before it reached the broker, which may therefore be working."""
+
+    DNS = enum.auto()
+    PROXY = enum.auto()
+    PORT = enum.auto()
+    """No TCP connection to the broker's port was made. The network or the broker is at fault."""
+
+
 class BrokerError(Exception):
     """The connection to a broker failed or was lost. The message says why, without the URL."""
+
+    def __init__(self, reason: str, obstacle: Obstacle | None = None) -> None:
+        super().__init__(reason)
+        self.obstacle = obstacle
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,6 +19,7 @@ import trio
 
 from transport import features
 from transport.base import PACKED_ADDRESS_BYTES, Address, PathInfo, pack_address
+from transport.dns import look_up
 from transport.udp import sockets, stun
 from transport.udp.path_mtu import DATAGRAM_SIZES
 from transport.udp.reliability import ACK_DELAY_SECONDS, PREFIX_BYTES, ReliableStream
@@ -427,6 +428,7 @@ class UdpListener:
         self._secret = os.urandom(16)
         self._streams: dict[bytes, DatagramStream] = {}
         self._pending_hellos: dict[bytes, _PendingHello] = {}
+        self._stun_servers: dict[Address, Address] = {}
         self._pending_bindings: dict[bytes, _PendingBinding] = {}
 
     async def serve(self) -> None:
@@ -466,30 +468,28 @@ class UdpListener:
     async def query_stun(self, server: Address) -> stun.Binding | None:
         """Ask a STUN server at which address it sees the listening port.
 
+        The server's IP address is kept for as long as it responds. A peer that waits for the result
+        would give up during a slow lookup.
+
         Returns:
-            None if the server has no address in this listener's family, or if no valid response
-            arrives within `stun.TIMEOUT_SECONDS`.
+            None if `stun.ATTEMPTS_MAX` requests get no valid response.
+
+        Raises:
+            NameLookupError: No address of the server was found in this listener's family.
         """
-        transaction = os.urandom(stun.TRANSACTION_BYTES)
-        with trio.move_on_after(stun.TIMEOUT_SECONDS):
-            try:
-                results = await trio.socket.getaddrinfo(
-                    *server, self.family, trio.socket.SOCK_DGRAM
-                )
-            except (OSError, UnicodeError):
-                return None
-            sockaddr = results[0][4]
-            assert isinstance(sockaddr[0], str), "getaddrinfo returned an unsupported family"
-            pending = self._pending_bindings[transaction] = _PendingBinding(Address(*sockaddr[:2]))
-            try:
-                for _ in range(stun.ATTEMPTS_MAX):
-                    self._socket.send(stun.binding_request(transaction), sockaddr)
-                    with trio.move_on_after(stun.RETRANSMIT_SECONDS):
-                        await pending.answered.wait()
-                    if pending.mapped is not None:
-                        return stun.Binding(pending.server, pending.mapped)
-            finally:
-                del self._pending_bindings[transaction]
+        found = self._stun_servers.get(server) or (await look_up(server, self.family))[0]
+        self._stun_servers[server], transaction = found, os.urandom(stun.TRANSACTION_BYTES)
+        pending = self._pending_bindings[transaction] = _PendingBinding(found)
+        try:
+            for _ in range(stun.ATTEMPTS_MAX):
+                self._socket.send(stun.binding_request(transaction), found)
+                with trio.move_on_after(stun.RETRANSMIT_SECONDS):
+                    await pending.answered.wait()
+                if pending.mapped is not None:
+                    return stun.Binding(found, pending.mapped)
+        finally:
+            del self._pending_bindings[transaction]
+        self._stun_servers.pop(server, None)
         return None
 
     def _receive_stun(self, transaction: bytes, datagram: bytes, source: SocketAddress) -> None:

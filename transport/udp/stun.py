@@ -16,8 +16,6 @@ TRANSACTION_BYTES = 12
 ATTEMPTS_MAX = 3
 RETRANSMIT_SECONDS = 0.5
 """The initial timeout of RFC 8489, section 6.2.1. It does not double, because a peer is waiting."""
-TIMEOUT_SECONDS = 2.0
-"""Time limit for one query, including the DNS lookup."""
 
 _HEADER = struct.Struct(f"!HH4s{TRANSACTION_BYTES}s")
 _ATTRIBUTE = struct.Struct("!HH")

@@ -11,7 +11,7 @@ import {
 import { keepAwake } from "./lib/cues.js";
 import { refreshSheet, toast } from "./lib/dialog.js";
 import { $, keepUntranslated, onRedraw, patch } from "./lib/dom.js";
-import { formatList } from "./lib/format.js";
+import { fill, formatList } from "./lib/format.js";
 import { isLinkSupported } from "./lib/link.js";
 import { isOnSite, linkedTable } from "./lib/site.js";
 import { app, game, setApp } from "./lib/store.js";
@@ -21,6 +21,7 @@ import * as lobby from "./screens/lobby/lobby.js";
 import { greeting, guestScreen } from "./screens/lobby/parts.js";
 import * as manage from "./screens/manage/manage.js";
 import { warningList } from "./screens/manage/notices.js";
+import { endedScreen } from "./screens/manage/program.js";
 import { TEXT } from "./screens/manage/texts.js";
 import * as results from "./screens/results/results.js";
 import { arrangeBigScreen, connectBigScreen } from "./screens/table/big_screen.js";
@@ -33,7 +34,8 @@ function draw() {
   game?.names.forEach(keepUntranslated);
   const state = { app, game };
   const isHome = app.stage === "home" && app.has_home;
-  const screen = results.render(state) || (isHome ? home : lobby).render(state);
+  const ended = endedScreen();
+  const screen = ended || results.render(state) || (isHome ? home : lobby).render(state);
   patch($("screen"), screen);
   $("table").hidden = Boolean(screen);
   if (game && !screen) {
@@ -41,11 +43,11 @@ function draw() {
     drawTable();
   }
   if (hasControls) {
-    patch($("warnings"), warningList(state));
-    patch($("overlay"), manage.renderOverlay(state));
+    patch($("warnings"), !ended && warningList(state));
+    patch($("overlay"), !ended && manage.renderOverlay(state));
   }
   refreshSheet();
-  keepAwake(app.stage !== "home" && !game?.hasEnded);
+  keepAwake(!ended && app.stage !== "home" && !game?.hasEnded);
 }
 
 /** @param {App} next */
@@ -106,6 +108,11 @@ function onBack() {
   else toast(TEXT.back);
 }
 
+/** @param {unknown} error Null for what is no exception of ours, such as a browser's notice. */
+const showBug = (error) => error && toast(fill(TEXT.bug, { error: String(error) }));
+
+addEventListener("error", (event) => showBug(event.error));
+addEventListener("unhandledrejection", (event) => showBug(event.reason));
 addEventListener("click", catchBack, true);
 addEventListener("popstate", onBack);
 onRedraw(draw);

@@ -35,7 +35,7 @@ declare global {
 
   /* ---- State ---- */
 
-  /** `isOffline` is set while the page cannot reach the lobby. */
+  /** `isOffline` is set while the page cannot reach the lobby, or the owner's node. */
   type App = Api<"AppState"> & { isOffline?: boolean };
   /** A server of the API. The object is replaced whenever the page switches servers. */
   type Server = { url: string; requests: AbortController };

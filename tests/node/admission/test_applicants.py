@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from node.admission.desk import WAITING_MAX, Standing
 from node.admission.presence import Consent, Presence, SignedRequest, parse_presence
+from node.admission.roster import Entry
 from node.control.requests import AgreeToLobby, DecideRequest, RemovePlayer, StartGame
 from node.errors import OperatorError
 from node.game.params import JoinRule, encode_params
@@ -66,6 +67,32 @@ async def test_stranger_sees_nothing_and_keeps_no_link(tmp_path: Path, has_start
         await idle.closed.wait()
         assert_has_seen_nothing(idle)
         assert await waiting(ann) == []
+
+
+@at_each_place
+async def test_stranger_cannot_claim_to_see_a_copy(tmp_path: Path, has_started: bool) -> None:
+    async with party(tmp_path) as group:
+        ann, invite = await open_place(group, has_started=has_started)
+        mal = await visit(group.nursery, invite, "Mal")
+        await mal.send(requests=(mal.request(invite),), secret=invite.secret, sees_copy=1)
+        await mal.hear(lambda presence: presence.answer)
+        assert not ann.node.notices.copy_warning
+
+
+async def test_known_computer_that_claims_to_see_a_copy_only_causes_a_warning_in_its_name(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        ann, invite = await open_place(group, has_started=True)
+        mal, opened, keys = await visit(group.nursery, invite, "Mal"), ann.node.group, ann.node.keys
+        assert opened is not None
+        opened.set_roster(opened.roster.approve([Entry(mal.own.identity, "Mal")]))
+        place = await ann.node.place()
+        await mal.send(sees_copy=1)
+        await place.stepped.wait_for(lambda _: "Mal's computer" in ann.node.notices.copy_warning)
+        await mal.send()
+        await place.stepped.wait_for(lambda _: not ann.node.notices.warnings)
+        assert (ann.node.keys, await ann.node.place()) == (keys, place)
 
 
 @at_each_place

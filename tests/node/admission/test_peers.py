@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from consensus.protocol.messages import FrameType
 from node.admission.peers import (
     BYTES_PER_SECOND,
+    COPY_SECONDS,
     FRAMES_PER_SECOND,
     LINKS_PER_PEER,
     STRANGER_SECONDS,
@@ -27,9 +28,10 @@ from node.admission.presence import (
 )
 from node.network.address_book import AddressEntry
 from node.network.frames import ServiceFrame
+from node.storage.keystore import Keys
 from node.storage.table_file import member_of
 from tests.node.admission.lobbies import RawPeer, run_in_virtual_time
-from tests.transport.links import A, B, open_link_pair
+from tests.transport.links import A, B, LinkEnd, credentials, open_link_pair
 
 pytestmark = pytest.mark.trio(run=run_in_virtual_time)
 
@@ -48,9 +50,11 @@ class Links:
     def _count(self) -> None:
         self.changes += 1
 
-    async def connect(self) -> tuple[RawPeer, Peer]:
-        """Return Ann's end of a new link, and Bob's."""
-        remote, local = (await open_link_pair()).links
+    async def connect(self, program: str = "", delay: float = 0) -> tuple[RawPeer, Peer]:
+        """Return both ends of a link from one of Ann's programs. It reaches Bob after `delay` s."""
+        end = LinkEnd(credentials(Keys(A.master, program.encode())))
+        remote, local = (await open_link_pair(end)).links
+        await trio.sleep(delay)
 
         async def serve() -> None:
             async with aclosing(local):
@@ -92,6 +96,45 @@ async def test_further_link_of_a_key_closes_its_oldest_and_the_newest_presence_c
         assert links.peers.heard()[ANN.identity][0] is ends[-1][1]
         assert await links.peers.wait_closed(ANN.identity)
         assert not links.peers.heard()
+
+
+@pytest.mark.parametrize(
+    ("programs", "is_copied"),
+    [("aaaa", False), ("abcdef", False), ("aabb", False), ("aba", True), ("abca", True)],
+)
+async def test_key_counts_as_copied_only_if_an_earlier_program_returns(
+    programs: str, is_copied: bool
+) -> None:
+    async with open_links() as links:
+        for program in programs:
+            await links.connect(program)
+        assert links.peers.check_copies() == ({ANN.identity} if is_copied else set())
+
+
+async def test_delayed_handshake_of_a_stopped_program_is_not_a_copy() -> None:
+    async with open_links() as links:
+        await links.connect("killed")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(links.connect, "killed", 2)
+            await trio.sleep(1)
+            await links.connect("standby")
+        await links.connect("standby")
+        assert not links.peers.check_copies()
+
+
+async def test_copies_keep_their_links_and_count_until_one_has_gone() -> None:
+    async with open_links() as links:
+        first, _ = await links.connect("a")
+        _, copy = await links.connect("b")
+        assert first.closed.is_set()
+        _, original = await links.connect("a")
+        copy.scope.deadline = original.scope.deadline = math.inf
+        for _ in range(4):
+            await trio.sleep(COPY_SECONDS / 2)
+            assert links.peers.check_copies()
+        copy.close()
+        await trio.sleep(COPY_SECONDS)
+        assert not links.peers.check_copies()
 
 
 async def test_presence_that_was_overtaken_is_ignored() -> None:

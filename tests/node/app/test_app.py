@@ -15,8 +15,10 @@ import psutil
 import pytest
 from playwright.sync_api import expect
 
-from bench.servers import Server
+from bench.servers import LOOPBACK, Authority, Server, running_nats, unused_port
+from node.app.servers import OTHER_VERSION
 from node.clock import wall_clock_ms
+from node.network.invite import parse_invite
 from node.replica.genesis import Join
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
@@ -30,7 +32,7 @@ from tests.node.web.test_table import sit
 
 pytestmark = pytest.mark.extended
 
-StartApp = Callable[[str], App]
+StartApp = Callable[..., App]
 
 
 @pytest.mark.process
@@ -162,6 +164,20 @@ def test_plain_bitcraps_shows_the_app_that_is_already_running(idle_app: App) -> 
         capture_output=True, text=True, check=True, timeout=TIMEOUT_SECONDS,
     )  # fmt: skip
     assert idle_app.link in second.stderr.split()
+    assert OTHER_VERSION not in idle_app.call("app")["warnings"]
+
+
+@pytest.mark.process
+def test_page_says_that_another_version_was_started(start_app: StartApp, tmp_path: Path) -> None:
+    app, installation = start_app("Anna"), tmp_path / "other" / "bitcraps-99.0.0.dist-info"
+    installation.mkdir(parents=True)
+    (installation / "METADATA").write_text("Name: bitcraps\nVersion: 99.0.0\n")
+    subprocess.run(
+        [sys.executable, "-P", "-m", "node", "app", "--no-browser", "--data", app.data_dir],
+        env={**os.environ, "PYTHONPATH": str(installation.parent)},
+        check=True, timeout=TIMEOUT_SECONDS,
+    )  # fmt: skip
+    app.wait_for(lambda state: OTHER_VERSION in state["warnings"])
 
 
 @pytest.mark.posix("file modes")
@@ -188,22 +204,99 @@ def test_killed_app_returns_to_its_game_under_the_same_link(start_app: StartApp)
     app.stop()
     app.start()
     assert app.call("app")["stage"] == "home"
-
-    with occupy(load_app_settings(DataDir(app.data_dir)).table_port):
-        app.call("app/resume", {"id": chain})
-        assert "Cannot listen" in app.wait_for_stage("home")["error"]
     app.call("app/resume", {"id": chain})
     assert app.wait_for_stage("table")["error"] == ""
 
 
 @pytest.mark.process
-def test_page_says_why_phones_cannot_join(start_app: StartApp) -> None:
+def test_resumed_table_leaves_a_port_that_another_program_has_taken(start_app: StartApp) -> None:
+    anna, ben = start_app("Anna"), start_app("Ben")
+    ben.join_lobby("Ben", anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"])
+    anna.start_game()
+    ben.wait_for_stage("table")
+    chain = anna.call("table")["chain"]
+    anna.call("app/home", {})
+    with occupy(port := load_app_settings(DataDir(anna.data_dir)).table_port):
+        anna.call("app/resume", {"id": chain})
+        state = anna.wait_for(lambda state: state["warnings"] or state["error"])
+        assert f"Port {port} is in use" in "".join(state["warnings"]), state
+        anna.wait_for_stage("table")
+        roll_once({anna: {}, ben: {}})
+        first, *_ = parse_invite(anna.call("invite")["invite"]).addresses
+        assert not first.endswith(f":{port}")
+
+
+@pytest.mark.process
+def test_relay_outage_is_shown_to_a_joiner_and_at_a_table_while_it_lasts(
+    start_app: StartApp, authority: Authority
+) -> None:
+    def has_outage(state: dict[str, list[str]]) -> bool:
+        return any("no relay can be reached" in warning for warning in state["warnings"])
+
+    with running_nats(authority, LOOPBACK, port := unused_port(LOOPBACK)) as relay:
+        options = "--relay-only", f"--relay={relay.url}"
+        anna, ben, carla = (start_app(name, *options) for name in ("Anna", "Ben", "Carla"))
+        link = anna.open_lobby(internet=True)["lobby"]["link"]
+        ben.join_lobby("Ben", link)
+        anna.start_game()
+        ben.wait_for_stage("table")
+        carla.call("app/join", {"nickname": "Carla", "link": link})
+        carla.wait_for(lambda state: "admitted" in state["progress"])
+    for app in anna, ben, carla:
+        app.wait_for(has_outage)
+    with running_nats(authority, LOOPBACK, port):
+        for app in anna, ben, carla:
+            app.wait_for(lambda state: not has_outage(state) and state["stage"] != "home")
+
+
+@pytest.mark.process
+def test_phone_and_computer_that_joined_before_the_switch_to_internet_play_stay(
+    start_app: StartApp, mosquitto: Server
+) -> None:
+    anna, ben, carla = start_app("Anna"), start_app("Ben"), start_app("Carla", "--relay-only")
+    with DataDir(anna.data_dir).config.open("a", encoding="utf-8") as config:
+        config.write(f'relays = ["{mosquitto.url}"]\n')
+    lobby = anna.open_lobby(rules=UNTIMED_RULES)["lobby"]
+    link, gus = urlsplit(lobby["link"]), Keys(bytes(32))
+
+    def ask_as_gus(chain: str) -> None:
+        join = sign_join(gus, bytes.fromhex(chain), Join(member_of(gus, "Gus"), guest=1))
+        url = f"http://127.0.0.1:{link.port}/api/v1/join?chain={chain}&{link.fragment}"
+        urlopen(url, join, timeout=TIMEOUT_SECONDS).close()
+
+    ben.join_lobby("Ben", lobby["link"])
+    ask_as_gus(lobby["chain"])
+    assert not anna.call("app/internet", {})
+    state = anna.wait_for(lambda state: parse_invite(state["lobby"]["link"]).relays)
+    carla.join_lobby("Carla", state["lobby"]["link"])
+    ben.wait_for(lambda state: "Carla" in state["lobby"]["agreement"]["computers"])
+    assert not ben.call("app/ready", {})
+    anna.start_game()
+    for app in ben, carla:
+        app.wait_for_stage("table")
+    ask_as_gus(anna.call("table")["chain"])  # A phone repeats its request.
+    ben.wait_for_view(lambda view: "Gus" in [player["name"] for player in view["players"]])
+    ben.kill()
+    ben.start()
+    ben.wait_for_stage("table")
+    roll_once({anna: {}, ben: {}, carla: {}})
+    assert not ben.call("table")["internet_notice"]
+
+
+@pytest.mark.process
+def test_lobby_leads_to_neither_port_that_another_program_has_taken(start_app: StartApp) -> None:
     app = start_app("Anna")
-    port = load_app_settings(DataDir(app.data_dir)).guest_port
-    with socket.create_server(("0.0.0.0", port)):
-        app.open_lobby()
+    start_alone(app)
+    app.call("app/home", {})
+    old = load_app_settings(DataDir(app.data_dir))
+    with socket.create_server(("127.0.0.1", old.guest_port)), occupy(old.table_port):
+        link = app.open_lobby()["lobby"]["link"]
         (warning,) = app.wait_for(lambda state: state["warnings"])["warnings"]
-    assert f"Port {port} is in use" in warning
+        with urlopen(f"http://{urlsplit(link).netloc}/api/v1/app") as response:
+            assert json.load(response)["lobby"]["host"] == "Anna"
+    assert f"Port {old.guest_port} is in use, so phones now join on port " in warning
+    assert "Earlier links and open pages no longer work" in warning
+    assert parse_invite(link).addresses != (f"127.0.0.1:{old.table_port}",)
 
 
 @pytest.mark.process

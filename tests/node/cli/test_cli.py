@@ -231,7 +231,7 @@ def test_unusable_config_file_is_reported_with_its_path(
     with pytest.raises(OperatorError) as raised:
         read_config(data_dir)
     assert str(data_dir.config) in str(raised.value)
-    assert message in str(raised.value)
+    assert message in raised.value.terminal_text
 
 
 def test_reserve_port_picks_a_free_port_for_zero_and_holds_it() -> None:

@@ -225,7 +225,7 @@ def test_join_reads_the_invite_from_stdin_and_needs_none_to_rejoin(
     invite = host.stdout.readline()
     for command_name in ("play", "status"):
         _, errors = run_checked(command_name, "--data", anna, code=2)
-        assert "has not started: 1 more player needs to `join` with the invite" in errors
+        assert "has not started: 1 more player needs to join with the invite" in errors
         assert "; joined so far: anna" in errors
     joiner = start("join", "-", "--data", ben)
     processes.append(joiner)
@@ -349,7 +349,7 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         ([*HOST_ALONE, "--rule", "bar=2", "--rule", "bar=12"], "rule bar is given twice"),
         ([*HOST_ALONE, "--rule", "line=5-"], "'5-' is not MIN-MAX"),
         (["join", "hello"], "'hello' is not an invite: paste the host's whole link"),
-        (["join", "bitcraps9:hellohello"], "'bitcraps9:hellohello' is not an invite"),
+        (["join", "bitcraps9:hellohello"], "the invite is damaged"),
         (
             ["join", "bitcraps1:hellohello"],
             "rules version 1, but this BitCraps uses version 9: ask the host",
@@ -358,7 +358,7 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
             ["join", "bitcraps10:hellohello"],
             "rules version 10, but this BitCraps uses version 9: you need to update",
         ),
-        (["join", "bitcraps9:!"], "has an invalid character"),
+        (["join", "bitcraps9:!"], "the invite is cut off"),
         (["join"], "no invite: pass it as an argument, or pass `-`"),
         (["run"], "has no table yet: open one with `host`, or use an invite with `join`"),
         (["play"], "has no table yet"),

@@ -49,8 +49,8 @@ async def node_at_home(root: Path, name: str, *, has_home: bool = True) -> Async
             yield node
 
 
-def config_of(name: str) -> Config:
-    return Config(nickname=name, listen=Address(HOST, 0))
+def config_of(name: str, port: int = 0) -> Config:
+    return Config(nickname=name, listen=Address(HOST, port))
 
 
 def store_table(node: Node, name: str, port: int = 0) -> Table:
@@ -116,7 +116,7 @@ async def test_failed_activity_leads_home_with_its_error_and_can_be_repeated(
     async with node_at_home(tmp_path, "Anna") as node:
         table = store_table(node, "Anna", port)
         with socket.create_server((HOST, port)):
-            node.resume(LOOPBACK_CONFIG, table)
+            node.resume(config_of("Anna", port), table)
             with pytest.raises(NoTableError, match="not at a table"):
                 await Control(node).view()
         error = (await reach(node, AtHome)).error
@@ -163,7 +163,7 @@ async def test_failed_activity_of_a_node_without_home_is_raised(tmp_path: Path) 
     failure = pytest.RaisesExc(OperatorError, match=str(port))
     with socket.create_server((HOST, port)), pytest.RaisesGroup(failure, flatten_subgroups=True):
         async with node_at_home(tmp_path, "Anna", has_home=False) as node:
-            node.resume(LOOPBACK_CONFIG, store_table(node, "Anna", port))
+            node.resume(config_of("Anna", port), store_table(node, "Anna", port))
             await trio.sleep_forever()
 
 

@@ -22,7 +22,6 @@ import trio
 
 from bench.homes import ip, new_namespace, run_in_namespace
 from node.doctor.diagnostics import run_diagnostics
-from node.network import upnp
 from node.network.interfaces import INTERFACE_ADDRESSES_MAX, announced_addresses
 from node.storage.config import Config, DataDir, write_config
 from node.storage.keystore import create_keys
@@ -71,7 +70,7 @@ def as_friend(friend: int) -> Iterator[None]:
 def assert_reported(hosts: list[str], **expected: tuple[bool, str]) -> None:
     """Check the hosts of an invite, and the result and a part of the message of `doctor` checks."""
 
-    async def diagnose() -> dict[str, tuple[bool, str]]:
+    async def diagnose() -> dict[str, tuple[bool | None, str]]:
         checks = run_diagnostics(Config(nickname="anna", listen=WILDCARD), 0, None)
         return {check.name: (check.works, check.message) async for check in checks}
 
@@ -85,7 +84,7 @@ def assert_reported(hosts: list[str], **expected: tuple[bool, str]) -> None:
 
 def check_choice(friend: int, _root: Path) -> None:
     """Reconfigure the laptop step by step, and check its addresses and `doctor` each time."""
-    found = (True, "can be found")
+    found = (True, "received its own test message")
     connect_wifi(friend)
     ip(
         "link add docker0 type veth peer name container", "addr add 172.17.0.1/16 dev docker0",
@@ -110,7 +109,6 @@ def check_choice(friend: int, _root: Path) -> None:
 
     ip("addr add 192.168.1.20/24 dev wlan0", "route add default via 192.168.1.1")
     assert_reported(["192.168.1.20", "2a00::20"], internet=(False, "NAT"))
-    assert upnp.unreachable_warning(announced_addresses(WILDCARD, ()), "host")
 
     ip(
         "tuntap add work mode tun", "addr add 10.8.0.2/24 dev work", "link set work up",
@@ -118,7 +116,7 @@ def check_choice(friend: int, _root: Path) -> None:
     )  # fmt: skip
     assert_reported(
         ["192.168.1.20", "2a00::20", "10.8.0.2"],
-        network=(True, "2a00::20; players on your VPN can reach this node at 10.8.0.2"),
+        network=(True, "2a00::20 or 10.8.0.2 (VPN)"),
         guests=(True, "192.168.1.20 on wlan0"), internet=(False, "VPN (work)"), discovery=found,
     )  # fmt: skip
 

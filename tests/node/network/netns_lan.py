@@ -138,9 +138,7 @@ def main(root: Path) -> None:
     doctor_output = subprocess.run(
         doctor_command, check=True, capture_output=True, text=True
     ).stdout
-    if not all(
-        text in doctor_output for text in ("10.9.0.1", "this network can be found", "internet")
-    ):
+    if not all(text in doctor_output for text in ("10.9.0.1", "its own test message", "internet")):
         sys.exit(f"unexpected output from `doctor`:\n{doctor_output}")
     if {question.unicast for question in questions} != {False}:
         sys.exit(

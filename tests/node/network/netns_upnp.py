@@ -1,56 +1,98 @@
-"""Child script: a player hosts a table on a LAN, with or without a UPnP router.
+"""Child script: games on a LAN with a UPnP router, and a counter of the packets that leave the LAN.
 
-Run `python -m tests.node.network.netns_upnp upnp|no-upnp DIR` in a new network namespace. It prints
-the messages of `bitcraps host`, and then the addresses in its invite.
+Run `python -m tests.node.network.netns_upnp wifi|internet DIR` in new network and PID namespaces.
+The players share one computer. A failed assertion exits with an error.
 """
 
+import os
+import re
 import subprocess
 import sys
-from contextlib import AsyncExitStack
 from pathlib import Path
 
 import trio
 
-from node.network.invite import parse_invite
+from bench.homes import Player, ip, run_in_namespace, wait_for
+from node.network import upnp
+from node.network.mdns import GROUP
+from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.node.network.test_upnp import FakeUpnpRouter, running_router
+from tests.node.web.apps import UNTIMED_RULES, App, create_player
 
 LAN_IP = "192.168.1.20"
+COUNT_PACKETS = f"""
+table ip watch {{
+  chain out {{
+    type filter hook output priority filter;
+    udp dport {{ 53, {upnp.SSDP_ADDRESS.port} }} counter accept;
+    ip daddr {{ 127.0.0.1, {LAN_IP}, {GROUP} }} accept; meta l4proto {{ tcp, udp }} counter;
+  }}
+}}
+"""
+"""Counts name lookups, searches for a router, and all traffic to other computers except mDNS."""
 
 
-async def main(mode: str, root: Path) -> None:
-    for ip_args in (
-        "link set lo up",
-        "link add name near type veth peer name far",
-        f"addr add {LAN_IP}/24 dev near",
-        "link set near up",
-        "link set far up",
-        "route add default dev near",
-    ):
-        subprocess.run(["ip", *ip_args.split()], check=True)  # noqa: ASYNC221
-    bitcraps, data_args = [sys.executable, "-m", "node"], ["--data", str(root / "anna")]
-    init = [*bitcraps, "init", *data_args, "--nickname", "anna", "--listen", "0.0.0.0:7777"]
-    subprocess.run(init, check=True, capture_output=True)  # noqa: ASYNC221
-    async with AsyncExitStack() as stack:
-        if mode == "upnp":
-            await stack.enter_async_context(running_router(FakeUpnpRouter("8.8.4.4"), LAN_IP))
-        host = [*bitcraps, "host", *data_args, "--name", "friday", "--seats", "2"]
-        with subprocess.Popen(  # noqa: ASYNC220
-            host,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        ) as process:
-            assert process.stdout is not None
-            assert process.stderr is not None
-            invite = await trio.to_thread.run_sync(process.stdout.readline)
-            line = ""
-            while "seats taken" not in line:
-                line = process.stderr.readline()
-                print(line.strip())
-            process.kill()
-        print(*parse_invite(invite).addresses)
+def count_packets() -> int:
+    rules = subprocess.check_output(["nft", "list", "ruleset"], text=True)
+    return sum(map(int, re.findall(r"counter packets (\d+)", rules)))
+
+
+def start_app(data_dir: Path) -> App:
+    """Start an app that listens on the LAN, as it does by default."""
+    create_player(data_dir, data_dir.name, "0.0.0.0:0")
+    return App(data_dir)
+
+
+def check_wifi(root: Path, router: FakeUpnpRouter) -> None:
+    """Host and join in the app and in the terminal, restart, and move to the next table."""
+    carl = Player(root / "Carl", ())
+    with start_app(root / "Anna") as anna:
+        link = anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"]
+        carl.start("join", link)
+        anna.wait_for(lambda state: len(state["lobby"]["players"]) == 2)
+        anna.wait_for(lambda state: not state["lobby"]["agreement"]["waiting_for"])
+        anna.start_game()
+        first = anna.wait_for_view(lambda view: not view["offline"])["chain"]
+        anna.kill()
+        anna.start()
+        anna.wait_for_stage("table")
+        anna.wait_for_view(lambda view: not view["offline"])
+        carl.kill()
+        assert "forward" not in carl.logs().split("node.log")[0]
+        anna.wait_for_view(lambda view: view["next_game"]["is_possible"])
+        assert "error" not in (reply := anna.call("next-game", {})), reply
+        anna.wait_for_view(lambda view: view["chain"] != first)
+    carl.start("host", "--name", "saturday", "--seats", "2")
+    assert "forward" not in carl.wait_for_output(r"(?s).*seats taken")
+    assert (count_packets(), router.mappings) == (0, [])
+
+
+def check_internet(root: Path, router: FakeUpnpRouter) -> None:
+    """The same counter sees a game with internet play. Its relays are out of reach."""
+    with start_app(root / "Anna") as anna:
+        anna.open_lobby(internet=True)
+        anna.start_game()
+        wait_for(lambda: len(router.mappings) == 2, "the port mappings")
+        assert count_packets()
+        assert not router.deleted
+        anna.call("app/home", {})
+        assert router.deleted == [mapping[:2] for mapping in router.mappings]
+
+
+async def main(check: str, root: Path) -> None:
+    async with running_router(router := FakeUpnpRouter("8.8.4.4"), LAN_IP):
+        await trio.to_thread.run_sync(
+            {"wifi": check_wifi, "internet": check_internet}[check], root, router
+        )
 
 
 if __name__ == "__main__":
+    ip(
+        "link set lo up", "link add name near type veth peer name far",
+        f"addr add {LAN_IP}/24 dev near", "link set near up", "link set far up",
+        "route add default dev near",
+    )  # fmt: skip
+    run_in_namespace(0, "nft -f -", COUNT_PACKETS)
+    for variable in upnp.DISABLE_VARIABLE, NO_PUBLIC_SERVERS_VARIABLE:
+        os.environ.pop(variable, None)  # No packet can leave this namespace.
     trio.run(main, sys.argv[1], Path(sys.argv[2]))

@@ -78,6 +78,24 @@ async def test_relay_only_node_keeps_brokered_links_although_it_knows_addresses(
             await trio.open_tcp_stream(*peers[hidden].address)
 
 
+@pytest.mark.parametrize(("host", "remote"), [(0, 2), (2, 0)])
+async def test_brokered_link_is_not_replaced_by_one_that_runs_over_it(
+    host: int, remote: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Member 1 has no broker, so it reaches the remote member over the host's brokered link."""
+    monkeypatch.setattr(broker_links, "ASK_MEMBERS_SECONDS", 2.0)
+    set_delays(monkeypatch, "PUNCHED", pause_max=2)
+    async with running_meshes(3, start=[]) as (peers, nursery):
+        use_brokers([peers[host], peers[remote]], relay_only=[remote])
+        for peer in peers:
+            await nursery.start(peer.run)
+        await peers[host].until_up(remote)
+        brokered = channel_of(peers[host], remote)
+        await until_rank(peers[1], remote, PathRank.FORWARDED)
+        await trio.sleep(6)
+        assert peers[host].mesh._peers[remote].channel is brokered
+
+
 async def test_host_and_joiner_see_a_warning_when_no_relay_can_be_reached(tmp_path: Path) -> None:
     relay = f"ws://anna:hunter2@{HOST}:{free_ports(1)[0]}"
     internet = InternetOptions(enabled=True, relays=(relay,), relay_only=True)
@@ -94,6 +112,6 @@ async def test_host_and_joiner_see_a_warning_when_no_relay_can_be_reached(tmp_pa
 
 
 async def test_unreachable_host_suggests_internet_play_and_lists_every_address() -> None:
-    invite = Invite(bytes(16), KEYS[0].identity.public_key, b"", ("127.0.0.1:1", "[::1]:1"))
-    with pytest.raises(OperatorError, match=r"127\.0\.0\.1:1: .*\[::1\]:1: .*`host --internet`"):
+    invite = Invite(bytes(16), KEYS[0].identity.public_key, b"", ("127.0.0.1:1", "127.0.0.1:2"))
+    with pytest.raises(OperatorError, match=r"0\.1:1 and 127\.0\.0\.1:2 refused .*internet play"):
         await dial_inviter(KEYS[1], invite, None, None)

@@ -15,6 +15,7 @@ import trio
 
 from node.network import upnp
 from node.network.upnp import add_port_mapping
+from tests.namespaces import UNSHARE_PREFIX
 from transport.base import Address
 
 ROOT = Path(__file__).parents[3]
@@ -50,6 +51,7 @@ class FakeUpnpRouter:
         self.description = description or device_description()
         self.external_ip, self.refused_action = external_ip, refused_action
         self.mappings: list[tuple[str, ...]] = []
+        self.deleted: list[tuple[str, str]] = []
 
     async def serve_http(self, stream: trio.SocketStream) -> None:
         request = b""
@@ -77,6 +79,9 @@ class FakeUpnpRouter:
             arguments = dict(re.findall(r"<New(\w+)>([^<]*)<", body))
             names = ("Protocol", "ExternalPort", "InternalClient", "InternalPort", "LeaseDuration")
             self.mappings.append(tuple(arguments[name] for name in names))
+        elif action == "DeletePortMapping":
+            arguments = dict(re.findall(r"<New(\w+)>([^<]*)<", body))
+            self.deleted.append((arguments["Protocol"], arguments["ExternalPort"]))
         elif action == "GetExternalIPAddress":
             result_xml = f"<NewExternalIPAddress>{self.external_ip}</NewExternalIPAddress>"
         return f"""<?xml version="1.0"?><s:Envelope xmlns:s="http://schemas.xmlsoap.org/soap/envelope/">
@@ -126,7 +131,7 @@ async def running_router(router: FakeUpnpRouter, host: str = LOOPBACK) -> AsyncI
 async def test_port_is_mapped_for_both_tcp_and_udp() -> None:
     router = FakeUpnpRouter("8.8.4.4")
     async with running_router(router):
-        assert await add_port_mapping(23456) == Address("8.8.4.4", 23456)
+        assert await add_port_mapping(23456, {}) == Address("8.8.4.4", 23456)
     assert router.mappings == [
         (protocol, "23456", LOOPBACK, "23456", "3600") for protocol in ("TCP", "UDP")
     ]
@@ -158,7 +163,22 @@ async def test_mapping_fails_if_router_refuses_is_behind_nat_or_sends_an_invalid
     router: FakeUpnpRouter,
 ) -> None:
     async with running_router(router):
-        assert await add_port_mapping(23456) is None
+        assert await add_port_mapping(23456, {}) is None
+    assert not router.mappings
+
+
+@pytest.mark.parametrize(
+    ("refused_action", "deleted"),
+    [("", ["TCP", "UDP"]), ("AddPortMapping", []), ("DeletePortMapping", [])],
+)
+async def test_only_the_mappings_that_the_node_has_created_are_deleted_when_it_stops(
+    refused_action: str, deleted: list[str]
+) -> None:
+    router = FakeUpnpRouter("8.8.4.4", refused_action)
+    async with running_router(router):
+        with trio.CancelScope() as scope:
+            await upnp.maintain_port_mapping(Address("10.0.0.2", 23456), lambda _: scope.cancel())
+    assert router.deleted == [(protocol, "23456") for protocol in deleted]
 
 
 @pytest.mark.parametrize(
@@ -173,7 +193,7 @@ async def test_long_text_in_a_description_is_not_copied_for_each_element(descrip
     async with running_router(FakeUpnpRouter("8.8.4.4", description=description)):
         tracemalloc.start()
         try:
-            assert await add_port_mapping(23456) is None
+            assert await add_port_mapping(23456, {}) is None
             _, peak_bytes = tracemalloc.get_traced_memory()
         finally:
             tracemalloc.stop()
@@ -185,38 +205,20 @@ async def test_router_is_not_contacted_if_the_environment_disables_upnp() -> Non
     router = FakeUpnpRouter("8.8.4.4")
     async with running_router(router):
         os.environ[upnp.DISABLE_VARIABLE] = "1"
-        assert await add_port_mapping(23456) is None
+        assert await add_port_mapping(23456, {}) is None
         assert await upnp.find_router() is None
     assert not router.mappings
 
 
 @pytest.mark.namespace
-@pytest.mark.needs("namespaces")
-@pytest.mark.parametrize("mode", ["upnp", "no-upnp"])
-def test_host_invite_has_the_upnp_address_or_host_prints_port_forwarding_advice(
-    tmp_path: Path, mode: str
+@pytest.mark.needs("nat-routers")
+@pytest.mark.parametrize("check", ["wifi", "internet"])
+def test_only_internet_play_contacts_the_router_and_its_mapping_ends_with_the_table(
+    tmp_path: Path, check: str
 ) -> None:
-    command = [
-        "unshare",
-        "-rn",
-        "env",
-        f"{upnp.DISABLE_VARIABLE}=",
-        sys.executable,
-        "-m",
-        "tests.node.network.netns_upnp",
-        mode,
-        str(tmp_path),
-    ]
+    script = [sys.executable, "-m", "tests.node.network.netns_upnp", check, str(tmp_path)]
     result = subprocess.run(
-        command, cwd=ROOT, check=True, capture_output=True, text=True, timeout=50
-    )
-    first_line, *_, invite_addresses = result.stdout.splitlines()
-    if mode == "upnp":
-        assert invite_addresses == "192.168.1.20:7777 8.8.4.4:7777"
-        assert "Remote players" not in result.stdout
-    else:
-        assert invite_addresses == "192.168.1.20:7777"
-        assert first_line.startswith("Remote players can't reach you: forward")
-        assert "port 7777 (TCP and UDP) to 192.168.1.20" in first_line
-        assert "set `public` in bitcraps.toml" in first_line  # The app has no `--public`.
-        assert first_line.count(". ") == 0
+        [*UNSHARE_PREFIX, *script], cwd=ROOT, check=False, capture_output=True, text=True,
+        timeout=110,
+    )  # fmt: skip
+    assert result.returncode == 0, result.stdout + result.stderr

@@ -177,10 +177,10 @@ def test_missing_damaged_truncated_or_ambiguous_invite_gives_a_specific_error() 
     other = format_invite(msgspec.structs.replace(parse_invite(INVITE), secret=bytes([1]) * 16))
     with pytest.raises(OperatorError, match="contains 2 different invites"):
         parse_invite(f"{INVITE} or {other}")
-    with pytest.raises(OperatorError, match="has an invalid character"):
+    with pytest.raises(OperatorError, match="cut off"):
         parse_invite(INVITE[:40] + "!" + INVITE[41:])
     for garbage in ("hellohello", "AAAA", "_" * 300, "A" * 300):
-        with pytest.raises(OperatorError, match="is not an invite: copy the whole line"):
+        with pytest.raises(OperatorError, match="is damaged: copy the whole link again"):
             parse_invite(INVITE_PREFIX + garbage)
     for end in range(len(INVITE_PREFIX), len(INVITE)):
         with pytest.raises(OperatorError, match="cut off"):

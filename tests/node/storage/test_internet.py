@@ -66,7 +66,7 @@ def test_player_who_hides_their_address_cannot_turn_the_relay_off() -> None:
 
 def test_tests_cannot_use_the_built_in_servers() -> None:
     assert os.environ[NO_PUBLIC_SERVERS_VARIABLE]
-    with pytest.raises(OperatorError, match="name one with --relay"):
+    with pytest.raises(OperatorError, match="set `relays` in bitcraps"):
         choose_internet(InternetOptions(enabled=True), NO_OPTIONS)
     settings = choose_internet(InternetOptions(relays=OTHER_RELAYS), NO_OPTIONS)
     assert settings is not None

@@ -153,13 +153,13 @@ def roll_once(bets: Mapping[App, Mapping[str, int]]) -> None:
         app.wait_for_view(lambda view: view["rolls"])
 
 
-def create_player(data_dir: Path, nickname: str) -> Keys:
+def create_player(data_dir: Path, nickname: str, listen: str = LISTEN) -> Keys:
     """Create a data directory whose node listens on loopback, and has its own port for guests.
 
     If the node used the default port and was killed, a node of another test could take that port.
     The first test's pages would then reconnect to the wrong table.
     """
-    write_config(DataDir(data_dir), nickname, LISTEN)
+    write_config(DataDir(data_dir), nickname, listen)
     update_app_settings(DataDir(data_dir), guest_port=free_ports(1)[0])
     return create_keys(DataDir(data_dir).identity)
 

@@ -304,7 +304,7 @@ def static_page(browser: Browser) -> Iterator[Page]:
 
 
 @pytest.fixture
-def start_app(tmp_path: Path) -> Iterator[Callable[[str], App]]:
-    """A function that starts the app of a new player with the given nickname."""
+def start_app(tmp_path: Path) -> Iterator[Callable[..., App]]:
+    """A function that starts the app of a new player with the given nickname and options."""
     with ExitStack() as stack:
-        yield lambda nickname: stack.enter_context(running_app(tmp_path / nickname))
+        yield lambda name, *options: stack.enter_context(running_app(tmp_path / name, *options))

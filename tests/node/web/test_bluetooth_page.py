@@ -192,7 +192,8 @@ def test_page_says_when_the_adapter_is_off_and_recovers_when_it_is_back(
 
 
 @pytest.mark.parametrize(
-    ("has_extra", "advice"), [(True, "install and start bluez"), (False, '".[ble]"')]
+    ("has_extra", "advice"),
+    [(True, "install and start bluez"), (False, "see the installation guide")],
 )
 def test_switch_stays_off_and_says_what_is_missing(
     tmp_path: Path, open_page: Callable[[App], Page], advice: str, *, has_extra: bool

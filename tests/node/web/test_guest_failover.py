@@ -1,12 +1,10 @@
 """A guest's seat must survive the loss of the serving node and a change of browser."""
 
-import json
 import re
 import socket
 import subprocess
 import sys
 from collections.abc import Callable
-from contextlib import aclosing
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -87,21 +85,16 @@ async def test_guest_server_saves_the_port_that_it_chooses(tmp_path: Path) -> No
         assert (await get_index(port)).startswith(b"HTTP/1.1 200")
 
 
-async def test_page_warns_of_a_busy_guest_port_until_it_is_free(tmp_path: Path) -> None:
-    async def next_warnings() -> list[str]:
-        while "warnings" not in (changes := json.loads(await anext(events) or b"{}")):
-            pass
-        return list(changes["warnings"])
-
-    async with hosting_table(tmp_path) as host, aclosing(host.feed.events()) as events:
-        port = load_app_settings(host.node.data_dir).guest_port
-        assert await next_warnings() == []
-        with socket.create_server(("", port)):
+async def test_guest_server_moves_from_a_busy_port_and_says_so(tmp_path: Path) -> None:
+    async with hosting_table(tmp_path) as host:
+        old = load_app_settings(host.node.data_dir).guest_port
+        with socket.create_server(("", old)):
             await host.server.open()
-            assert host.feed.guest_address.endswith(f":{port}")
-            (warning,) = await next_warnings()
-            assert warning.startswith(f"Port {port} is in use by another program. Your guests")
-        assert await next_warnings() == []
+        port = load_app_settings(host.node.data_dir).guest_port
+        assert port != old
+        assert host.feed.guest_address.endswith(f":{port}")
+        (warning,) = (await host.feed.page_state()).warnings
+        assert warning.startswith(f"Port {old} is in use, so phones now join on port {port}.")
         assert (await get_index(port)).startswith(b"HTTP/1.1 200")
 
 

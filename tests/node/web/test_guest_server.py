@@ -158,7 +158,7 @@ async def test_invalid_join_request_is_refused_and_never_waits(host: GuestHost) 
 async def test_computer_that_hides_its_address_opens_no_port(tmp_path: Path, site: str) -> None:
     hidden = InternetOptions(relays=("wss://127.0.0.1:1",), site=site, relay_only=True)
     async with hosting_lobby(tmp_path, hidden) as host:
-        with nullcontext() if site else pytest.raises(OperatorError, match="--relay-only"):
+        with nullcontext() if site else pytest.raises(OperatorError, match="through a site"):
             await host.server.open()
         assert (host.server.address.value, host.server._listeners) == ("", [])
 

@@ -19,8 +19,8 @@ pytestmark = [pytest.mark.extended, pytest.mark.process]
 EXAMPLES = 10
 """Random requests for each route, beside those for the limits of each field."""
 RUN_SECONDS_MAX = 600
-CLOSES_TABLE = "^(GoHome|LeaveTable)$"
-"""The routes after which no other would reach the table. The test at Home includes them."""
+CLOSES_TABLE = "^(GoHome|LeaveTable|Quit)$"
+"""The routes after which no other would reach the table. The test at Home includes all but Quit."""
 CONFIG = """
 # A JSON schema cannot state what these routes also require: the name of one of the
 # table's bets, a printable nickname, an invite, or rules that fit together.
@@ -90,7 +90,9 @@ def test_owner_server_at_home_matches_the_openapi_file(
     hooks.write_text(GO_HOME_HOOK.format(url=go_home.full_url, headers=go_home.headers))
     monkeypatch.setenv("SCHEMATHESIS_HOOKS", str(hooks))
     check_owner_api(
-        app, "--include-path-regex", "^/(app|leave|standings|report|results|aliases|guests)"
+        app,
+        "--include-path-regex",
+        "^/(app(?!/quit)|leave|standings|report|results|aliases|guests)",
     )
 
 

@@ -139,17 +139,38 @@ async def test_link_carries_large_frames_on_when_its_real_broker_is_killed(
         assert [status.is_in_use for status in ends[0].status] == [False, True]
 
 
-async def serve(nursery: trio.Nursery, chunks: Iterable[bytes]) -> BrokerUrl:
-    """Start a WebSocket server that answers CONNECT with `chunks`, and then stays silent."""
+async def serve(nursery: trio.Nursery, chunks: Iterable[bytes], echoes: int = 0) -> BrokerUrl:
+    """Start a WebSocket server that answers CONNECT with `chunks`, and then stays silent.
+
+    After a `CONNACK`, it passes the client's test of delivery. At the end it echoes `echoes` more.
+    """
 
     async def handle(stream: trio.SocketStream) -> None:
+        async def receive() -> bytes:
+            websocket.receive_data(bytes(await stream.receive_some()))
+            (event,) = websocket.events()
+            assert isinstance(event, events.BytesMessage)
+            return bytes(event.data)
+
+        async def send(data: bytes) -> None:
+            await stream.send_all(websocket.send(events.BytesMessage(data)))
+
         websocket = WSConnection(ConnectionType.SERVER)
         with suppress(trio.BrokenResourceError):
             websocket.receive_data(bytes(await stream.receive_some()))
+            list(websocket.events())
             await stream.send_all(websocket.send(events.AcceptConnection("mqtt")))
-            await stream.receive_some()
+            await receive()
             for chunk in chunks:
-                await stream.send_all(websocket.send(events.BytesMessage(chunk)))
+                await send(chunk)
+                if chunk == CONNACK:
+                    await receive()
+                    await send(encode_packet(0x90, b"\0\1\0"))
+                    await send(await receive())
+            for _ in range(echoes):
+                packet = await receive()
+                assert packet[0] == 0x30, "only a publish tests the delivery"
+                await send(packet)
             await trio.sleep_forever()
 
     (listener,) = await nursery.start(partial(trio.serve_tcp, handle, 0, host="127.0.0.1"))
@@ -214,13 +235,14 @@ async def test_publishes_for_a_broker_that_does_not_read_take_bounded_memory(
         session._unsent.clear()
 
 
-async def test_broker_that_ignores_pings_is_given_up(
+async def test_broker_that_stops_delivering_to_an_idle_client_is_given_up(
     nursery: trio.Nursery, mock_clock: MockClock
 ) -> None:
-    async with connect_broker(await serve(nursery, [CONNACK])) as session:
-        mock_clock.autojump_threshold = 0
-        with pytest.raises(BrokerError, match="did not respond"):
+    async with connect_broker(await serve(nursery, [CONNACK], echoes=2)) as session:
+        mock_clock.autojump_threshold = 0.05
+        with pytest.raises(BrokerError, match="delivered no test message"):
             await session.receive()
+    assert trio.current_time() > 3 * mqtt.TEST_SECONDS
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from hypothesis import given, strategies as st
 
 from bench.servers import LOOPBACK, Server, unused_port
 from transport.base import Address
+from transport.dns import NameLookupError
 from transport.udp import stun
 from transport.udp.connection import UdpListener
 from transport.udp.stun import Binding, parse_mapped_address
@@ -85,9 +86,10 @@ async def test_coturn_reports_the_listening_port(coturn: Server) -> None:
         assert await listener.query_stun(coturn.address) == Binding(coturn.address, address)
 
 
-async def test_server_name_that_dns_cannot_encode_gives_no_result() -> None:
+async def test_server_name_that_dns_cannot_encode_is_reported() -> None:
     async with listening() as (listener, _):
-        assert await listener.query_stun(Address("a..b", 3478)) is None
+        with pytest.raises(NameLookupError, match=r"could not look up the name a\.\.b"):
+            await listener.query_stun(Address("a..b", 3478))
 
 
 async def test_forged_and_malformed_responses_are_ignored_and_the_request_is_repeated() -> None:

@@ -2,7 +2,7 @@
 
 import { fromHex } from "../verify/proof.js";
 import { GuestLink } from "./link.js";
-import { isOnSite, linkedTable } from "./site.js";
+import { INVITE_CHARS, isOnSite, linkedTable, linkFields } from "./site.js";
 import { localStorage, sessionStorage } from "./storage.js";
 
 const API = "/api/v1/";
@@ -16,8 +16,8 @@ export const retryDelay = () => new Promise((resolve) => setTimeout(resolve, RET
 
 // Secrets arrive in the URL's fragment. They are saved so that a reload of the tab works.
 const fragment = isOnSite ? "" : location.hash.slice(1); // site.js reads a site's link.
-const linkedInvite = new URLSearchParams(fragment).get("invite");
-if (linkedInvite !== null) {
+const linkedInvite = linkFields(fragment).get("invite")?.slice(0, INVITE_CHARS);
+if (linkedInvite !== undefined) {
   sessionStorage.setItem("invite", linkedInvite);
   history.replaceState(null, "", location.pathname + location.search);
 } else if (fragment) sessionStorage.setItem("secret", fragment);
@@ -25,6 +25,8 @@ if (linkedInvite !== null) {
 /** The secret from the QR code, or "" if the guest typed the address. It admits nobody. */
 export const guestInvite =
   linkedTable?.invite ?? linkedInvite ?? sessionStorage.getItem("invite") ?? "";
+/** True if a part of that secret was lost on the way. */
+export const isLinkDamaged = guestInvite.length % INVITE_CHARS > 0;
 
 const secret = sessionStorage.getItem("secret") ?? "";
 /** True if the viewer is the player who runs the node. Every other viewer is a guest. */
@@ -260,6 +262,25 @@ export async function request(method, path, body) {
 }
 
 /**
+ * Let the browser save the reply to a GET as the file `name`. Resolves to null, or like `request`.
+ *
+ * @param {string} path
+ * @param {string} name
+ * @returns {Promise<?Failure>}
+ */
+export async function download(path, name) {
+  try {
+    const response = await apiFetch(path, { headers: authHeaders() });
+    if (!response.ok) return await response.json();
+    const href = URL.createObjectURL(await response.blob());
+    Object.assign(document.createElement("a"), { href, download: name }).click();
+    return null;
+  } catch {
+    return { error: "" };
+  }
+}
+
+/**
  * POST a signed join request, and resolve like `request`. A fallback never gets the invite.
  *
  * @param {Bytes} body
@@ -438,8 +459,8 @@ let lastApp = null;
  * Resolves once the stage is "table" on a server without a home screen. That stage rarely ends, and
  * the stream would use up one of the browser's connections.
  *
- * @param {(app: App) => void} onApp Called with each state. After a lobby's connection has
- *   failed, that is the last one with `isOffline`.
+ * @param {(app: App) => void} onApp Called with each state. After the connection of a lobby or of
+ *   the owner has failed, that is the last one with `isOffline`.
  */
 export async function watchApp(onApp) {
   for (;;) {
@@ -476,7 +497,8 @@ export async function watchApp(onApp) {
       onState(BARE_TABLE);
     }
     if (isDone) return;
-    if (lastApp?.lobby && !document.hidden) onApp({ ...lastApp, isOffline: true });
+    if (lastApp && (isOwner || lastApp.lobby) && !document.hidden)
+      onApp({ ...lastApp, isOffline: true });
     do await retryDelay();
     while (document.hidden);
   }

@@ -9,10 +9,35 @@ import { fromHex } from "../verify/proof.js";
 
 const RELAYS_MAX = 4; // As in an invite. Bounds the servers that a link can make the page contact.
 const LINK_CHARS_MAX = 16_000; // The page stores the link, in storage that all tables share.
+/** The length of the invite's secret. Text after a link can add more hexadecimal digits. */
+export const INVITE_CHARS = 32;
 const LAST_LINK = "last link";
 
 /** True if the page came from a static site, and false if a node served it. */
 export const isOnSite = "site" in document.documentElement.dataset;
+
+/** Percent-encoded white space, quotation marks, angle brackets and anything that is not ASCII. */
+const INSERTED = /%(?:0[9AD]|2[02]|3[CE]|60|[89A-F][\dA-F])/gi;
+/** In quoted-printable (RFC 2045), a character that is not ASCII, "=", or a soft line break. */
+const QUOTED = /=[C-F][\dA-F](?:=[89AB][\dA-F])+|=(?:3D)?/g;
+const FIELD = /^(?:amp;)*(?:(relay)(?:%3D)?(.*)|(node|secret|invite)(?:%(?:25)?3D)?([\da-f]*))/;
+
+/**
+ * Return the fields of a link that a phone uses, without what mail programs and messengers add.
+ *
+ * No value contains "=", so all are dropped, and the known names tell where the values begin.
+ *
+ * @param {string} fragment As the browser reports it: percent-encoded, and without line breaks.
+ */
+export function linkFields(fragment) {
+  let text = fragment;
+  // If the whole fragment was percent-encoded once or twice, so are the "&" between its fields.
+  for (let pass = 0; pass < 2 && /%(25)?26relay%/.test(text); pass++)
+    text = text.replace(/%(25|26|3B|3D)/gi, (code) => decodeURIComponent(code));
+  const fields = text.replace(INSERTED, "").replace(QUOTED, "").split("&");
+  const found = fields.map((field) => FIELD.exec(field)?.slice(1).filter(Boolean).join("="));
+  return new URLSearchParams(found.join("&"));
+}
 
 /**
  * Return the table in a URL's fragment, or null if the fragment is incomplete or invalid.
@@ -20,7 +45,7 @@ export const isOnSite = "site" in document.documentElement.dataset;
  * @param {string} fragment
  */
 function parseLink(fragment) {
-  const fields = new URLSearchParams(fragment);
+  const fields = linkFields(fragment);
   const [node, secret] = [fields.get("node") ?? "", fields.get("secret") ?? ""];
   const relays = fields.getAll("relay").slice(0, RELAYS_MAX);
   const isValid =
@@ -30,11 +55,10 @@ function parseLink(fragment) {
     relays.length > 0 &&
     relays.every((relay) => relay.startsWith("wss://") && URL.canParse?.(relay) !== false);
   if (!isValid) return null;
-  fields.delete("table"); // The invite for computers, which a phone does not need.
   return {
     node,
     secret: fromHex(secret),
-    invite: fields.get("invite") ?? "",
+    invite: fields.get("invite")?.slice(0, INVITE_CHARS) ?? "",
     relays,
     relayHosts: relays.map((relay) => new URL(relay).hostname),
     scope: `${node} ${secret}`,

@@ -5,6 +5,8 @@ import { $, h, redraw } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
+import { programLinks } from "../manage/program.js";
+import { PROGRAM } from "../manage/texts.js";
 import { openResult } from "../results/results.js";
 import { bluetoothSwitch, errorLine, send, showError } from "./actions.js";
 import { openForm, renderForm } from "./new_table.js";
@@ -66,7 +68,7 @@ function welcome(app, nickname) {
   const field = { id: "nickname", value: nickname, autocomplete: "nickname", oninput };
   return h(
     "section.cloth",
-    h("header", h("p.brand", die(5), HOME.brand)),
+    h("header", h("p.brand", die(5), HOME.brand), programLinks()),
     h(
       "form.middle",
       { onsubmit: withName(nickname, openForm) },
@@ -80,6 +82,7 @@ function welcome(app, nickname) {
         h("button.secondary", { type: "button", onclick }, HOME.practice),
       ),
       errorLine("start", app.error),
+      app.error && h("p", { class: "note path" }, fill(PROGRAM.log, app)),
       h("p.note", { role: "status" }, app.progress),
     ),
   );

@@ -8,11 +8,14 @@ import { fill } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
 import { post } from "../manage/actions.js";
+import { networkSwitch } from "../manage/invite.js";
 import { removedList } from "../manage/players.js";
+import { programLinks } from "../manage/program.js";
 import { agreementControls } from "./agreement.js";
+import { openDoctor } from "./doctor.js";
 import { renderJoining } from "./joining.js";
 import { arrivals, dice, guestScreen, statusText, welcome } from "./parts.js";
-import { TEXT } from "./texts.js";
+import { DOCTOR, TEXT } from "./texts.js";
 
 const QR_MARGIN = 4; // In modules, as ISO/IEC 18004 requires.
 const TAP_GUARD_MS = 500;
@@ -69,7 +72,8 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         "header",
         h("strong.title", lobby.table),
         h("span.rules", lobby.terms),
-        h("button.leave", { onclick: leave }, lobby.is_host ? TEXT.close : TEXT.leave),
+        h("button.link", { onclick: leave }, lobby.is_host ? TEXT.close : TEXT.leave),
+        programLinks(),
       ),
       h(
         "div.middle",
@@ -139,15 +143,17 @@ const invitation = (lobby) =>
     : [dice(), statusText(lobby.bluetooth ? "hostOverBluetooth" : "hostWithoutNetwork")];
 
 /** @param {LobbyState} lobby */
-const linkAndCode = ({ address, link, qr }) => [
+const linkAndCode = ({ address, link, networks, qr }) => [
   statusText(qr.length ? "host" : "hostWithoutPhones"),
   qr.length > 0 && qrCode(qr),
   h(
     "div.address",
+    networkSwitch(networks, address),
     address && h("p", h("small", TEXT.typeAddress), h("b", address)),
     h("button.secondary", { onclick: () => copyText("lobby-link") }, icon("link"), TEXT.copyLink),
   ),
   qr.length > 0 && h("small.link-help", TEXT.linkHelp),
+  h("button.trouble", { onclick: openDoctor }, DOCTOR.title),
   h("span.visually-hidden", { id: "lobby-link", "aria-hidden": "true" }, link),
 ];
 

@@ -1,6 +1,6 @@
 /** @file The parts that the lobby's screens share. */
 
-import { isTableScreen } from "../../lib/api.js";
+import { isLinkDamaged, isTableScreen } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { die, icon } from "../../lib/icons.js";
@@ -158,6 +158,7 @@ export function nameForm({ onName, problem, terms, remedy }) {
       h("label.input", TEXT.name, input),
       h("p.problem", { id: "name-problem", role: "alert" }, problem && capitalize(problem)),
       remedy,
+      isLinkDamaged && h("p.problem", TEXT.damagedLink),
       localStorage.isTemporary && h("p.problem", TEXT.notSaved),
       terms && h("p.rules", terms),
       linkedTable && h("p.note", icon("info"), siteNote()),

@@ -13,6 +13,15 @@ export const AGREEMENT = {
   cancel: "Cancel",
 };
 
+export const DOCTOR = {
+  title: "Nobody can connect?",
+  testing: "Testing…",
+  marks: { true: "OK", false: "Problem", null: "Not tested" },
+  /** @type {[string, string]} */
+  switch: ["Switch to internet play", "Everyone who is here stays"],
+  isOn: "Internet play is on. Send this link to those who could not connect, because an older link may not name the relays.",
+};
+
 export const TEXT = {
   // [headline, hint] for each situation of a player who is not at the table yet.
   status: {
@@ -95,5 +104,6 @@ export const TEXT = {
   askRestore: "It’s me: ask the table",
   notSaved:
     "This browser blocks site data, so it forgets your seat when you reload. Allow site data for this page.",
+  damagedLink: "This link is damaged: scan the QR code, or ask for a seat and wait for approval.",
   restore: "Restore my seat",
 };

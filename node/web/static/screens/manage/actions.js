@@ -31,7 +31,9 @@ export function mayModerate() {
  */
 export async function post(path, body = undefined) {
   const reply = await request("POST", path, body);
-  if (reply?.error === undefined) return /** @type {Reply<"POST", Path>} */ (reply);
+  // The app's state has an `error` too, which is empty like that of a network error.
+  if (reply?.error === undefined || "stage" in reply)
+    return /** @type {Reply<"POST", Path>} */ (reply);
   toast(reply.error || TEXT.offline);
   return null;
 }
@@ -102,13 +104,17 @@ export async function remove(player) {
   await post("remove", { name });
 }
 
+/** Return the warning for phones that may play through this computer, or "" if there are none. */
+export const guestsWarning = () =>
+  isOwner && game.guestAddress && game.members.some(({ guest }) => guest)
+    ? TEXT.confirm.guests
+    : "";
+
 /** Give up the seat. The owner also hands the vote back and stops the node. */
 export async function leave() {
   const endsGame = mayModerate() && game.validators.length <= 2 && !game.waitingFor.length;
-  const hostsGuests = isOwner && game.guestAddress && game.members.some(({ guest }) => guest);
-  const guests = hostsGuests ? TEXT.confirm.guests : "";
   const question = isOwner && app?.practice ? "leavePractice" : endsGame ? "leaveAndEnd" : "leave";
-  if (!(await ask(question, { guests }))) return;
+  if (!(await ask(question, { guests: guestsWarning() }))) return;
   closeSheet();
   if (!isOwner) {
     if (await submit([op.leave()])) sessionStorage.setItem("left", game.chain);

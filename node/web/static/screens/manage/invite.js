@@ -4,6 +4,7 @@ import { isOwner, request } from "../../lib/api.js";
 import { copyText, openSheet, refreshSheet } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
+import { icon } from "../../lib/icons.js";
 import { op, submit } from "../../lib/operations.js";
 import { isOnSite, shareLink } from "../../lib/site.js";
 import { app, game } from "../../lib/store.js";
@@ -42,12 +43,30 @@ export function openRestore(name) {
 /** @param {string} label @param {OnClick} onclick */
 const goldButton = (label, onclick) => h("button.primary", { onclick }, h("strong", label));
 
+/**
+ * Return the choice of the network whose address is in the QR code, if there are several.
+ *
+ * @param {Record<string, string>} networks The computer's IP address on each interface.
+ * @param {string} address The `host:port` in the code.
+ */
+export function networkSwitch(networks, address) {
+  const options = Object.entries(networks).map(([value, host]) => {
+    const name = /^wl/.test(value) ? "Wi-Fi" : /^(eth|en[opsx])/.test(value) ? "Ethernet" : value;
+    return h("option", { value, selected: address.startsWith(`${host}:`) }, `${name} · ${host}`);
+  });
+  /** @param {FieldEvent} event */
+  const onchange = ({ target }) => post("guests/network", { interface: target.value });
+  const select = h("select", { onchange }, options);
+  return options.length > 1 && h("label.input", WORDS.network, select, icon("down"));
+}
+
 /** Return the QR code of the guest server, captioned with its address. */
 function qrFigure() {
   const { guestAddress: address } = game;
   const caption = address && h("figcaption", TABLE_TEXT.typeAddress, h("strong", address));
   const image = h("img", { src: qrSource(game), alt: address || TABLE_TEXT.qrCode });
-  return h("figure.qr", image, caption);
+  const networks = !game.siteLink && networkSwitch(game.guestNetworks, address);
+  return h("figure.qr", image, networks, caption);
 }
 
 function qrCode() {

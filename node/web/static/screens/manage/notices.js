@@ -10,6 +10,7 @@ import { game } from "../../lib/store.js";
 import {
   approve,
   approvedByClick,
+  ask,
   END_GAME,
   endGame,
   mayModerate,
@@ -17,7 +18,7 @@ import {
   remove,
 } from "./actions.js";
 import { isStalled, openStalled } from "./next_game.js";
-import { TEXT } from "./texts.js";
+import { PROGRAM, TEXT } from "./texts.js";
 
 /**
  * @typedef {object} Notice
@@ -190,6 +191,10 @@ export function noticeList(isInConfirmation = false) {
   return h("div.notices", { "aria-live": "polite" }, shown.map(noticeRow));
 }
 
+async function replacePlayer() {
+  if (await ask("newPlayer", {})) post("app/new-player");
+}
+
 /**
  * Return the node's warnings that the owner has not dismissed, as a live region.
  *
@@ -198,14 +203,22 @@ export function noticeList(isInConfirmation = false) {
 export function warningList({ app, game }) {
   // The page may stop following the app's state while it is at a table.
   const warnings = (isOwner && (game ?? app).warnings) || [];
-  const rows = warnings
+  const copyWarning = app.has_home && (game ? game.copyWarning : app.copy_warning);
+  const rows = (isOwner && app.isOffline ? [fill(PROGRAM.offline, app)] : warnings)
     .filter((text) => !dismissedWarnings.has(text))
+    .sort((a, b) => Number(b === copyWarning) - Number(a === copyWarning)) // Only one is visible.
     .map((text) => {
       const dismiss = () => {
         dismissedWarnings.add(text);
         redraw();
       };
-      return noticeRow({ key: text, subject: "", text, refuse: [WORDS.dismiss, dismiss] });
+      return noticeRow({
+        key: text,
+        subject: "",
+        text,
+        refuse: [WORDS.dismiss, dismiss],
+        accept: text === copyWarning && [WORDS.newPlayer, replacePlayer],
+      });
     });
   return h("div.notices", { "aria-live": "polite" }, rows);
 }

@@ -12,7 +12,8 @@ import { game } from "../../lib/store.js";
 import { openStandings } from "../results/results.js";
 import { END_GAME, endGame, isNeeded, leave, mayModerate, post, rebuy, remove } from "./actions.js";
 import { openInvite, openRestore } from "./invite.js";
-import { BAR, TEXT } from "./texts.js";
+import { openProblems, quit } from "./program.js";
+import { BAR, PROGRAM, TEXT } from "./texts.js";
 
 /** @import { IconName } from "../../lib/icons.js" */
 
@@ -173,6 +174,8 @@ function tableControls() {
     control("leave", WORDS.leave, leave, isOwner || (game.isSeated && isLive())),
     mayModerate() && endControl(),
     isTableScreen && control("laptop", WORDS.playHere, () => setTableScreen(false), true),
+    isOwner && control("info", PROGRAM.problems, openProblems, true),
+    isOwner && control("close", PROGRAM.quit, quit, true),
   ];
 }
 

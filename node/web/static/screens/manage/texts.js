@@ -15,6 +15,21 @@ export const BAR = {
   },
 };
 
+export const PROGRAM = {
+  quit: "Quit",
+  ended: "BitCraps has ended.",
+  endedHint: "You can close this tab. To play again, start BitCraps.",
+  offline:
+    "BitCraps has stopped or does not respond. Start it again. Errors are written to {log_file}.",
+  problems: "Problems?",
+  log: "Errors are written to {log_file}.",
+  report:
+    "A problem report holds the recording of your latest game, with made-up names and no keys or invites. Send it with the log file, which can contain real names and addresses.",
+  save: "Save a problem report",
+  saveLog: "Save the log file",
+  saving: "Making the report…",
+};
+
 export const TEXT = {
   offline: "No connection to the table. Try again in a moment.",
   count: "{approvals} of {needed}",
@@ -22,6 +37,7 @@ export const TEXT = {
     title: "({n}) {text} · {title}",
     phone: "wants to join from a phone",
     computer: "wants to join from a computer",
+    newPlayer: "Start as a new player",
     uninvited: "without your link",
     stack: "with {n} chips",
     isThis: "{name}, {note}?",
@@ -78,6 +94,11 @@ export const TEXT = {
   },
   // [title, text, label of the button that agrees]
   confirm: {
+    newPlayer: [
+      "Start as a new player?",
+      "Do this on only one of the two computers. The other keeps the name, chips and seat. This one leaves the game and gets new keys, without a passphrase. Nothing is deleted.",
+      "Make new keys",
+    ],
     rebuy: [
       "Rebuy {n} chips?",
       "This tops you up to the buy-in. Your net result stays the same, and rebuys are limited.",
@@ -126,10 +147,18 @@ export const TEXT = {
       "The others would have to wait for {name} to come back, or continue at a new table.",
       "Leave anyway",
     ],
+    quit: [
+      "Quit during the game?",
+      "You keep your seat, but the others may have to wait until you start BitCraps again. To let them play on, choose Leave instead. {guests}",
+      "Quit",
+    ],
+    quitLobby: ["Quit and close the table?", "The players who have joined are sent away.", "Quit"],
+    quitPractice: ["Quit and end the practice game?", "{guests}", "Quit"],
     votes: "Most of the computers have to agree.",
     guests: "Phones that play through this computer lose their connection to it.",
   },
   back: "Press Back again to leave BitCraps.",
+  bug: "This page has run into a bug. Reload it. ({error})",
   leaving: "Leaving the table. This can take up to 20 seconds.",
   restoreSheet: [
     "Restore {name}’s seat",
@@ -186,6 +215,7 @@ export const TEXT = {
     full: "All seats for phones are taken.",
     addSeat: "Add a seat",
     bluetooth: "Friends who turn on Bluetooth in BitCraps can pick this table under Found nearby.",
+    network: "The phones’ network",
     sameNetwork: "Can’t connect? Join the same Wi-Fi as this computer, not a guest network.",
     failover: "If this computer goes offline, your guests can play on through {name}.",
     noFailover:

@@ -12,6 +12,7 @@ import { icon } from "../../lib/icons.js";
 import { avatar, colorOf } from "../../lib/player.js";
 import { isOnSite } from "../../lib/site.js";
 import { game, setGame } from "../../lib/store.js";
+import { networkSwitch } from "../manage/invite.js";
 import { screenControls } from "../manage/players.js";
 import {
   checkedGame,
@@ -137,6 +138,8 @@ export function drawBigScreen() {
   );
   if (isTableScreen) patch($("screen-controls"), screenControls());
   const src = qrSource(game);
+  const networks =
+    isTableScreen && !game.siteLink && networkSwitch(game.guestNetworks, game.guestAddress);
   patch(
     $("join-code"),
     src &&
@@ -144,7 +147,7 @@ export function drawBigScreen() {
       h(
         "figure",
         h("img", { src, alt: "" }),
-        h("figcaption", h("b", TEXT.bigScreen.scan), game.guestAddress),
+        h("figcaption", h("b", TEXT.bigScreen.scan), game.guestAddress, networks),
       ),
   );
 }

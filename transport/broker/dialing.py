@@ -1,0 +1,172 @@
+"""Open the connection to a broker: name lookup, the system's proxy, TCP and TLS (PROTOCOL 14.6).
+
+This is the only code that uses a proxy. No message quotes a proxy's setting or its reply, because
+either may contain the password.
+"""
+
+import os
+import ssl
+import urllib.request
+from base64 import b64encode
+from contextlib import ExitStack
+from urllib.parse import unquote_to_bytes, urlsplit
+
+import h11
+import trio
+import truststore
+from wsproto.utilities import ProtocolError
+
+from transport.base import Address, LinkFault, LinkRefused
+from transport.broker.session import BrokerError, BrokerUrl, Obstacle
+from transport.dns import LOOKUP_TIMEOUT_SECONDS, NameLookupError, look_up
+from transport.endpoint import dial_first
+
+RESPONSE_TIMEOUT_SECONDS = 5
+"""Time limit for connecting, for the TLS handshake, and for each response of the broker."""
+NO_RESPONSE = f"it did not respond within {RESPONSE_TIMEOUT_SECONDS} s"
+PROXY_TIMEOUT_SECONDS = LOOKUP_TIMEOUT_SECONDS + RESPONSE_TIMEOUT_SECONDS
+"""Time limit for a proxy, which has to look up the broker's name and then connect."""
+STREAM_ERRORS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError, ProtocolError)
+
+
+def describe(error: BaseException) -> str:
+    """Return the reason for a failure of the network, TLS or WebSocket layer."""
+    while error.__cause__ is not None:
+        error = error.__cause__
+    match error:
+        case BaseExceptionGroup():
+            return describe(error.exceptions[0])
+        case ssl.SSLCertVerificationError():
+            return f"its certificate is not trusted ({getattr(error, 'verify_message', error)})"
+        case ConnectionRefusedError():
+            return "it refused the connection"
+        case ProtocolError():
+            return "it does not follow the WebSocket protocol"
+        case OSError(strerror=str(reason)):
+            return f"the connection failed ({reason})"
+        case _:
+            return "the connection was lost"
+
+
+async def dial_broker(url: BrokerUrl) -> tuple[trio.socket.SocketType, trio.abc.Stream]:
+    """Return a connected socket, which the caller must close, and the stream that runs over it.
+
+    TLS is set up in a thread with its own event loop, because several steps block: reading the
+    system's proxy settings and certificates, and on Windows and macOS the check of a certificate,
+    which may download others. After a cancellation, the thread ends within its time limits.
+
+    Raises:
+        BrokerError: The broker cannot be reached, or is not trusted.
+    """
+    try:
+        if url.is_secure:
+            return await trio.to_thread.run_sync(trio.run, _dial_tls, url, abandon_on_cancel=True)
+        tcp = await _dial_directly(Address(url.host, url.port))
+    except NameLookupError as error:
+        raise BrokerError(str(error), Obstacle.DNS) from None
+    return tcp.socket, tcp
+
+
+async def _dial_tls(url: BrokerUrl) -> tuple[trio.socket.SocketType, trio.abc.Stream]:
+    address = Address(url.host, url.port)
+    proxy = urllib.request.getproxies().get("https")
+    is_local = address.is_loopback or not address.is_routable
+    if proxy and not is_local and not urllib.request.proxy_bypass(str(address)):
+        tcp = await _dial_through(proxy, address)
+    else:
+        tcp = await _dial_directly(address)
+    with ExitStack() as on_failure:
+        on_failure.enter_context(tcp.socket)
+        tls = trio.SSLStream(tcp, _tls_context(), server_hostname=url.host, https_compatible=True)
+        try:
+            with trio.fail_after(RESPONSE_TIMEOUT_SECONDS):
+                await tls.do_handshake()
+        except trio.TooSlowError:
+            raise BrokerError(f"it accepted the connection, but {NO_RESPONSE}") from None
+        except STREAM_ERRORS as error:
+            raise BrokerError(describe(error)) from None
+        trio.from_thread.check_cancelled()
+        on_failure.pop_all()
+    return tcp.socket, tls
+
+
+def _tls_context() -> ssl.SSLContext:
+    """Trust the system's authorities, and those in the file that `SSL_CERT_FILE` names."""
+    context = truststore.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    try:
+        if ca_file := os.environ.get("SSL_CERT_FILE"):
+            context.load_verify_locations(ca_file)
+    except OSError as error:
+        raise BrokerError(f"SSL_CERT_FILE cannot be read ({error.strerror})") from None
+    return context
+
+
+async def _dial_directly(address: Address) -> trio.SocketStream:
+    async def attempt(found: Address) -> trio.SocketStream:
+        try:
+            with trio.move_on_after(RESPONSE_TIMEOUT_SECONDS):
+                return await trio.open_tcp_stream(*found)
+        except OSError as error:
+            raise LinkRefused(LinkFault.BROKEN, describe(error)) from None
+        raise LinkRefused(LinkFault.BROKEN, NO_RESPONSE)
+
+    try:
+        return await dial_first(await look_up(address), attempt)
+    except LinkRefused as error:
+        raise BrokerError(error.detail, None if address.is_loopback else Obstacle.PORT) from None
+
+
+async def _dial_through(setting: str, address: Address) -> trio.SocketStream:
+    """Open a tunnel through the proxy `[http://][USER:PASSWORD@]HOST[:PORT]`."""
+    scheme, _, rest = setting.strip().rpartition("://")
+    login, _, authority = rest.rpartition("@")  # People do not escape a password's "@" or "/".
+    try:
+        parts = urlsplit(f"//{authority}")
+        proxy = Address(parts.hostname or "", parts.port or 80)
+    except ValueError:
+        proxy = None
+    if proxy is None or scheme.lower() not in {"", "http"}:
+        raise BrokerError("this computer's proxy is not set as http://HOST:PORT", Obstacle.PROXY)
+    with ExitStack() as on_failure:
+        obstacle = Obstacle.PROXY
+        try:
+            tcp = await _dial_directly(proxy)
+            on_failure.enter_context(tcp.socket)
+            with trio.fail_after(PROXY_TIMEOUT_SECONDS):
+                code = await _request_tunnel(tcp, address, login)
+        except BrokerError as error:
+            problem = f"cannot be reached, because {error}"
+        except trio.TooSlowError:
+            problem = f"opened no connection within {PROXY_TIMEOUT_SECONDS} s"
+        except (h11.RemoteProtocolError, *STREAM_ERRORS):
+            problem = "sent no valid HTTP reply"
+        else:
+            if code in range(200, 300):
+                on_failure.pop_all()
+                return tcp
+            if code in {401, 407}:
+                problem = "refused the user name or password" if login else "asks for a password"
+            elif code in range(500, 600):
+                problem, obstacle = f"could not connect to it (code {code})", Obstacle.PORT
+            else:
+                problem = f"refused to connect to port {address.port} (code {code})"
+                obstacle = Obstacle.PORT if code == 403 else obstacle
+    raise BrokerError(f"the proxy {proxy} {problem}", obstacle)
+
+
+async def _request_tunnel(tcp: trio.SocketStream, address: Address, login: str) -> int:
+    """Send CONNECT (RFC 9110, section 9.3.6), read the reply's head, and return its status.
+
+    h11 limits the size of the head. Nothing follows it, because in TLS the client speaks first.
+    """
+    http, headers = h11.Connection(h11.CLIENT), [("Host", str(address))]
+    if login:
+        user, _, password = unquote_to_bytes(os.fsencode(login)).partition(b":")
+        token = b64encode(user + b":" + password).decode()
+        headers.append(("Proxy-Authorization", f"Basic {token}"))
+    request = h11.Request(method="CONNECT", target=str(address), headers=headers)
+    await tcp.send_all(http.send(request))
+    while not isinstance(event := http.next_event(), h11.Response):
+        if event is h11.NEED_DATA:
+            http.receive_data(await tcp.receive_some())
+    return event.status_code
