@@ -6,9 +6,11 @@ table's recordings is compared with the injected faults.
 
 A fault has *delayed play* if it took a node down or paused it, or if any player waited a second or
 more for an action or a roll. The simulator decides this, not the summary. A fault is *named* if an
-incident that overlaps it in time has its kind, its nodes and its sides.
+incident that overlaps it in time has its kind, its nodes and its sides. With `--noise`, all nodes
+also have mild trouble throughout, which must not hide the fault.
 
     python -m bench.diagnosis --seeds 0..9
+    python -m bench.diagnosis --seeds 0..9 --noise
     python -m bench.diagnosis --seeds 3 --only crash+slow-disk --dir runs/diagnosis --verbose
 """
 
@@ -32,7 +34,7 @@ from pathlib import Path
 
 import msgspec
 
-from bench.diagnosis_cases import FAULT_KINDS, Fault, draw_case
+from bench.diagnosis_cases import FAULT_KINDS, FIRST_FAULT_MS_MIN, NOISES, Fault, draw_case
 from netsim.model.host import WALL_MS_START
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
@@ -43,8 +45,8 @@ from node.analysis.summary import summarize_recordings, summary_to_dict
 NO_FAULT = "none"
 TRUTH_FILE = "truth.json"
 COLUMNS = (
-    "Fault", "Runs", "Delayed play", "Named, of these", "Named, of all", "Cannot tell",
-    "Healthy node blamed", "Extra incident", "Start error", "End error",
+    "Fault", "Runs", "Delayed play", "Named, of these", "Named, of all", "Listed first",
+    "Cannot tell", "Healthy node blamed", "Extra incident", "Start error", "End error",
 )  # fmt: skip
 
 
@@ -79,13 +81,14 @@ class Score:
     """The comparison of one run's summary with the truth.
 
     Attributes:
-        name: The kinds of the faults joined by "+", or `NO_FAULT`.
+        name: The kinds of the faults joined by "+", or `NO_FAULT`; then "@" and any noise.
         seed: The seed of the case and of its run.
         scope: The recordings that the summary was given.
         truth: The injected faults.
         matches: For each fault, the incident that names it, or None.
-        extras: The other incidents, except those of unknown cause.
+        extras: The other incidents, except those of unknown cause and the slow disks of the noise.
         unknowns: The incidents for which the summary says that the recordings cannot tell.
+        is_first: True if the first incident of the summary names a fault.
     """
 
     name: str
@@ -95,6 +98,7 @@ class Score:
     matches: tuple[Reported | None, ...]
     extras: tuple[Reported, ...]
     unknowns: tuple[Reported, ...]
+    is_first: bool
 
     @property
     def is_named(self) -> bool:
@@ -142,7 +146,9 @@ def _format_period(start_ms: int, end_ms: int | None, origin_ms: int = 0) -> str
 
 def record_case(name: str, seed: int, directory: Path) -> None:
     """Simulate a case. Write its nodes' data directories, scenario and truth to `directory`."""
-    case = draw_case([] if name == NO_FAULT else [Kind(kind) for kind in name.split("+")], seed)
+    faults, _, noise = name.partition("@")
+    kinds = [] if faults == NO_FAULT else [Kind(kind) for kind in faults.split("+")]
+    case = draw_case(kinds, seed, noise)
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
     (directory / "scenario.toml").write_text(case.scenario, encoding="utf-8")
@@ -180,7 +186,17 @@ def score_case(name: str, seed: int, root: Path, *, replay: bool = False) -> lis
 def compare(
     name: str, seed: int, scope: Scope, truth: Truth, incidents: Sequence[Reported]
 ) -> Score:
-    """Match each fault with the first incident that names it."""
+    """Match each fault with the first incident that names it.
+
+    If the noise is slow disks, a slow disk that is dated before any fault began is a true report of
+    that noise. It neither names a fault nor counts as an extra.
+    """
+    first = incidents[0] if incidents else None
+    if name.endswith("@disks"):
+        calm_ms = WALL_MS_START + FIRST_FAULT_MS_MIN
+        incidents = [
+            item for item in incidents if item.kind is not Kind.SLOW_DISK or item.start >= calm_ms
+        ]
     matches = tuple(
         next((incident for incident in incidents if _names(incident, fault)), None)
         for fault in truth.faults
@@ -188,7 +204,9 @@ def compare(
     rest = [incident for incident in incidents if all(incident is not match for match in matches)]
     unknowns = tuple(item for item in rest if item.kind is Kind.UNKNOWN and not item.slots)
     extras = tuple(incident for incident in rest if incident not in unknowns)
-    return Score(name, seed, scope, truth, matches, extras, unknowns)
+    return Score(
+        name, seed, scope, truth, matches, extras, unknowns, first is not None and first in matches
+    )
 
 
 def _names(incident: Reported, fault: Fault) -> bool:
@@ -204,19 +222,36 @@ def _names(incident: Reported, fault: Fault) -> bool:
     )
 
 
-def case_names(seed: int, pairs: int) -> list[str]:
-    """Return the cases of a seed: no fault, each fault alone, and `pairs` random pairs."""
+def case_names(seed: int, pairs: int, *, has_noise: bool = False) -> list[str]:
+    """Return the cases of a seed: no fault, each fault alone, and `pairs` random pairs.
+
+    The kinds of noise take turns, so that five seeds in a row combine each with each fault.
+    """
     rng = random.Random(f"pairs {seed}")
     drawn = ["+".join(rng.sample(FAULT_KINDS, 2)) for _ in range(pairs)]
-    return list(dict.fromkeys((NO_FAULT, *map(str, FAULT_KINDS), *drawn)))
+    names = dict.fromkeys((NO_FAULT, *map(str, FAULT_KINDS), *drawn))
+    return [
+        f"{name}@{[*NOISES][index % len(NOISES)]}" if has_noise else name
+        for index, name in enumerate(names, seed)
+    ]
 
 
 def format_table(scores: Sequence[Score]) -> str:
     """Return the results as a Markdown table. The errors are medians over the named faults."""
     complete = [score for score in scores if score.scope is Scope.ALL]
+    singles = [score for score in complete if len(score.matches) == 1]
     groups = {
-        **{str(kind): [score for score in complete if score.name == kind] for kind in FAULT_KINDS},
-        "all single faults": [score for score in complete if len(score.matches) == 1],
+        **{
+            str(kind): [score for score in singles if score.truth.faults[0].kind is kind]
+            for kind in FAULT_KINDS
+        },
+        "all single faults": singles,
+        **{
+            f"single faults, noise: {noise}": [
+                score for score in singles if score.name.endswith(f"@{noise}")
+            ]
+            for noise in NOISES
+        },
         "pairs, both named": [score for score in complete if len(score.matches) == 2],
         "no fault": [score for score in complete if not score.matches],
         **{
@@ -234,6 +269,7 @@ def _format_cells(scores: Sequence[Score]) -> Iterator[str]:
     for group in (delayed, scores):
         named = sum(score.is_named for score in group)
         yield f"{named} ({named / len(group):.0%})" if group and group[0].matches else "-"
+    yield str(sum(score.is_first for score in delayed))
     yield str(sum(bool(score.unknowns) and not score.is_named for score in scores))
     yield str(sum(score.blames_healthy_node for score in scores))
     yield str(sum(bool(score.extras) for score in scores))
@@ -277,7 +313,8 @@ def main() -> None:
     add = parser.add_argument
     add("--seeds", type=_parse_seeds, default="0..9", help="a seed, or an inclusive range A..B")
     add("--pairs", type=int, default=3, help="pairs of faults for each seed")
-    add("--only", nargs="+", metavar="CASE", help="cases such as crash, none or pause+slow-disk")
+    add("--noise", action="store_true", help="add mild trouble on all nodes to each case")
+    add("--only", nargs="+", metavar="CASE", help="such as none, pause+slow-disk or crash@loss")
     add("--dir", type=Path, help="keep the data directories here, and reuse those that exist")
     add("--replay", action="store_true", help="ignore the reports that the nodes saved")
     add("--seconds", type=float, default=math.inf, help="start no case after this time")
@@ -288,7 +325,7 @@ def main() -> None:
     cases = [
         (name, seed)
         for seed in options.seeds
-        for name in options.only or case_names(seed, options.pairs)
+        for name in options.only or case_names(seed, options.pairs, has_noise=options.noise)
     ]
     scores = []
     with (

@@ -16,8 +16,17 @@ TABLE_SIZES = (4, 4, 4, 4, 4, 5, 5, 7)
 LATENCIES = ("uniform(1ms,5ms)", "uniform(5ms,20ms)", "uniform(20ms,50ms)")
 ROLL_MS_PER_PLAYER = (1_250, 1_750, 2_500)
 """A larger table rolls less often. Each player acts twice between two rolls."""
+NOISES = {
+    "disks": ("write", ("70ms", "85ms", "100ms")),
+    "latency": ("latency", ("uniform(50ms,90ms)", "uniform(80ms,120ms)")),
+    "loss": ("loss", (0.01, 0.02)),
+    "cpu": ("cpu", ("2ms", "5ms")),
+    "clocks": ("offset", ("uniform(-1s,1s)", "uniform(-2s,2s)")),
+}
+"""Mild trouble on all nodes for the whole run: the scenario's key, and the values to draw from."""
 RECOVERY_MS = 8_000
 """Time for which a table plays on after its last fault, so that all links are opened again."""
+FIRST_FAULT_MS_MIN = 4_000
 HEALTHY_RUN_MS = 25_000
 _FOREVER_MS = 3_600_000
 
@@ -56,12 +65,15 @@ class Case:
     faults: tuple[Fault, ...]
 
 
-def draw_case(kinds: Sequence[Kind], seed: int) -> Case:
-    """Return a table with one fault of each of `kinds`. The faults overlap, on different nodes."""
+def draw_case(kinds: Sequence[Kind], seed: int, noise: str = "") -> Case:
+    """Return a table with one fault of each of `kinds`. The faults overlap, on different nodes.
+
+    `noise` is a key of `NOISES`, or empty. It changes nothing else about the case.
+    """
     rng = random.Random(f"diagnosis {'+'.join(kinds)} {seed}")
     size = rng.choice(TABLE_SIZES)
     targets = rng.sample(range(size), len(kinds))
-    faults, entries, start_ms = [], [], rng.randint(4_000, 8_000)
+    faults, entries, start_ms = [], [], rng.randint(FIRST_FAULT_MS_MIN, 8_000)
     for kind, node in zip(kinds, targets, strict=True):
         is_outage = kind in {Kind.CRASH, Kind.PAUSE, Kind.PARTITION, Kind.ONE_WAY_LOSS}
         length_ms = rng.randint(3_000 if is_outage else 10_000, 20_000)
@@ -78,21 +90,34 @@ def draw_case(kinds: Sequence[Kind], seed: int) -> Case:
         start_ms += rng.randrange(length_ms * 3 // 4)
     ends_ms = [fault.end_ms + RECOVERY_MS for fault in faults if fault.end_ms is not None]
     until_ms = max(ends_ms, default=HEALTHY_RUN_MS)
+    settings: dict[str, object] = {
+        "write": f"{rng.choice((0, 2, 8))}ms",
+        "transport": rng.choice(("tcp", "udp")),
+        "latency": rng.choice(LATENCIES),
+        "loss": rng.choice((0, 0, 0.005)),
+        "roll_every": f"{size * rng.choice(ROLL_MS_PER_PLAYER)}ms",
+        "cpu": "0ms",
+        "offset": "uniform(-300ms,300ms)",
+    }
+    if noise:
+        key, values = NOISES[noise]
+        settings[key] = rng.choice(values)
     table = f"""\
 name = "diagnosis"
 tier = "node"
 duration = "{until_ms + 1_000}ms"
 [nodes]
 count = {size}
-write = "{rng.choice((0, 2, 8))}ms"
+write = "{settings["write"]}"
+cpu = "{settings["cpu"]}"
 [clocks]
-offset = "uniform(-300ms,300ms)"
+offset = "{settings["offset"]}"
 [link]
-transport = "{rng.choice(("tcp", "udp"))}"
-latency = "{rng.choice(LATENCIES)}"
-loss = {rng.choice((0, 0, 0.005))}
+transport = "{settings["transport"]}"
+latency = "{settings["latency"]}"
+loss = {settings["loss"]}
 [workload]
-roll_every = "{size * rng.choice(ROLL_MS_PER_PLAYER)}ms"
+roll_every = "{settings["roll_every"]}"
 """
     return Case("\n".join((table, *entries, "")), until_ms, tuple(faults))
 

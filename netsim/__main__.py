@@ -24,14 +24,15 @@ from typing import Any
 import click
 
 from netsim.api import load_scenario
-from netsim.checkers.dice_fairness import CHI_SQUARE_MAX
-from netsim.checkers.house_edge import SIGMAS_MAX
 from netsim.model.distributions import parse_duration
 from netsim.runner.artifacts import save_run
+from netsim.runner.dask_sweep import dask_engine
 from netsim.runner.plugins import attach_plugins
 from netsim.runner.record import record_table
 from netsim.runner.simulate import check_platform, simulate
-from netsim.runner.sweep import LocalEngine, Sweep, parse_seeds, save_sweep
+from netsim.runner.sweep import Sweep, local_engine, parse_seeds, run_sweep, save_sweep
+from netsim.runner.sweep_report import format_sweep
+from netsim.scenario.counters import never_reached
 from netsim.scenario.plugin_file import read_plugin
 from netsim.scenario.replay_token import Token, TokenError, parse_token
 from netsim.scenario.schema import (
@@ -61,7 +62,7 @@ SEED_BITS = 48
 LINE_CHARS = 100
 """Width to which a progress line is padded, so that it overwrites the previous one."""
 PRINTED_FAILURES_MAX = 20
-"""Limit on printed failures per run or sweep. The saved results contain all of them."""
+"""Limit on printed failures per run. The saved results contain all of them."""
 
 
 _JOBS = click.IntRange(1, 1024)
@@ -285,9 +286,7 @@ def replay(  # noqa: PLR0917  (one parameter per option)
 @cli.command()
 @click.argument("scenario")
 @click.option("--seeds", default="0..99", show_default=True, help="A seed or a range like 0..9999.")
-@click.option(
-    "--jobs", type=_JOBS, default=count_cores, help="Worker processes (default: one per core)."
-)
+@click.option("--jobs", type=_JOBS, help="Local worker processes (default: one per core).")
 @click.option("--seconds", type=float, help="Start no new seed after this many seconds.")
 @click.option("--engine", type=click.Choice(["local", "dask"]), default="local", show_default=True,
               help="Run the seeds on this machine or on a Dask cluster.")  # fmt: skip
@@ -299,7 +298,7 @@ def replay(  # noqa: PLR0917  (one parameter per option)
 def sweep(  # noqa: PLR0917  (one parameter per option)
     scenario: str,
     seeds: str,
-    jobs: int,
+    jobs: int | None,
     seconds: float | None,
     engine: str,
     scheduler: str | None,
@@ -318,31 +317,32 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
         raise _UsageError("the dask engine needs --scheduler tcp://HOST:PORT")
     if engine == "dask" and find_spec("distributed") is None:
         raise _UsageError(f"Dask is not installed: {install_hint('dask')}")
+    if engine == "dask" and jobs is not None:
+        raise _UsageError("--jobs needs --engine local; on a cluster, use dask worker --nthreads")
+    if engine == "local" and scheduler is not None:
+        raise _UsageError("--scheduler needs --engine dask")
     if engine == "local":
         check_platform(parsed)
     _prepare_directory(runs, "--runs")
     results = Sweep(parsed, len(seed_range))
     progress = _SweepProgress(results)
-
-    def on_result(seed: int, result: dict[str, Any], is_rerun: bool) -> None:
-        results.add_result(seed, result, is_rerun=is_rerun)
-        progress.print_violation(seed, result)
-        progress.update()
-
+    threads = (
+        dask_engine(scheduler, progress.warn) if scheduler else local_engine(jobs or count_cores())
+    )
     # After an interruption, print and save the partial results. The verdict cannot be `ok` then.
-    with _until_interrupted():
-        if engine == "dask":
-            from netsim.runner.dask_sweep import run_on_dask
-
-            run_on_dask(str(scheduler), parsed, seed_range, on_result)
-        else:
-            deadline = None if seconds is None else perf_counter() + seconds
-            LocalEngine(parsed, jobs).run(seed_range, on_result, deadline, progress.update)
-        if seconds is not None:
-            results.planned = len(results.results)
+    try:
+        with _until_interrupted(), threads as opened:
+            run_sweep(results, seed_range, opened, seconds, progress.update)
+    except (OperatorError, OSError) as error:
+        if not results.results:
+            raise
+        progress.warn(f"Error: {error}")
     progress.clear()
     saved_to = _try_save(partial(save_sweep, runs, results, seed_range))
-    _print_sweep(results, saved_to, as_json=as_json)
+    summary = {**results.to_dict(), "run": saved_to}
+    click.echo(json.dumps(summary) if as_json else format_sweep(summary, Path(saved_to)))
+    if saved_to and not as_json:
+        click.echo(f"\nsaved in {saved_to}")
     sys.exit(EXIT_CODES[results.verdict])
 
 
@@ -358,13 +358,16 @@ def _until_interrupted() -> Iterator[None]:
 
 
 @cli.command()
-@click.argument("directory", metavar="RUN_DIR", type=click.Path(path_type=Path))
-def report(directory: Path) -> None:
-    """Write an HTML report for RUN_DIR, a directory that `netsim run` saved."""
-    from netsim.runner.report import ReportError, write_report
+@click.argument("path", type=click.Path(path_type=Path))
+def report(path: Path) -> None:
+    """Write the HTML report of a saved run, or print the report of a sweep.
+
+    PATH is a directory that `netsim run` or `netsim sweep` saved, or the JSON result of a sweep.
+    """
+    from netsim.runner.report import ReportError, report_on
 
     with _usage_errors(ReportError):
-        click.echo(str(write_report(directory)))
+        click.echo(report_on(path))
 
 
 @cli.command("shrink")
@@ -493,28 +496,34 @@ class _SweepProgress:
         self._results = results
         self._last_drawn = 0.0
         self._is_terminal = sys.stderr.isatty()
+        # Running totals, because summing a long sweep for every redraw would slow it down.
+        self._violated = 0
+        self._sim_seconds = 0.0
 
-    def print_violation(self, seed: int, result: dict[str, Any]) -> None:
-        """Print a seed's first violation, if it has one."""
-        if self._is_terminal and result["violations"]:
-            self.clear()
-            click.echo(f"seed {seed}: {result['violations'][0]['text']}", err=True)
-            self._last_drawn = 0.0
+    def warn(self, text: str) -> None:
+        """Print a line above the progress line."""
+        self.clear()
+        click.echo(text, err=True)
+        self._last_drawn = 0.0
 
-    def update(self) -> None:
-        """Redraw the progress line, at most twice per second."""
+    def update(self, new_results: list[dict[str, Any]]) -> None:
+        """Print each new seed's first violation, and redraw the line at most twice per second."""
+        for result in new_results:
+            self._sim_seconds += result["sim_seconds"]
+            if self._is_terminal and result["violations"]:
+                self._violated += 1
+                self.warn(f"seed {result['seed']}: {result['violations'][0]['text']}")
         now = perf_counter()
         if not self._is_terminal or now - self._last_drawn < 0.5:
             return
         self._last_drawn = now
-        summary = self._results.to_dict()
-        done, planned = summary["seeds"], self._results.planned
-        left_s = (now - self._results.started) / done * (planned - done) if done else 0
+        done, planned = len(self._results.results), self._results.planned
+        seconds = now - self._results.started
+        left_s = seconds / done * (planned - done) if done else 0
         left = f"{_format_duration(left_s)} left" if done else "waiting for the first results"
         line = (
-            f"{done:,} of {planned:,} seeds, {summary['violated']} violated, "
-            f"{summary['seeds_per_s']} seeds/s, {summary['sim_seconds_per_s']} simulated s/s, "
-            f"{left}"
+            f"{done:,} of {planned:,} seeds, {self._violated} violated, {done / seconds:.2f} "
+            f"seeds/s, {self._sim_seconds / seconds:.1f} simulated s/s, {left}"
         )
         click.echo(f"\r{line:{LINE_CHARS}}", nl=False, err=True)
 
@@ -530,53 +539,11 @@ def _format_duration(seconds: float) -> str:
     return f"{seconds / 60:.0f} min" if seconds < 7_200 else f"{seconds / 3_600:.1f} h"
 
 
-def _print_sweep(results: Sweep, saved_to: str, *, as_json: bool) -> None:
-    summary = {**results.to_dict(), "run": saved_to}
-    if as_json:
-        click.echo(json.dumps(summary))
-        return
-    click.echo(
-        f"{summary['name']}: {summary['verdict']}\n  {summary['seeds']:,} seeds: {summary['ok']:,} "
-        f"ok, {summary['violated']:,} violated, {summary['unknown']:,} inconclusive; "
-        f"{summary['run_twice']} run twice, {len(summary['mismatches'])} nondeterministic\n  "
-        f"{summary['events']:,} events, {summary['sim_seconds']:,} s simulated in "
-        f"{summary['wall_seconds']:,} s: {summary['seeds_per_s']} seeds/s, "
-        f"{summary['sim_seconds_per_s']} s/s"
-    )
-    counters = ", ".join(
-        f"{name} {count:,}" for name, count in summary["counters"].items() if count
-    )
-    if counters:
-        click.echo(f"  {counters}")
-    for strategy, dice in summary["dice"].items():
-        if dice["rolls"]:
-            click.echo(f"  {_format_dice(strategy, dice)}")
-    if summary["dice"]:
-        no_alarm = f"dice within limits (chi-square {CHI_SQUARE_MAX:.0f}, {SIGMAS_MAX} sigma)"
-        click.echo(f"  {summary['dice_alarm'] or no_alarm}")
-    for failure in summary["failures"][:PRINTED_FAILURES_MAX]:
-        click.echo(
-            f"  seed {failure['seed']} at {failure['at_ms']} ms: {failure['text']}\n"
-            f"    {failure['token']}"
-        )
-    for seed in summary["mismatches"][:PRINTED_FAILURES_MAX]:
-        click.echo(
-            f"  seed {seed}: two processes produced different digests; look for unseeded "
-            "randomness, iteration over a set, or state that outlives a run"
-        )
-    if saved_to:
-        click.echo(f"  saved in {saved_to}")
-
-
-def _format_dice(strategy: str, dice: Mapping[str, Any]) -> str:
-    """Return one line with a strategy's roll statistics and observed and expected edges."""
-    bets = [
-        f"{name} {bet['observed']:+.2%} of {bet['chips']:,} chips "
-        f"({bet['expected']:+.2%}, {bet['sigmas']:+.1f} sigma)"
-        for name, bet in dice["bets"].items()
-    ]
-    rolls = f"{strategy}: {dice['rolls']:,} rolls, chi-square {dice['chi_square']}"
-    return "; ".join((rolls, *bets))
+def _print_counters(counters: Mapping[str, int]) -> None:
+    if reached := [f"{name} {count:,}" for name, count in sorted(counters.items()) if count]:
+        click.echo(f"  {', '.join(reached)}")
+    if names := never_reached(counters):
+        click.echo(f"  never reached: {', '.join(names)}")
 
 
 @contextmanager
@@ -628,13 +595,11 @@ def _print_outcome(outcome: Outcome, *, as_json: bool, extra: dict[str, Any]) ->
     )
     if outcome.note:
         click.echo(f"  {outcome.note}")
-    counters = ", ".join(
-        f"{name} {count:,}" for name, count in sorted(outcome.counters.items()) if count
-    )
-    if counters:
-        click.echo(f"  {counters}")
+    _print_counters(outcome.counters)
     for missing in outcome.missing:
         click.echo(f"  inconclusive, missing: {missing}")
+    if outcome.skipped:
+        click.echo(f"  drawn, but did not happen: {', '.join(outcome.skipped)}")
     for violation in outcome.violations[:PRINTED_FAILURES_MAX]:
         click.echo(f"  table {violation.table} at {violation.at_ms} ms: {violation.text}")
     if len(outcome.violations) > PRINTED_FAILURES_MAX:

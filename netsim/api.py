@@ -21,15 +21,16 @@ from netsim.runner import simulate as runner
 from netsim.runner.patcher import Patcher
 from netsim.runner.plugins import attach_plugins
 from netsim.scenario import schema
+from netsim.scenario.counters import EventCounter
 from netsim.scenario.plugin_file import PluginError, read_plugin
 from netsim.scenario.schema import Scenario, ScenarioError
 from netsim.tiers.outcome import Outcome, Violation
 
 __all__ = [
-    "Adversary", "Behavior", "FrameType", "Invariant", "Outcome", "Patcher", "PluginError",
-    "RandomPlayer", "Scenario", "ScenarioError", "Send", "Strategy", "TableView", "Violation",
-    "VoteKind", "load_scenario", "parse_scenario", "plant_bug", "read_proposal", "read_vote",
-    "send_to_all", "simulate",
+    "Adversary", "Behavior", "EventCounter", "FrameType", "Invariant", "Outcome", "Patcher",
+    "PluginError", "RandomPlayer", "Scenario", "ScenarioError", "Send", "Strategy", "TableView",
+    "Violation", "VoteKind", "load_scenario", "parse_scenario", "plant_bug", "read_proposal",
+    "read_vote", "send_to_all", "simulate",
 ]  # fmt: skip
 
 

@@ -103,6 +103,8 @@ class Adversary:
         for sender, data in batch:
             with suppress(DecodeError):  # a strategy cannot decode frames of other versions
                 extra_sends += self._strategy.on_receive(self, sender, data)
+        if extra_sends:
+            self.context.note_attack()
         return [*self._apply_strategy(self.context.node.receive(batch, now)), *extra_sends]
 
     def entropy(self, data: bytes, now: Now) -> list[object]:
@@ -123,16 +125,22 @@ class Adversary:
                     draft = decode_as(data[1:], Draft)
                 case Send(to, vote) if draft is not None:
                     proposal, draft = Proposal(draft.header, draft.body, vote[1:]), None
-                    filtered += self._strategy.on_send(
-                        self, Send(to, frame(FrameType.PROPOSAL, proposal))
-                    )
+                    filtered += self._replace(Send(to, frame(FrameType.PROPOSAL, proposal)))
                 case Send():
-                    filtered += self._strategy.on_send(self, effect)
+                    filtered += self._replace(effect)
                 case Persist() | RequestEntropy():
                     filtered.append(effect)
                 case _:
                     pass
         return filtered
+
+    def _replace(self, send: Send[PeerId]) -> list[Send[PeerId]]:
+        sends = list(self._strategy.on_send(self, send))
+        if sends != [send] and not (
+            send.to is None and sends == send_to_all(self.others, send.frame)
+        ):
+            self.context.note_attack()
+        return sends
 
     # Helpers for strategies.
 

@@ -27,7 +27,7 @@ from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.replica import Replica
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class LeaderAttack:
     """Changes the frames of one node as a `faulty-leader` fault specifies.
 
@@ -36,16 +36,20 @@ class LeaderAttack:
         key: The node's consensus key in the first epoch.
         peers: The slots of the other members.
         send_later: Sends a frame after a number of microseconds.
+        frames: How many frames it has ignored, withheld, delayed or replaced.
     """
 
     fault: FaultyLeader
     key: Signer
     peers: Sequence[PeerId]
     send_later: Callable[[int, Send[PeerId]], None]
+    frames: int = 0
 
     def accepts(self, data: bytes) -> bool:
         """Return False for a received frame that the replica must not see."""
-        return self.fault.behavior != "censoring" or data[0] != FrameType.ACTION
+        is_censored = self.fault.behavior == "censoring" and data[0] == FrameType.ACTION
+        self.frames += is_censored
+        return not is_censored
 
     def rewrite(
         self, replica: Replica, effects: Sequence[ReplicaEffect]
@@ -60,7 +64,9 @@ class LeaderAttack:
             view = block[0].view if block else vote.view if vote and is_notarize_vote else None
             if view is None or replica.validators.leader(view) != replica.engine.me:
                 yield effect
-            elif self.fault.behavior == "slow":
+                continue
+            self.frames += 1
+            if self.fault.behavior == "slow":
                 self.send_later(self.fault.delay.us, effect)
             elif block is not None and self.fault.behavior != "silent":
                 yield from self._forge(effect.to, *block)

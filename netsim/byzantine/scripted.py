@@ -6,6 +6,7 @@ make claims that nobody can disprove.
 """
 
 import random
+from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 
@@ -51,6 +52,8 @@ class CheatDriver:
         self.hosts = hosts
         self.is_suspended = False
         """While this is True, the cheaters behave like honest nodes."""
+        self.uses: Counter[s.Cheat] = Counter()
+        """How often each cheat has affected a frame or a link."""
         self._cluster, self._network, self._rng = cluster, cluster.network, rng
         self._active: list[s.Cheat] = []
         self._is_healed, self._is_acting = False, True
@@ -65,10 +68,11 @@ class CheatDriver:
         self._network.trace.count("cheats")
         self._active.append(cheat)
 
-    def stop(self, cheat: s.Cheat) -> None:
-        """End a cheat, unless the table has been healed."""
+    def stop(self, cheat: s.Cheat) -> bool:
+        """End a cheat and return True, unless the table has been healed."""
         if not self._is_healed:
             self._active.remove(cheat)
+        return not self._is_healed
 
     def heal(self, *, is_silent: bool) -> None:
         """Keep the active cheats for the rest of the run, or replace them with silence."""
@@ -90,6 +94,7 @@ class CheatDriver:
 
         def send_burst() -> None:
             for cheater, peer in self._links(cheat):
+                self._use(cheat, cheater)
                 for _ in range(-(-cheat.per_s * TICK_MS // 1_000)):
                     network.transmit(cheater, peer, self._rng.choice(frames), may_drop=False)
             if network.now_ms + TICK_MS < end_ms:
@@ -97,6 +102,10 @@ class CheatDriver:
 
         if frames:
             send_burst()
+
+    def _use(self, cheat: s.Cheat, cheater: int) -> None:
+        self.uses[cheat] += 1
+        self._network.trace.note_attack(self._network.now_ms, cheater)
 
     def _links(self, cheat: s.Cheat) -> list[tuple[int, int]]:
         """Return the links to which a cheat applies, as (running cheater, honest peer)."""
@@ -108,10 +117,11 @@ class CheatDriver:
         is_outgoing = sender in self.hosts
         if is_outgoing == (receiver in self.hosts) or self.is_suspended:
             return False
-        kind, peer = kind_of(data), receiver if is_outgoing else sender
+        kind = kind_of(data)
+        cheater, peer = (sender, receiver) if is_outgoing else (receiver, sender)
         if not is_outgoing:
             self._received[kind] = data
-        is_false, delay_ms = False, 0
+        lie, delay_ms = None, 0
         for cheat in self._active:
             if not _targets(cheat, peer):
                 continue
@@ -120,15 +130,19 @@ class CheatDriver:
             match cheat if _selects(cheat, kind) else None:
                 case s.OmitFrames(direction=direction):
                     if direction != ("in" if is_outgoing else "out"):
+                        self._use(cheat, cheater)
                         return True
                 case s.DelayFrames(delay=delay) if is_outgoing:
+                    self._use(cheat, cheater)
                     delay_ms = delay.mean_us // US_PER_MS
                 case s.Lie() if is_outgoing:
-                    is_false = True
+                    lie = cheat
                 case _:
                     pass
         changed = _first_item(data) if delay_ms else data
-        changed = self._falsify(changed) if is_false else changed
+        if lie is not None and (false := self._falsify(changed)) is not changed:
+            self._use(lie, cheater)
+            changed = false
         if changed is data and not delay_ms:
             return False
         send = partial(self._network.transmit, sender, receiver, changed, may_drop=False)
@@ -173,6 +187,7 @@ class CheatDriver:
         for host in self.hosts:
             replica = self._cluster.replicas[host]
             if replica.is_validator and not replica.pending:
+                self._use(cheat, host)
                 renewal = RenewEpoch(replica.final.membership.epoch)
                 self._cluster.submit(
                     host, renewal if self._rng.random() < RENEWAL_SHARE else report
@@ -180,10 +195,13 @@ class CheatDriver:
 
     def _refuse_links(self, cheats: Sequence[s.RefuseLinks]) -> None:
         """Close the links that `cheats` select, and open those that they no longer select."""
-        network, refused = self._network, [link for cheat in cheats for link in self._links(cheat)]
-        for cheater, peer in refused:
-            network.link_down(cheater, peer)
-            network.link_down(peer, cheater)
+        network, refused = self._network, []
+        for cheat in cheats:
+            for cheater, peer in self._links(cheat):
+                self._use(cheat, cheater)
+                refused.append((cheater, peer))
+                network.link_down(cheater, peer)
+                network.link_down(peer, cheater)
         for cheater, peer in self._refused:
             if (cheater, peer) not in refused and network.is_linked(cheater, peer):
                 network.link_up(cheater, peer)

@@ -329,7 +329,7 @@ class Twins(NodePair):
         second = Replica(context.node.setup)
         self.nodes: Sequence[Replica] = (context.node, second)
         self._others = [i for i in range(context.validators.n) if i != context.index]
-        self._rng = rng
+        self._rng, self._context = rng, context
         self._split_seed = rng.random()
         self._sides: dict[int, int] = {}  # view -> bit mask with each peer's twin
 
@@ -363,6 +363,8 @@ class Twins(NodePair):
                     peers = self._others if to is None else [to]
                     recipients = [peer for peer in peers if self._is_connected(twin, peer, data)]
                     routed += a.send_to_all(map(PeerId, recipients), data)
+                    if twin and recipients:
+                        self._context.note_attack()
                 case Persist() if twin == 0:
                     routed.append(effect)
                 case RequestEntropy(size):

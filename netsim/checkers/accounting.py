@@ -2,7 +2,7 @@
 
 The checker trusts only signatures and the receipts of refused operations. It recomputes the effect
 of each operation, the dice and the payouts from the encoded blocks and roll proofs, using
-`netsim.checkers.craps_reference` and SHA-256. It then compares them with the replicas' results.
+the game's reference model and SHA-256. It then compares them with the replicas' results.
 """
 
 import hashlib
@@ -13,12 +13,18 @@ from typing import Any
 
 from consensus import encoding
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
-from netsim.checkers import craps_reference, house_edge
+from netsim.checkers import house_edge
+from netsim.checkers.craps_reference import CrapsReference
+from netsim.checkers.game_reference import GameReference, Resolution
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.lifecycle import ADMIT, SET_LOCKED, LifecycleChecker
 from netsim.checkers.pauses import PauseChecker
+from netsim.checkers.sicbo_reference import SicboReference
+from node.game.craps.params import CrapsParams
 from node.game.params import GameParams
 from node.game.receipts import BlockResult, ReturnedBet, RollResult
+from node.game.registry import valid_rules
+from node.game.sicbo.params import SicboParams
 from node.replica.names import name_key
 
 CREATE, SIT, LEAVE, PLACE_BET, REDUCE, TAKE_DOWN, WORKING, READY, ROLL, PASS_DICE, TICK = range(
@@ -37,9 +43,15 @@ OPERATION_COST_MS, BURST_ALLOWANCE_MS = 10, 1_000
 LATE_TICK_MS = 30_000
 """A tick that comes more than this after a timer expired restarts the timers instead."""
 
-_DICE_PAIRS = [(low, high) for high in range(1, 7) for low in range(1, high + 1)]
-
 Key = tuple[int, int]
+
+
+def reference_for(house_rules: object) -> GameReference:
+    """Return the reference model of the game that has these house rules."""
+    if isinstance(house_rules, SicboParams):
+        return SicboReference(house_rules)
+    assert isinstance(house_rules, CrapsParams), "every game needs a reference model"
+    return CrapsReference(house_rules)
 
 
 @dataclass(slots=True)
@@ -81,7 +93,8 @@ class _Session:
 class PlayCounts:
     """Counts of game activity, which show whether a run exercised the game."""
 
-    bets: int = 0
+    guest_bets: int = 0
+    guest_rolls: int = 0
     settled: int = 0
     rolls: int = 0
     points_made: int = 0
@@ -93,7 +106,7 @@ class PlayCounts:
     locks: int = 0
     provisional_stacks: int = 0
     outcome_counts: list[int] = field(default_factory=lambda: [0] * 36)
-    """The frequency of each of the 36 dice outcomes, in order from 1-1 to 6-6."""
+    """The frequency of each outcome of the first two dice, in order from 1-1 to 6-6."""
     bet_sums: dict[str, list[int]] = field(default_factory=dict)
     """The running sums for each bet that `netsim.checkers.house_edge` tracks."""
 
@@ -114,11 +127,14 @@ class AccountingChecker:
     ) -> None:
         """Create the genesis ledger of the players with these keys and names, in slot order."""
         self.chain_id, self._params, self._verify = chain_id, params, verify
+        self._game = reference_for(valid_rules(params.rules).options)
+        self._distinct_rolls = [dice for dice in self._game.rolls if list(dice) == sorted(dice)]
+        self.guests: list[int] = []
         self.identities = list(identities)
         self.chips = [params.buy_in] * len(identities)
         self.bought_in = list(self.chips)
         self._rebuys = [self._earlier_rebuys(nickname) for nickname in nicknames]
-        self._applicants: dict[bytes, tuple[bytes, str]] = {}  # request id -> identity, nickname
+        self._applicants: dict[bytes, tuple[bytes, str, int]] = {}  # identity, nickname, is guest
         self.seqs = [0] * len(identities)
         self._rate_clocks_ms: dict[int, int] = {}
         self.bank = params.bank
@@ -255,6 +271,7 @@ class AccountingChecker:
                 f"window: a roll was called after {open_ms} ms of block time instead of {needed_ms}"
             )
         session.is_called, session.caller = True, caller
+        self.tally.guest_rolls += caller in self.guests
         session.idle = {p: None for p in waiting if session.last_ms[p] < session.since_ms}
 
     def _restart_timers(self, *, was_manual: bool) -> None:
@@ -326,7 +343,7 @@ class AccountingChecker:
     def _check_cover(self) -> None:
         """Check that the bank can pay the worst roll of all sessions at once (craps rule R29)."""
         worst = sum(
-            max(0, *(self._cost_of_roll(session, dice) for dice in _DICE_PAIRS))
+            max(0, *(self._cost_of_roll(session, dice) for dice in self._distinct_rolls))
             for session in self._sessions.values()
         )
         if worst > self.bank:
@@ -335,17 +352,15 @@ class AccountingChecker:
                 f"{self.height}, but the bank has {self.bank}"
             )
 
-    def _cost_of_roll(self, session: _Session, dice: tuple[int, int]) -> int:
+    def _cost_of_roll(self, session: _Session, dice: Sequence[int]) -> int:
         """Return the bank's net cost of a roll. Only the losses of contract bets reduce it."""
         cost = 0
         for bets in session.seats.values():
             for key, bet in bets.items():
-                resolution = craps_reference.resolve_bet(*key, bet.working, session.point, dice)
+                resolution = self._game.resolve_bet(*key, bet.working, session.point, dice)
                 if resolution.outcome == "wins":
                     cost += bet.stake * resolution.win // resolution.per
-                elif resolution.outcome == "loses" and craps_reference.is_contract(
-                    *key, session.point
-                ):
+                elif resolution.outcome == "loses" and self._game.is_contract(*key, session.point):
                     cost -= bet.stake
         return cost
 
@@ -390,11 +405,11 @@ class AccountingChecker:
         return any(session.closed_at for session in self._sessions.values())
 
     def _closing_stacks(self) -> list[int]:
-        stacks = list(self.chips)
+        stacks, rake_bp = list(self.chips), self._params.rake_bp
         for session in self._sessions.values():
             for player, bets in session.seats.items():
                 stacks[player] += sum(
-                    floor(craps_reference.fair_value(*key, session.point, bet.stake, bet.vig))
+                    floor(self._game.fair_value(*key, session.point, bet.stake, rake_bp)) + bet.vig
                     for key, bet in bets.items()
                 )
         return stacks
@@ -423,6 +438,8 @@ class AccountingChecker:
         self._follow_pauses(player, tag, rest)
         if tag == CREATE:
             (slot,) = values
+            if slot >= self._params.max_sessions:
+                raise InvariantViolationError(f"validity: session {slot} exceeds max_sessions")
             self._sessions[slot] = _Session(self.height << 16 | index)
             return
         if tag == REBUY:
@@ -514,37 +531,39 @@ class AccountingChecker:
             session.active_ms = session.since_ms = time_ms
             session.is_called = False
         bet = bets.setdefault(key, _Bet())
-        flat_kind = craps_reference.flat_of(key[0])
-        flat = bets.get((flat_kind, key[1])) if flat_kind else None
+        flat = bets.get((self._game.flat_kinds.get(key[0], 0), key[1]))
         stake = bet.stake + amount
-        if amount <= 0 or not craps_reference.is_legal(
+        if amount <= 0 or not self._game.is_legal(
             *key, stake, session.point, flat.stake if flat else 0
         ):
             raise InvariantViolationError(
                 f"validity: player {player} has an illegal stake of {stake} on {key} with "
                 f"point {session.point}"
             )
-        vig = craps_reference.commission(*key, stake)
+        vig = self._vig_up_front(key, stake)
         self.chips[player] -= amount + vig - bet.vig
         bet.stake, bet.vig = stake, vig
-        self.tally.bets += 1
+        self.tally.guest_bets += player in self.guests
+
+    def _vig_up_front(self, key: Key, stake: int) -> int:
+        return 0 if self._game.vig_on_win else self._game.vig(*key, stake)
 
     def _take_down(self, player: int, session: _Session, key: Key, amount: int | None) -> None:
         bets = session.seats[player]
-        if craps_reference.is_contract(*key, session.point):
+        if self._game.is_contract(*key, session.point):
             raise InvariantViolationError(
                 f"validity: player {player} took down the contract bet {key}"
             )
         bet = bets[key]
         if amount is not None and amount < bet.stake:
-            vig = craps_reference.commission(*key, bet.stake - amount)
+            vig = self._vig_up_front(key, bet.stake - amount)
             self.chips[player] += amount + bet.vig - vig
             bet.stake, bet.vig = bet.stake - amount, vig
             return
         self._refund(player, bets, key)
-        odds = craps_reference.odds_behind(key[0])
-        if odds is not None and (odds, key[1]) in bets:
-            self._refund(player, bets, (odds, key[1]))
+        for odds, flat in self._game.flat_kinds.items():
+            if flat == key[0] and (odds, key[1]) in bets:
+                self._refund(player, bets, (odds, key[1]))
 
     def _refund(self, player: int, bets: dict[Key, _Bet], key: Key) -> None:
         bet = bets.pop(key)
@@ -552,7 +571,7 @@ class AccountingChecker:
 
     def _leave(self, player: int, session: _Session) -> None:
         bets = session.seats[player]
-        for key in [key for key in bets if not craps_reference.is_contract(*key, session.point)]:
+        for key in [key for key in bets if not self._game.is_contract(*key, session.point)]:
             self._refund(player, bets, key)
         session.departed[player], session.stays_ready[player] = None, False
         session.ready.pop(player, None)
@@ -633,14 +652,20 @@ class AccountingChecker:
             (identity, *keys, nickname), is_guest = _decode(parse_envelope(join).payload)
             fields = identity, nickname, *keys, is_guest
             request_id = _hash(b"join-request", encoding.encode(fields))
-            self._applicants[request_id] = identity, nickname
+            self._applicants[request_id] = identity, nickname, is_guest
         if request_id not in self._applicants:
             raise InvariantViolationError(f"validity: player {player} approved an unknown request")
-        identity, nickname = self._applicants[request_id]
+        if not self._params.join_rule:
+            raise InvariantViolationError(
+                "validity: a table without late arrivals took an approval"
+            )
+        identity, nickname, is_guest = self._applicants[request_id]
         if hashlib.sha256(identity).digest()[:8] in self._params.barred:
             raise InvariantViolationError(f"validity: player {player} approved a barred key")
         if not self.lifecycle.admits(player, request_id, stack):
             return
+        if is_guest:
+            self.guests.append(len(self.identities))
         self.identities.append(PublicKey(identity))
         self.chips.append(stack)
         self.bought_in.append(stack)
@@ -700,16 +725,16 @@ class AccountingChecker:
                 f"payout: the game rules failed in roll {roll.number}: {roll.failure}"
             )
         self._check_dice(session, roll)
-        first, second = roll.dice
-        self.tally.outcome_counts[6 * first + second - 7] += 1
-        dice, point = (first, second), session.point
-        self._update_edge_sums(session, dice)
+        dice, point = roll.dice, session.point
+        self.tally.outcome_counts[6 * dice[0] + dice[1] - 7] += 1
+        if not self._params.rules:  # The expected gains are those of standard craps.
+            self._update_edge_sums(session, dice)
         rows = {(row.player, row.kind, row.number): row for row in roll.bets}
         for player, bets in session.seats.items():
             moved: list[tuple[Key, _Bet]] = []
             for key in list(bets):
                 bet = bets[key]
-                resolution = craps_reference.resolve_bet(*key, bet.working, point, dice)
+                resolution = self._game.resolve_bet(*key, bet.working, point, dice)
                 row = rows.pop((player, *key), None)
                 if (row is None) != (resolution.outcome == "stays"):
                     raise InvariantViolationError(
@@ -739,13 +764,13 @@ class AccountingChecker:
             )
         for returned in roll.returned:
             self._refund_returned(returned)
-        session.point, seven_out = craps_reference.next_point(point, sum(dice))
+        session.point, seven_out = self._game.next_point(point, sum(dice))
         self._check_next_shooter(session, roll, seven_out=seven_out)
         session.closed_at, session.is_called, session.ready = 0, False, {}
         session.since_ms = self._time_ms
         self._count_roll(point, session.point, seven_out=seven_out)
 
-    def _update_edge_sums(self, session: _Session, dice: tuple[int, int]) -> None:
+    def _update_edge_sums(self, session: _Session, dice: Sequence[int]) -> None:
         """Add a roll to the house edge sums of the tracked bets."""
         for name, kind in house_edge.BETS.items():
             tracked = [bets.get((kind, 0)) for bets in session.seats.values()]
@@ -760,7 +785,7 @@ class AccountingChecker:
         bets: dict[Key, _Bet],
         key: Key,
         bet: _Bet,
-        resolution: craps_reference.Resolution,
+        resolution: Resolution,
         profit: int,
         moved: list[tuple[Key, _Bet]],
     ) -> None:
@@ -773,20 +798,18 @@ class AccountingChecker:
             case "moves":
                 moved.append(((key[0], resolution.to), bets.pop(key)))
             case _:
-                rake = min(profit, profit if resolution.stays else bet.stake + profit)
-                rake = rake * self._params.rake_bp // 10_000
-                self.bank -= profit - rake - bet.vig
-                self.chips[player] += profit - rake
-                if resolution.stays:
-                    # the vig for the continuing bet is paid from the win
-                    self.chips[player] -= bet.vig
-                else:
-                    self.chips[player] += bet.stake
-                    del bets[key]
+                vig = self._game.vig(*key, bet.stake)
+                # A bet that stays up keeps its stake and its vig, so the win pays the vig.
+                returned = profit - vig
+                if not resolution.stays:
+                    returned += bet.stake + bets.pop(key).vig
+                rake = min(profit, returned) * self._params.rake_bp // 10_000
+                self.bank -= profit - rake - vig
+                self.chips[player] += returned - rake
 
     def _count_roll(self, before: int, after: int, *, seven_out: bool) -> None:
         self.tally.rolls += 1
-        self.tally.seven_outs += seven_out
+        self.tally.seven_outs += bool(before) and seven_out
         self.tally.points_made += bool(before) and not after and not seven_out
 
     def _check_dice(self, session: _Session, roll: RollResult) -> None:
@@ -815,7 +838,7 @@ class AccountingChecker:
                     f"dice: secret {index} of dealer {dealer} is used twice"
                 )
             self._used_secret_ids[secret_id] = None
-        if roll.dice != dice_from_proof(proof, session.serial, roll.number):
+        if roll.dice != dice_from_proof(proof, session.serial, roll.number, self._game):
             raise InvariantViolationError(
                 f"dice: roll {roll.number} reports {roll.dice}, but its proof yields different dice"
             )
@@ -832,14 +855,14 @@ def _hash(tag: bytes, data: bytes) -> bytes:
     return hashlib.sha256(bytes((len(tag),)) + tag + data).digest()
 
 
-def dice_from_proof(proof: bytes, serial: int, number: int) -> tuple[int, int]:
-    """Compute the two dice of roll `number` in session `serial` from the roll proof."""
+def dice_from_proof(proof: bytes, serial: int, number: int, game: GameReference) -> tuple[int, ...]:
+    """Compute the dice of roll `number` in session `serial` from the roll proof."""
     seed = _hash(b"roll", proof)
     seed = _hash(b"dice", seed + serial.to_bytes(8, "big") + number.to_bytes(8, "big"))
     stream, sides, block = seed, list[int](), 0
     while True:
         sides += [byte % 6 + 1 for byte in stream if byte < 252]
-        if len(sides) >= 2:
-            return sides[0], sides[1]
+        if len(sides) >= (count := len(game.rolls[0])):
+            return tuple(sides[:count])
         block += 1
-        stream = _hash(b"craps/dice", seed + block.to_bytes(4, "big"))
+        stream = _hash(game.dice_tag, seed + block.to_bytes(4, "big"))

@@ -1,205 +1,181 @@
-"""A reference model of craps payouts, written from the rules independently of the game's code.
+"""The reference model of craps. See `netsim.checkers.game_reference`.
 
-A change to a payout in the game must also be made here. The model covers only the bets that
-simulated players place. Bet kinds are identified by their wire format numbers.
+It covers all bets except the bonus bets, Next, Yes and No.
 """
 
-from fractions import Fraction
-from typing import NamedTuple
+# mypy: disable-error-code="explicit-override"
+# `typing.override` requires Python 3.12.
+
+from collections.abc import Mapping, Sequence
+from itertools import product
+from typing import ClassVar
+
+from netsim.checkers.game_reference import LOSES, PUSHES, STAYS, GameReference, Resolution
+from node.game.craps.params import CrapsParams
+from node.game.options import StakeLimits
 
 PASS, DONT_PASS, COME, DONT_COME = 1, 2, 3, 4
 PASS_ODDS, DONT_PASS_ODDS, COME_ODDS, DONT_COME_ODDS = 5, 6, 7, 8
 PLACE, PLACE_LOSE, BUY, LAY, PUT, PUT_ODDS, BIG = 9, 10, 11, 12, 13, 14, 15
 FIELD, HARD, ANY_SEVEN, ANY_CRAPS, HORN, HOP = 16, 17, 18, 19, 20, 21
+BONUS_RULES = ("small_tall_pay", "all_pay", "new_shooter_only", "feature", "prize_max")
+"""The house rules that affect only bets that the model does not cover."""
 
-_TRUE_ODDS = {4: (2, 1), 5: (3, 2), 6: (6, 5), 8: (6, 5), 9: (3, 2), 10: (2, 1)}
-_PLACE_ODDS = {4: (9, 5), 5: (7, 5), 6: (7, 6), 8: (7, 6), 9: (7, 5), 10: (9, 5)}
-_PLACE_LOSE_ODDS = {4: (5, 11), 5: (5, 8), 6: (4, 5), 8: (4, 5), 9: (5, 8), 10: (5, 11)}
-_HARDWAY_ODDS = {4: (7, 1), 6: (9, 1), 8: (9, 1), 10: (7, 1)}
-_OFF_ON_COME_OUT = (PLACE, BUY, COME_ODDS, PUT_ODDS)
-_CAN_BE_CALLED_OFF = (PASS_ODDS, DONT_PASS_ODDS, COME_ODDS, DONT_COME_ODDS, PUT_ODDS, PLACE,
-                      PLACE_LOSE, BUY, LAY, HARD)  # fmt: skip
-_FLAT_BET_OF = {PASS_ODDS: PASS, DONT_PASS_ODDS: DONT_PASS, COME_ODDS: COME,
-                DONT_COME_ODDS: DONT_COME, PUT_ODDS: PUT}  # fmt: skip
-
-
-class Resolution(NamedTuple):
-    """The effect of one roll on one bet.
-
-    Attributes:
-        outcome: "wins", "loses", "pushes", "moves" or "stays".
-        win: A winning bet pays `win` chips for every `per` chips of its stake.
-        per: See `win`.
-        stays: True if the bet remains on the layout after it wins.
-        to: The number to which a come or don't come bet moves.
-    """
-
-    outcome: str
-    win: int = 0
-    per: int = 1
-    stays: bool = False
-    to: int = 0
+_POINTS, _CRAPLESS_POINTS = (4, 5, 6, 8, 9, 10), (2, 3, 4, 5, 6, 8, 9, 10, 11, 12)
+_ON_THE_POINT = (PASS, DONT_PASS, PASS_ODDS, DONT_PASS_ODDS)
+_DONT_BETS = (DONT_PASS, DONT_COME, DONT_PASS_ODDS, DONT_COME_ODDS)
+_WIN_ON_SEVEN = (*_DONT_BETS, PLACE_LOSE, LAY)
+_FIXED_ODDS = {
+    PLACE: {2: (11, 2), 3: (11, 4), 4: (9, 5), 5: (7, 5), 6: (7, 6)},
+    PLACE_LOSE: {4: (5, 11), 5: (5, 8), 6: (4, 5)},
+    HARD: {4: (7, 1), 6: (9, 1)},
+}
+"""Payouts by kind and number. A number above 7 pays like 14 minus that number."""
+_TRUE_ODDS = {2: (6, 1), 3: (3, 1), 4: (2, 1), 5: (3, 2), 6: (6, 5)}
 
 
-STAYS, LOSES, PUSHES = Resolution("stays"), Resolution("loses"), Resolution("pushes")
+class CrapsReference(GameReference):
+    """Craps with a table's house rules."""
 
+    dice_tag = b"craps/dice"
+    rolls = tuple(product(range(1, 7), repeat=2))
+    numbers: ClassVar[Mapping[int, Sequence[int]]] = {
+        **dict.fromkeys((*_ON_THE_POINT, COME, DONT_COME, FIELD, ANY_SEVEN, ANY_CRAPS), (0,)),
+        **dict.fromkeys((COME_ODDS, PLACE, BUY, LAY, PUT, PUT_ODDS), _CRAPLESS_POINTS),
+        **dict.fromkeys((DONT_COME_ODDS, PLACE_LOSE), _POINTS),
+        BIG: (6, 8),
+        HARD: (4, 6, 8, 10),
+        HORN: (2, 3, 11, 12),
+        HOP: [10 * low + high for low, high in rolls if low <= high],
+    }
+    flat_kinds: ClassVar[Mapping[int, int]] = {
+        PASS_ODDS: PASS, DONT_PASS_ODDS: DONT_PASS, COME_ODDS: COME, DONT_COME_ODDS: DONT_COME,
+        PUT_ODDS: PUT,
+    }  # fmt: skip
 
-def resolve_bet(
-    kind: int, number: int, working: int, point: int, dice: tuple[int, int]
-) -> Resolution:
-    """Return the effect of a roll on a bet.
+    def __init__(self, rules: CrapsParams) -> None:
+        """Create the model of a table with these house rules."""
+        self._rules, self.vig_on_win = rules, bool(rules.vig_on_win)
+        self._points = _CRAPLESS_POINTS if rules.crapless else _POINTS
+        self._off_on_come_out = {
+            PLACE: 1, BUY: 1, COME_ODDS: 1, PUT_ODDS: 1, HARD: rules.hard_off_come_out,
+            PLACE_LOSE: rules.lay_off_come_out, LAY: rules.lay_off_come_out,
+            BIG: rules.big_as_place,
+        }  # fmt: skip
 
-    Args:
-        kind: The kind of bet.
-        number: The number that the bet is on, or 0.
-        working: 1 if the player called the bet on, 2 if off, or 0 for the default.
-        point: The point before the roll, or 0 on a come-out roll.
-        dice: The two dice.
-    """
-    total, hard = sum(dice), dice[0] == dice[1]
-    is_working = working == 1 or (not working and (bool(point) or kind not in _OFF_ON_COME_OUT))
-    target = point if kind in {PASS, DONT_PASS, PASS_ODDS, DONT_PASS_ODDS} else number
-    won = total == target
-    if kind in {PASS, COME, DONT_PASS, DONT_COME} and not target:
-        return _resolve_come_out(kind, total)
-    if kind in {FIELD, ANY_SEVEN, ANY_CRAPS, HORN, HOP}:
-        return _resolve_one_roll(kind, number, total, dice)
-    if kind in _CAN_BE_CALLED_OFF and kind not in _FLAT_BET_OF and not is_working:
-        return STAYS
-    match kind:
-        case k if k in {PASS, COME, PUT, BIG}:
-            return _win_or_lose(won, total == 7, (1, 1))
-        case k if k in {DONT_PASS, DONT_COME}:
-            return _win_or_lose(total == 7, won, (1, 1))
-        case k if k in {PASS_ODDS, COME_ODDS, PUT_ODDS}:
-            decided = _win_or_lose(won, total == 7, _TRUE_ODDS[target])
-            return decided if is_working or decided is STAYS else PUSHES
-        case k if k in {DONT_PASS_ODDS, DONT_COME_ODDS}:
-            win, per = _TRUE_ODDS[target]
-            decided = _win_or_lose(total == 7, won, (per, win))
-            return decided if is_working or decided is STAYS else PUSHES
-        case k if k == PLACE:
-            return _win_or_lose(won, total == 7, _PLACE_ODDS[number], stays=True)
-        case k if k == BUY:
-            return _win_or_lose(won, total == 7, _TRUE_ODDS[number], stays=True)
-        case k if k == HARD:
-            return _win_or_lose(won and hard, total == 7 or won, _HARDWAY_ODDS[number], stays=True)
-        case k if k == PLACE_LOSE:
-            return _win_or_lose(total == 7, won, _PLACE_LOSE_ODDS[number])
-        case k if k == LAY:
-            win, per = _TRUE_ODDS[number]
-            return _win_or_lose(total == 7, won, (per, win))
-        case _:
+    def resolve_bet(
+        self, kind: int, number: int, working: int, point: int, dice: Sequence[int]
+    ) -> Resolution:
+        """Return the effect of a roll on a bet. Raises `AssertionError` if it is not covered."""
+        if kind > HOP:
             raise AssertionError(f"the reference model does not cover bet kind {kind}")
-
-
-def _win_or_lose(
-    won: bool, lost: bool, odds: tuple[int, int], *, stays: bool = False
-) -> Resolution:
-    if won:
-        return Resolution("wins", *odds, stays=stays)
-    return LOSES if lost else STAYS
-
-
-def _resolve_come_out(kind: int, total: int) -> Resolution:
-    """Resolve a line bet or come bet that has no point yet."""
-    is_pass_side = kind in {PASS, COME}
-    if total in {7, 11}:
-        return Resolution("wins", 1, 1) if is_pass_side else LOSES
-    if total in {2, 3, 12}:
-        if is_pass_side:
+        total, target = sum(dice), point if kind in _ON_THE_POINT else number
+        if kind <= DONT_COME and not target:
+            return self._resolve_come_out(kind, total)
+        if kind == FIELD or kind > HARD:
+            return self._resolve_one_roll(kind, number, dice)
+        if total not in {7, target}:
+            return STAYS
+        if working == 2 or (not working and not point and self._off_on_come_out.get(kind)):
+            return PUSHES if kind in self.flat_kinds else STAYS
+        if (total == 7) != (kind in _WIN_ON_SEVEN) or (kind == HARD and dice[0] != dice[1]):
             return LOSES
-        return PUSHES if total == 12 else Resolution("wins", 1, 1)
-    return Resolution("moves", to=total) if kind in {COME, DONT_COME} else STAYS
+        stays = kind in {PLACE, BUY, HARD} or (kind == BIG and bool(self._rules.big_as_place))
+        return Resolution("wins", *self._odds(kind, target), stays=stays)
 
+    def _odds(self, kind: int, number: int) -> tuple[int, int]:
+        """Return the payout of a bet on a number as (win, per), or 1 to 1 for any other bet."""
+        number = min(number, 14 - number)
+        if kind in _FIXED_ODDS:
+            return _FIXED_ODDS[kind][number]
+        if kind not in self.flat_kinds and kind not in {BUY, LAY}:
+            return 1, 1
+        win, per = _TRUE_ODDS[number]
+        return (per, win) if kind in _WIN_ON_SEVEN else (win, per)
 
-def _resolve_one_roll(kind: int, number: int, total: int, dice: tuple[int, int]) -> Resolution:
-    pays = 0
-    match kind:
-        case k if k == FIELD:
-            pays = {2: 2, 12: 2, 3: 1, 4: 1, 9: 1, 10: 1, 11: 1}.get(total, 0)
-        case k if k == ANY_SEVEN:
-            pays = 4 if total == 7 else 0
-        case k if k == ANY_CRAPS:
-            pays = 7 if total in {2, 3, 12} else 0
-        case k if k == HORN and total == number:
-            pays = 30 if total in {2, 12} else 15
-        case k if k == HOP and (min(dice), max(dice)) == divmod(number, 10):
-            pays = 30 if dice[0] == dice[1] else 15
-        case _:
-            pass
-    return Resolution("wins", pays, 1) if pays else LOSES
+    def _resolve_come_out(self, kind: int, total: int) -> Resolution:
+        """Resolve a line bet or come bet that has no point yet."""
+        if total in self._points:
+            return Resolution("moves" if kind in {COME, DONT_COME} else "stays", to=total)
+        if kind in _DONT_BETS and total == self._rules.bar:
+            return PUSHES
+        return LOSES if (total in {7, 11}) == (kind in _DONT_BETS) else Resolution("wins", 1)
 
+    def _resolve_one_roll(self, kind: int, number: int, dice: Sequence[int]) -> Resolution:
+        rules, total = self._rules, sum(dice)
+        won, pays = {
+            FIELD: (not 5 <= total <= 8, {2: rules.field_2, 12: rules.field_12}.get(total, 1)),
+            ANY_SEVEN: (total == 7, 4),
+            ANY_CRAPS: (total in {2, 3, 12}, 7),
+            HORN: (total == number, 30 if total in {2, 12} else 15),
+            HOP: (10 * min(dice) + max(dice) == number, 30 if dice[0] == dice[1] else 15),
+        }[kind]
+        return Resolution("wins", pays) if won else LOSES
 
-def commission(kind: int, number: int, stake: int) -> int:
-    """Return a bet's vig: 5% of a buy bet's stake or of a lay bet's win, but at least 1."""
-    if kind not in {BUY, LAY}:
-        return 0
-    win, per = _TRUE_ODDS.get(number, (1, 1))
-    base = stake if kind == BUY else stake * per // win
-    return max(base * 5 // 100, 1)
+    def vig(self, kind: int, number: int, stake: int) -> int:
+        """Return 5% of a buy bet's stake or of a lay bet's win, rounded by the house rules."""
+        if kind not in {BUY, LAY}:
+            return 0
+        twentieths = self._vig_base(kind, number, stake) + (0, 0, 10, 19)[self._rules.vig_rounding]
+        return max(twentieths // 20, self._rules.vig_minimum)
 
+    def _vig_base(self, kind: int, number: int, stake: int) -> int:
+        win, per = self._odds(kind, number)
+        return stake if kind == BUY else stake * win // per
 
-def next_point(point: int, total: int) -> tuple[int, bool]:
-    """Return the point after a roll, and True if the roll was a seven-out."""
-    if point:
-        return (0, total == 7) if total in {point, 7} else (point, False)
-    return (total if total in _TRUE_ODDS else 0), False
+    def next_point(self, point: int, total: int) -> tuple[int, bool]:
+        """Return the point after a roll, and True if the roll was a seven-out."""
+        if point:
+            return (0, total == 7) if total in {point, 7} else (point, False)
+        return (total if total in self._points else 0), False
 
+    def limits(self, kind: int) -> StakeLimits:
+        """Return the limits of the bet's class. The flat bet limits odds further."""
+        rules = self._rules
+        if kind in self.flat_kinds:
+            return StakeLimits(1, 1_000 * rules.line.maximum)
+        if kind <= DONT_COME or kind == PUT:
+            return rules.line
+        return rules.number if kind < FIELD else rules.field if kind == FIELD else rules.center
 
-def is_legal(kind: int, number: int, stake: int, point: int, flat: int) -> bool:
-    """Return True if a bet with a total of `stake` is allowed.
-
-    For an odds bet, `flat` is the stake of the bet that it backs.
-    """
-    match kind:
-        case k if k in _FLAT_BET_OF:
-            target = number or point
-            if not flat or target not in _TRUE_ODDS:
+    def is_legal(self, kind: int, number: int, stake: int, point: int, flat: int) -> bool:
+        """Return True if the bet is offered now, is within its limits, and pays whole chips."""
+        if kind > HOP:
+            return True  # `resolve_bet` ends the run.
+        rules, limits = self._rules, self.limits(kind)
+        if not (
+            self._is_offered(kind, number, point) and limits.minimum <= stake <= limits.maximum
+        ):
+            return False
+        target = number or point
+        win, per = self._odds(kind, target)
+        if kind in self.flat_kinds:
+            tenths = flat * rules.odds[(4, 3, 0, 1, 2)[min(target, 14 - target) - 2]]
+            # The limit of laid odds applies to their win.
+            maximum = tenths * per // (10 * win) if kind in _DONT_BETS else tenths // 10
+            if stake > maximum + (per - 1) * rules.odds_round_up:
                 return False
-            win, per = _TRUE_ODDS[target]
-            is_laid = k in {DONT_PASS_ODDS, DONT_COME_ODDS}
-            odds_max = flat * {4: 3, 10: 3, 5: 4, 9: 4, 6: 5, 8: 5}[target]
-            if is_laid:
-                return stake % win == 0 and stake * per // win <= odds_max
-            return stake % per == 0 and stake <= odds_max
-        case k if k in {PASS, DONT_PASS}:
-            # the model allows adding to a pass line bet after the come-out
-            return not point or k == PASS
-        case k if k in {COME, DONT_COME}:
-            return bool(point) and not number
-        case k if k == PLACE:
-            return stake % _PLACE_ODDS[number][1] == 0
-        case k if k == BUY:
-            return stake % _TRUE_ODDS[number][1] == 0
-        case k if k == LAY:
-            return stake % _TRUE_ODDS[number][0] == 0
-        case _:
-            return True
+        needs_exact_vig = kind in {BUY, LAY} and not rules.vig_rounding
+        return not (stake % per or (needs_exact_vig and self._vig_base(kind, number, stake) % 20))
+
+    def _is_offered(self, kind: int, number: int, point: int) -> bool:
+        rules = self._rules
+        if kind in rules.closed or (rules.crapless and kind in _DONT_BETS):
+            return False
+        if kind in {PASS, DONT_PASS} and point:
+            return False
+        if kind in {COME, DONT_COME, PUT, PASS_ODDS, DONT_PASS_ODDS} and not point:
+            return False
+        offered = {
+            PLACE: self._points, PLACE_LOSE: _POINTS * rules.place_lose, BUY: rules.buy_numbers,
+            LAY: rules.lay_numbers, PUT: rules.put_numbers,
+        }  # fmt: skip
+        return number in offered.get(kind, self.numbers.get(kind, ()))
+
+    def is_contract(self, kind: int, number: int, point: int) -> bool:
+        """Return True for a put bet, and for a pass or come bet that has a point."""
+        return kind == PUT or (kind == PASS and bool(point)) or (kind == COME and bool(number))
 
 
-def is_contract(kind: int, number: int, point: int) -> bool:
-    """Return True if the bet is a contract bet, which stays even if its player leaves."""
-    return kind == PUT or (kind == PASS and bool(point)) or (kind == COME and bool(number))
-
-
-def fair_value(kind: int, number: int, point: int, stake: int, vig: int = 0) -> Fraction:
-    """Return the chips that a player can expect from a bet, by keeping it or taking it down.
-
-    Only a don't bet with a point is worth more than its refund. Odds are worth exactly as much.
-    """
-    target = point if kind in {PASS, DONT_PASS} else number
-    if kind not in {PASS, DONT_PASS, COME, DONT_COME, PUT} or not target:
-        return Fraction(stake + vig)
-    ways = 6 - abs(target - 7)
-    return Fraction(2 * stake * (6 if kind in {DONT_PASS, DONT_COME} else ways), ways + 6)
-
-
-def odds_behind(kind: int) -> int | None:
-    """Return the kind of odds bet that can back a flat bet, or None."""
-    return next((odds for odds, flat in _FLAT_BET_OF.items() if flat == kind), None)
-
-
-def flat_of(kind: int) -> int | None:
-    """Return the kind of flat bet that an odds bet backs, or None for other bets."""
-    return _FLAT_BET_OF.get(kind)
+STANDARD_CRAPS = CrapsReference(CrapsParams())
+"""The model of a table without house rules."""

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache
 from math import sqrt
 
-from netsim.checkers.craps_reference import FIELD, PASS, next_point, resolve_bet
+from netsim.checkers.craps_reference import FIELD, PASS, STANDARD_CRAPS
 from netsim.checkers.dice_fairness import OUTCOMES, ROLLS_MIN
 from node.game.craps.board import POINT
 from node.game.craps.rules import CrapsRules, load_rules
@@ -26,7 +26,6 @@ BETS = {"pass line": PASS, "field": FIELD}
 """The tracked bets: one multi-roll bet and one single-roll bet."""
 ALL_TABLES, HONEST = "all", "honest"
 """The keys in `Sums` for all tables, and for the tables without Byzantine nodes."""
-_DICE = tuple((first, second) for first in range(1, 7) for second in range(1, 7))
 _STAKE = 10
 
 Sums = dict[str, dict[str, list[int]]]
@@ -60,13 +59,13 @@ def gains(kind: int, point: int) -> Sequence[int]:
     """Return the change in a bet's expected value per chip for each outcome, in `UNIT`s."""
     values = _expected_values(kind)
     changes = []
-    for dice in _DICE:
-        resolution = resolve_bet(kind, 0, 0, point, dice)
+    for dice in STANDARD_CRAPS.rolls:
+        resolution = STANDARD_CRAPS.resolve_bet(kind, 0, 0, point, dice)
         after = {"wins": UNIT * resolution.win // resolution.per, "loses": -UNIT}.get(
             resolution.outcome
         )
         if after is None:
-            after = values[next_point(point, sum(dice))[0]]
+            after = values[STANDARD_CRAPS.next_point(point, sum(dice))[0]]
         changes.append(after - values[point])
     return tuple(changes)
 
@@ -76,7 +75,7 @@ def _variance(kind: int, point: int) -> int:
     return sum(gain * gain for gain in gains(kind, point))
 
 
-def roll_increments(name: str, point: int, dice: tuple[int, int], chips: int) -> list[int]:
+def roll_increments(name: str, point: int, dice: Sequence[int], chips: int) -> list[int]:
     """Return what one roll adds to a bet's totals of rolls, stakes, gain and variance."""
     kind, outcome = BETS[name], 6 * dice[0] + dice[1] - 7
     is_new_stake = kind == FIELD or not point

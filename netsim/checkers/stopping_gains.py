@@ -1,7 +1,7 @@
 """Test whether stopping a game is profitable, compared with what the player could get honestly.
 
 A *gain* is the net result that counts after a player has stopped a game, minus the worth of the
-player's chips and bets when they last could have taken bets down. `craps_reference.fair_value`
+player's chips and bets when they last could have taken bets down. `GameReference.fair_value`
 gives that worth. If stopping gains nothing, the mean of the gains is at most zero.
 """
 

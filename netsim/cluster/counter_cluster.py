@@ -93,6 +93,10 @@ class AdversaryContext:
     chain_id: bytes
     epoch: Callable[[], int] = lambda: 0
 
+    def note_attack(self) -> None:
+        """Record that the host departs from the protocol now, so that its attack has happened."""
+        self.network.trace.note_attack(self.network.now_ms, self.index)
+
 
 class CounterCluster:
     """A simulated cluster of `n` validators that replicate a counter."""

@@ -6,6 +6,7 @@ from functools import partial
 from typing import TypeAlias
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+from msgspec.structs import replace
 
 from consensus.crypto.signing import (
     Domain,
@@ -113,6 +114,7 @@ class CrapsCluster:
         params: GameParams | None = None,
         signatures: str = "fake",
         newcomers: int = 0,
+        guests: int = 0,
         chain_id: Digest = CHAIN_ID,
         adversaries: Mapping[int, Callable[[AdversaryContext], SimulatedNode]] | None = None,
         damaged: Sequence[int] = (),
@@ -131,6 +133,7 @@ class CrapsCluster:
             signatures: "fake" for keyed hashes, "cached" for Ed25519 with a shared verification
                 cache, or any other value for plain Ed25519.
             newcomers: The number of additional hosts that can join later.
+            guests: The number of further newcomers, which join as guests and never boot.
             chain_id: The table's id, which also seeds the members' keys.
             adversaries: Factories for Byzantine nodes, by host index.
             damaged: Hosts that may lose signed votes undetected. The invariants treat them as
@@ -152,7 +155,8 @@ class CrapsCluster:
         self._parse = functools.lru_cache(PARSE_CACHE_MAX)(parse_frame)
         self._adversaries = dict(adversaries or {})
         self.params = params or SCRIPTED_PARAMS
-        self._make_members(chain_id, n, newcomers)
+        self._make_members(chain_id, n, newcomers + guests)
+        self.newcomers[newcomers:] = [replace(each, guest=1) for each in self.newcomers[newcomers:]]
         if follows is not None:
             chain_id = self._inherit_members(*follows)
         self._validator_slots = tuple(range(n))
@@ -231,6 +235,10 @@ class CrapsCluster:
         """Return the identity key of a genesis member or newcomer."""
         return (*self._members, *self.newcomers)[index].identity
 
+    def key_of(self, index: int) -> Signer:
+        """Return the private identity key of a genesis member or newcomer."""
+        return self._keys[index][1]
+
     def nickname_of(self, index: int) -> str:
         """Return the nickname of a host's player."""
         return (*self._members, *self.newcomers)[index].nickname
@@ -241,9 +249,10 @@ class CrapsCluster:
         request = Join(
             JoiningMember(
                 member.identity, member.consensus_key, member.dealing_key, member.nickname
-            )
+            ),
+            member.guest,
         )
-        key = self._keys[index][1]
+        key = self.key_of(index)
         return Admit(
             sign_envelope(key, Domain.JOIN, self.chain_id, encode(request)), self.params.buy_in, ()
         )

@@ -107,6 +107,8 @@ class Network:
         """
         self.take_cpu_us: Callable[[int], int] | None = None
         """If set, this returns a host's CPU time since the previous call, in microseconds."""
+        self.on_countdown_crash: Callable[[int], None] = lambda _index: None
+        """Called with a host that has lost power because its `crash_after` ran out."""
         self.version_skews: dict[int, VersionSkew] = {}
         """The hosts that simulate a different software version, by index."""
         self._boot = boot
@@ -315,6 +317,7 @@ class Network:
                 host.crash_after -= 1
                 if host.crash_after < 0:
                     self.crash(index)
+                    self.on_countdown_crash(index)
                     return
             if isinstance(effect, Persist):
                 try:

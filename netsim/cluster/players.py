@@ -6,8 +6,7 @@
 import random
 from collections.abc import Mapping, Sequence
 
-from msgspec.structs import replace
-
+from netsim.checkers.accounting import reference_for
 from netsim.scenario.schema import ScriptedOperation, WorkloadSection
 from node.game.craps.board import POINT
 from node.game.operations import (
@@ -27,20 +26,18 @@ from node.game.operations import (
     Working,
 )
 from node.game.params import GameParams
+from node.game.registry import decode_choice
+from node.game.rules import BetKey
 from node.game.seat import Seat
-from node.game.session import SHORT_WINDOW_MS, GameSession, Phase
+from node.game.session import GameSession, Phase
 from node.replica.membership import SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 
-CRAPS = 1
-PLAYER_PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=10_000)
-"""Table parameters for simulated players, who decide faster than people. An offline shooter delays
-two rolls until `betting_max_ms`.
-"""
 _PASS, _DONT_PASS, _COME, _DONT_COME = 1, 2, 3, 4
 _PLACE, _BUY, _LAY, _FIELD, _HARD = 9, 11, 12, 16, 17
 _PLACE_SIX = (_PLACE, 6)
+_LINE_BETS = frozenset({(_PASS, 0), (_DONT_PASS, 0)})
 CREATE_SESSION_PROBABILITY = 0.2
 """The probability per decision that a player creates a session while there are too few."""
 RESUME_PROBABILITY = 0.2
@@ -49,6 +46,10 @@ STAY_PROBABILITY = 0.05
 """The probability per decision that a player in a timed game starts or stops staying ready."""
 BETS_MAX = 8
 """A simulated player with this many bets adds only line bets."""
+BETS_PER_BUY_IN = 200
+"""Under house rules, a stake exceeds the minimum by at most the buy-in divided by this."""
+STAKES_DRAWN = 12
+"""Under house rules, the number of random stakes among which a player looks for a legal one."""
 _SIDE_BETS = (
     (_FIELD, 0, 5), (_HARD, 4, 1), (_HARD, 6, 2), (_HARD, 8, 1), (_HARD, 10, 2), (18, 0, 1),
     (19, 0, 1), (20, 2, 1), (20, 11, 2), (21, 13, 1), (21, 66, 1), (_PLACE, 4, 5), (_PLACE, 5, 10),
@@ -64,7 +65,7 @@ class Behavior:
     """The decisions of one simulated player. This base class never acts.
 
     Attributes:
-        slot: The player's member slot, which is also the number of its node.
+        slot: The player's member slot. Except for a guest, it is also the number of its node.
         rng: The player's own random generator, derived from the seed of the run.
     """
 
@@ -99,6 +100,7 @@ class RandomPlayer(Behavior):
         if replica.pending or replica.player is None:
             return ()
         game, membership = replica.final.game, replica.final.membership
+        self._params = game.params
         if membership.has_ended:
             return ()
         if self._manage_probability:
@@ -108,7 +110,8 @@ class RandomPlayer(Behavior):
                 return (SetLocked(0),)
         if len(game.sessions) < self._workload.sessions:
             # Usually only one player creates the session. An extra one is harmless.
-            return (CreateSession(CRAPS),) if self.rng.random() < CREATE_SESSION_PROBABILITY else ()
+            creates = self.rng.random() < CREATE_SESSION_PROBABILITY
+            return (create_session(game.params),) if creates else ()
         slot = self.rng.randrange(self._workload.sessions)
         session = game.sessions[slot]
         if session is None or session.phase >= Phase.CLOSED:
@@ -125,11 +128,11 @@ class RandomPlayer(Behavior):
         if self._pause_probability and self.rng.random() < self._pause_probability:
             return (SetPaused(1),)
         if game.shooter(slot) == self.slot and seat.bets:
-            if not session.board[POINT] and self.rng.random() < 0.02:
+            if not _point_of(session) and self.rng.random() < 0.02:
                 return (PassDice(slot),)
             return (*self.choose_bets(slot, session, seat), Roll(slot))
         bets = self.choose_bets(slot, session, seat)
-        if self._workload.minutes:
+        if game.params.minutes:
             if self.rng.random() < STAY_PROBABILITY:
                 return (Ready(slot, STOP_STAYING_READY if seat.stays_ready else STAY_READY),)
             if seat.stays_ready:
@@ -138,10 +141,12 @@ class RandomPlayer(Behavior):
 
     def choose_bets(self, slot: int, session: GameSession, seat: Seat) -> Sequence[AnyOperation]:
         """Return the changes to this player's bets in `session`, whose number is `slot`."""
+        if self._params.rules:
+            return self._try_house_rules(slot, session, seat)
         rng, point, bets = self.rng, session.board[POINT], seat.bets
         operations: list[AnyOperation] = []
         keys = {(key.kind, key.number) for key in bets}
-        if not point and not keys & {(_PASS, 0), (_DONT_PASS, 0)}:
+        if not point and not keys & _LINE_BETS:
             operations.append(PlaceBet(slot, _PASS if rng.random() < 0.7 else _DONT_PASS, 0, 10))
         if len(bets) >= BETS_MAX or rng.random() < 0.3:
             return operations
@@ -155,12 +160,41 @@ class RandomPlayer(Behavior):
                 operations.append(PlaceBet(slot, _COME if rng.random() < 0.7 else _DONT_COME, 0, 5))
         kind, number, chips = rng.choice(_SIDE_BETS)
         operations.append(PlaceBet(slot, kind, number, chips))
-        if bets and rng.random() < 0.15:
-            key = rng.choice(list(bets))
-            take_down = TakeDown(slot, *key)
-            set_working = Working(slot, *key, rng.randrange(3))
-            operations.append(take_down if rng.random() < 0.6 else set_working)
-        return operations
+        return [*operations, *self._change_a_bet(slot, seat)]
+
+    def _try_house_rules(self, slot: int, session: GameSession, seat: Seat) -> list[AnyOperation]:
+        """Draw bets from all that the reference model covers, some with stakes that it forbids."""
+        rng, point, game = self.rng, _point_of(session), reference_for(session.rules.options)
+        # In craps, the shooter needs a line bet. In sic bo, the same kinds are small and big.
+        kinds = [] if point or seat.bets.keys() & _LINE_BETS else [rng.choice((_PASS, _DONT_PASS))]
+        if len(seat.bets) < BETS_MAX:
+            kinds += rng.sample(list(game.numbers), 2)
+        operations: list[AnyOperation] = []
+        for kind in kinds:
+            number, limits = rng.choice(game.numbers[kind]), game.limits(kind)
+            flat = seat.bets.get(BetKey(game.flat_kinds.get(kind, 0), number))
+            flat_stake = flat.stake if flat else 0
+            spread = 12 * flat_stake or self._params.buy_in // BETS_PER_BUY_IN
+            stakes = [limits.minimum + rng.randint(0, spread) for _ in range(STAKES_DRAWN)]
+            legal = [
+                each for each in stakes if game.is_legal(kind, number, each, point, flat_stake)
+            ]
+            if not legal or rng.random() < 0.2:
+                legal = [stakes[0], limits.minimum, max(limits.minimum - 1, 1), limits.maximum + 1]
+            operations.append(PlaceBet(slot, kind, number, rng.choice(legal)))
+        return [*operations, *self._change_a_bet(slot, seat)]
+
+    def _change_a_bet(self, slot: int, seat: Seat) -> Sequence[AnyOperation]:
+        """Sometimes take a bet down, or call it on or off."""
+        if not seat.bets or self.rng.random() >= 0.15:
+            return ()
+        key = self.rng.choice(list(seat.bets))
+        set_working = Working(slot, *key, self.rng.randrange(3))
+        return (TakeDown(slot, *key) if self.rng.random() < 0.6 else set_working,)
+
+
+def _point_of(session: GameSession) -> int:
+    return session.board[POINT] if session.board else 0
 
 
 class BetsOnlyPlayer(Behavior):
@@ -172,7 +206,7 @@ class BetsOnlyPlayer(Behavior):
             return ()
         game = replica.final.game
         if not game.sessions:
-            return (CreateSession(CRAPS),)
+            return (create_session(game.params),)
         session = game.sessions[0]
         if session is None or session.phase >= Phase.CLOSED:
             return ()
@@ -219,19 +253,18 @@ BEHAVIORS: Mapping[str, type[Behavior]] = {
 """The built-in player behaviors by name. The first line of each docstring describes one."""
 
 
-def table_params(workload: WorkloadSection) -> GameParams:
-    """Return table parameters with which the automatic roll does not precede the shooter's."""
-    betting_max_ms = max(PLAYER_PARAMS.betting_max_ms, 2 * workload.roll_every.ms)
-    params = replace(PLAYER_PARAMS, betting_max_ms=betting_max_ms, bank=workload.bank)
-    timed = replace(params, minutes=workload.minutes, betting_min_ms=2 * SHORT_WINDOW_MS)
-    return timed if workload.minutes else params
+def create_session(params: GameParams) -> CreateSession:
+    """Return the operation that starts a session of a table's game."""
+    choice = decode_choice(params.rules)
+    assert not isinstance(choice, str), choice
+    return CreateSession(choice.game)
 
 
-def operation_of(scripted: ScriptedOperation) -> AnyOperation:
+def operation_of(scripted: ScriptedOperation, params: GameParams) -> AnyOperation:
     """Convert a scenario's scripted operation into an operation on session 0."""
     match scripted.command:
         case "open":
-            return CreateSession(CRAPS)
+            return create_session(params)
         case "sit":
             return Sit(0)
         case "leave":

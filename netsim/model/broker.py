@@ -137,7 +137,7 @@ class SimulatedBroker:
         self.sessions: list[SimulatedSession] = []
         """The connections that currently carry messages."""
         self.published: list[Publication] = []
-        self.drops = self.corruptions = self.rate_drops = self.disconnects = self.outages = 0
+        self.drops = self.corruptions = self.rate_drops = self.disconnects = 0
         self._rng = rng
         self._is_stopped = self._is_silent = False
 
@@ -191,7 +191,6 @@ class SimulatedBroker:
 
     def stop(self, *, silent: bool = False) -> None:
         """End all connections, and refuse new ones until `start`. With `silent`, ignore them."""
-        self.outages += 1
         self._is_stopped, self._is_silent = True, silent
         self.disconnect(silent=silent)
 

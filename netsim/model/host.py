@@ -100,7 +100,7 @@ class Disk:
 
         The node must then run the recovery check before it votes (PROTOCOL 9.2).
         """
-        self.writes = 0
+        self.writes = self.failed_writes = self.misdirected_writes = 0
         self.watermark = (0, 0)
         """The signing watermark: the epoch and view up to which the node may have signed votes."""
         self._expected_records = 0
@@ -115,6 +115,7 @@ class Disk:
     def append(self, records: Sequence[LogRecord]) -> None:
         """Append a group of records atomically. Raises `DiskError` if the write fails."""
         if self.write_error:
+            self.failed_writes += 1
             raise DiskError(self.write_error)
         self.writes += 1
         if self._misdirected:
@@ -191,6 +192,7 @@ class Disk:
         lost, rng = list(self._misdirected), self._misdirect_rng
         assert rng is not None, "only a disk that misdirects writes can have a misdirected group"
         self.cancel_misdirection()
+        self.misdirected_writes += 1
         older = self.records[: len(self.records) - len(lost)]
         if self._overwrites and older:
             lost.append(older.pop(rng.randrange(len(older))))
@@ -315,6 +317,14 @@ class HostClock:
         while at_ms + at_ms * self.drift_ppm // PPM < mono_ms:
             at_ms += 1
         return at_ms
+
+    def disturb(self, step_ms: int, now_ms: Callable[[], int]) -> Callable[[], None]:
+        """Shift the wall clock, or freeze it if `step_ms` is 0. Return what undoes that."""
+        if step_ms:
+            self.shift(step_ms)
+            return lambda: self.shift(-step_ms)
+        self.freeze(now_ms())
+        return lambda: self.thaw(now_ms())
 
     def shift(self, by_ms: int) -> None:
         """Set the wall clock forward, or back if `by_ms` is negative."""

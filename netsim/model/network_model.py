@@ -9,9 +9,10 @@ one generator, so the results depend only on its seed and on the order of calls.
 
 import enum
 import random
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Any, Protocol
 
 from netsim.model.distributions import US_PER_MS, US_PER_S, DurationDistribution
 
@@ -105,6 +106,7 @@ class NetworkCounters:
     blocked: int = 0
     overflowed: int = 0
     mtu_drops: int = 0
+    mtu_drops_by_link: Counter[tuple[int, int]] = field(default_factory=Counter)
     replayed: int = 0
     reordered: int = 0
     corrupted: int = 0
@@ -137,8 +139,9 @@ class NetworkModel:
         self._default_links = links or Links()
         self._is_full_mesh = isinstance(self.topology, FullMesh)
         self._clogs: dict[tuple[int, int], int] = {}
-        self._spikes: dict[tuple[int, int], tuple[int, int]] = {}
-        self._black_holes: dict[tuple[int, int], tuple[int, int]] = {}
+        # For each link, the time until which each extra delay or MTU applies. They can overlap.
+        self._spikes: dict[tuple[int, int], dict[int, int]] = {}
+        self._black_holes: dict[tuple[int, int], dict[int, int]] = {}
         self._default_rates = rates or Rates()
         self._rates = [self._default_rates] * nodes
         self._uplink_free_us = [0] * nodes
@@ -190,24 +193,34 @@ class NetworkModel:
         self._update_fast_path()
 
     def spike(self, pairs: Iterable[tuple[int, int]], extra_us: int, until_us: int) -> None:
-        """Add `extra_us` of latency to the given links until `until_us`."""
-        self._spikes.update(dict.fromkeys(pairs, (extra_us, until_us)))
-        self._update_fast_path()
+        """Add `extra_us` of latency to the given links until `until_us`. The largest applies."""
+        self._add_fault(self._spikes, pairs, extra_us, until_us)
 
     def add_black_hole(self, pairs: Iterable[tuple[int, int]], mtu: int, until_us: int) -> None:
         """Silently drop payloads larger than `mtu` bytes on the given links until `until_us`."""
-        self._black_holes.update(dict.fromkeys(pairs, (mtu, until_us)))
+        self._add_fault(self._black_holes, pairs, mtu, until_us)
+
+    def _add_fault(
+        self,
+        faults: dict[tuple[int, int], dict[int, int]],
+        pairs: Iterable[tuple[int, int]],
+        value: int,
+        until_us: int,
+    ) -> None:
+        for pair in pairs:
+            ends = faults.setdefault(pair, {})
+            ends[value] = max(until_us, ends.get(value, 0))
         self._update_fast_path()
 
     def prolong(self, now_us: int, by_us: int) -> None:
         """Postpone the end of every active clog, latency spike and MTU black hole."""
-        for pair, until_us in self._clogs.items():
-            if until_us > now_us:
-                self._clogs[pair] = until_us + by_us
-        for faults in (self._spikes, self._black_holes):
-            for pair, (value, until_us) in faults.items():
-                if until_us > now_us:
-                    faults[pair] = value, until_us + by_us
+        faults: tuple[dict[Any, int], ...] = (
+            self._clogs,
+            *self._spikes.values(),
+            *self._black_holes.values(),
+        )
+        for ends in faults:
+            ends.update({key: end_us + by_us for key, end_us in ends.items() if end_us > now_us})
 
     def describe_faults(self, now_us: int) -> str:
         """Describe the links that are cut, clogged or MTU black holes.
@@ -218,8 +231,8 @@ class NetworkModel:
         links_by_fault["clogged"] = [
             pair for pair, until_us in self._clogs.items() if until_us > now_us
         ]
-        for pair, (mtu, until_us) in self._black_holes.items():
-            if until_us > now_us:
+        for pair, ends in self._black_holes.items():
+            for mtu in _active(ends, now_us):
                 links_by_fault.setdefault(f"dropping packets over {mtu} bytes on", []).append(pair)
         descriptions = [
             f"{fault} {' '.join(f'{a}>{b}' for a, b in pairs)}"
@@ -314,9 +327,9 @@ class NetworkModel:
         return sent_us
 
     def _drop_if_oversized(self, pair: tuple[int, int], now_us: int, size: int) -> bool:
-        mtu, until_us = self._black_holes.get(pair, (size, 0))
-        if until_us > now_us and size > mtu:
+        if size > min(_active(self._black_holes.get(pair, {}), now_us), default=size):
             self.counters.mtu_drops += 1
+            self.counters.mtu_drops_by_link[pair] += 1
             return True
         return False
 
@@ -327,13 +340,7 @@ class NetworkModel:
                 del self._clogs[pair]
             else:
                 sent_us = max(sent_us, until_us)
-        spike = self._spikes.get(pair)
-        if spike is not None:
-            if spike[1] <= now_us:
-                del self._spikes[pair]
-            else:
-                sent_us += spike[0]
-        return sent_us
+        return sent_us + max(_active(self._spikes.get(pair, {}), now_us), default=0)
 
     def _deliveries(
         self, pair: tuple[int, int], sent_us: int, route_us: int, hops: int
@@ -370,6 +377,10 @@ class NetworkModel:
             counters.replayed += 1
             deliveries.append((at_us + int(rng.expovariate(1 / REPLAY_MEAN_US)), Integrity.INTACT))
         return deliveries
+
+
+def _active(ends: dict[int, int], now_us: int) -> list[int]:
+    return [value for value, until_us in ends.items() if until_us > now_us]
 
 
 def pairs_between(

@@ -5,7 +5,8 @@ that records it.
 """
 
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from hashlib import blake2b
 from pathlib import Path
 from struct import Struct
@@ -13,9 +14,12 @@ from struct import Struct
 import msgspec
 
 from consensus.protocol.effects import CertificateLogged, EvidenceLogged, LogRecord
-from consensus.protocol.messages import FrameType, VoteKind
+from consensus.protocol.messages import Body, VoteKind
+from node.analysis.describer import Describer
 from node.analysis.event_log import EventLog, MessageStatistics, TraceEvent
+from node.game.receipts import BlockResult
 from node.replica.membership import Membership, offence_text
+from node.replica.replica import Replica
 from node.storage.files import open_regular
 
 DIGEST_BYTES = 16
@@ -28,23 +32,26 @@ LINE_BYTES_MAX = 1 << 20
 _HEAD = Struct(">QHHI")
 _UNHASHED_BYTES_MAX = 1 << 16
 """Events are hashed in batches of about this size, which is faster than hashing each one."""
-_EVENT_LINE = msgspec.json.Decoder(tuple[int, int, int, str, int, int, int, str])
-FRAME_NAMES = {frame_type.value: frame_type.name.lower() for frame_type in FrameType}
+_EVENT_LINE = msgspec.json.Decoder(tuple[int, int, int, str, int, int, int, str, int, int])
 
 
 class Trace:
     """Hashes the events of a run, and retains them for reports in an `EventLog`."""
 
     __slots__ = (
+        "_describe",
+        "_describer",
         "_hash",
         "_log",
         "_next_checkpoint",
         "_noted",
         "_unhashed",
+        "attacks",
         "checkpoints",
         "counters",
         "events",
         "keep",
+        "on_note",
     )
 
     def __init__(self, keep: int = 0) -> None:
@@ -56,11 +63,17 @@ class Trace:
         """
         self.counters: dict[str, int] = {}
         """Coverage counters by name. A scenario can state expectations about them."""
+        self.attacks: dict[int, tuple[int, int]] = {}
+        """The first and the last time at which each Byzantine host departed from the protocol."""
+        self.on_note: Callable[[int, str], None] = lambda _host, _kind: None
+        """Called with the host and the kind of each note."""
         self.checkpoints: list[str] = []
         self._hash = blake2b(digest_size=DIGEST_BYTES)
         self._unhashed = bytearray()
         self._next_checkpoint = CHECKPOINT_EVENTS  # value of `events` at the next checkpoint
         self._log = EventLog(keep)
+        self._describer = Describer()
+        self._describe = lru_cache(maxsize=1)(self._describer.message)  # once for each broadcast
         self._noted: set[tuple[str, int, int]] = set()
 
     @property
@@ -94,8 +107,8 @@ class Trace:
         """Record one frame on one link. `at_ms` is its arrival time, or -1 if it is lost."""
         self._unhashed += _HEAD.pack(at_ms & 0xFFFFFFFFFFFFFFFF, host, peer, 0)
         if self.keep:
-            name = FRAME_NAMES.get(data[0], str(data[0]))
-            self._log.add(TraceEvent(ms, host, name, peer, at_ms, len(data)))
+            kind, text, view, block = self._describe(data)
+            self._log.add(TraceEvent(ms, host, kind, peer, at_ms, len(data), text, view, block))
 
     def segment(self, ms: int, host: int, peer: int, at_ms: int, size: int) -> None:
         """Record a segment of an encrypted stream, whose contents the simulator cannot read."""
@@ -108,12 +121,20 @@ class Trace:
         self._unhashed += f"{ms} {host} {kind} {text}".encode()
         if self.keep:
             self._log.add(TraceEvent(ms, host, kind, text=text))
+        self.on_note(host, kind)
 
-    def note_records(self, ms: int, host: int, records: Sequence[LogRecord]) -> None:
+    def note_attack(self, ms: int, host: int) -> None:
+        """Record that a Byzantine host has added, changed or withheld a frame. It is not hashed."""
+        self.attacks[host] = self.attacks.get(host, (ms,))[0], ms
+
+    def note_records(
+        self, ms: int, host: int, replica: Replica, records: Sequence[LogRecord]
+    ) -> None:
         """Retain the view changes and the evidence among the records that an honest node stores.
 
         They follow from the frames, which are hashed, so they are not hashed themselves.
         """
+        self._describer.replica = replica
         for record in records if self.keep else ():
             match record:
                 case CertificateLogged(kind=VoteKind.NULLIFY, epoch=epoch, view=view):
@@ -124,6 +145,11 @@ class Trace:
                     self._retain_once(TraceEvent(ms, host, "evidence", text=text), host, slot)
                 case _:
                     pass
+
+    def note_play(self, ms: int, body: Body, result: BlockResult) -> None:
+        """Retain the bets and rolls of a block that is newly finalized, without hashing them."""
+        for kind, slot, text in self._describer.play(body, result) if self.keep else ():
+            self._log.add(TraceEvent(ms, slot, kind, text=text, block=result.height))
 
     def note_convictions(self, ms: int, membership: Membership) -> None:
         """Retain the convictions that are new in a finalized membership, without hashing them."""

@@ -1,61 +1,62 @@
-"""Run a seed sweep on a Dask cluster, tolerating worker failures (needs the `dask` extra)."""
+"""The engine that runs the seeds of a sweep on a Dask cluster (needs the `dask` extra).
 
-from collections.abc import Callable, Iterable
+A Dask thread only supervises a seed, which runs in a child process as in a local sweep. If a Dask
+worker is lost, its scheduler gives the unfinished tasks to other workers and delivers each result
+once.
+"""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
-from netsim.runner.plugins import plugin_sources
-from netsim.runner.sweep import needs_rerun, run_seed, worker_failure_result
-from netsim.scenario.schema import Scenario, format_scenario
+from netsim.runner.sweep import Engine, run_isolated
+from node.errors import OperatorError
 
-RETRIES = 3
-"""Retries on other workers after a task fails. After that, the seed is reported as a failure."""
 CONNECT_TIMEOUT_SECONDS = 30
+NO_WORKERS_SECONDS_MAX = 120
+"""A sweep stops if the cluster has no worker for this long. A restart of a worker takes less."""
+_TASK_CODE = "__import__('netsim.runner.dask_sweep').runner.dask_sweep.run_task(*arguments)"
+"""A task is text, because a Dask worker exits if it receives a function that it cannot import."""
 
 
-def run_on_dask(
-    address: str,
-    scenario: Scenario,
-    seeds: Iterable[int],
-    on_result: Callable[[int, dict[str, Any], bool], None],
-) -> None:
-    """Run all seeds on the workers of the Dask scheduler at `address`.
+@contextmanager
+def dask_engine(address: str, warn: Callable[[str], None]) -> Iterator[Engine]:
+    """Connect to the Dask scheduler at `address`. Leaving the block cancels all unfinished seeds.
 
-    `on_result` is called with the seed, its result, and True if the run was a rerun.
+    Whenever the cluster is left without workers, the engine's `count_slots` calls `warn`. After
+    `NO_WORKERS_SECONDS_MAX`, it raises `OperatorError`.
 
     Raises:
-        ModuleNotFoundError: The `dask` extra is not installed.
         OSError: The scheduler is unreachable.
     """
-    from distributed import Client, Future, as_completed
+    from distributed import Client
 
-    text, plugins = format_scenario(scenario), plugin_sources(scenario)
-    seed_list = list(seeds)
+    empty_since: float | None = None
+
+    def count_slots() -> int:
+        nonlocal empty_since
+        threads: int = sum(client.nthreads().values())
+        if threads:
+            empty_since = None
+        elif empty_since is None:
+            empty_since = time.monotonic()
+            warn(f"Waiting for a worker. Start one with: dask worker {address}")
+        elif time.monotonic() - empty_since > NO_WORKERS_SECONDS_MAX:
+            raise OperatorError(f"{address} has had no worker for {NO_WORKERS_SECONDS_MAX} s")
+        return threads
+
     with Client(address, timeout=CONNECT_TIMEOUT_SECONDS) as client:
-        tasks: dict[Any, tuple[int, bool]] = {}
+        # `pure=False` stops Dask from answering a task with the result of an equal one.
+        submit = client.get_executor(pure=False).submit
+        yield Engine(lambda *task: submit(eval, _TASK_CODE, {"arguments": task}), count_slots)
 
-        def submit(seed: int, *, is_rerun: bool) -> Future:
-            # `pure=False` stops Dask from reusing the first run's result for the rerun.
-            future = client.submit(run_seed, text, seed, plugins, pure=False, retries=RETRIES)
-            tasks[future.key] = (seed, is_rerun)
-            return future
 
-        # Submit reruns last, so that the results of new seeds arrive early.
-        futures = [submit(seed, is_rerun=False) for seed in seed_list]
-        futures += [submit(seed, is_rerun=True) for seed in seed_list if needs_rerun(seed)]
-        early_reruns: list[tuple[int, dict[str, Any]]] = []
-        done: set[int] = set()
-        for future in as_completed(futures):
-            seed, is_rerun = tasks[future.key]
-            if future.status == "finished":
-                result = future.result()
-            else:
-                result = worker_failure_result(
-                    seed, "died", f"failed on every worker: {future.exception()}"
-                )
-            if is_rerun and seed not in done:
-                early_reruns.append((seed, result))
-                continue
-            done.add(seed)
-            on_result(seed, result, is_rerun)
-        for seed, result in early_reruns:
-            on_result(seed, result, True)
+def run_task(request: bytes, seed: int, is_rerun: bool, timeout_s: int) -> dict[str, Any]:
+    """Call `run_isolated` in a thread of a Dask worker."""
+    from distributed import get_worker
+
+    # Dask cannot interrupt a thread. It marks the task when its client has left or died.
+    worker = get_worker()
+    task = worker.state.tasks[worker.get_current_task()]
+    return run_isolated(lambda: task.state == "cancelled", request, seed, is_rerun, timeout_s)

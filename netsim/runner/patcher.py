@@ -23,11 +23,10 @@ class Patcher:
 
     def patch(self, owner: Any, name: str, value: Any) -> None:
         """Replace an attribute of a module, or of the class or base class that defines it."""
-        owner = next(
-            candidate
-            for candidate in getattr(owner, "__mro__", (owner,))
-            if name in candidate.__dict__
-        )
+        owners = [each for each in getattr(owner, "__mro__", (owner,)) if name in vars(each)]
+        if not owners:
+            raise AttributeError(f"{getattr(owner, '__name__', owner)} has no attribute {name!r}")
+        owner = owners[0]
         self._originals.append((owner, name, owner.__dict__[name]))
         self._set(owner, name, value)
 

@@ -58,6 +58,7 @@ from netsim.runner.planted_group_bugs import GROUP_BUGS, GROUP_SCENARIO, search_
 from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_BUGS, LIFECYCLE_SCENARIOS
 from netsim.runner.planted_liveness_bugs import LIVENESS_BUGS, LIVENESS_SCENARIOS
 from netsim.runner.planted_rules import EXPECTED_RULES
+from netsim.runner.planted_table_bugs import TABLE_BUGS, TABLE_SCENARIOS
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
 from netsim.stress.stopping import STRATEGIES, StoppingRun
@@ -237,8 +238,8 @@ def _four_sided_dice(patcher: Patcher) -> None:
     def four_sided(seed: bytes, count: int, tag: str) -> tuple[int, ...]:
         return tuple((side + 2) // 2 for side in roll_dice(seed, count, tag))
 
-    def checker_four_sided(proof: bytes, serial: int, number: int) -> tuple[int, int]:
-        first, second = checker_roll(proof, serial, number)
+    def checker_four_sided(*roll: Any) -> tuple[int, int]:
+        first, second = checker_roll(*roll)
         return (first + 2) // 2, (second + 2) // 2
 
     patcher.patch(dice, "roll_dice", four_sided)
@@ -413,7 +414,7 @@ def _absent_shooter(patcher: Patcher) -> None:
 
 
 def _short_window_after_pause(patcher: Patcher) -> None:
-    patcher.patch(GameSession, "restart_timers", lambda *_args: None)
+    patcher.patch(GameSession, "restart_timers", lambda *_args, **_options: None)
 
 
 def _early_close(patcher: Patcher) -> None:
@@ -867,6 +868,7 @@ BUGS: tuple[Bug, ...] = (
         1,
     ),
     *LIFECYCLE_BUGS,
+    *TABLE_BUGS,
     *LIVENESS_BUGS,
     *GROUP_BUGS,
 )
@@ -903,7 +905,7 @@ _SCENARIO_TEXTS = {
     '[link]\nlatency = "uniform(20ms,60ms)"\n',
     "lossy": 'duration = "20s"\n[nodes]\ncount = 4\n[link]\nloss = 0.4\n'
     '[liveness]\nwithin = "120s"\n',
-    "small-bank": 'duration = "20s"\n[nodes]\ncount = 4\n[workload]\nbank = 300\n',
+    **TABLE_SCENARIOS,
     "behind-nat": 'tier = "node"\nduration = "1s"\n[nodes]\ncount = 4\n[workload]\nkind = "idle"\n'
     '[link]\ntransport = "udp"\nnat = ["none", "cone", "cone", "symmetric"]\n'
     '[liveness]\nrolls = 0\nwithin = "20s"\n',

@@ -64,7 +64,12 @@ _BUGS_BY_RULE = {
     "majority": ("approval-by-key",),
     "new-table": ("constant-nonce",),
     "one-table": ("list-never-grows", "slow-player-skipped"),
-    "payout": ("wrong-hardway-payout", "wrong-place-payout"),
+    "payout": (
+        "field-rule-ignored",
+        "wrong-hardway-payout",
+        "wrong-place-payout",
+        "wrong-sicbo-payout",
+    ),
     "rate-limit": ("no-spam-delay",),
     "reveal": ("early-reveal",),
     "stall": ("staller-unnamed",),

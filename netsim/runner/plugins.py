@@ -1,4 +1,4 @@
-"""Load a tester's own strategies, invariants and player behaviors from Python files.
+"""Load a tester's own strategies, invariants, player behaviors and counters from Python files.
 
 A scenario carries the source code of its plug-ins. Workers receive that code instead of a path, so
 they need no shared file system, and editing a file does not disturb a running sweep. The code is
@@ -28,8 +28,9 @@ from netsim.checkers.rules import RULES
 from netsim.cluster.players import Behavior
 from netsim.model.determinism import NondeterminismError
 from netsim.runner.patcher import Patcher
+from netsim.scenario.counters import COUNTERS, EventCounter
 from netsim.scenario.plugin_file import PluginError, PluginFile
-from netsim.scenario.schema import Scenario, ScenarioError, parse_scenario
+from netsim.scenario.schema import EVENTS, Scenario, ScenarioError, parse_scenario
 from netsim.scenario.toml_errors import format_error
 from netsim.tiers.registry import Registry
 from node.replica.mempool import AnyOperation
@@ -47,7 +48,7 @@ def attach_plugins(
 
     Raises:
         PluginError: A plug-in is missing or cannot be loaded.
-        ScenarioError: The scenario names an unknown strategy or behavior.
+        ScenarioError: The scenario names an unknown strategy, behavior or counter.
     """
     by_name = {plugin.name: plugin for plugin in (*scenario.plugins, *plugins)}
     for plugin in plugins:
@@ -118,18 +119,30 @@ def _load(plugin: PluginFile, registry: Registry, patcher: Patcher) -> None:
         with redirect_stdout(sys.stderr):
             code = compile(plugin.source, plugin.name, "exec", optimize=0)
             exec(code, vars(module))  # noqa: S102  (the tester asked for this file to be run)
-            if hasattr(module, "patch") and module.patch.__module__ == module.__name__:
+            is_used = hasattr(module, "patch") and module.patch.__module__ == module.__name__
+            if is_used:
                 module.patch(patcher)
     except _FAILURES as error:
         raise PluginError(f"cannot load the plug-in {_describe(error, plugin)}") from error
     for name, value in vars(module).items():
         is_own_class = isinstance(value, type) and value.__module__ == module.__name__
         if is_own_class and name == value.__name__ and not name.startswith("_"):
-            _register(value, plugin, registry)
+            is_used |= _register(value, plugin, registry)
+        elif isinstance(value, EventCounter):
+            if (
+                name in {*COUNTERS, *EVENTS}
+                or registry.counters.setdefault(name, value) is not value
+            ):
+                raise PluginError(f"{plugin}: the name {name} is taken; rename the counter")
+            value.count, is_used = 0, True
+    if not is_used:  # With a misspelled `patch`, every run would pass without the planted bug.
+        raise PluginError(
+            f"{plugin} defines no strategy, invariant, behavior, counter or function named patch"
+        )
 
 
-def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> None:
-    """Register a class as `kebab-case` if it is a strategy, an invariant or a behavior."""
+def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> bool:
+    """Register a strategy, invariant or behavior as `kebab-case`. Return False for any other."""
     name = _registered_name(kind.__name__)
     base: type[Any]
     entries: dict[str, type[Any]]
@@ -148,7 +161,7 @@ def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> None:
                 f"{plugin}: {kind.__name__} must inherit from Strategy, Invariant or Behavior, "
                 "or have a name that starts with an underscore"
             )
-        return
+        return False
     if name in entries or (base is Invariant and name in RULES):
         raise PluginError(f"{plugin}: the name {name} is taken; rename the class {kind.__name__}")
     hooks = [attribute for attribute in vars(base) if not attribute.startswith("_")]
@@ -161,6 +174,7 @@ def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> None:
     rule = name if base is Invariant else None
     guarded = {hook: _guard(kind, hook, plugin, rule) for hook in ("__init__", *hooks)}
     entries[name] = type(kind.__name__, (kind,), guarded)
+    return True
 
 
 def _guard(kind: type[Any], hook: str, plugin: PluginFile, rule: str | None) -> Callable[..., Any]:

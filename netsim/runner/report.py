@@ -1,5 +1,7 @@
-"""Read a saved run and write its HTML report, which `node.analysis.html_report` renders."""
+"""`netsim report`: read a saved run or sweep. `node.analysis.html_report` renders a run's page."""
 
+import json
+import os
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -8,20 +10,30 @@ import msgspec
 
 from netsim.checkers.rules import RULES
 from netsim.model.trace import read_events
-from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE, TRAFFIC_FILE
+from netsim.runner.artifacts import (
+    EVENTS_FILE,
+    RESULT_FILE,
+    SCENARIO_FILE,
+    TRAFFIC_FILE,
+    replay_command,
+)
+from netsim.runner.sweep_report import format_sweep
 from netsim.scenario import schema as s
 from netsim.scenario.replay_token import TOKEN_PATTERN
-from netsim.tiers.outcome import Outcome, Violation
+from netsim.tiers.outcome import FaultRecord, Outcome, Violation
 from node.analysis.event_log import MessageStatistics, TraceEvent
 from node.analysis.html_report import Period, Report, ShownViolation, TableReport, render_report
 from node.errors import OperatorError
 from node.storage.files import open_regular, write_file
 from node.system import limit_memory
+from node.views.wording import plural
 
 JSON_BYTES_MAX = 16 << 20
-"""Limit for reading a run's result or traffic, which has room for thousands of tables."""
+"""Limit for reading a result or a run's traffic, which has room for thousands of tables."""
 MEMORY_BYTES_MAX = 512 << 20
 """Limit on the memory for one report, which has room for about half a million blocks."""
+TABLES_MAX = 20
+"""Limit on the tables in one report, which share its limits on messages and events."""
 REPORT_FILE = "report.html"
 _VERDICT_TEXTS = {"ok": "PASSED", "violated": "VIOLATED", "unknown": "INCONCLUSIVE"}
 _COUNTER_LABELS = {
@@ -33,7 +45,49 @@ _COUNTER_LABELS = {
 
 
 class ReportError(Exception):
-    """The directory does not contain a saved run."""
+    """The path is not a saved run or sweep."""
+
+
+def report_on(path: Path) -> str:
+    """Return the report of a sweep, or write that of a run and return the path of its file.
+
+    `path` is the directory of either, or a sweep's `result.json` or `--json` output.
+
+    Raises:
+        ReportError: `path` is none of these, or `write_report` fails.
+    """
+    file = path / RESULT_FILE if path.is_dir() else path
+    try:
+        # Unlike msgspec, this detects the UTF-16 that `>` writes in Windows PowerShell.
+        result = json.loads(_read_json(file))
+    except OSError as error:
+        raise _wrong_path(f"cannot read {file}: {error.strerror or error}") from None
+    except (json.JSONDecodeError, UnicodeError, RecursionError):
+        raise _wrong_path(f"{file} is not JSON, or is incomplete") from None
+    except ValueError as error:
+        raise _wrong_path(str(error)) from None
+    match result:
+        case {"seeds": _}:
+            # Only the output of `--json` names its directory, relative to where the sweep ran.
+            saved = Path(str(result.get("run", "")))
+            directory = file.parent / saved
+            try:
+                return format_sweep(result, directory if os.path.isdir(directory) else saved)  # noqa: PTH112  (never raises)
+            except (OSError, ValueError) as error:
+                raise ReportError(
+                    f"{file} is damaged, or from another version of netsim: {error}"
+                ) from None
+        case _ if file != path:
+            return str(write_report(path))
+        case _:
+            raise _wrong_path(f"{file} is not the result of a sweep")
+
+
+def _wrong_path(reason: str) -> ReportError:
+    return ReportError(
+        f"{reason}; pass a directory that `netsim run` or `netsim sweep` saved, or the output of "
+        "`netsim sweep --json`"
+    )
 
 
 def write_report(directory: Path) -> Path:
@@ -74,7 +128,7 @@ def _write_report(directory: Path) -> Path:
 
 
 def _read_report(directory: Path) -> Report:
-    """Read the tables that have a violation, or else the first table."""
+    """Read the first tables that have a violation, or else the first table."""
     # The run may be someone else's, so the type of every value is checked.
     outcome = msgspec.json.decode(_read_json(directory / RESULT_FILE), type=Outcome)
     if not TOKEN_PATTERN.fullmatch(outcome.token):  # The report offers it as a shell command.
@@ -84,14 +138,16 @@ def _read_report(directory: Path) -> Report:
     traffic = msgspec.json.decode(
         _read_json(directory / TRAFFIC_FILE), type=dict[int, MessageStatistics]
     )
-    shown = [violation.table for violation in outcome.violations] or [min(traffic, default=0)]
+    violations, notes = outcome.violations[:TABLES_MAX], [outcome.note] if outcome.note else []
+    if omitted := len(outcome.violations[TABLES_MAX:]):
+        notes.append(f"Left out: {plural(omitted, 'later violation')}, which {RESULT_FILE} lists.")
+    shown = [violation.table for violation in violations] or [min(traffic, default=0)]
     traces: dict[int, list[TraceEvent]] = {table: [] for table in shown}
     for table, event in read_events(directory / EVENTS_FILE):
         if event.ms < 0:
             raise ValueError(f"{EVENTS_FILE} has an event at the negative time {event.ms}")
         if table in traces:
             traces[table].append(event)
-    options = "".join(f" --plugin {plugin.name}" for plugin in scenario.plugins)
     return Report(
         title=f"{outcome.name}, seed {outcome.seed}",
         description=scenario.description,
@@ -99,13 +155,15 @@ def _read_report(directory: Path) -> Report:
         verdict_text=_VERDICT_TEXTS[outcome.verdict],
         facts=list(_facts(scenario, outcome)),
         tables={
-            table: _table_report(scenario, table, events, traffic.get(table, MessageStatistics()))
+            table: _table_report(
+                scenario, outcome, table, events, traffic.get(table, MessageStatistics())
+            )
             for table, events in traces.items()
         },
-        violations=[_explain(violation, outcome) for violation in outcome.violations],
+        violations=[_explain(violation, outcome) for violation in violations],
         missing=[f"missing: {text}" for text in outcome.missing],
-        notes=[outcome.note] if outcome.note else [],
-        command=f"netsim replay {outcome.token}{options}",
+        notes=notes,
+        command=replay_command(outcome.token, outcome.seed, map(str, scenario.plugins), directory),
     )
 
 
@@ -125,20 +183,22 @@ def _explain(violation: Violation, outcome: Outcome) -> ShownViolation:
 
 
 def _table_report(
-    scenario: s.Scenario, table: int, events: Sequence[TraceEvent], traffic: MessageStatistics
+    scenario: s.Scenario,
+    outcome: Outcome,
+    table: int,
+    events: Sequence[TraceEvent],
+    traffic: MessageStatistics,
 ) -> TableReport:
+    records = [record for record in outcome.faults if record.table == table]
+    attackers = [record.nodes for record in records if record.index is None]
     return TableReport(
         names=[f"node {host}" for host in range(scenario.table_size + scenario.nodes.newcomers)],
         # The periods describe the faults in more detail than the trace does.
         events=[event for event in events if event.kind != "fault"],
         traffic=traffic,
-        periods=[
-            _fault_period(fault, scenario.table_size)
-            for fault in scenario.fault
-            if not fault.tables or table in fault.tables
-        ],
+        periods=[_fault_period(scenario, each) for each in records if each.index is not None],
         byzantine={
-            node: str(item.strategy)
+            node: f"{item.strategy}{'' if (node,) in attackers else ', never attacked'}"
             for item in scenario.byzantine
             if not item.tables or table in item.tables
             for node in item.nodes
@@ -146,17 +206,14 @@ def _table_report(
     )
 
 
-def _fault_period(fault: s.AnyFault, table_size: int) -> Period:
-    start_ms = fault.at.first_us // 1_000
-    duration_ms = 0 if isinstance(fault, s.Reset) else fault.duration.mean_us // 1_000
-    nodes = s.listed_nodes(fault)
-    return Period(
-        start_ms,
-        start_ms + duration_ms,
-        str(type(fault).__struct_config__.tag),
-        nodes if len(nodes) < table_size else (),
-        _describe_parameters(fault),
-    )
+def _fault_period(scenario: s.Scenario, record: FaultRecord) -> Period:
+    if not 0 <= record.start_ms <= record.end_ms:
+        raise ValueError(f"{RESULT_FILE} has a fault from {record.start_ms} to {record.end_ms} ms")
+    if record.index not in range(len(scenario.fault)):
+        raise ValueError(f"{RESULT_FILE} has the fault {record.index}, which {SCENARIO_FILE} lacks")
+    text = _describe_parameters(scenario.fault[record.index or 0])
+    nodes = record.nodes if len(record.nodes) < scenario.table_size else ()
+    return Period(record.start_ms, record.end_ms, record.kind, nodes, text)
 
 
 def _describe_parameters(fault: s.AnyFault) -> str:

@@ -163,6 +163,13 @@ def _fewer_byzantine_nodes(scenario: Scenario) -> Iterator[Scenario]:
         yield replace(scenario, byzantine=rest)
 
 
+def _fewer_guests(scenario: Scenario) -> Iterator[Scenario]:
+    guests = scenario.table.guests
+    for index in range(len(guests)):
+        rest = (*guests[:index], *guests[index + 1 :])
+        yield replace(scenario, table=replace(scenario.table, guests=rest))
+
+
 def _fewer_tables(scenario: Scenario) -> Iterator[Scenario]:
     if scenario.table_count > 1:
         nodes = replace(scenario.nodes, count=scenario.table_size, table_size=scenario.table_size)
@@ -237,6 +244,7 @@ def _shorter_durations(scenario: Scenario) -> Iterator[Scenario]:
 _SIMPLIFICATIONS = (
     _fewer_tables,
     _fewer_byzantine_nodes,
+    _fewer_guests,
     _fewer_nodes,
     _narrower_cheats,
     _simpler_network,

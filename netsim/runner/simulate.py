@@ -7,12 +7,13 @@ of real clocks, system randomness or threads during such a run raises an excepti
 import platform
 import subprocess
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from hashlib import blake2b
 from pathlib import Path
 from typing import assert_never
 
+from netsim.checkers.craps_reference import BONUS_RULES
 from netsim.checkers.house_edge import Sums, combine_sums
 from netsim.runner.parallel import (
     ParallelRunner,
@@ -21,9 +22,9 @@ from netsim.runner.parallel import (
 )
 from netsim.runner.plugins import activate_plugins, class_summaries, plugin_sources
 from netsim.scenario.replay_token import encode_scenario
-from netsim.scenario.resolve import resolve
+from netsim.scenario.resolve import Request, resolve_requests
 from netsim.scenario.schema import Scenario, format_scenario
-from netsim.tiers.outcome import Outcome, Run, RunResult, TableResult, Violation
+from netsim.tiers.outcome import FaultRecord, Outcome, Run, RunResult, TableResult, Violation
 from node.errors import OperatorError
 from node.system import IS_WINDOWS
 
@@ -68,7 +69,7 @@ def simulate(
     """
     check_platform(scenario)
     started = time.perf_counter()
-    resolved = resolve(scenario, seed)
+    resolved, requests = resolve_requests(scenario, seed)
     run = Run(scenario, resolved, seed, directory)
     match scenario.tier:
         case "core":
@@ -96,7 +97,7 @@ def simulate(
             )
         case _:
             assert_never(scenario.tier)
-    return _build_outcome(run, result, time.perf_counter() - started), run
+    return _build_outcome(run, requests, result, time.perf_counter() - started), run
 
 
 def _run_core_tier(
@@ -136,6 +137,7 @@ def merge_results(
     counters: dict[str, int] = {}
     violations: list[Violation] = []
     dice: list[Sums] = []
+    faults: list[FaultRecord] = []
     events = last_ms = 0
     done = True
     for result in tables:
@@ -145,6 +147,7 @@ def merge_results(
         if result.violation is not None:
             violations.append(result.violation)
         dice.append(result.dice)
+        faults += result.faults
         events += result.events
         last_ms = max(last_ms, result.now_ms)
         done = done and result.done
@@ -156,10 +159,17 @@ def merge_results(
         events=events,
         sim_seconds=last_ms / 1000,
         counters=counters,
+        faults=tuple(faults),
         missing=tuple(missing),
         done=done,
         dice=combine_sums(dice),
     )
+
+
+def unchecked_rules(scenario: Scenario) -> list[str]:
+    """Describe each house rule that a scenario sets, but that the reference model cannot check."""
+    names = (rule.partition("=")[0] for rule in scenario.table.rules)
+    return [f"a check of the bonus bet rule {name}" for name in names if name in BONUS_RULES]
 
 
 def _find_missing_coverage(scenario: Scenario, counters: Mapping[str, int]) -> list[str]:
@@ -169,16 +179,39 @@ def _find_missing_coverage(scenario: Scenario, counters: Mapping[str, int]) -> l
         for name, minimum in (
             ("bets_settled", scenario.expect.bets),
             ("rolls", scenario.expect.rolls),
+            ("guests", len(scenario.table.guests) * scenario.table_count),
         ):
             if counters.get(name, 0) < minimum:
                 missing.append(f"{counters.get(name, 0)} {name} of {minimum}")
     return missing
 
 
-def _build_outcome(run: Run, result: RunResult, wall_seconds: float) -> Outcome:
+def _find_unmet(requests: Iterable[Request], records: Sequence[FaultRecord]) -> Iterator[str]:
+    """Describe each entry that never happened at some table, or not to a node that it must."""
+    happened: dict[tuple[int, int | None], list[int]] = {}
+    for record in records:
+        happened.setdefault((record.table, record.index), []).extend(record.nodes)
+    tables: dict[str, list[int]] = {}
+    for request in requests:
+        found = [happened[key] for i in request.indexes if (key := (request.table, i)) in happened]
+        spared = [node for node in request.nodes if not any(node in nodes for nodes in found)]
+        if spared or not found:
+            where = f" on node {spared[0]}" if found else ""
+            tables.setdefault(request.name + where, []).append(request.table)
+    for name, (first, *others) in tables.items():
+        more = f" and {len(others)} more" if others else ""
+        yield f"{name} at table {first}{more}" if first or others else name
+
+
+def _build_outcome(
+    run: Run, requests: Sequence[Request], result: RunResult, wall_seconds: float
+) -> Outcome:
     # A violation ends a run early, so the coverage that it lacks says nothing about the scenario.
     missing = [] if result.violations else _find_missing_coverage(run.resolved, result.counters)
-    missing += result.missing
+    is_complete = result.done and not result.violations
+    due = [each for each in requests if is_complete and each.table in run.traces]
+    missing += _find_unmet((each for each in due if not each.is_optional), result.faults)
+    missing += [*result.missing, *unchecked_rules(run.scenario)]
     if not result.done:
         missing.append("the end of the run")
     summaries = class_summaries(run.scenario) if result.violations else {}
@@ -195,6 +228,8 @@ def _build_outcome(run: Run, result: RunResult, wall_seconds: float) -> Outcome:
         wall_seconds=wall_seconds,
         counters=result.counters,
         missing=tuple(missing),
+        skipped=tuple(_find_unmet((each for each in due if each.is_optional), result.faults)),
+        faults=tuple(sorted(result.faults, key=lambda record: record.start_ms)),
         note=result.note,
         dice=result.dice,
     )

@@ -1,20 +1,28 @@
 """Seed sweeps: run many seeds of one scenario on all cores, and aggregate the results.
 
-Each worker process runs one seed at a time, so a crash or hang can be attributed to its seed. Each
-worker has a different PYTHONHASHSEED, and one seed in twenty is repeated by a second worker. If the
-two digests differ, the sweep fails just as for a violation.
+`run_sweep` gives each seed to a thread of an `Engine`, on this machine or on a Dask cluster. The
+thread runs the seed in a worker process that has the same code as the sweep. Each worker runs one
+seed at a time, so a crash or hang can be attributed to its seed. One seed in twenty is repeated by
+a worker with a different PYTHONHASHSEED. If the two digests differ, the sweep fails just as for a
+violation.
 """
 
+import faulthandler
+import itertools
 import json
+import platform
+import re
 import sqlite3
 import sys
+import threading
 import time
-from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, ThreadPoolExecutor, wait
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, ClassVar
 
 from netsim.checkers.dice_fairness import chi_square, validate_dice
 from netsim.checkers.house_edge import (
@@ -25,17 +33,24 @@ from netsim.checkers.house_edge import (
     estimate_edge,
     validate_edges,
 )
-from netsim.runner.artifacts import DATABASE_FILE, RESULT_FILE, SCENARIO_FILE, clear_results
+from netsim.runner.artifacts import DATABASE_FILE, start_results
+from netsim.runner.fingerprint import fingerprint_code
 from netsim.runner.plugins import parse_with_sources, plugin_sources
-from netsim.runner.simulate import simulate
+from netsim.runner.simulate import simulate, unchecked_rules
 from netsim.runner.workers import POLL_SECONDS, Responses, Worker, write_response
 from netsim.scenario.plugin_file import PluginError
 from netsim.scenario.schema import Scenario, format_scenario
+from node.errors import OperatorError
 
 RERUN_EVERY = 20
 """Seeds that are multiples of this number are run twice, in different processes."""
 SEED_TIMEOUT_SECONDS = 300
 """A seed that runs longer than this counts as hung, which is a violation."""
+LISTED_MAX = 20
+"""Limit on the seeds per rule and on the missing events in a summary. The database has them all."""
+_VARYING = re.compile(r"^\d+| (?:at table|on node) \d.*")
+_KILLED = (-9, -15)
+"""Exit codes after SIGKILL and SIGTERM, which come from outside, as when a machine shuts down."""
 _WORKER_CODE = "from netsim.runner.sweep import run_worker; run_worker()"
 _SCHEMA = (
     "CREATE TABLE seed (seed INTEGER PRIMARY KEY, verdict TEXT, rule TEXT, text TEXT, digest TEXT,"
@@ -44,32 +59,36 @@ _SCHEMA = (
 )
 
 
-OnResult = Callable[[int, dict[str, Any], bool], None]
-"""Receives a seed, its result, and whether the run was a rerun."""
-
-
 def run_seed(text: str, seed: int, plugins: Mapping[str, str]) -> dict[str, Any]:
     """Run one seed of a scenario given as TOML, and return the outcome as a dict.
 
-    `plugins` holds the source code of each plug-in, by file name. Both the local engine and the
-    Dask engine call this in their workers.
+    `plugins` holds the source code of each plug-in, by file name.
     """
     try:
         outcome, _ = simulate(parse_with_sources(text, plugins), seed)
     except PluginError as error:  # For example, this worker lacks a module that one imports.
         return worker_failure_result(seed, "plugin", f"plugin: in a worker, {error}")
-    return outcome.to_dict()
+    return replace(outcome, faults=()).to_dict()  # A long sweep has no room for them.
 
 
 def run_worker() -> None:
-    """Main loop of a sweep worker, which prints one JSON result per seed.
+    """Main loop of a sweep worker, which answers each line of standard input with one of JSON.
 
-    The first line of standard input is a JSON list of the scenario and its plug-ins. Each further
-    line is a seed.
+    The first line is the request that `run_sweep` builds. Its answer lists how this installation
+    differs from that of the sweep. Each further line is a seed, and its answer is the result.
     """
-    text, plugins = json.loads(sys.stdin.readline())
+    text, plugins, expected = json.loads(sys.stdin.readline())
+    differences = [
+        f"{name} is {own} instead of {expected.get(name)}"
+        for name, own in fingerprint_code(plugins.values()).items()
+        if own != expected.get(name)
+    ]
+    write_response(json.dumps(differences).encode())
     for line in sys.stdin:
+        # This ends a hung seed even if the parent was killed.
+        faulthandler.dump_traceback_later(2 * SEED_TIMEOUT_SECONDS, exit=True)
         write_response(json.dumps(run_seed(text, int(line), plugins)).encode())
+        faulthandler.cancel_dump_traceback_later()
 
 
 @dataclass(slots=True)
@@ -82,6 +101,8 @@ class Sweep:
     results: dict[int, dict[str, Any]] = field(default_factory=dict)
     rerun_digests: dict[int, str] = field(default_factory=dict)
     """Digest of the second run of each seed that was run twice."""
+    is_interrupted: bool = False
+    """True if `run_sweep` has started and has not received all results, including reruns."""
 
     def add_result(self, seed: int, result: dict[str, Any], *, is_rerun: bool) -> None:
         """Store a seed's result. If a rerun crashed or hung, it replaces the first result."""
@@ -128,40 +149,68 @@ class Sweep:
         """The verdict of the whole sweep: "ok", "violated" or "unknown".
 
         It is "violated" if a seed violated a rule, a rerun differed, or the dice were biased. It is
-        "unknown" if the sweep is incomplete or lacks the coverage that the scenario expects.
+        "unknown" if the sweep is incomplete, lacks the coverage that the scenario expects, or has
+        no seed that is "ok", as when a required fault or attack never happened.
         """
         if self.results_with_verdict("violated") or self.mismatches or self.dice_alarm:
             return "violated"
+        is_complete = len(self.results) == self.planned and not self.is_interrupted
+        has_passed = is_complete and self.results_with_verdict("ok") and not self.unmet
+        return "ok" if has_passed else "unknown"
+
+    @property
+    def unmet(self) -> list[str]:
+        """The expected counters that no seed has reached, and the rules that none could check."""
         counters, expect = self.counters, self.scenario.expect
-        missing = [name for name in expect.counters if not counters.get(name)]
-        has_no_bets = expect.bets > 0 and not counters.get("bets_settled")
-        is_complete = len(self.results) == self.planned
-        return "unknown" if missing or has_no_bets or not is_complete else "ok"
+        names = {*expect.counters, *(["bets_settled"] if expect.bets else [])}
+        if self.scenario.table.guests:
+            names.add("guests")
+        unreached = [name for name in sorted(names) if not counters.get(name)]
+        return [*unreached, *unchecked_rules(self.scenario)]
+
+    def _group_failures(self) -> dict[str, Any]:
+        """Group the violated seeds by rule, and list the shortest runs of each."""
+        rules: dict[str, dict[str, Any]] = {}
+        failures = []
+        for result in self.results_with_verdict("violated"):
+            first = result["violations"][0]
+            explanation = result.get("explanations", {}).get(first["rule"], "")
+            rule = rules.setdefault(first["rule"], {"count": 0, "explanation": explanation})
+            rule["count"] += 1
+            if rule["count"] <= LISTED_MAX:
+                failures.append({"seed": result["seed"], "token": result["token"], **first})
+        return {"rules": rules, "failures": failures}
+
+    def _group_seeds(self, key: str) -> list[dict[str, Any]]:
+        """Count the seeds that list each text under `key`, with one example; most common first."""
+        groups: dict[str, dict[str, Any]] = {}
+        for seed, result in sorted(self.results.items()):
+            # Texts that differ only in their counts, tables or nodes are one group.
+            texts = {_VARYING.sub("", text): text for text in result.get(key, ())}
+            for pattern, text in texts.items():
+                example = {"seed": seed, "token": result["token"], "text": text}
+                groups.setdefault(pattern, {"count": 0, **example})["count"] += 1
+        return sorted(groups.values(), key=lambda group: -group["count"])[:LISTED_MAX]
 
     def to_dict(self) -> dict[str, Any]:
         """Return a JSON-serializable summary of the sweep."""
         seconds = time.perf_counter() - self.started
         simulated = sum(result["sim_seconds"] for result in self.results.values())
-        failures = [
-            {
-                "seed": result["seed"],
-                "token": result["token"],
-                "rule": result["violations"][0]["rule"],
-                "text": result["violations"][0]["text"],
-                "at_ms": result["violations"][0]["at_ms"],
-            }
-            for result in self.results_with_verdict("violated")
-        ]
         return {
             "name": self.scenario.name,
             "verdict": self.verdict,
+            "plugins": [plugin.name for plugin in self.scenario.plugins],
+            "planned": self.planned,
             "seeds": len(self.results),
             "ok": len(self.results_with_verdict("ok")),
-            "violated": len(failures),
+            "violated": len(self.results_with_verdict("violated")),
             "unknown": len(self.results_with_verdict("unknown")),
             "run_twice": len(self.rerun_digests),
             "mismatches": self.mismatches,
-            "failures": failures,
+            **self._group_failures(),
+            "missing": self._group_seeds("missing"),
+            "skipped": self._group_seeds("skipped"),
+            "unmet": self.unmet,
             "events": sum(result["events"] for result in self.results.values()),
             "sim_seconds": round(simulated, 1),
             "wall_seconds": round(seconds, 1),
@@ -200,11 +249,6 @@ def _dice_to_dict(counts: Mapping[str, Sequence[int]]) -> dict[str, Any]:
     }
 
 
-def needs_rerun(seed: int) -> bool:
-    """Return True if the seed is run a second time to check determinism."""
-    return seed % RERUN_EVERY == 0
-
-
 def worker_failure_result(seed: int, rule: str, text: str) -> dict[str, Any]:
     """Return a substitute result for a seed whose worker crashed, hung or could not run it."""
     return {
@@ -215,114 +259,177 @@ def worker_failure_result(seed: int, rule: str, text: str) -> dict[str, Any]:
 
 
 class _SeedWorker(Worker):
-    """A worker process and the seed that it is currently running."""
+    """A worker process that runs either the first runs or the reruns of one sweep."""
 
-    def __init__(self, number: int, request: bytes, responses: Responses[Self]) -> None:
-        super().__init__(_WORKER_CODE, number, request, responses)
-        self.seed: int | None = None
-        self.is_rerun = False
-        self.elapsed_seconds = 0.0
+    _numbers = itertools.count(step=2)
+    _idle: ClassVar[list["_SeedWorker"]] = []
+    _idle_lock = threading.Lock()
 
-    def assign(self, seed: int, *, is_rerun: bool) -> None:
-        """Send the worker a seed to run, and start timing it."""
-        self.seed, self.is_rerun, self.elapsed_seconds = seed, is_rerun, 0.0
-        self.send(b"%d" % seed)
-
-
-class LocalEngine:
-    """Runs the seeds of a sweep in worker processes on this machine."""
-
-    def __init__(self, scenario: Scenario, jobs: int) -> None:
-        """Prepare to run up to `jobs` seeds at a time."""
-        self._request = json.dumps([format_scenario(scenario), plugin_sources(scenario)]).encode()
-        self._jobs = jobs
-        self._workers_started = 0
-        self._workers: list[_SeedWorker] = []
+    def __init__(self, request: bytes, *, is_rerun: bool) -> None:
+        self.request, self.is_rerun = request, is_rerun
         self._responses: Responses[_SeedWorker] = Responses()
-        # Pending reruns: the seed, and the number of the worker that ran it first.
-        self._reruns: deque[tuple[int, int]] = deque()
+        self.is_verified = False
+        # Only reruns get odd numbers, so the two runs of a seed never share a hash seed.
+        super().__init__(_WORKER_CODE, next(self._numbers) + is_rerun, request, self._responses)
 
-    def run(
-        self,
-        seeds: Iterable[int],
-        on_result: OnResult,
-        deadline: float | None = None,
-        on_tick: Callable[[], None] = lambda: None,
-    ) -> None:
-        """Run the seeds, and report each result as it arrives.
+    @classmethod
+    def acquire(cls, request: bytes, *, is_rerun: bool) -> "_SeedWorker":
+        """Return an idle worker for this kind of run, or a new one."""
+        cls.stop_idle(keep=request)
+        with cls._idle_lock:
+            for worker in cls._idle:
+                if (worker.request, worker.is_rerun) == (request, is_rerun):
+                    cls._idle.remove(worker)
+                    return worker
+        return cls(request, is_rerun=is_rerun)
 
-        Args:
-            seeds: The seeds to run.
-            on_result: Called with the seed, its result, and True if the run was a rerun.
-            deadline: No new seed starts after this `time.perf_counter` value.
-            on_tick: Called at least once per second.
-        """
-        waiting = deque(seeds)
-        try:
-            # Even with one job, a second worker is needed for reruns.
-            for _ in range(max(self._jobs, 2)):
-                self._start_worker()
-            while True:
-                if deadline is not None and time.perf_counter() > deadline:
-                    waiting.clear()
-                self._assign_seeds(waiting)
-                if not any(worker.seed is not None for worker in self._workers):
-                    return
-                self._collect(on_result)
-                on_tick()
-        finally:
-            for worker in self._workers:
+    @classmethod
+    def stop_idle(cls, keep: bytes = b"") -> None:
+        """Stop the idle workers of this process, except those that have the request `keep`."""
+        with cls._idle_lock:
+            for worker in [each for each in cls._idle if each.request != keep]:
+                cls._idle.remove(worker)
                 worker.stop()
 
-    def _start_worker(self) -> None:
-        worker = _SeedWorker(self._workers_started, self._request, self._responses)
-        self._workers_started += 1
-        self._workers.append(worker)
+    def run(self, seed: int, timeout_s: int, is_cancelled: Callable[[], bool]) -> dict[str, Any]:
+        """Return the seed's result and become idle. After an exception, the caller must `stop`.
 
-    def _assign_seeds(self, waiting: deque[int]) -> None:
-        for worker in self._workers:
-            busy = sum(other.seed is not None for other in self._workers)
-            if worker.seed is not None or busy >= self._jobs:
-                continue
-            rerun = next((other for other in self._reruns if other[1] != worker.number), None)
-            if rerun is not None:
-                self._reruns.remove(rerun)
-                worker.assign(rerun[0], is_rerun=True)
-            elif waiting:
-                worker.assign(waiting.popleft(), is_rerun=False)
+        Raises:
+            EOFError: The process has ended.
+            TimeoutError: It has not answered within `timeout_s`.
+            CancelledError, OperatorError: See `run_isolated`.
+        """
+        if not self.is_verified and (differences := self._receive(timeout_s, is_cancelled)):
+            raise OperatorError(
+                f"the code on {platform.node()} differs from the code that started the sweep: "
+                f"{', '.join(differences)}. Use the same files and versions on every worker"
+            )
+        self.is_verified = True
+        self.send(b"%d" % seed)
+        result: dict[str, Any] = self._receive(timeout_s, is_cancelled)
+        with self._idle_lock:
+            self._idle.append(self)
+        return result
 
-    def _collect(self, on_result: OnResult) -> None:
-        started = time.perf_counter()
-        lines = self._responses.receive()
-        # If the wait took longer than its limit, the sweep was suspended. That must not make its
-        # workers appear hung.
-        waited_seconds = min(time.perf_counter() - started, POLL_SECONDS)
-        for worker, line in lines:
-            seed = worker.seed
-            if worker not in self._workers:  # It has been replaced.
-                continue
-            if line is None:
-                self._replace_worker(worker, "a worker process died", on_result)
-            elif seed is not None:
-                worker.seed = None
-                on_result(seed, json.loads(line), worker.is_rerun)
-                if not worker.is_rerun and needs_rerun(seed):
-                    self._reruns.append((seed, worker.number))
-        for worker in [other for other in self._workers if other.seed is not None]:
-            worker.elapsed_seconds += waited_seconds
-            if worker.elapsed_seconds > SEED_TIMEOUT_SECONDS:
-                self._replace_worker(
-                    worker, f"the seed did not finish within {SEED_TIMEOUT_SECONDS} s", on_result
-                )
+    def _receive(self, timeout_s: int, is_cancelled: Callable[[], bool]) -> Any:  # noqa: ANN401  (JSON)
+        # Waits are counted instead of timed, so that a suspended sweep finds no worker hung.
+        for _ in range(round(timeout_s / POLL_SECONDS)):
+            if is_cancelled():
+                raise CancelledError
+            if lines := [line for _, line in self._responses.receive()]:
+                if lines[-1] is None:
+                    raise EOFError
+                return json.loads(lines[-1])
+        raise TimeoutError
 
-    def _replace_worker(self, worker: _SeedWorker, reason: str, on_result: OnResult) -> None:
-        self._workers.remove(worker)
-        code = worker.stop()
-        if worker.seed is not None:
-            rule = "died" if "died" in reason else "hung"
-            text = f"{reason} (exit {code})"
-            on_result(worker.seed, worker_failure_result(worker.seed, rule, text), worker.is_rerun)
-        self._start_worker()
+
+def run_isolated(
+    is_cancelled: Callable[[], bool], request: bytes, seed: int, is_rerun: bool, timeout_s: int
+) -> dict[str, Any]:
+    """Run a seed in a worker process, and return its result. Any thread may call this.
+
+    A seed violates the rule `hung` if it takes longer than `timeout_s`, and `died` if its worker
+    exits. Only if the worker was killed from outside does the seed get a second attempt.
+
+    Raises:
+        CancelledError: `is_cancelled`, which is called every second, returned True.
+        OperatorError: The worker cannot start, or its code differs from that of the sweep.
+    """
+    worker = _SeedWorker.acquire(request, is_rerun=is_rerun)
+    may_retry = True
+    while True:
+        try:
+            return worker.run(seed, timeout_s, is_cancelled)
+        except (EOFError, TimeoutError, CancelledError, OperatorError) as error:
+            code = worker.stop()
+            if isinstance(error, TimeoutError):
+                text = f"the seed did not finish within {timeout_s} s"
+                return worker_failure_result(seed, "hung", text)
+            if not isinstance(error, EOFError):
+                raise
+        if code not in _KILLED and not worker.is_verified:
+            raise OperatorError(f"a worker process on {platform.node()} cannot start (exit {code})")
+        if code not in _KILLED or not may_retry:
+            return worker_failure_result(seed, "died", f"a worker process died (exit {code})")
+        worker, may_retry = _SeedWorker(request, is_rerun=is_rerun), False
+
+
+@dataclass(frozen=True, slots=True)
+class Engine:
+    """The threads that run the seeds of a sweep."""
+
+    submit: Callable[[bytes, int, bool, int], Future[dict[str, Any]]]
+    """Calls `run_isolated` in a thread, with these as its last arguments."""
+    count_slots: Callable[[], int]
+    """Returns how many seeds can run at a time now."""
+
+
+@contextmanager
+def local_engine(jobs: int) -> Iterator[Engine]:
+    """Run up to `jobs` seeds at a time on this machine. Leaving the block stops all workers."""
+    cancelled, threads = threading.Event(), ThreadPoolExecutor(jobs)
+    try:
+        yield Engine(partial(threads.submit, partial(run_isolated, cancelled.is_set)), lambda: jobs)
+    finally:
+        cancelled.set()
+        threads.shutdown()
+        _SeedWorker.stop_idle()
+
+
+def run_sweep(
+    sweep: Sweep,
+    seeds: Iterable[int],
+    engine: Engine,
+    seconds: float | None = None,
+    on_progress: Callable[[list[dict[str, Any]]], None] = lambda _results: None,
+) -> None:
+    """Run the seeds, and add each result to `sweep` as it arrives.
+
+    Args:
+        sweep: Supplies the scenario and receives the results.
+        seeds: The seeds to run.
+        engine: Where to run them.
+        seconds: No new seed starts after this time. The sweep then plans only those that started.
+        on_progress: Called at least once per second with the results that are new in `sweep`.
+
+    Raises:
+        OperatorError: A worker has different code, or the engine could not run a seed.
+    """
+    plugins = plugin_sources(sweep.scenario)
+    fields = format_scenario(sweep.scenario), plugins, fingerprint_code(plugins.values())
+    request = json.dumps(fields).encode()
+    waiting = iter(seeds)
+    next_seed = next(waiting, None)
+    running: dict[Future[dict[str, Any]], tuple[int, bool]] = {}
+
+    def submit(seed: int, *, is_rerun: bool) -> None:
+        running[engine.submit(request, seed, is_rerun, SEED_TIMEOUT_SECONDS)] = seed, is_rerun
+
+    sweep.is_interrupted = True
+    while running or next_seed is not None:
+        slots = engine.count_slots()
+        if seconds is not None and time.perf_counter() - sweep.started > seconds:
+            next_seed = None
+        while next_seed is not None and len(running) < slots:
+            submit(next_seed, is_rerun=False)
+            next_seed = next(waiting, None)
+        new_results = []
+        # With no future at all, `wait` would return at once.
+        for future in wait(running or [Future()], POLL_SECONDS, FIRST_COMPLETED).done:
+            seed, is_rerun = running.pop(future)
+            if future.cancelled():
+                raise OperatorError(f"the scheduler has cancelled seed {seed}, or is gone")
+            if error := future.exception():
+                raise OperatorError(f"a worker cannot run seed {seed}: {error}")
+            sweep.add_result(seed, result := future.result(), is_rerun=is_rerun)
+            if sweep.results[seed] is result:
+                new_results.append(result)
+            if not is_rerun and result["digest"] and seed % RERUN_EVERY == 0:
+                submit(seed, is_rerun=True)
+        on_progress(new_results)
+    sweep.is_interrupted = False
+    if seconds is not None:
+        sweep.planned = len(sweep.results)
 
 
 def parse_seeds(text: str) -> range:
@@ -343,9 +450,7 @@ def parse_seeds(text: str) -> range:
 def save_sweep(root: Path, sweep: Sweep, seeds: Sequence[int]) -> Path:
     """Save a sweep's scenario and results in a directory under `root`, and return its path."""
     directory = root / f"sweep-{sweep.scenario.name}-{seeds[0]}-{seeds[-1]}"
-    clear_results(directory)
-    (directory / SCENARIO_FILE).write_bytes(format_scenario(sweep.scenario).encode())
-    (directory / RESULT_FILE).write_bytes(json.dumps(sweep.to_dict(), indent=1).encode())
+    start_results(directory, sweep.scenario, sweep.to_dict())
     with closing(sqlite3.connect(directory / DATABASE_FILE)) as db, db:
         for statement in _SCHEMA:
             db.execute(statement)

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import threading
 from contextlib import suppress
+from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import Generic, Self, TypeVar
 
@@ -60,12 +61,14 @@ class Worker:
 
         The worker's PYTHONHASHSEED is `number + 1`. Its output goes to `responses`.
         """
-        self.number = number
+        # The worker must import this copy of the code, even if another one is installed.
+        paths = filter(None, (str(Path(__file__).parents[2]), os.environ.get("PYTHONPATH")))
+        variables = {"PYTHONHASHSEED": str(number + 1), "PYTHONPATH": os.pathsep.join(paths)}
         self._process = subprocess.Popen(  # noqa: S603  (our own interpreter and code)
             [sys.executable, "-P", "-c", code],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            env={**os.environ, "PYTHONHASHSEED": str(number + 1)},
+            env={**os.environ, **variables},
             **OWN_PROCESS_GROUP,
         )
         # Each worker needs a thread, because `select` does not accept pipes on Windows.

@@ -1,6 +1,6 @@
 """The coverage counters, which count what happened during a run."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 COUNTERS: Mapping[str, str] = {
     "bets_settled": "Bets that a roll decided.",
@@ -18,6 +18,10 @@ COUNTERS: Mapping[str, str] = {
     "reveals_requested": "Requests for missing shares of a roll.",
     "blocks_fetched": "Requests for missing blocks.",
     "joins": "New members whose admission was requested.",
+    "guests": "Guests who had at least one action finalized.",
+    "guest_bets": "Bets of guests that the table accepted.",
+    "guest_rolls": "Rolls that a guest called as the shooter.",
+    "guest_outages": "Turns that guests missed because their host was down, paused or faulty.",
     "departures": "Members who left.",
     "records_lost": "Stored records that disk faults destroyed.",
     "disk_errors": "Faults of kind `full` that began.",
@@ -57,4 +61,35 @@ COUNTERS: Mapping[str, str] = {
     "relay_rate_drops": "Messages that relays dropped because of their rate limit.",
     "relay_disconnects": "Connections that relays closed or silenced.",
 }
-"""The description of each counter that a scenario can require in `expect.counters`."""
+"""The description of each built-in counter. A scenario can require it in `expect.counters`."""
+
+
+class EventCounter:
+    """A plug-in's own coverage counter. Assign it to a global variable, which gives it its name.
+
+    Attributes:
+        count: The number of events so far. None until the plug-in has been loaded.
+        on_add: Set by the simulator, to start the faults that wait for these events.
+    """
+
+    count: int | None = None
+    on_add: Callable[[int], None] | None = None
+
+    def add(self, count: int = 1) -> None:
+        """Count events. A bool counts as 1 or 0.
+
+        Raises:
+            ValueError: The count is not a whole number of at least 0, or the counter has no name.
+        """
+        if self.count is None:
+            raise ValueError("an EventCounter must be a global variable, and counts only in a run")
+        if type(count) not in {int, bool} or count < 0:
+            raise ValueError(f"cannot count {count!r:.80} events; pass a whole number from 0")
+        self.count += count
+        if self.on_add is not None:
+            self.on_add(count)
+
+
+def never_reached(counters: Mapping[str, int]) -> list[str]:
+    """Return the sorted names of the plug-ins' counters that are zero in a run or a sweep."""
+    return sorted(name for name, count in counters.items() if not count and name not in COUNTERS)

@@ -6,6 +6,7 @@ depend on the draws for another.
 
 import random
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import TypeVar
 
@@ -40,19 +41,49 @@ Adding one of these kinds to a scenario does not change what a seed draws for th
 """
 
 Item = TypeVar("Item")
+Kind = TypeVar("Kind", bound=s.Fault)
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """What one `[[fault]]` or `[[byzantine]]` entry asks for at one table.
+
+    Attributes:
+        name: Names the entry to the tester, by its position in the file, counted from 1.
+        table: The index of the table.
+        nodes: The nodes that it must happen to: those that a fault lists, or the attackers.
+        is_optional: True if the seed was free to leave it out, so that the verdict ignores it.
+        indexes: The positions of its repetitions in the resolved scenario; None for an attack.
+    """
+
+    name: str
+    table: int
+    nodes: Sequence[int]
+    is_optional: bool
+    indexes: list[int | None] = field(default_factory=list)
 
 
 def resolve(scenario: s.Scenario, seed: int) -> s.Scenario:
     """Return the scenario with all random choices made for `seed`.
 
-    In the result, each fault occurs exactly once, at a fixed time and on fixed nodes.
+    In the result, each fault occurs exactly once, at a fixed time or event, and on fixed nodes or
+    on a role.
     """
-    scenario = _apply_swarm(scenario, seed)
-    faults: list[s.AnyFault] = []
+    return resolve_requests(scenario, seed)[0]
+
+
+def resolve_requests(written: s.Scenario, seed: int) -> tuple[s.Scenario, list[Request]]:
+    """Return the result of `resolve`, and what each entry that the seed has kept asks for."""
+    scenario = _apply_swarm(written, seed)
+    kept = {type(fault) for fault in scenario.fault}
+    numbers = [number for number, fault in enumerate(written.fault, 1) if type(fault) in kept]
+    is_optional = bool(written.swarm.omit_fault)
+    faults: list[tuple[s.AnyFault, Request]] = []
     byzantine: list[s.Byzantine] = []
+    requests: list[Request] = []
     for table in range(scenario.table_count):
         rng = random.Random(f"damage {seed} {table}")
-        adversaries = _choose_byzantine(scenario, table, rng)
+        adversaries = _choose_byzantine(scenario, table, rng, requests)
         byzantine += adversaries
         attackers = [entry.nodes[0] for entry in adversaries]
         pool = _choose_faulty_hosts(scenario, attackers, rng)
@@ -66,23 +97,29 @@ def resolve(scenario: s.Scenario, seed: int) -> s.Scenario:
                 candidates = pool
             elif fault.spares_byzantine:
                 candidates = honest
-            faults += _resolve_repetitions(
-                scenario, replace(fault, tables=(table,)), fault_rng, candidates
-            )
+            name = f"fault {numbers[index]} ({fault.tag})"
+            nodes = () if getattr(fault, "swizzle", False) else s.listed_nodes(fault)
+            requests.append(request := Request(name, table, nodes, is_optional))
+            at_table = replace(fault, tables=(table,))
+            repetitions = _resolve_repetitions(scenario, at_table, fault_rng, candidates)
+            faults += ((repetition, request) for repetition in repetitions)
     # Drop the parts of a shifting partition or a swizzled clog that would start after the end.
-    faults = [fault for fault in faults if fault.at.first_us <= scenario.duration.us]
-    faults.sort(key=lambda fault: (fault.at.first_us, fault.tables))
+    faults = [pair for pair in faults if pair[0].at.first_us <= scenario.duration.us]
+    faults = sorted(faults, key=lambda pair: (pair[0].at.first_us, pair[0].tables))[: s.FAULTS_MAX]
+    for index, (_, request) in enumerate(faults):
+        request.indexes.append(index)
     liveness = scenario.liveness
     if liveness.cheaters == "random":
         cheaters = random.Random(f"cheaters {seed}").choice(("continue", "silent"))
         liveness = replace(liveness, cheaters=cheaters)
-    return replace(
+    resolved = replace(
         scenario,
         liveness=liveness,
-        fault=tuple(faults[: s.FAULTS_MAX]),
+        fault=tuple(fault for fault, _ in faults),
         byzantine=tuple(byzantine),
         swarm=s.SwarmSection(),
     )
+    return resolved, requests
 
 
 def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
@@ -119,12 +156,14 @@ def _draw_link_settings(
     return replace(link, **settings)
 
 
-def _choose_byzantine(scenario: s.Scenario, table: int, rng: random.Random) -> list[s.Byzantine]:
-    """Return one entry for each Byzantine host of a table."""
+def _choose_byzantine(
+    scenario: s.Scenario, table: int, rng: random.Random, requests: list[Request]
+) -> list[s.Byzantine]:
+    """Return one entry for each Byzantine host of a table, and add to `requests`."""
     n = scenario.table_size
     assigned: dict[int, None] = {}
     entries: list[s.Byzantine] = []
-    for entry in scenario.byzantine:
+    for number, entry in enumerate(scenario.byzantine, 1):
         if entry.tables and table not in entry.tables:
             continue
         free = [node for node in range(n) if node not in assigned]
@@ -133,10 +172,15 @@ def _choose_byzantine(scenario: s.Scenario, table: int, rng: random.Random) -> l
         )
         assigned.update(dict.fromkeys(nodes))
         strategies = entry.strategy if isinstance(entry.strategy, tuple) else (entry.strategy,)
+        drawn = [rng.choice(strategies) for _ in nodes]
         entries += [
-            s.Byzantine(strategy=rng.choice(strategies), nodes=(node,), tables=(table,))
-            for node in nodes
+            s.Byzantine(strategy=strategy, nodes=(node,), tables=(table,))
+            for node, strategy in zip(nodes, drawn, strict=True)
         ]
+        name = f"attack {number} ({', '.join(dict.fromkeys(drawn or strategies))})"
+        swarm = scenario.swarm
+        is_optional = len(strategies) > 1 or bool(swarm.omit_fault or swarm.omit_byzantine)
+        requests.append(Request(name, table, nodes, is_optional, [None] if nodes else []))
     return entries
 
 
@@ -182,11 +226,12 @@ def _resolve_occurrence(
 ) -> Iterator[s.AnyFault]:
     at_us -= at_us % 1_000
     duration = _draw_constant(fault.duration, rng)
-    length_us = duration.mean_us
     resolved = replace(fault, at=Window(at_us, at_us), duration=duration, every=None, until=None)
+    if fault.on:
+        resolved = replace(resolved, after=_draw_constant(fault.after, rng))
     n = scenario.table_size
     if isinstance(resolved, s.Partition):
-        yield from _resolve_partition(resolved, n, at_us, length_us, rng)
+        yield from _resolve_partition(resolved, n, rng)
         return
     nodes: s.Nodes | None = getattr(resolved, "nodes", None)
     if nodes == "all":
@@ -196,9 +241,10 @@ def _resolve_occurrence(
             return
         resolved = msgspec.structs.replace(resolved, nodes=(rng.choice(candidates),))
     if isinstance(resolved, s.Crash) and resolved.effects < 0:
-        resolved = replace(resolved, effects=rng.randrange(CRASH_EFFECTS_MAX))
+        is_exact = fault.on or (fault.every is None and fault.at.first_us == fault.at.last_us)
+        resolved = replace(resolved, effects=0 if is_exact else rng.randrange(CRASH_EFFECTS_MAX))
     if isinstance(resolved, s.Clog) and resolved.swizzle:
-        yield from _resolve_swizzle(resolved, n, at_us, length_us, rng)
+        yield from _resolve_swizzle(resolved, n, rng)
         return
     if isinstance(resolved, s.Cheat) and resolved.peers in {"one", "some"}:
         resolved = replace(resolved, peers=_draw_items(resolved.peers, candidates, rng))
@@ -213,8 +259,20 @@ def _resolve_occurrence(
 
 def _draw_constant(distribution: DurationDistribution, rng: random.Random) -> DurationDistribution:
     """Draw a duration in whole milliseconds, and return the distribution that always yields it."""
-    length_us = min(max(distribution.draw(rng), 0), DURATION_US_MAX)
+    return _constant(min(max(distribution.draw(rng), 0), DURATION_US_MAX))
+
+
+def _constant(length_us: int) -> DurationDistribution:
     return DurationDistribution(str(Duration(length_us - length_us % 1_000)))
+
+
+def _part_of(fault: Kind, offset_us: int, length_us: int) -> Kind:
+    """Return a resolved fault with another duration, and a start that is `offset_us` later."""
+    fault = replace(fault, duration=_constant(length_us))
+    if fault.on:
+        return replace(fault, after=_constant(fault.after.mean_us + offset_us))
+    start_us = fault.at.first_us + offset_us - offset_us % 1_000
+    return replace(fault, at=Window(start_us, start_us))
 
 
 def _draw_items(amount: object, items: Sequence[Item], rng: random.Random) -> tuple[Item, ...]:
@@ -224,27 +282,15 @@ def _draw_items(amount: object, items: Sequence[Item], rng: random.Random) -> tu
     return tuple(item for item in items if item in chosen)
 
 
-def _resolve_partition(
-    fault: s.Partition, n: int, at_us: int, length_us: int, rng: random.Random
-) -> Iterator[s.AnyFault]:
+def _resolve_partition(fault: s.Partition, n: int, rng: random.Random) -> Iterator[s.AnyFault]:
     """Yield a partition with concrete groups and times, or several in a row if `shifts` is set."""
-    parts = fault.shifts + 1
+    parts, length_us = fault.shifts + 1, fault.duration.mean_us
     for part in range(parts):
         groups = fault.groups
-        if not groups or part:
+        if not (groups or fault.nodes) or part:
             groups = _split_hosts(fault.split, n, rng)
-        begin_us = at_us + length_us * part // parts
-        begin_us -= begin_us % 1_000
-        yield replace(
-            fault,
-            at=Window(begin_us, begin_us),
-            duration=DurationDistribution(
-                str(Duration(length_us // parts - length_us // parts % 1_000))
-            ),
-            groups=groups,
-            split="random",
-            shifts=0,
-        )
+        timed = _part_of(fault, length_us * part // parts, length_us // parts)
+        yield replace(timed, groups=groups, split="random", shifts=0)
 
 
 def _split_hosts(mode: str, n: int, rng: random.Random) -> tuple[tuple[int, ...], ...]:
@@ -265,20 +311,12 @@ def _split_hosts(mode: str, n: int, rng: random.Random) -> tuple[tuple[int, ...]
     return tuple(group for group in groups if group)
 
 
-def _resolve_swizzle(
-    fault: s.Clog, n: int, at_us: int, length_us: int, rng: random.Random
-) -> Iterator[s.AnyFault]:
+def _resolve_swizzle(fault: s.Clog, n: int, rng: random.Random) -> Iterator[s.AnyFault]:
     """Yield traffic delays for random nodes, which start in one order and end in another."""
+    length_us = fault.duration.mean_us
     nodes = rng.sample(range(n), rng.randrange(1, n + 1))
     offsets_us = sorted(rng.randrange(length_us // 2 + 1) for _ in nodes)
     for node, offset_us in zip(nodes, offsets_us, strict=True):
         end_us = length_us // 2 + rng.randrange(length_us // 2 + 1)
-        start_us = at_us + offset_us - offset_us % 1_000
-        duration_us = max(end_us - offset_us, 1_000)
-        yield replace(
-            fault,
-            at=Window(start_us, start_us),
-            duration=DurationDistribution(str(Duration(duration_us - duration_us % 1_000))),
-            nodes=(node,),
-            swizzle=False,
-        )
+        timed = _part_of(fault, offset_us, max(end_us - offset_us, 1_000))
+        yield replace(timed, nodes=(node,), swizzle=False)

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from hashlib import blake2b
 from importlib import resources
 from pathlib import Path
-from typing import Annotated, Any, ClassVar, Literal, TypeAlias
+from typing import Annotated, Any, ClassVar, Literal, TypeAlias, get_args
 
 import msgspec
 
@@ -26,9 +26,11 @@ from netsim.model.distributions import (
 )
 from netsim.model.nat import NatKind
 from netsim.model.topology import CITIES
-from netsim.scenario.counters import COUNTERS
 from netsim.scenario.plugin_file import PluginFile
 from netsim.scenario.toml_errors import explain_validation_error, format_error
+from node.errors import OperatorError
+from node.game.params import GameParams, validate_params
+from node.settings.table_rules import change_params
 from node.storage.toml import parse_toml
 from transport.broker.session import BROKERS_MAX
 
@@ -43,13 +45,26 @@ DRAWN_FAULTS_MAX = 10 * FAULTS_MAX
 SCENARIO_CHARS_MAX = 4 << 20
 """Size limit of a scenario. It leaves room for the operations of a converted recording."""
 SEED_MAX = 2**63 - 1
+PLAYER_PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=10_000)
+"""Table parameters for simulated players, who decide faster than people. An offline shooter delays
+two rolls until `betting_max_ms`.
+"""
 
 Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
 Meters = Annotated[float, msgspec.Meta(gt=0, le=100_000)]
 Range: TypeAlias = tuple[Probability, Probability]
 Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000_000)]
 Node = Annotated[int, msgspec.Meta(ge=0, lt=TABLE_MAX)]
-Nodes: TypeAlias = tuple[Node, ...] | Literal["random", "all"]
+Role: TypeAlias = Literal["leader", "next-leader", "shooter"]
+Nodes: TypeAlias = tuple[Node, ...] | Literal["random", "all", Role]
+ROLES: tuple[Role, ...] = get_args(Role)
+EVENTS: Mapping[str, str] = {
+    "betting_closes": "A final block closes the betting for a roll.",
+    "rolls": "A final block settles a roll.",
+    "view_changes": "A view times out: a certificate skips it.",
+    "epochs": "The first block of a new epoch becomes final.",
+}
+"""The events at which a fault can start. Each happens when a node first sees it."""
 Tier: TypeAlias = Literal["core", "node", "process"]
 PROCESS_NODES_MAX = 16
 """Limit on node processes in the process tier: what a laptop can run along with their proxies."""
@@ -185,26 +200,39 @@ class RelaysSection(_Section, frozen=True):
     rate: Count = 0
 
 
+class TableSection(_Section, frozen=True):
+    """The `[table]` section: the game, its house rules and its guests, in the core tier.
+
+    Attributes:
+        game: The game: `craps` or `sicbo`.
+        rules: Each entry is `NAME=VALUE`, for a name of `bitcraps rules`, `buy_in` or `bank`.
+            Unlike a real table, this one starts from `buy_in=10000`, `betting_min_ms=3000` and
+            `betting_max_ms=10000`, and in craps from wider bet limits.
+        guests: The host of each guest. A guest has no node and no vote, and plays only while its
+            host runs. The guests are the next players after those of the nodes.
+    """
+
+    game: str = "craps"
+    rules: tuple[str, ...] = ()
+    guests: Annotated[tuple[Node, ...], msgspec.Meta(max_length=TABLE_MAX)] = ()
+
+
 class WorkloadSection(_Section, frozen=True):
     """The `[workload]` section: what the simulated players do. Faulty hosts have no player.
 
     Attributes:
-        kind: With `play`, the players play craps. With `bets-only`, they place and take down one
+        kind: With `play`, the players bet and roll. With `bets-only`, they place and take down one
             bet, and never roll. With `idle`, they do nothing.
         players: For `play`: the behaviors of the players at nodes 0, 1, 2 and so on. A list that is
             shorter than the table is repeated.
         think: The mean time between two decisions of a player.
-        sessions: For `play`: the number of craps sessions that run side by side at each table.
+        sessions: For `play`: the number of sessions that run side by side at each table.
         bets_per_s: For `bets-only`: how many bets are placed or taken down per table and second.
         leave_per_min: How often per minute each player leaves a seat. The player soon sits again.
         pause_per_min: How often per minute each player tries to pause the table. The players soon
             resume it.
         manage_per_min: How often per minute each player rebuys or locks the table. If set, closing
             stacks are checked too.
-        bank: Chips in the table's bank, in the core tier. A small bank has to reject bets that it
-            could not pay.
-        minutes: If set, the game has this length, in the core tier. Its players sometimes stay
-            ready, which shortens a betting window from 6 s to 3 s.
         roll_every: If set, `play` has a human pace: one roll in this time, and two actions by each
             player. Node tier only.
     """
@@ -217,8 +245,6 @@ class WorkloadSection(_Section, frozen=True):
     leave_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     pause_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     manage_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
-    bank: Annotated[int, msgspec.Meta(ge=0, le=10**9)] = 1_000_000
-    minutes: Annotated[int, msgspec.Meta(ge=0, le=60)] = 0
     roll_every: Duration = Duration(0)
 
 
@@ -241,16 +267,22 @@ class Fault(_Section, tag_field="kind", frozen=True):
     """A `[[fault]]` entry: one fault, which may repeat. Its `kind` determines its other keys.
 
     Attributes:
-        at: When the fault starts.
+        at: When the fault starts, or with `on`, when it starts to wait. It needs one of the two.
+        on: The [event](#events) at which the fault starts. Core and node tiers only.
+        nth: Which occurrence of the event starts the fault, counted from `at`.
+        after: The delay between the event and the start of the fault.
         duration: How long the fault lasts.
         every: If set, the fault repeats at this interval, from start to start.
         until: When the fault stops repeating. The default is the time of healing.
         tables: Indexes of the affected tables. Empty means all tables.
         nodes: The affected nodes, for the kinds that have this key. `"random"` draws one node for
-            each repetition.
+            each repetition. A [role](#roles) selects the node that has it when the fault starts.
     """
 
-    at: Window
+    at: Window = Window(0, 0)
+    on: str = ""
+    nth: Annotated[int, msgspec.Meta(ge=1, le=1_000_000)] = 1
+    after: DurationDistribution = DurationDistribution("0s")
     duration: DurationDistribution = msgspec.field(name="for", default=DurationDistribution("2s"))
     every: DurationDistribution | None = None
     until: Duration | None = None
@@ -262,6 +294,11 @@ class Fault(_Section, tag_field="kind", frozen=True):
     """
     spares_byzantine: ClassVar[bool] = False
     """True if the seed draws the fault's nodes or peers only from hosts that are not Byzantine."""
+
+    @property
+    def tag(self) -> str:
+        """The value of the key `kind`."""
+        return str(self.__struct_config__.tag)
 
 
 class DegradedLinks(Fault, tag="degraded-links", frozen=True):
@@ -294,12 +331,14 @@ class Partition(Fault, tag="partition", frozen=True):
             sizes.
         oneway: If true, only messages from an earlier group to a later one are lost.
         shifts: How many times the groups are drawn again while the partition lasts.
+        nodes: Instead of `groups`: these nodes form the first group, and all others the second.
     """
 
     groups: tuple[tuple[Node, ...], ...] = ()
     split: Literal["half", "one", "three", "random"] = "random"
     oneway: bool = False
     shifts: Annotated[int, msgspec.Meta(ge=0, le=50)] = 0
+    nodes: tuple[Node, ...] | Role = ()
 
 
 class Clog(Fault, tag="clog", frozen=True):
@@ -425,7 +464,9 @@ class Crash(Fault, tag="crash", frozen=True):
 
     Attributes:
         effects: In the core tier, how many more effects (such as writes and sends) the node
-            performs before it stops; -1 draws a random number.
+            performs before it stops. If they take over 500 ms, it stops then. `for` counts from the
+            stop. With -1, the number is 0 if the fault starts at one exact time or at an event, and
+            is otherwise drawn.
     """
 
     nodes: Nodes = "random"
@@ -710,7 +751,7 @@ class ScriptedOperation(_Section, frozen=True):
     Attributes:
         at: When the operation is submitted.
         node: The node whose player submits it.
-        command: The operation. `open` starts a craps session; the others apply to the first one.
+        command: The operation. `open` starts a session; the others apply to the first one.
         kind: For `bet`, `reduce` and `take-down`: the kind of bet, such as 1 for the pass line.
         number: The number that the bet is on, such as 6 for place 6; otherwise 0.
         chips: For `bet` and `reduce`: the amount.
@@ -782,7 +823,7 @@ class ExpectSection(_Section, frozen=True):
     Attributes:
         bets: Minimum number of settled bets, if the workload is `play`.
         rolls: Minimum number of rolls, if the workload is `play`.
-        counters: Coverage counters that must not be zero.
+        counters: Coverage counters that must not be zero: built-in ones, or those of plug-ins.
     """
 
     bets: Count = 1
@@ -826,6 +867,7 @@ class Scenario(_Section, frozen=True):
     topology: TopologySection = TopologySection()
     link: LinkSection = LinkSection()
     relays: RelaysSection = RelaysSection()
+    table: TableSection = TableSection()
     workload: WorkloadSection = WorkloadSection()
     limits: LimitsSection = LimitsSection()
     operation: tuple[ScriptedOperation, ...] = ()
@@ -861,6 +903,15 @@ class Scenario(_Section, frozen=True):
         return counts[count] if isinstance(count, str) else count
 
     @property
+    def params(self) -> GameParams:
+        """The parameters of each table. Raises `OperatorError` if `[table]` is invalid."""
+        # The automatic roll must not precede that of a shooter with a human pace.
+        betting_max_ms = max(PLAYER_PARAMS.betting_max_ms, 2 * self.workload.roll_every.ms)
+        params = msgspec.structs.replace(PLAYER_PARAMS, betting_max_ms=betting_max_ms)
+        game = () if self.table.game == "craps" else (f"game={self.table.game}",)
+        return change_params(params, (*game, *self.table.rules))
+
+    @property
     def heals_at(self) -> Duration:
         """The time at which the network and all hosts are healed."""
         return self.liveness.at or self.duration
@@ -886,7 +937,8 @@ def _decode_hook(target_type: type, value: Any) -> Any:  # noqa: ANN401  (the li
 def parse_scenario(text: str, source: str = "scenario") -> Scenario:
     """Parse and validate a scenario in TOML. `source` names the text in error messages.
 
-    The names of strategies and behaviors depend on plug-ins, so `netsim.api` checks them.
+    The names of strategies, behaviors, counters and events depend on plug-ins, so `netsim.api`
+    checks them.
 
     Raises:
         ScenarioError: The scenario is invalid. The message gives the line and the reason.
@@ -904,6 +956,10 @@ def parse_scenario(text: str, source: str = "scenario") -> Scenario:
         raise ScenarioError(format_error(text, source, path, reason)) from None
     for path, reason in validate_scenario(scenario):
         raise ScenarioError(format_error(text, source, path, reason))
+    for index, entry in enumerate(data.get("fault", ())):
+        if "at" not in entry and not entry.get("on"):
+            reason = "a fault needs a time in `at`, or an event in `on`"
+            raise ScenarioError(format_error(text, source, f"$.fault[{index}]", reason))
     # Not even the default applies to the other tiers, so the presence of the key is checked.
     if "signatures" in data and scenario.tier != "core":
         reason = "signatures needs tier core; complete nodes always use Ed25519"
@@ -973,9 +1029,6 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
             yield f"$.topology.cities[{index}]", f"{city!r} is not one of {', '.join(CITIES)}"
     if scenario.topology.kind == "cities" and not scenario.topology.cities:
         yield "$.topology.kind", "topology cities needs a list of cities"
-    for counter in scenario.expect.counters:
-        if counter not in COUNTERS:
-            yield "$.expect.counters", f"{counter!r} is not one of {', '.join(COUNTERS)}"
     for path, duration in (
         ("$.workload.think", scenario.workload.think),
         ("$.liveness.within", scenario.liveness.within),
@@ -996,6 +1049,7 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
                 f"$.operation[{index}].at",
                 f"{operation.at} is after the end at {scenario.duration}",
             )
+    yield from _validate_table(scenario)
     yield from _validate_players(scenario)
     yield from _validate_relays(scenario)
     yield from _validate_tier(scenario)
@@ -1004,6 +1058,25 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
     for size in dict.fromkeys(scenario.swarm.table_sizes):
         for path, reason in _validate_drawn_size(with_table_size(scenario, size)):
             yield path, f"{reason}, if the swarm draws table size {size}"
+
+
+def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    if scenario.table != TableSection() and scenario.tier != "core":
+        yield "$.table", "[table] needs tier core, the only one that checks payouts and chips"
+    try:
+        params = scenario.params
+    except OperatorError as error:
+        yield "$.table", str(error)
+        return
+    if reason := validate_params(params, scenario.table_size):
+        yield "$.table.rules", reason
+    if scenario.workload.sessions > params.max_sessions:
+        yield "$.workload.sessions", f"max_sessions allows only {params.max_sessions}"
+    guests, newcomers = scenario.table.guests, scenario.nodes.newcomers
+    if max(guests, default=0) >= scenario.table_size:
+        yield "$.table.guests", _describe_missing_node(max(guests), scenario.table_size)
+    if guests and (newcomers or scenario.workload.kind != "play" or not params.join_rule):
+        yield "$.table.guests", "guests need workload play, join_rule=1, and no newcomers"
 
 
 def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
@@ -1030,7 +1103,7 @@ def _validate_drawn_size(scenario: Scenario) -> Iterator[tuple[str, str]]:
     """Repeat the checks that depend on the table size. `resolve` limits the faulty hosts itself."""
     if (count := scenario.nodes.count) > NODES_MAX:
         yield "$.nodes.count", f"{count:,} nodes exceed the limit of {NODES_MAX:,}"
-    listed = [operation.node for operation in scenario.operation]
+    listed = [*scenario.table.guests, *(operation.node for operation in scenario.operation)]
     listed += [node for byzantine in scenario.byzantine for node in byzantine.nodes]
     if max(listed, default=0) >= scenario.table_size:
         yield "$.swarm.table_sizes", _describe_missing_node(max(listed), scenario.table_size)
@@ -1045,13 +1118,13 @@ def with_table_size(scenario: Scenario, size: int) -> Scenario:
     return msgspec.structs.replace(scenario, nodes=nodes)
 
 
-_NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike, Throttle)
+NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike, Throttle)
 _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
     "node": (
-        *_NETWORK_FAULTS, Crash, Pause, SlowHost, ClockStep, VersionChange, RelayFault,
+        *NETWORK_FAULTS, Crash, Pause, SlowHost, ClockStep, VersionChange, RelayFault,
         FaultyLeader,
     ),
-    "process": (*_NETWORK_FAULTS, Crash, Pause, Wipe),
+    "process": (*NETWORK_FAULTS, Crash, Pause, Wipe),
 }  # fmt: skip
 """Fault kinds that the node and process tiers support.
 
@@ -1078,10 +1151,9 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
         return
     for index, fault in enumerate(scenario.fault):
         if not isinstance(fault, _TIER_FAULTS[tier]):
-            kind = type(fault).__struct_config__.tag
             yield (
                 f"$.fault[{index}].kind",
-                f"a fault of kind {kind} needs {_describe_supporting_tiers(fault)}",
+                f"a fault of kind {fault.tag} needs {_describe_supporting_tiers(fault)}",
             )
         for name in _HIDDEN_BY_TCP:
             if getattr(fault, name, 0) and scenario.link.transport == "tcp":
@@ -1108,10 +1180,6 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield "$.limits", "limits need tier core"
     if scenario.liveness.hold.us:
         yield "$.liveness.hold", "hold needs tier core"
-    if scenario.workload.bank != WorkloadSection().bank:
-        yield "$.workload.bank", "bank needs tier core"
-    if scenario.workload.minutes:
-        yield "$.workload.minutes", "minutes needs tier core"
     if scenario.workload.kind == "bets-only":
         yield "$.workload.kind", "workload bets-only needs tier core"
     if tier == "process":
@@ -1169,6 +1237,9 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
                 yield f"{path}.nodes", _describe_missing_node(node, table_size)
         if isinstance(fault, BlackHole) and any(node >= table_size for node in fault.peers):
             yield f"{path}.peers", _describe_missing_node(max(fault.peers), table_size)
+        if _changes_nothing(scenario, fault):
+            yield path, f"this {fault.tag} changes nothing; set a key to another value"
+        yield from _validate_aim(scenario, fault, path)
         if isinstance(fault, Cheat):
             yield from _validate_cheat(scenario, fault, path)
         if isinstance(fault, Partition):
@@ -1177,6 +1248,8 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
                 yield f"{path}.groups", _describe_missing_node(max(listed), table_size)
             if len(set(listed)) != len(listed):
                 yield f"{path}.groups", "a node is listed more than once in the groups"
+            if fault.nodes and (fault.groups or fault.shifts):
+                yield f"{path}.nodes", "a partition with nodes cannot have groups or shifts"
             if len(fault.groups) == 1:
                 yield f"{path}.groups", "a partition needs at least two groups"
         joins += isinstance(fault, NewMember)
@@ -1189,6 +1262,45 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
             "$.nodes.newcomers",
             f"{joins} joins need as many newcomers, not {scenario.nodes.newcomers}",
         )
+
+
+def _changes_nothing(scenario: Scenario, fault: Fault) -> bool:
+    """Return True if a fault only sets values that hold without it."""
+    link, swarm = scenario.link, scenario.swarm
+    match fault:
+        case DegradedLinks(latency=None):
+            return all(
+                getattr(fault, rate) == getattr(link, rate) and not any(getattr(swarm, rate))
+                for rate in ("loss", "duplication", "replay", "reorder", "corruption")
+            )
+        case DegradedRelay(latency=None, loss=0, corruption=0):
+            return True
+        case LatencySpike():
+            return not fault.delay.us
+        case Throttle():
+            return (fault.up, fault.down) == (link.up, link.down)
+        case SlowHost():
+            return (fault.cpu.us, fault.write.us) == (
+                scenario.nodes.cpu.us,
+                scenario.nodes.write.us,
+            )
+        case _:
+            return False
+
+
+def _validate_aim(scenario: Scenario, fault: Fault, path: str) -> Iterator[tuple[str, str]]:
+    """Yield an error if a fault cannot wait for its event, or cannot have its role as a target."""
+    role = role_of(fault)
+    if not fault.on and (fault.nth > 1 or fault.after.mean_us):
+        yield path, "nth and after need an event in `on`"
+    if scenario.tier == "process" and (fault.on or role):
+        yield f"{path}.{'on' if fault.on else 'nodes'}", "events and roles need tier core or node"
+    if fault.on and isinstance(fault, HonestRestore):
+        yield f"{path}.on", "the backup precedes the fault, so an honest-restore needs a time"
+    if role and (fault.counts_as_faulty or isinstance(fault, HonestRestore | FaultyLeader)):
+        yield f"{path}.nodes", f"the nodes of a {fault.tag} are fixed before the run, so no role"
+    if role and isinstance(fault, Clog) and fault.swizzle:
+        yield f"{path}.nodes", "swizzle draws its own nodes, so it cannot have a role"
 
 
 def _validate_cheat(scenario: Scenario, cheat: Cheat, path: str) -> Iterator[tuple[str, str]]:
@@ -1277,9 +1389,19 @@ def _describe_missing_node(node: int, table_size: int) -> str:
 
 
 def listed_nodes(fault: Fault) -> tuple[int, ...]:
-    """Return the nodes that a fault lists explicitly; empty for "random" and "all"."""
+    """Return the nodes that a fault lists explicitly; empty for "random", "all" and roles."""
     nodes = getattr(fault, "nodes", ())
     return nodes if isinstance(nodes, tuple) else ()
+
+
+def damaged_nodes(faults: Sequence[Fault]) -> list[int]:
+    """Return the listed nodes of the faults that count as faulty."""
+    return [node for fault in faults if fault.counts_as_faulty for node in listed_nodes(fault)]
+
+
+def role_of(fault: Fault) -> Role | None:
+    """Return the role by which a fault selects its node, if it does."""
+    return next((role for role in ROLES if role == getattr(fault, "nodes", ())), None)
 
 
 # Formatting.

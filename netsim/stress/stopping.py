@@ -135,7 +135,7 @@ class StoppingRun:
         seat = None if session is None else session.seats[session.seat_of[ATTACKER]]
         assert seat is not None, "the players keep their seats"
         bets = sum(
-            craps_reference.fair_value(key.kind, key.number, point, bet.stake)
+            craps_reference.STANDARD_CRAPS.fair_value(key.kind, key.number, point, bet.stake)
             for key, bet in seat.bets.items()
         )
         return Fraction(game.accounts[ATTACKER].chips + bets - _PARAMS.buy_in)

@@ -21,8 +21,6 @@ from netsim.checkers.custom import TICK_MS, InvariantMonitor, TableView
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.event_loop import Network
-from netsim.cluster.network_faults import links_of
-from netsim.cluster.players import table_params
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import FullMesh, NetworkModel, Rates
@@ -35,6 +33,8 @@ from netsim.tiers.core_observer import EffectObserver
 from netsim.tiers.core_players import PlayerDriver
 from netsim.tiers.core_results import ResultReporter
 from netsim.tiers.evidence_monitor import EvidenceMonitor
+from netsim.tiers.faults import FaultLog, Injection
+from netsim.tiers.network_faults import links_of
 from netsim.tiers.outcome import TableResult, Violation, rule_of
 from netsim.tiers.registry import Registry
 from node.game.params import GameParams
@@ -89,20 +89,16 @@ class CoreTierRun:
         )
         self._run_label = f"{seed} {table}"
         self._rng = self._make_rng("world")
-        self._faults = [
-            fault for fault in scenario.fault if not fault.tables or table in fault.tables
-        ]
+        self._log = log = FaultLog(
+            scenario, table, self.trace, lambda: self.network.now_ms, self._nonfaulty_replicas
+        )
+        registry.report_counts_to(log.on_event)
+        self._faults = [injection.fault for injection in log.injections]
         entries = [
             entry for entry in scenario.byzantine if not entry.tables or table in entry.tables
         ]
         self._strategies = {node: str(entry.strategy) for entry in entries for node in entry.nodes}
-        damaged = [
-            node
-            for fault in self._faults
-            if fault.counts_as_faulty
-            for node in s.listed_nodes(fault)
-        ]
-        self.faulty = sorted({*self._strategies, *damaged})
+        self.faulty = sorted({*self._strategies, *s.damaged_nodes(self._faults)})
         self._room: Room | None = None
         self._healed_ms: int | None = None
         self._rolls_at_heal = self._height_at_heal = 0
@@ -110,7 +106,7 @@ class CoreTierRun:
         self._faults_at_heal = ""
         self._work_done_us: dict[int, tuple[Replica, int]] = {}
 
-        params = table_params(scenario.workload)
+        params = scenario.params
         key_label = scenario.key_label or scenario.name
         chain_id = digest("simulated", f"{key_label} {seed} {table}".encode())
         self.cluster = cluster = self._build_cluster(chain_id, params)
@@ -128,7 +124,9 @@ class CoreTierRun:
         self._players = PlayerDriver(scenario, cluster, self.faulty, self._make_rng, registry)
         scripted = [node for node, name in self._strategies.items() if name == s.SCRIPTED]
         self._cheats = cheats = CheatDriver(cluster, scripted, self._make_rng("cheats"))
-        self._injector = FaultInjector(scenario, cluster, self._players, cheats, self._make_rng)
+        self._injector = FaultInjector(
+            scenario, cluster, self._players, cheats, self._make_rng, log=log
+        )
         self._liveness = LivenessMonitor(
             scenario, cluster, self._injector, cheats, faulty=self.faulty, heal=self._heal
         )
@@ -145,7 +143,7 @@ class CoreTierRun:
 
     def schedule_fault(self, fault: s.AnyFault) -> None:
         """Schedule a fault whose random choices are made. It must start in the future."""
-        self._injector.schedule(fault)
+        self._injector.schedule(Injection(len(self.scenario.fault), fault))
 
     def advance(self, until_ms: int) -> None:
         """Advance virtual time to `until_ms`, or until the run ends if that is earlier."""
@@ -155,7 +153,10 @@ class CoreTierRun:
 
     def result(self) -> TableResult:
         """Return the table's result at the current virtual time."""
-        return self._reporter.build_result(self.violation, done=self.is_done)
+        self.trace.counters.update(self._registry.counts())
+        return self._reporter.build_result(
+            self.violation, tuple(self._log.records()), done=self.is_done
+        )
 
     # Setup.
 
@@ -178,6 +179,7 @@ class CoreTierRun:
             params=params,
             signatures=scenario.signatures,
             newcomers=scenario.nodes.newcomers,
+            guests=len(scenario.table.guests),
             chain_id=chain_id,
             adversaries={
                 node: adversary_factory(
@@ -208,7 +210,7 @@ class CoreTierRun:
             rates=Rates(link.up, link.down, link.queue),
         )
 
-        has_invariants = bool(self._registry.invariants)
+        has_invariants, needs_effects = bool(self._registry.invariants), self._log.needs_effects
 
         def observe_all(host: int, effect: object) -> None:
             observe(host, effect)
@@ -219,6 +221,8 @@ class CoreTierRun:
                 self._evidence.observe(host, effect)
             if has_invariants and host not in self.faulty:
                 self._monitor.observe(host, effect)
+            if needs_effects and host not in self.faulty:
+                self._log.observe(effect)
 
         seed = f"hosts {self._run_label}"
         network = Network(seed, hosts, boot, model=model, observe=observe_all, trace=self.trace)
@@ -253,13 +257,13 @@ class CoreTierRun:
     def _schedule_scenario(self) -> None:
         for operation in self.scenario.operation:
             self.schedule_operation(operation)
-        for fault in self._faults:
-            self.schedule_fault(fault)
+        for injection in self._log.injections:
+            self._injector.schedule(injection)
         self._injector.at(self.scenario.heals_at.ms, self._heal)
         self._observer.schedule_bounds_check()
 
     def _begin(self) -> None:
-        for slot in range(self.scenario.table_size):
+        for slot in range(self.scenario.table_size + len(self.scenario.table.guests)):
             self._players.add_player(slot)
         self._monitor.start()
         self.cluster.begin()
@@ -320,7 +324,6 @@ class CoreTierRun:
         if self._liveness.has_lost_quorum:
             self._liveness.check_stall_is_reported()
             self.trace.count("no_quorum")
-            self._reporter.record_final_counters()
             self.is_done = True
             return
         waiting = self._liveness.waiting_players()
@@ -331,7 +334,7 @@ class CoreTierRun:
                 self._are_players_stopped = True
                 self._players.stop()
                 self._cheats.stop_acting()
-        elif self._is_idle():
+        elif self._is_idle() and not self._players.has_waiting_guest:
             self._check_final_state()
             self.is_done = True
         deadline_ms = healed_ms + scenario.liveness.within.ms
@@ -382,7 +385,6 @@ class CoreTierRun:
             ).items():
                 self.trace.count(name, count)
         self.trace.count("endings", self._has_ended())
-        self._reporter.record_final_counters()
         self._monitor.end()
 
     # Violations.

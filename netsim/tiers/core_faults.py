@@ -9,20 +9,21 @@ from consensus.crypto.signing import key_id
 from netsim.byzantine.follower_flood import start_follower_flood
 from netsim.byzantine.scripted import CheatDriver
 from netsim.cluster.craps_cluster import CrapsCluster
-from netsim.cluster.network_faults import links_of, start_expiring_fault
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk
-from netsim.model.network_model import Rates, pairs_between
 from netsim.model.topology import DistantNodes
 from netsim.scenario import schema as s
 from netsim.tiers.core_lifecycle import LifecycleDriver
 from netsim.tiers.core_players import PlayerDriver
-from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, describe_fault
+from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, FaultLog, Injection, Span
+from netsim.tiers.network_faults import NetworkFaults
 from node.replica.membership import SetVote
 
 ADMISSION_POLL_MS = 250
 """Interval at which the injector checks whether a joining member has been admitted."""
+CRASH_WAIT_MS = 500
+"""Limit on the time for which a crash waits for its effects. An idle node performs none."""
 REBOOT_MS = 500
 """Delay before a host restarts after a disk fault has ended in a power cut."""
 _OUTAGES = (
@@ -47,6 +48,8 @@ class FaultInjector:
         players: PlayerDriver,
         cheats: CheatDriver,
         make_rng: Callable[[str], random.Random],
+        *,
+        log: FaultLog,
     ) -> None:
         """Create an injector with no faults scheduled.
 
@@ -56,13 +59,21 @@ class FaultInjector:
             players: Gains a player when a member joins, and loses one when a member leaves.
             cheats: Carries out the faults that the `scripted` cheaters commit.
             make_rng: Returns the seeded random generator for a label.
+            log: Aims the faults, and records those that happen.
         """
         self._scenario = scenario
         self._cluster = cluster
         self._network = cluster.network
         self._trace = cluster.network.trace
         self._players = players
-        self._lifecycle = LifecycleDriver(scenario, cluster, players)
+        self._lifecycle = LifecycleDriver(scenario, cluster, players, log)
+        self._log, network = log, cluster.network
+        self._network_faults = NetworkFaults(
+            network.model, scenario.link, log, network.cut_links, network.heal_links
+        )
+        self._due_crashes: dict[int, Injection] = {}
+        network.on_countdown_crash = self._begin_outage
+        self._newcomers = iter(range(scenario.table_size, len(network.hosts)))
         self._make_rng = make_rng
         self._cheats = cheats
         self.stay_down: Sequence[int] = ()
@@ -82,14 +93,23 @@ class FaultInjector:
         """
         return bool(self.distant) or self._network.now_ms < self._degraded_until_ms
 
-    def schedule(self, fault: s.AnyFault) -> None:
+    def schedule(self, injection: Injection) -> None:
         """Schedule a fault whose random choices are made. It must start in the future."""
+        fault = injection.fault
         at_ms = fault.at.first_us // US_PER_MS
         if isinstance(fault, s.HonestRestore):
             backup_ms = max(at_ms - fault.age.mean_us // US_PER_MS, 0)
             back_up = partial(self._back_up, fault)
             self._network.first_at(backup_ms, partial(self._fire, backup_ms, back_up))
-        self._network.first_at(at_ms, partial(self._fire, at_ms, lambda: self._inject(fault)))
+        start = inject = partial(self._inject, injection)
+        if fault.on:
+            delay_ms = fault.after.mean_us // US_PER_MS
+            start = partial(
+                self._log.wait_for_event,
+                fault,
+                lambda: self.at(self._network.now_ms + delay_ms, inject),
+            )
+        self._network.first_at(at_ms, partial(self._fire, at_ms, start))
 
     def at(self, when_ms: int, callback: Callable[[], None]) -> None:
         """Add a callback to the schedule, which `hold` postpones and `cancel` drops."""
@@ -128,6 +148,7 @@ class FaultInjector:
                 network.link_up(a, b)
                 network.link_up(b, a)
         network.version_skews.clear()
+        self._due_crashes.clear()
         self._cheats.heal(is_silent=self._scenario.liveness.cheaters == "silent")
         for index, host in enumerate(network.hosts):
             host.crash_after = None
@@ -146,102 +167,137 @@ class FaultInjector:
             for a, b in permutations(range(len(network.hosts)), 2):
                 network.link_up(a, b)
 
-    def _inject(self, fault: s.AnyFault) -> None:
-        network, now_ms = self._network, self._network.now_ms
+    def _inject(self, injection: Injection) -> None:
+        network, now_ms, log = self._network, self._network.now_ms, self._log
+        if not log.aim(injection):
+            return
+        fault = injection.fault
         end_ms = now_ms + fault.duration.mean_us // US_PER_MS
         nodes = s.listed_nodes(fault)
-        host = nodes[0] if len(nodes) == 1 else -1
-        self._trace.note(now_ms, host, "fault", describe_fault(fault))
         if not isinstance(fault, _OUTAGES):
             self._degraded_until_ms = max(self._degraded_until_ms, 2 * end_ms - now_ms)
         match fault:
-            case s.DegradedLinks():
-                link = self._scenario.link
-                network.model.set_links(links_of(link, fault, stream=link.stream))
-                self.at(end_ms, lambda: network.model.set_links(None))
-            case s.Partition():
-                pairs = pairs_between(fault.groups, one_way=fault.oneway)
-                network.cut_links(pairs)
-                self._trace.count("partitions")
-                self.at(end_ms, lambda: network.heal_links(pairs))
-            case s.Clog() | s.BlackHole() | s.LatencySpike():
-                start_expiring_fault(network.model, fault, end_ms * US_PER_MS)
-            case s.Throttle():
-                network.model.set_rates(nodes, Rates(fault.up, fault.down))
-                self.at(end_ms, lambda: network.model.set_rates(nodes, None))
+            case _ if isinstance(fault, s.NETWORK_FAULTS):
+                self.at(end_ms, self._network_faults.start(injection, end_ms * US_PER_MS))
             case s.Distance(delay=delay):
                 self.distant += nodes
                 topology = DistantNodes(network.model.topology, nodes, delay.mean_us)
                 network.model.set_topology(topology)
-            case s.ReplayFrames():  # It is never held, because a long flood is slow to simulate.
-                self._cheats.replay(fault, end_ms)
+                for node in nodes:
+                    log.start(injection, node, ends_at=())
             case s.Cheat():
-                self._cheats.start(fault)
-                self.at(end_ms, lambda: self._cheats.stop(fault))
+                self._start_cheat(injection, fault, end_ms)
             case s.Departure() | s.Removal() | s.GameEnd():
-                self._lifecycle.inject(fault, end_ms - now_ms)
-            case s.NewMember() | s.FollowerFlood():
-                self._change_membership(fault, end_ms)
+                self._lifecycle.inject(injection)
+            case s.FollowerFlood():
+                counters = self._trace.counters
+                span = log.start(
+                    injection, ends_at=(), evidence=lambda: counters.get("flood_responses", 0)
+                )
+                start_follower_flood(self._cluster, end_ms)
+                network.at(end_ms, partial(log.stop, span))
+            case s.NewMember():
+                if (index := next(self._newcomers, None)) is not None:
+                    self._trace.count("joins")
+                    self._complete_join(index, partial(log.record, injection, index, now_ms))
             case _:
                 for node in nodes:
-                    self._inject_host_fault(node, fault, end_ms)
+                    self._inject_host_fault(node, injection, end_ms)
+
+    def _start_cheat(self, injection: Injection, cheat: s.Cheat, end_ms: int) -> None:
+        cheats, log = self._cheats, self._log
+        ends_at = ("heal",) if self._scenario.liveness.cheaters == "silent" else ()
+        span = log.start(injection, ends_at=ends_at, evidence=lambda: cheats.uses[cheat])
+        if isinstance(cheat, s.ReplayFrames):
+            cheats.replay(cheat, end_ms)  # It is never held: a long flood is slow to simulate.
+            self._network.at(end_ms, partial(log.stop, span))
+        else:
+            cheats.start(cheat)
+            self.at(end_ms, lambda: log.stop(span) if cheats.stop(cheat) else None)
 
     # Host faults.
 
-    def _inject_host_fault(self, node: int, fault: s.AnyFault, end_ms: int) -> None:
-        network = self._network
+    def _inject_host_fault(self, node: int, injection: Injection, end_ms: int) -> None:
+        network, fault, log = self._network, injection.fault, self._log
         host, now_ms = network.hosts[node], network.now_ms
+        disk, start = host.disk, partial(log.start, injection, node)
+        # A node that is down is affected only if it starts before the fault ends.
+        boots = None if network.is_up(node) else lambda: host.boots
+
+        def until_end(span: Span, undo: Callable[[], object] = lambda: None) -> None:
+            network.at(end_ms, partial(log.stop, span, undo))
+
         match fault:
             case s.Crash(effects=effects):
-                if host.node is not None:
-                    host.crash_after = max(effects, 0)
-                    self.at(end_ms, lambda: self._restart(node))
+                self._crash_after(node, injection, effects)
+            case s.Pause() if host.node is None:
+                pass
             case s.Pause():
                 host.frozen_until_ms = max(host.frozen_until_ms, end_ms)
                 self._trace.count("pauses")
+                until_end(start(ends_at=("heal", "crash")))
             case s.SlowHost(cpu=cpu, write=write):
                 host.cost_us, host.write_us = cpu.us, write.us
-                network.at(end_ms, lambda: self._restore_speed(node))
+                until_end(start(evidence=boots, replaces=True), lambda: self._restore_speed(node))
             case s.ClockStep(step=step):
-                self._step_clock(node, step.ms, end_ms)
+                undo = host.clock.disturb(step.ms, lambda: network.now_ms)
+                until_end(start(ends_at=(), evidence=boots, replaces=not step.ms), undo)
             case s.DiskFull(sync=sync):
-                host.disk.write_error = "a sync failed" if sync else "no space left"
+                disk.write_error = "a sync failed" if sync else "no space left"
                 self._trace.count("disk_errors")
-                network.at(end_ms, lambda: self._end_disk_full(node))
+                span = start(evidence=lambda: disk.failed_writes, replaces=True)
+                until_end(span, lambda: self._end_disk_full(node))
             case s.LyingDisk(torn=torn):
-                host.disk.lying = True
-                network.at(end_ms, lambda: self._end_lying_disk(node, torn=torn))
+                disk.lying = True
+                span = start(evidence=lambda: disk.writes, replaces=True)
+                until_end(span, lambda: self._end_lying_disk(node, torn=torn))
             case s.BitRot():
-                host.disk.is_corrupt = True
+                disk.is_corrupt = True
+                start(ends_at=())
             case s.MisdirectedWrite(lost=lost):
-                rng = self._make_rng(f"misdirected {node} {now_ms}")
-                host.disk.misdirect(rng, overwrites=not lost)
-                network.at(end_ms, lambda: self._end_misdirected_write(node))
+                disk.misdirect(self._make_rng(f"misdirected {node} {now_ms}"), overwrites=not lost)
+                span = start(ends_at=("heal", "crash"), evidence=lambda: disk.misdirected_writes)
+                until_end(span, lambda: self._end_misdirected_write(node))
             case s.VersionChange():
                 skew = VersionSkew(self._make_rng(f"{VERSION_SEED_LABEL} {node} {now_ms}"), fault)
                 self._switch_version(node, skew)
+                until_end(start(evidence=lambda: skew.skewed_frames, replaces=True))
                 network.at(end_ms, lambda: self._end_version_skew(node, skew))
-            case s.Wipe():
-                self._replace_disk(node, Disk(), end_ms)
-            case s.Restore(age=age, snapshot=snapshot):
-                # If the disk had already lost its signing watermark, so has a snapshot of it.
-                had_lost_watermark = host.disk.is_copy
-                self._replace_disk(node, self._make_backup(node, age.ms), end_ms)
-                host.disk.is_copy = had_lost_watermark or not snapshot
-            case s.HonestRestore():
-                self.restored.append(node)
-                self._replace_disk(node, self._backups[fault, node], end_ms)
             case _:
-                raise AssertionError(f"{fault} is not a host fault")
+                self._replace_disk(node, injection, end_ms)
+
+    def _crash_after(self, node: int, injection: Injection, effects: int) -> None:
+        """Cut a running host's power after some effects, or after `CRASH_WAIT_MS` at the latest."""
+        network = self._network
+
+        def stop_waiting() -> None:
+            if self._due_crashes.get(node) is injection:
+                if network.is_up(node):
+                    network.crash(node)
+                    self._begin_outage(node)
+                self._due_crashes.pop(node, None)
+
+        if network.is_up(node):
+            self._due_crashes[node] = injection
+            network.hosts[node].crash_after = effects
+            if effects > 0:
+                network.at(network.now_ms + CRASH_WAIT_MS, stop_waiting)
+            else:
+                stop_waiting()
+
+    def _begin_outage(self, node: int) -> None:
+        """Keep a host that has just lost power down for the whole duration of its crash."""
+        if (injection := self._due_crashes.pop(node, None)) is not None:
+            self._log.start(injection, node, ends_at=("boot",))
+            end_ms = self._network.now_ms + injection.fault.duration.mean_us // US_PER_MS
+            self.at(end_ms, lambda: self._restart(node))
 
     def _crash_if_up(self, node: int, reason: str) -> None:
         if self._network.is_up(node):
             self._network.crash(node, reason)
 
     def _restart(self, node: int) -> None:
-        host = self._network.hosts[node]
-        host.crash_after = None
-        if host.node is None and node not in self.stay_down:
+        if not self._network.is_up(node) and node not in self.stay_down:
             self._trace.count("restarts")
             self._network.boot(node)
 
@@ -251,15 +307,6 @@ class FaultInjector:
     def _restore_speed(self, node: int) -> None:
         host, settings = self._network.hosts[node], self._scenario.nodes
         host.cost_us, host.write_us = settings.cpu.us, settings.write.us
-
-    def _step_clock(self, node: int, step_ms: int, end_ms: int) -> None:
-        network, clock = self._network, self._network.hosts[node].clock
-        if not step_ms:
-            clock.freeze(network.now_ms)
-            network.at(end_ms, lambda: clock.thaw(network.now_ms))
-            return
-        clock.shift(step_ms)
-        network.at(end_ms, lambda: clock.shift(-step_ms))
 
     def _switch_version(self, node: int, skew: VersionSkew | None) -> None:
         """Restart a node as another protocol version, or as the current one if `skew` is None."""
@@ -317,28 +364,31 @@ class FaultInjector:
         fraction = max(now_ms - age_ms, 0) / max(now_ms, 1)
         return disk.copy(int(len(disk.records) * fraction))
 
-    def _replace_disk(self, node: int, backup: Disk, end_ms: int) -> None:
-        disk = self._network.hosts[node].disk
+    def _replace_disk(self, node: int, injection: Injection, end_ms: int) -> None:
+        disk, is_copy = self._network.hosts[node].disk, True
+        match fault := injection.fault:
+            case s.Wipe():
+                backup = Disk()
+            case s.Restore(age=age, snapshot=snapshot):
+                # If the disk had already lost its signing watermark, so has a snapshot of it.
+                backup, is_copy = self._make_backup(node, age.ms), disk.is_copy or not snapshot
+            case s.HonestRestore():
+                self.restored.append(node)
+                backup = self._backups[fault, node]
+            case _:
+                raise AssertionError(f"{fault} is not a host fault")
         records_before = len(disk.records)
         self._crash_if_up(node, "data directory replaced")
         disk.restore(backup)
+        disk.is_copy = is_copy
+        self._log.start(injection, node, ends_at=("boot",))
         self._cluster.invariants.replace_disk(node, disk.records)
         self._trace.count("records_lost", records_before - len(disk.records))
         self.at(end_ms, lambda: self._restart(node))
 
     # Membership changes.
 
-    def _change_membership(self, fault: s.NewMember | s.FollowerFlood, end_ms: int) -> None:
-        cluster = self._cluster
-        if isinstance(fault, s.FollowerFlood):
-            start_follower_flood(cluster, end_ms)
-            return
-        index = len(cluster.replicas)
-        if index < len(self._network.hosts):
-            self._trace.count("joins")
-            self._complete_join(index)
-
-    def _complete_join(self, index: int) -> None:
+    def _complete_join(self, index: int, on_joined: Callable[[], None]) -> None:
         """Have a new member admitted, boot its node, then make it a validator and a player."""
         cluster, network = self._cluster, self._network
         kid = key_id(cluster.identity_of(index))
@@ -354,5 +404,8 @@ class FaultInjector:
         elif network.is_up(index) and cluster.replicas[index].player is not None:
             cluster.submit(index, SetVote(1))
             self._players.add_player(index)
+            on_joined()
             return
-        network.at(network.now_ms + ADMISSION_POLL_MS, lambda: self._complete_join(index))
+        network.at(
+            network.now_ms + ADMISSION_POLL_MS, lambda: self._complete_join(index, on_joined)
+        )

@@ -5,8 +5,10 @@ from functools import partial
 
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
 from netsim.tiers.core_players import PlayerDriver
+from netsim.tiers.faults import FaultLog, Injection
 from node.game.operations import Leave
 from node.replica.membership import EndGame, Membership, Motion, Remove, SetVote
 
@@ -20,25 +22,31 @@ _HARMLESS_FAULTS = (s.Departure, s.Removal, s.GameEnd, s.NewMember)
 class LifecycleDriver:
     """Carries out the `leave`, `remove` and `end-game` faults of one table."""
 
-    def __init__(self, scenario: s.Scenario, cluster: CrapsCluster, players: PlayerDriver) -> None:
+    def __init__(
+        self, scenario: s.Scenario, cluster: CrapsCluster, players: PlayerDriver, log: FaultLog
+    ) -> None:
         """Create the driver. It pauses the simulated player of a member who is away."""
         self._cluster, self._network, self._players = cluster, cluster.network, players
+        self._log = log
         self._away: set[int] = set()
         self._is_healthy = not scenario.byzantine and all(
             isinstance(fault, _HARMLESS_FAULTS) for fault in scenario.fault
         )
 
-    def inject(self, fault: s.Departure | s.Removal | s.GameEnd, duration_ms: int) -> None:
-        """Start a fault. A member who leaves and returns is away for `duration_ms`."""
+    def inject(self, injection: Injection) -> None:
+        """Start a fault. It has happened once the table has carried it out."""
+        fault, now_ms = injection.fault, self._network.now_ms
+        record = partial(self._log.record, injection, start_ms=now_ms)
         if isinstance(fault, s.GameEnd):
-            self._repeat(partial(self._approve, EndGame()))
+            self._repeat(partial(self._approve, EndGame(), record))
         for node in s.listed_nodes(fault):
             if isinstance(fault, s.Removal):
-                self._repeat(partial(self._approve, Remove(node)))
+                self._repeat(partial(self._approve, Remove(node), partial(record, node)))
             elif isinstance(fault, s.Departure) and node not in self._away:
                 self._away.add(node)
                 self._players.set_away(node, is_away=True)
-                self._repeat(partial(self._leave, node, duration_ms if fault.returns else None))
+                away_ms = fault.duration.mean_us // US_PER_MS if fault.returns else None
+                self._repeat(partial(self._leave, injection, node, away_ms))
 
     def _repeat(self, attempt: Callable[[], bool]) -> None:
         """Call `attempt` now and every `RETRY_MS`, until it returns True or play has stopped."""
@@ -50,13 +58,16 @@ class LifecycleDriver:
         running = filter(self._network.is_up, cluster.honest)
         return {host: cluster.replicas[host].final.membership for host in running}
 
-    def _approve(self, motion: Motion) -> bool:
+    def _approve(self, motion: Motion, on_passed: Callable[[], None]) -> bool:
         """Let one more validator approve a motion. Return True if nothing is left to decide."""
         for host, membership in self._running().items():
             if membership.has_ended:
+                if isinstance(motion, EndGame):
+                    on_passed()
                 return True
             if isinstance(motion, Remove) and membership.is_removed(motion.slot):
                 self._network.trace.count("removals")
+                on_passed()
                 return True
             replica = self._cluster.replicas[host]
             approvers = membership.open_motions(replica.final.time_ms).get(motion, ())
@@ -65,7 +76,7 @@ class LifecycleDriver:
                 break
         return False
 
-    def _leave(self, node: int, away_ms: int | None) -> bool:
+    def _leave(self, injection: Injection, node: int, away_ms: int | None) -> bool:
         """Give up the seats and the vote. Return True once the table no longer needs the node."""
         network, running = self._network, self._running()
         if node not in running:
@@ -84,7 +95,10 @@ class LifecycleDriver:
         ):
             return False
         network.trace.count("departures")
-        if away_ms is not None:
+        if away_ms is None:
+            self._log.record(injection, node)
+        else:
+            self._log.start(injection, node, ends_at=("boot",))
             network.perform(node, replica.flush())
             network.crash(node, "left the table")
             height = self._cluster.invariants.height if away_ms >= STALL_MS else -1

@@ -91,7 +91,8 @@ class EffectObserver:
         match effect:
             case Persist(records):
                 if host not in self._faulty:
-                    self._trace.note_records(self._network.now_ms, host, records)
+                    replica = self._cluster.replicas[host]
+                    self._trace.note_records(self._network.now_ms, host, replica, records)
                 for record in records:
                     if isinstance(record, RollLogged) and host not in self._faulty:
                         self._ledger.record_proof(host, record.session, record.number, record.proof)
@@ -106,7 +107,7 @@ class EffectObserver:
                     block = self._next_block
                     self.post_block(result, block.header, block.body)
                     state = self._cluster.replicas[host].final
-                    self._check_betting_window(state, result, block.header.epoch)
+                    self._check_betting_window(state, result, block.header)
                 self._check_balances(host, height)
             case _:
                 pass
@@ -129,6 +130,7 @@ class EffectObserver:
         if any(item[1] == 3 for item in body.system):
             self._trace.count("evidence")
         self._trace.note(now_ms, -1, "final", f"{header.height} view {header.view}")
+        self._trace.note_play(now_ms, body, result)
 
     def schedule_bounds_check(self) -> None:
         """Check frames in flight and replica memory every `BOUNDS_CHECK_MS` from now on."""
@@ -194,12 +196,13 @@ class EffectObserver:
         if self._faulty_votes.setdefault(key, vote.digest) != vote.digest:
             self._trace.count("equivocations")
 
-    def _check_betting_window(self, state: ChainState, result: BlockResult, epoch: int) -> None:
+    def _check_betting_window(self, state: ChainState, result: BlockResult, header: Header) -> None:
         """Check by the simulator's clock that betting did not close early.
 
         A close before the minimum time by the block timestamps is skipped here, because the rules
         allow it when all players are ready. So is a window that a whole quorum did not have to
-        measure, because each of its validators is faulty or has restarted since (PROTOCOL 12.5).
+        measure, because each of its validators is faulty, has restarted since, or built the block
+        (PROTOCOL 12.5).
         """
         now_ms, minimum_ms = self._network.now_ms, self._cluster.params.betting_min_ms
         for slot in result.closed if state.height == result.height else ():
@@ -208,8 +211,10 @@ class EffectObserver:
                 continue
             opened_ms = self._stored_ms_by_block_time[session.since_ms]
             exempt = [
-                host in self._faulty or self._network.hosts[host].booted_ms > opened_ms
-                for host, _ in self._cluster.invariants.keys_at(epoch)
+                index == header.proposer
+                or host in self._faulty
+                or self._network.hosts[host].booted_ms > opened_ms
+                for index, (host, _) in enumerate(self._cluster.invariants.keys_at(header.epoch))
             ]
             open_ms = now_ms - opened_ms
             # Half leaves a margin: a validator's clock drifts, and starts when it executes a block.

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.players import Behavior, BetsOnlyPlayer, operation_of
 from netsim.scenario import schema as s
+from netsim.tiers.core_guests import Guest
 from netsim.tiers.registry import Registry
 
 FIRST_TURN_MS = 200
@@ -42,11 +43,13 @@ class PlayerDriver:
         self._registry = registry
         self._players: dict[int, Behavior] = {}
         self._away: dict[int, bool] = {}
+        hosts = enumerate(scenario.table.guests, scenario.table_size)
+        self._guests = {index: Guest(cluster, index, host) for index, host in hosts}
         self.is_playing = True
         """False once `stop` has been called."""
 
     def add_player(self, slot: int) -> None:
-        """Start a player on a host, unless the host is faulty or the workload is idle."""
+        """Start a guest or a host's player, unless that host is faulty or the workload is idle."""
         workload = self._scenario.workload
         if workload.kind == "idle" or slot in self._faulty:
             return
@@ -70,6 +73,12 @@ class PlayerDriver:
             workload.players[slot % len(workload.players)] != "spectator" for slot in running
         )
 
+    @property
+    def has_waiting_guest(self) -> bool:
+        """True if a guest whose host is running has an action that is not final."""
+        guests = self._guests.values()
+        return any(guest.pending and self._network.is_up(guest.host) for guest in guests)
+
     def set_away(self, slot: int, *, is_away: bool) -> None:
         """Stop or resume the simulated player on a host."""
         self._away[slot] = is_away
@@ -87,6 +96,12 @@ class PlayerDriver:
         delay_ms = int(interval_ms * (0.5 + rng.random())) if rng is not None else interval_ms
         network.at(network.now_ms + delay_ms, lambda: self._take_turn(slot, interval_ms, rng))
         player = None if self._away.get(slot) else self._players.get(slot)
+        if guest := self._guests.get(slot):
+            if guest.host not in self._faulty and self._is_responsive(guest.host):
+                guest.take_turn(player if self.is_playing else None)
+            else:
+                network.trace.count("guest_outages")
+            return
         if not self.is_playing or player is None or not self._is_responsive(slot):
             return
         operations = player.next_operations(self._cluster.replicas[slot])
@@ -100,7 +115,7 @@ class PlayerDriver:
         self._network.trace.note(
             self._network.now_ms, operation.node, "operation", operation.command
         )
-        self._cluster.submit(operation.node, operation_of(operation))
+        self._cluster.submit(operation.node, operation_of(operation, self._cluster.params))
 
     def _is_responsive(self, slot: int) -> bool:
         network = self._network

@@ -7,7 +7,7 @@ from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.house_edge import table_sums
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.craps_cluster import CrapsCluster
-from netsim.tiers.outcome import TableResult, Violation, rule_of
+from netsim.tiers.outcome import FaultRecord, TableResult, Violation, rule_of
 from node.replica.replica import Replica
 
 
@@ -57,23 +57,30 @@ class ResultReporter:
             for slot in self._cluster.honest
         )
 
-    def record_final_counters(self) -> None:
-        """Copy the totals of the ledger and the network into the trace's coverage counters."""
-        tally, trace = self._ledger.tally, self._network.trace
-        trace.count("rolls", tally.rolls)
-        trace.count("points_made", tally.points_made)
-        trace.count("seven_outs", tally.seven_outs)
-        trace.count("refusals", tally.refusals)
-        trace.count("dealings", tally.dealings)
-        trace.count("bets_settled", tally.settled)
-        trace.count("rebuys", tally.rebuys)
-        trace.count("table_pauses", tally.table_pauses)
-        trace.count("locks", tally.locks)
-        trace.count("provisional_stacks", tally.provisional_stacks)
-        trace.count("crashes", self._network.counts.crashes)
-        trace.count("mtu_drops", self._network.model.counters.mtu_drops)
+    def _totals(self) -> dict[str, int]:
+        """Return the coverage counters that the ledger and the network keep."""
+        tally = self._ledger.tally
+        return {
+            "rolls": tally.rolls,
+            "points_made": tally.points_made,
+            "seven_outs": tally.seven_outs,
+            "refusals": tally.refusals,
+            "dealings": tally.dealings,
+            "bets_settled": tally.settled,
+            "rebuys": tally.rebuys,
+            "table_pauses": tally.table_pauses,
+            "locks": tally.locks,
+            "provisional_stacks": tally.provisional_stacks,
+            "guests": sum(self._ledger.seqs[slot] > 0 for slot in self._ledger.guests),
+            "guest_bets": tally.guest_bets,
+            "guest_rolls": tally.guest_rolls,
+            "crashes": self._network.counts.crashes,
+            "mtu_drops": self._network.model.counters.mtu_drops,
+        }
 
-    def build_result(self, violation: Violation | None, *, done: bool) -> TableResult:
+    def build_result(
+        self, violation: Violation | None, faults: tuple[FaultRecord, ...], *, done: bool
+    ) -> TableResult:
         """Return the table's result so far. `done` is False if the run was stopped early."""
         tally, trace = self._ledger.tally, self._network.trace
         return TableResult(
@@ -81,12 +88,13 @@ class ResultReporter:
             digest=trace.digest,
             events=trace.events,
             now_ms=self._network.now_ms,
-            counters=trace.counters,
+            counters=trace.counters | self._totals(),
             violation=violation,
             done=done,
             dice=table_sums(self._strategies, tally.outcome_counts, tally.bet_sums),
             traces=trace.retained_events(),
             traffic=trace.traffic,
+            faults=faults,
         )
 
 

@@ -1,20 +1,245 @@
-"""Convert a scenario's link settings and faults to the forms that the tiers use."""
+"""Aim the faults of one table, and record which of them really happen. All tiers share this.
 
+A tier gets one `Injection` for each fault of the resolved scenario. Where it carries the fault out,
+it starts a `Span`. A fault without a span did not happen, and neither did one that needs an
+opportunity, such as a full disk, if its span has no evidence of an effect.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from consensus.protocol.effects import CertificateLogged, Committed, Persist
+from consensus.protocol.messages import VoteKind
+from netsim.model.trace import Trace
 from netsim.scenario import schema as s
+from netsim.tiers.outcome import FaultRecord
+from node.replica.effects import BlockExecuted
+from node.replica.replica import Replica
 
 VERSION_RESTART_MS = 300
 """Time that a node needs to restart as another protocol version."""
 VERSION_SEED_LABEL = "dialect"
 """Seeds the random choices of a version fault. Another label would change every such run."""
+WHOLE_TABLE = -1
+"""Stands for the node of a fault that has none, as in the trace."""
 
 
-def describe_fault(fault: s.AnyFault) -> str:
+@dataclass(slots=True)
+class Injection:
+    """A fault and its position in the resolved scenario. `FaultLog.aim` fills in its nodes."""
+
+    index: int
+    fault: s.AnyFault
+
+
+@dataclass(slots=True, eq=False)
+class Span:
+    """The time for which a fault is in force on one node. See `FaultLog.start`."""
+
+    injection: Injection
+    node: int
+    start_ms: int
+    ends_at: Collection[str]
+    has_happened: Callable[[], bool]
+    is_replaced: bool = False
+
+
+class FaultLog:
+    """The faults of one table: the events that they wait for, their targets, and their spans."""
+
+    def __init__(
+        self,
+        scenario: s.Scenario,
+        table: int,
+        trace: Trace,
+        now_ms: Callable[[], int],
+        replicas: Callable[[], Mapping[int, Replica]] = dict,
+    ) -> None:
+        """Follow `trace`. `replicas` returns those of the running nodes that are not faulty."""
+        self.injections = [
+            Injection(index, fault)
+            for index, fault in enumerate(scenario.fault)
+            if not fault.tables or table in fault.tables
+        ]
+        self.needs_effects = any(each.fault.on for each in self.injections)
+        """True if a fault waits for an event, so that the tier must call `observe`."""
+        self._scenario, self._table, self.trace = scenario, table, trace
+        self._now_ms, self._replicas = now_ms, replicas
+        self._open: list[Span] = []
+        self._replaceable: dict[object, Span] = {}
+        self._nodes: dict[tuple[int, str, int, int], list[int]] = {}  # by index, kind and times
+        self._events: Counter[str] = Counter()
+        self._waiting: dict[tuple[str, int], list[Callable[[], None]]] = {}
+        self._newest: dict[str, tuple[int, ...]] = {}
+        self._is_healed = False
+        trace.on_note = self._on_note
+
+    # Aiming.
+
+    def wait_for_event(self, fault: s.AnyFault, callback: Callable[[], None]) -> None:
+        """Call `callback` at the fault's `nth` event from now, in the midst of a node's effects."""
+        number = self._events[fault.on] + fault.nth
+        self._waiting.setdefault((fault.on, number), []).append(callback)
+
+    def on_event(self, name: str, count: int = 1) -> None:
+        """Count an event, and call those who waited for it."""
+        before = self._events[name]
+        self._events[name] += count
+        for key in [key for key in self._waiting if key[0] == name and key[1] <= before + count]:
+            for callback in self._waiting.pop(key):
+                callback()
+
+    def observe(self, effect: object) -> None:
+        """Find the `EVENTS` in an effect of a node that is not faulty. Each counts only once."""
+        match effect:
+            case BlockExecuted(height, result) if self._is_new("height", height):
+                self.on_event("betting_closes", len(result.closed))
+                self.on_event("rolls", len(result.rolls))
+            case Committed(header=header) if header.epoch and self._is_new("epoch", header.epoch):
+                self.on_event("epochs")
+            case Persist(records):
+                for record in records:
+                    match record:
+                        case CertificateLogged(kind=VoteKind.NULLIFY, epoch=epoch, view=view):
+                            self.on_event("view_changes", self._is_new("view", epoch, view))
+                        case _:
+                            pass
+            case _:
+                pass
+
+    def _is_new(self, name: str, *position: int) -> bool:
+        newest = self._newest.get(name, ())
+        self._newest[name] = max(newest, position)
+        return position > newest
+
+    def aim(self, injection: Injection) -> bool:
+        """Replace a role with the node that has it now, and trace the start of the fault.
+
+        Return False if the fault cannot start: nobody has the role, or its event came too late.
+        """
+        fault = injection.fault
+        if fault.on and self._is_healed:
+            return False
+        if role := s.role_of(fault):
+            if (node := self._find_node(role)) is None:
+                return False
+            fault = replace(fault, nodes=(node,))
+        nodes = s.listed_nodes(fault)
+        if nodes and isinstance(fault, s.Partition):
+            hosts = range(self._scenario.table_size + self._scenario.nodes.newcomers)
+            fault = replace(fault, groups=(nodes, tuple(h for h in hosts if h not in nodes)))
+        injection.fault = fault
+        host = nodes[0] if len(nodes) == 1 else WHOLE_TABLE
+        self.trace.note(self._now_ms(), host, "fault", _describe_fault(fault))
+        return True
+
+    def _find_node(self, role: s.Role) -> int | None:
+        """Return the node that has a role, according to the replica that is furthest ahead."""
+        replicas = self._replicas().values()
+        if not replicas:
+            return None
+        if role == "shooter":
+            game = max((each.final for each in replicas), key=lambda final: final.height).game
+            slots = (slot for slot, session in enumerate(game.sessions) if session is not None)
+            shooter = next(map(game.shooter, slots), None)
+            guests = enumerate(self._scenario.table.guests, self._scenario.table_size)
+            return next((host for slot, host in guests if slot == shooter), shooter)
+        newest = max(replicas, key=lambda each: (each.final.membership.epoch, each.engine.view))
+        view = newest.engine.view + (role == "next-leader")
+        return newest.final.membership.validator_slots[newest.validators.leader(view)]
+
+    # Recording.
+
+    def start(
+        self,
+        injection: Injection,
+        node: int = WHOLE_TABLE,
+        *,
+        ends_at: Collection[str] = ("heal",),
+        evidence: Callable[[], int] | None = None,
+        replaces: bool = False,
+    ) -> Span:
+        """Record that a fault is in force on a node, from now until `stop`.
+
+        Args:
+            injection: The fault.
+            node: The affected node.
+            ends_at: The notes in the trace that also end the span: the "boot" or the "crash" of the
+                node, or "heal".
+            evidence: Counts the effects of a fault that needs an opportunity. The fault happened
+                only if the count rises. Any other fault must crash the node, or last for some time.
+            replaces: If True, this ends the previous such span of the same kind and target.
+        """
+        start_ms, before = self._now_ms(), evidence() if evidence else 0
+
+        def has_happened() -> bool:
+            if evidence:
+                return evidence() > before
+            return "boot" in ends_at or self._now_ms() > start_ms
+
+        span = Span(injection, node, start_ms, ends_at, has_happened)
+        if replaces:
+            key = type(injection.fault), node, getattr(injection.fault, "relay", None)
+            if previous := self._replaceable.get(key):
+                self.stop(previous)
+                previous.is_replaced = True
+            self._replaceable[key] = span
+        self._open.append(span)
+        return span
+
+    def start_all(self, injection: Injection) -> list[Span]:
+        """Start a span that lasts until healing on each node of a fault, or on the whole table."""
+        nodes = s.listed_nodes(injection.fault) or (WHOLE_TABLE,)
+        return [self.start(injection, node) for node in nodes]
+
+    def stop(self, span: Span, undo: Callable[[], object] = lambda: None) -> None:
+        """End a span if it is open, and call `undo` unless a later fault has replaced it."""
+        if span in self._open:
+            self._open.remove(span)
+            if span.has_happened():
+                self.record(span.injection, span.node, span.start_ms)
+        if not span.is_replaced:
+            undo()
+
+    def record(
+        self, injection: Injection, node: int = WHOLE_TABLE, start_ms: int | None = None
+    ) -> None:
+        """Record that a fault has happened to a node just now, or from `start_ms` until now."""
+        now_ms = self._now_ms()
+        key = injection.index, injection.fault.tag, now_ms if start_ms is None else start_ms, now_ms
+        self._nodes.setdefault(key, []).extend(() if node == WHOLE_TABLE else (node,))
+
+    def _on_note(self, host: int, kind: str) -> None:
+        self._is_healed |= kind == "heal"
+        for span in [span for span in self._open if kind in span.ends_at]:
+            if host in {span.node, WHOLE_TABLE}:
+                self.stop(span)
+
+    def records(self) -> Iterator[FaultRecord]:
+        """Yield the faults and attacks that have happened. The open spans end now in the result."""
+        for (index, kind, start_ms, end_ms), hit in self._nodes.items():
+            yield FaultRecord(self._table, index, kind, tuple(hit), start_ms, end_ms)
+        for span in self._open:
+            if span.has_happened():
+                index, kind = span.injection.index, span.injection.fault.tag
+                nodes = () if span.node == WHOLE_TABLE else (span.node,)
+                yield FaultRecord(self._table, index, kind, nodes, span.start_ms, self._now_ms())
+        for entry in self._scenario.byzantine:
+            for node in entry.nodes if not entry.tables or self._table in entry.tables else ():
+                if times := self.trace.attacks.get(node):
+                    yield FaultRecord(self._table, None, str(entry.strategy), (node,), *times)
+
+
+def _describe_fault(fault: s.AnyFault) -> str:
     """Return a one-line description of a fault.
 
     The description is hashed into the trace, so changing it changes the digests of replay tokens.
     """
     fields = s.to_dict(fault)
-    skipped = {"kind", "at", "tables", "every", "until"}
+    skipped = {"kind", "at", "tables", "every", "until", "on", "nth", "after"}
     settings = [
         f"{k} {v}" for k, v in fields.items() if k not in skipped and v not in (None, [], ())
     ]

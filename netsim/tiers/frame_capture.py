@@ -11,12 +11,12 @@ closed.
 from collections import deque
 from collections.abc import Callable, Sequence
 
-from consensus.protocol.effects import Now, Send
+from consensus.protocol.effects import Committed, Now, Send
 from netsim.byzantine.faulty_leader import LeaderAttack
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.trace import Trace
 from node.recording.recorder import RecordedReplica
-from node.replica.effects import PeerId, ReplicaEffect
+from node.replica.effects import BlockExecuted, PeerId, ReplicaEffect
 
 
 class FrameCapture:
@@ -28,11 +28,19 @@ class FrameCapture:
         self._hosts = hosts
         self._now_ms = now_ms
         self._in_flight: dict[tuple[int, int], deque[tuple[int, bytes]]] = {}
+        self._height = 0
 
     def on_send(self, sender: int, effects: Sequence[ReplicaEffect]) -> None:
-        """Record the frames in a node's `Send` effects as in flight, even if the link is down."""
+        """Record the frames in a node's `Send` effects as in flight, even if the link is down.
+
+        Also record the bets and rolls of each block that no node has executed before.
+        """
+        bodies = {each.height: each.body for each in effects if isinstance(each, Committed)}
         for effect in effects:
-            if isinstance(effect, Send):
+            if isinstance(effect, BlockExecuted) and effect.height > self._height:
+                self._height = effect.height
+                self._trace.note_play(self._now_ms(), bodies[effect.height], effect.result)
+            elif isinstance(effect, Send):
                 for receiver in range(self._hosts) if effect.to is None else (effect.to,):
                     if receiver != sender:
                         empty_queue = deque[tuple[int, bytes]](maxlen=self._trace.keep)

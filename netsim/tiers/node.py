@@ -31,8 +31,7 @@ from netsim.byzantine.faulty_leader import LeaderAttack
 from netsim.checkers.custom import TICK_MS, InvariantMonitor, TableView
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.cluster.genesis import build_signed_table, member_keys
-from netsim.cluster.network_faults import build_network_model, inject_network_fault
-from netsim.cluster.players import PacedPlayer, table_params
+from netsim.cluster.players import PacedPlayer
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard
 from netsim.model.distributions import US_PER_MS
@@ -41,10 +40,11 @@ from netsim.model.process import PROCESS, Process, Suspender, process_time
 from netsim.model.trace import Trace
 from netsim.model.virtual_sockets import HOST, PORT, VirtualNetwork, address_of
 from netsim.scenario import schema as s
-from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, describe_fault
+from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, FaultLog, Injection
 from netsim.tiers.frame_capture import CapturingReplica, FrameCapture
+from netsim.tiers.network_faults import NetworkFaults, build_network_model
 from netsim.tiers.node_runtime import ObservedJournal, SimulatedRuntime
-from netsim.tiers.outcome import Run, RunResult, Violation, rule_of
+from netsim.tiers.outcome import FaultRecord, Run, RunResult, Violation, rule_of
 from netsim.tiers.registry import Registry
 from netsim.tiers.relays import Relays
 from node.errors import OperatorError
@@ -178,7 +178,7 @@ class NodeTierRun:
         )
         self.table = build_signed_table(
             self._keys,
-            encode_params(table_params(scenario.workload)),
+            encode_params(scenario.params),
             name="simulated",
             addresses=[(f"{address_of(i)}:{PORT}",) for i in range(n)],
         )
@@ -193,10 +193,14 @@ class NodeTierRun:
         for node in self._nodes:
             node.process.clock.offset_ms = scenario.clocks.offset.draw(clocks_rng) // US_PER_MS
             self._restore_speed(node)
+        self.log = FaultLog(scenario, table, self.trace, self._now_ms, self._nonfaulty_replicas)
+        self._network_faults = NetworkFaults(
+            self._model, link, self.log, self._model.block, self.network.heal_links
+        )
         leader_faults = [
             (index, fault.behavior)
-            for fault in scenario.fault
-            if isinstance(fault, s.FaultyLeader) and (not fault.tables or table in fault.tables)
+            for injection in self.log.injections
+            if isinstance(fault := injection.fault, s.FaultyLeader)
             for index in s.listed_nodes(fault)
         ]
         self._faulty = {index for index, _ in leader_faults}
@@ -212,6 +216,7 @@ class NodeTierRun:
         self._height = 0
         self._skews: list[VersionSkew] = []
         self._registry = registry or Registry()
+        self._registry.report_counts_to(self.log.on_event)
         self._monitor = InvariantMonitor(
             self._registry.invariants, TableView(self._now_ms, self._nonfaulty_replicas)
         )
@@ -238,9 +243,8 @@ class NodeTierRun:
                 self._monitor.start()
                 nursery.start_soon(self._run_network)
                 nursery.start_soon(self._tick, progress)
-                for fault in self.scenario.fault:
-                    if not fault.tables or self._table_index in fault.tables:
-                        nursery.start_soon(self._inject, fault)
+                for injection in self.log.injections:
+                    nursery.start_soon(self._inject, injection)
                 await trio.testing.wait_all_tasks_blocked()  # Faults at time 0 precede the boot.
                 for node in self._nodes:
                     nursery.start_soon(self._supervise, node)
@@ -260,7 +264,7 @@ class NodeTierRun:
             self._record_violation("raised", f"raised {group.exceptions!r}"[:500])
         if self._capture is not None:
             self._capture.flush()
-        self.trace.counters.update(self.relays.counters())
+        self._record_totals()
 
     async def _run_network(self) -> None:
         try:
@@ -310,8 +314,9 @@ class NodeTierRun:
             replica = node.replica = CapturingReplica(tape, *replica_args)
             replica.capture, replica.host, replica.skew = self._capture, node.index, node.skew
             replica.attack = node.attack
-            if self._registry.invariants and node.index not in self._faulty:
-                replica.observe = partial(self._monitor.observe, node.index)
+            is_observed = self._registry.invariants or self.log.needs_effects
+            if is_observed and node.index not in self._faulty:
+                replica.observe = partial(self._observe, node.index)
             final = replica.final
             self._register_epoch(replica)
             self.invariants.check_restart(node.index, replica.engine.final.height, final.root)
@@ -321,7 +326,7 @@ class NodeTierRun:
                 if any(isinstance(record, SealLogged) for record in records):
                     self._register_epoch(replica)
                 self.invariants.observe(node.index, Persist(tuple(records)))
-                self.trace.note_records(self._now_ms(), node.index, records)
+                self.trace.note_records(self._now_ms(), node.index, replica, records)
                 self.trace.note_convictions(self._now_ms(), replica.final.membership)
                 for record in records:
                     if isinstance(record, FinalLogged) and record.height > self._height:
@@ -345,6 +350,10 @@ class NodeTierRun:
                 tape.record_event(InputKind.END, node.runtime.now())
             ring.close()
             journal.close()
+
+    def _observe(self, index: int, effect: object) -> None:
+        self._monitor.observe(index, effect)
+        self.log.observe(effect)
 
     def _register_epoch(self, replica: Replica) -> None:
         membership = replica.final.membership
@@ -388,67 +397,98 @@ class NodeTierRun:
 
     # Faults.
 
-    async def _inject(self, fault: s.AnyFault) -> None:
+    async def _inject(self, injection: Injection) -> None:
+        log, fault = self.log, injection.fault
         await trio.sleep(fault.at.first_us / 1_000_000)
-        nodes = s.listed_nodes(fault)
+        if fault.on:
+            event = trio.Event()
+            log.wait_for_event(fault, event.set)
+            await event.wait()
+            await trio.sleep(fault.after.mean_us / 1_000_000)
+        if not log.aim(injection):
+            return
+        nodes = s.listed_nodes(injection.fault)
         seconds = fault.duration.mean_us / 1_000_000
-        host = nodes[0] if len(nodes) == 1 else -1
-        self.trace.note(self._now_ms(), host, "fault", describe_fault(fault))
         match fault:
             case s.Pause():
-                for index in nodes:
-                    self._nodes[index].process.suspend(fault.duration.mean_us)
+                for index in (index for index in nodes if index not in self.network.dead):
+                    process = self._nodes[index].process
+                    process.suspend(fault.duration.mean_us)
+                    span = log.start(injection, index, ends_at=("heal", "crash"))
+                    self.network.at(process.blocked_until_us, partial(log.stop, span))
                 self.trace.count("pauses")
             case s.SlowHost() | s.ClockStep() | s.FaultyLeader():
-                ends = [self._start_host_fault(self._nodes[index], fault) for index in nodes]
+                ends = [self._start_host_fault(self._nodes[index], injection) for index in nodes]
                 await trio.sleep(seconds)
                 for end in ends:
                     end()
             case s.Crash():
-                for index in nodes:
-                    self._crash(self._nodes[index])
+                running = [self._nodes[i] for i in nodes if self._nodes[i].replica is not None]
+                for node in running:
+                    self._crash(node)
+                    log.start(injection, node.index, ends_at=("boot",))
                 await trio.sleep(seconds)
-                for index in nodes:
-                    self._nodes[index].restart.set()
+                for node in running:
+                    node.restart.set()
             case s.VersionChange():
                 skews = [self._create_skew(index, fault) for index in nodes]
+                spans = [
+                    log.start(
+                        injection,
+                        i,
+                        evidence=partial(getattr, skew, "skewed_frames"),
+                        replaces=True,
+                    )
+                    for i, skew in zip(nodes, skews, strict=True)
+                ]
                 await self._restart_as(nodes, skews)
                 await trio.sleep(seconds)
-                if all(self._nodes[i].skew is skew for i, skew in zip(nodes, skews, strict=True)):
-                    await self._restart_as(nodes, [None] * len(nodes))
+                for span in spans:
+                    log.stop(span)
+                due = [
+                    i for i, skew in zip(nodes, skews, strict=True) if self._nodes[i].skew is skew
+                ]
+                await self._restart_as(due, [None] * len(due))
             case s.Reset():
+                connected = [endpoint.host for endpoint in self.network.open]
+                connected += (
+                    each.host for broker in self.relays.brokers for each in broker.sessions
+                )
+                for index in (index for index in nodes if index in connected):
+                    log.record(injection, index)
                 self.trace.count("resets", self.network.reset_connections(nodes))
                 self.relays.disconnect(nodes)
             case s.RelayFault():
-                await self.relays.inject(fault)
+                await self.relays.inject(injection, log)
             case _:
-                if isinstance(fault, s.Partition):
-                    self.trace.count("partitions")
-                await inject_network_fault(
-                    self._model, fault, self.scenario.link, self.network.now_us,
-                    self.network.heal_links,
-                )  # fmt: skip
+                end = self._network_faults.start(
+                    injection, self.network.now_us + fault.duration.mean_us
+                )
+                await trio.sleep(seconds)
+                end()
 
-    def _start_host_fault(
-        self, node: _Node, fault: s.SlowHost | s.ClockStep | s.FaultyLeader
-    ) -> Callable[[], None]:
+    def _start_host_fault(self, node: _Node, injection: Injection) -> Callable[[], None]:
         """Start a fault on one node, and return the function that ends it."""
-        process, clock = node.process, node.process.clock
-        match fault:
+        start, stop = partial(self.log.start, injection, node.index), self.log.stop
+        # A node that is down is affected only if it starts before the fault ends.
+        boots = None if node.replica is not None else lambda: node.boots
+        match injection.fault:
             case s.SlowHost(cpu=cpu, write=write):
-                process.cpu_us, process.write_us = cpu.us, write.us
-                return lambda: self._restore_speed(node)
-            case s.ClockStep(step=step) if step.ms:
-                clock.shift(step.ms)
-                return lambda: clock.shift(-step.ms)
-            case s.ClockStep():
-                clock.freeze(self._now_ms())
-                return lambda: clock.thaw(self._now_ms())
-            case s.FaultyLeader():
+                node.process.cpu_us, node.process.write_us = cpu.us, write.us
+                span = start(evidence=boots, replaces=True)
+                return partial(stop, span, lambda: self._restore_speed(node))
+            case s.ClockStep(step=step):
+                undo = node.process.clock.disturb(step.ms, self._now_ms)
+                return partial(stop, start(ends_at=(), evidence=boots, replaces=not step.ms), undo)
+            case s.FaultyLeader() as fault:
                 peers = [PeerId(other.index) for other in self._nodes if other is not node]
                 key = self._keys[node.index].consensus
-                node.set_attack(LeaderAttack(fault, key, peers, partial(self._send_later, node)))
-                return lambda: node.set_attack(None)
+                attack = LeaderAttack(fault, key, peers, partial(self._send_later, node))
+                node.set_attack(attack)
+                span = start(evidence=lambda: attack.frames, replaces=True)
+                return partial(stop, span, lambda: node.set_attack(None))
+            case _:
+                raise AssertionError(f"{injection.fault} is not a host fault")
 
     def _restore_speed(self, node: _Node) -> None:
         settings = self.scenario.nodes
@@ -522,14 +562,18 @@ class NodeTierRun:
                 raise InvariantViolationError(
                     f"L the table is still not idle: {self._describe_nodes()}{faults_at_heal}"
                 )
+        self.trace.count("hole_punches", list(self._link_paths().values()).count("punched") // 2)
+
+    def _record_totals(self) -> None:
+        """Copy the totals into the coverage counters, also after a violation."""
         counters = self.trace.counters
+        counters.update(self.relays.counters())
         counters["rolls"] = self._count_rolls()
         counters["skewed_messages"] = sum(skew.skewed_frames for skew in self._skews)
         counters["mtu_drops"] = self._model.counters.mtu_drops
-        counters["restarts"] = sum(node.boots - 1 for node in self._nodes)
-        replicas = [node.replica for node in self._nodes if node.replica is not None]
-        counters["hole_punches"] = list(self._link_paths().values()).count("punched") // 2
-        counters["bets_settled"] = sum(account.rolls for account in replicas[0].final.game.accounts)
+        counters["restarts"] = sum(max(node.boots - 1, 0) for node in self._nodes)
+        if replica := next((node.replica for node in self._nodes if node.replica), None):
+            counters["bets_settled"] = sum(account.rolls for account in replica.final.game.accounts)
 
     def _count_rolls(self) -> int:
         return max(
@@ -607,6 +651,7 @@ def run_node_tier(
     """Simulate a scenario with complete nodes, one table at a time, each with its own clock."""
     scenario, seed = run.resolved, run.seed
     tables: list[NodeTierRun] = []
+    faults: list[FaultRecord] = []
     digest = blake2b(digest_size=16)
     seconds = 0.0
     counters: dict[str, int] = {}
@@ -621,6 +666,7 @@ def run_node_tier(
                 started = trio.current_time()
                 with table.network.patch_udp():
                     await table.run(until_ms, progress)
+                faults.extend(table.log.records())
                 return trio.current_time() - started
 
             seconds = max(seconds, trio.run(run_table, clock=clock))
@@ -640,6 +686,7 @@ def run_node_tier(
         events=sum(table_run.network.segments for table_run in tables)
         + counters.get("relay_messages", 0),
         sim_seconds=round(seconds, 3),
-        counters=counters,
+        counters=counters | registry.counts(),
+        faults=tuple(faults),
         done=all(table_run.done or table_run.violation is not None for table_run in tables),
     )

@@ -27,6 +27,27 @@ class Violation:
     at_ms: int
 
 
+@dataclass(frozen=True, slots=True)
+class FaultRecord:
+    """A fault or an attack as it really happened. Times are milliseconds since the start.
+
+    Attributes:
+        table: The index of the table.
+        index: The position of the fault in the resolved scenario; None for an attack.
+        kind: The kind of fault, or the strategy of the attack.
+        nodes: The nodes that it happened to, or the attacker. Empty for the whole table.
+        start_ms: When it took effect; for an attack, the first departure from the protocol.
+        end_ms: When it ended; for an attack, the last departure.
+    """
+
+    table: int
+    index: int | None
+    kind: str
+    nodes: tuple[int, ...]
+    start_ms: int
+    end_ms: int
+
+
 def rule_of(error: BaseException) -> str:
     """Return the name of the violated rule, which is the first word of a checker's message."""
     text = str(error)
@@ -47,6 +68,7 @@ class TableResult:
     dice: Sums
     traces: list[TraceEvent]
     traffic: MessageStatistics = field(default_factory=MessageStatistics)
+    faults: tuple[FaultRecord, ...] = ()
 
 
 @dataclass(slots=True)
@@ -78,6 +100,7 @@ class RunResult:
     events: int
     sim_seconds: float
     counters: Mapping[str, int]
+    faults: tuple[FaultRecord, ...]
     missing: tuple[str, ...] = ()
     done: bool = True
     note: str = ""
@@ -93,7 +116,8 @@ class Outcome:
         digest: The hash of the run's trace. Equal runs have equal digests.
         token: The argument with which `netsim replay` and `netsim shrink` repeat the run.
         violations: The first violation at each table, in order of time.
-        counters: The coverage counters, such as "rolls". One that stayed zero may be absent.
+        counters: The coverage counters, such as "rolls". A built-in one that stayed zero may be
+            absent.
     """
 
     name: str
@@ -107,9 +131,13 @@ class Outcome:
     wall_seconds: float
     counters: Mapping[str, int]
     missing: tuple[str, ...]
-    """Expected coverage that the run lacks. Without a violation, this makes the verdict
-    `unknown`.
+    """Expected coverage that the run lacks, and faults and attacks that did not happen. Without a
+    violation, this makes the verdict `unknown`.
     """
+    skipped: tuple[str, ...] = ()
+    """Faults and attacks that did not happen, but that the seed was free to leave out anyway."""
+    faults: tuple[FaultRecord, ...] = ()
+    """The faults and attacks that happened, in the order of their start."""
     note: str = ""
     """A caveat about reproducibility; empty if a replay repeats the run exactly."""
     dice: Sums = field(default_factory=dict)
@@ -146,6 +174,8 @@ class Outcome:
             "events_per_s": round(self.events / max(self.wall_seconds, 1e-6)),
             "counters": dict(sorted(self.counters.items())),
             "missing": list(self.missing),
+            "skipped": list(self.skipped),
+            "faults": [asdict(record) for record in self.faults],
             "note": self.note,
             "dice": self.dice,
             "explanations": dict(self.explanations),

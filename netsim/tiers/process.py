@@ -23,13 +23,13 @@ import trio
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.store_consistency import StoreChecker, check_final_state, verify_data_dir
 from netsim.cluster.genesis import build_signed_table
-from netsim.cluster.network_faults import build_network_model, inject_network_fault
 from netsim.model.distributions import US_PER_S
 from netsim.model.trace import Trace
 from netsim.scenario import schema as s
 from netsim.scenario.schema import scenario_hash
-from netsim.tiers.faults import describe_fault
-from netsim.tiers.outcome import Run, RunResult, Violation, rule_of
+from netsim.tiers.faults import FaultLog, Injection
+from netsim.tiers.network_faults import NetworkFaults, build_network_model
+from netsim.tiers.outcome import FaultRecord, Run, RunResult, Violation, rule_of
 from netsim.tiers.proxies import LOOPBACK, Proxies
 from node.app.demo_table import NodeProcess
 from node.bots.strategies import STRATEGIES
@@ -87,6 +87,8 @@ class ManagedNode:
     """True while the process is expected to be running."""
     pauses: int = 0
     """Number of active pause faults."""
+    stops: int = 0
+    """Number of times that a running process was sent SIGSTOP."""
     outages: int = 0
     """Number of active faults that prevent a restart."""
     wiped: bool = False
@@ -110,6 +112,7 @@ class ManagedNode:
         """Send a signal to the node's process if it is running."""
         process = self.process.process
         if process is not None and process.poll() is None:
+            self.stops += name == "SIGSTOP"
             process.send_signal(signal.Signals[name])
 
 
@@ -123,6 +126,9 @@ class ProcessTierRun:
         self.violation: Violation | None = None
         self.missing: list[str] = []
         """Final checks that could not be completed."""
+        self.faults: tuple[FaultRecord, ...] = ()
+        """The faults that happened, once the nodes have played."""
+        self._log = FaultLog(scenario, 0, self.trace, lambda: self._proxies.now_ms)
         self._seed = seed
         self._root = root
         self._checker = StoreChecker(scenario.table_size)
@@ -184,7 +190,10 @@ class ProcessTierRun:
             await self._proxies.listen()
             self._create_table(ports)
             async with self._stop_nodes_on_exit():
-                await self._run_nodes(until_ms, progress)
+                try:
+                    await self._run_nodes(until_ms, progress)
+                finally:
+                    self.faults = tuple(self._log.records())
             if until_ms is None:
                 await self._verify_stores()
         except* InvariantViolationError as group:
@@ -233,8 +242,8 @@ class ProcessTierRun:
                 )
             self._proxies.reset_clock()
             nursery.start_soon(self._monitor, progress)
-            for fault in self.scenario.fault:
-                nursery.start_soon(self._inject, fault)
+            for injection in self._log.injections:
+                nursery.start_soon(self._inject, injection)
             with trio.move_on_after(float("inf") if until_ms is None else until_ms / 1000):
                 await self._heal_and_check_liveness()
             nursery.cancel_scope.cancel()
@@ -260,42 +269,42 @@ class ProcessTierRun:
 
     # Faults.
 
-    async def _inject(self, fault: s.AnyFault) -> None:
+    async def _inject(self, injection: Injection) -> None:
+        fault, proxies, log = injection.fault, self._proxies, self._log
         await trio.sleep(fault.at.first_us / US_PER_S)
+        log.aim(injection)
         nodes = s.listed_nodes(fault)
-        seconds = fault.duration.mean_us / US_PER_S
-        host = nodes[0] if len(nodes) == 1 else -1
-        self.trace.note(self._proxies.now_ms, host, "fault", describe_fault(fault))
         match fault:
             case s.Crash() | s.Wipe() | s.Pause():
                 async with trio.open_nursery() as nursery:
                     for index in nodes:
-                        nursery.start_soon(
-                            self._inject_host_fault, self._nodes[index], fault, seconds
-                        )
+                        nursery.start_soon(self._inject_host_fault, self._nodes[index], injection)
             case s.Reset():
-                self._proxies.reset_connections(nodes)
+                for index in proxies.reset_connections(nodes):
+                    log.record(injection, index)
             case _:
-                if isinstance(fault, s.Partition):
-                    self.trace.count("partitions")
-                await inject_network_fault(
-                    self._proxies.model, fault, self.scenario.link, self._proxies.now_us,
-                    self._proxies.unblock,
-                )  # fmt: skip
+                model, link = proxies.model, self.scenario.link
+                faults = NetworkFaults(model, link, log, model.block, proxies.unblock)
+                end = faults.start(injection, proxies.now_us + fault.duration.mean_us)
+                await trio.sleep(fault.duration.mean_us / US_PER_S)
+                end()
 
-    async def _inject_host_fault(
-        self, node: ManagedNode, fault: s.AnyFault, seconds: float
-    ) -> None:
+    async def _inject_host_fault(self, node: ManagedNode, injection: Injection) -> None:
+        fault = injection.fault
+        seconds = fault.duration.mean_us / US_PER_S
         if isinstance(fault, s.Pause):
             self.trace.count("pauses")
             node.pauses += 1
-            node.signal("SIGSTOP")
+            span = self._log.start(injection, node.index, ends_at=(), evidence=lambda: node.stops)
+            node.signal("SIGSTOP")  # A node that is down is paused as soon as it restarts.
             await trio.sleep(seconds)
+            self._log.stop(span)
             node.pauses -= 1
             if not node.pauses:
                 node.signal("SIGCONT")
             return
         await self._kill(node)
+        self._log.start(injection, node.index, ends_at=("boot",))
         if isinstance(fault, s.Wipe):
             async with node.lock:
                 self._wipe(node)
@@ -385,12 +394,7 @@ class ProcessTierRun:
 
     async def _heal(self) -> None:
         scenario = self.scenario
-        faulty = {
-            node
-            for fault in scenario.fault
-            if fault.counts_as_faulty
-            for node in s.listed_nodes(fault)
-        }
+        faulty = s.damaged_nodes(scenario.fault)
         healthy = [index for index in range(scenario.table_size) if index not in faulty]
         down_count = min(scenario.resolve_count(scenario.liveness.down), len(healthy))
         self._stay_down = tuple(random.Random(f"down {self._seed}").sample(healthy, down_count))
@@ -469,6 +473,7 @@ def run_process_tier(
         events=table.trace.events,
         sim_seconds=round(seconds, 3),
         counters=table.trace.counters,
+        faults=table.faults,
         missing=tuple(table.missing),
         done=until_ms is None,
         note=REPRODUCIBILITY_NOTE,

@@ -10,7 +10,7 @@ with RST.
 import math
 import socket
 import struct
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -133,16 +133,13 @@ class Proxies:
         unblocked, self._unblocked = self._unblocked, trio.Event()
         unblocked.set()
 
-    def reset_connections(self, nodes: Iterable[int]) -> None:
-        """Reset every connection to or from these nodes."""
-        targets = tuple(nodes)
-        for connection in [
-            connection
-            for connection in self._connections
-            if connection.a in targets or connection.b in targets
-        ]:
+    def reset_connections(self, nodes: Sequence[int]) -> list[int]:
+        """Reset every connection to or from these nodes, and return the nodes that had one."""
+        hit = [each for each in self._connections if each.a in nodes or each.b in nodes]
+        for connection in hit:
             self.resets += 1
             connection.reset()
+        return [node for node in nodes if any(node in {each.a, each.b} for each in hit)]
 
     async def _connect(self, a: int, b: int, client: trio.SocketStream) -> None:
         """Connect to node `b`, and forward data in both directions until the connection ends."""

@@ -1,26 +1,38 @@
-"""The strategies, player behaviors and invariants that one run can use, by name."""
+"""The strategies, player behaviors, invariants and counters that one run can use, by name."""
 
 import random
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from netsim.byzantine.strategies import STRATEGIES
 from netsim.checkers.custom import Invariant
 from netsim.cluster.players import BEHAVIORS, Behavior
-from netsim.scenario.schema import Scenario, WorkloadSection
+from netsim.scenario.counters import COUNTERS, EventCounter
+from netsim.scenario.schema import EVENTS, Scenario, WorkloadSection
 
 
 @dataclass(frozen=True, slots=True)
 class Registry:
     """The built-in entries, to which plug-ins add theirs.
 
-    The built-in invariants are part of each tier, so `invariants` starts empty.
+    The built-in invariants and counters are part of each tier, so those two start empty.
     """
 
     strategies: dict[str, type[Any]] = field(default_factory=lambda: dict(STRATEGIES))
     behaviors: dict[str, type[Behavior]] = field(default_factory=lambda: dict(BEHAVIORS))
     invariants: dict[str, type[Invariant]] = field(default_factory=dict)
+    counters: dict[str, EventCounter] = field(default_factory=dict)
+
+    def counts(self) -> dict[str, int]:
+        """Return the value of each plug-in counter, including those that are zero."""
+        return {name: counter.count or 0 for name, counter in self.counters.items()}
+
+    def report_counts_to(self, on_event: Callable[[str, int], None]) -> None:
+        """From now on, call `on_event` with the name and the count whenever a plug-in counts."""
+        for name, counter in self.counters.items():
+            counter.on_add = partial(on_event, name)
 
     def make_player(self, slot: int, rng: random.Random, workload: WorkloadSection) -> Behavior:
         """Create the player of node `slot`. The workload's behaviors are assigned in turn."""
@@ -32,6 +44,13 @@ class Registry:
             names = (entry.strategy,) if isinstance(entry.strategy, str) else entry.strategy
             yield from _find_unknown(f"$.byzantine[{index}].strategy", names, self.strategies)
         yield from _find_unknown("$.workload.players", scenario.workload.players, self.behaviors)
+        events = {**EVENTS, **self.counters}
+        for index, fault in enumerate(scenario.fault):
+            yield from _find_unknown(
+                f"$.fault[{index}].on", (fault.on,) if fault.on else (), events
+            )
+        counters = {**COUNTERS, **self.counters}
+        yield from _find_unknown("$.expect.counters", scenario.expect.counters, counters)
 
 
 def _find_unknown(

@@ -9,6 +9,7 @@ import trio
 from netsim.model.broker import BrokerConditions, Publication, SimulatedBrokers
 from netsim.model.distributions import US_PER_S
 from netsim.scenario import schema as s
+from netsim.tiers.faults import FaultLog, Injection
 from node.storage.internet import InternetSettings
 
 
@@ -29,28 +30,33 @@ class Relays:
         self.internet = settings if self.brokers else None
         """The settings with which a node uses the brokers."""
 
-    async def inject(self, fault: s.RelayFault) -> None:
+    async def inject(self, injection: Injection, log: FaultLog) -> None:
         """Inject a fault, and undo it at its end."""
+        fault = injection.fault
+        assert isinstance(fault, s.RelayFault), f"{fault} does not affect a relay"
         broker, seconds = self.brokers[fault.relay], fault.duration.mean_us / US_PER_S
         match fault:
             case s.DegradedRelay():
-                degraded = broker.conditions = replace(
+                broker.conditions = replace(
                     self._normal,
                     latency=fault.latency or self._normal.latency,
                     loss=fault.loss,
                     corruption=fault.corruption,
                 )
+                span = log.start(injection, replaces=True)
                 await trio.sleep(seconds)
-                if broker.conditions is degraded:  # A later fault may have replaced this one.
-                    broker.conditions = self._normal
+                log.stop(span, lambda: setattr(broker, "conditions", self._normal))
             case s.RelayDown():
                 broker.stop(silent=fault.silent)
-                outages = broker.outages
+                span = log.start(injection, replaces=True)
                 await trio.sleep(seconds)
-                if broker.outages == outages:  # A later fault may have replaced this one.
-                    broker.start()
+                log.stop(span, broker.start)
             case s.RelayDisconnect():
-                broker.disconnect(s.listed_nodes(fault), silent=fault.silent)
+                nodes = s.listed_nodes(fault)
+                for node in nodes:
+                    if any(session.host == node for session in broker.sessions):
+                        log.record(injection, node)
+                broker.disconnect(nodes, silent=fault.silent)
             case _:
                 raise AssertionError(f"{fault} is not a known relay fault")
 

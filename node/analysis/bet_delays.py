@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import Committed, Send
 from consensus.protocol.messages import Draft, FrameType, Header, Proposal, block_hash, parse_frame
-from node.analysis.incidents import Kind
 from node.analysis.periods import overlap_ms
 from node.analysis.sources import Recording, Step
 from node.analysis.summary import summarize_recordings
@@ -128,10 +127,5 @@ def delay_lines(
         yield f"{ms / 1_000:10.3f} s  {text}"
     slow = [phase for phase in phases if phase.until_ms - phase.since_ms >= SLOW_ROUND_MS]
     for incident in summarize_recordings(sources).incidents if slow else ():
-        # A wrong clock can last for the whole game without delaying anything.
-        if incident.kind is not Kind.CLOCK_SKEW and any(
-            incident.start_ms < phase.until_ms
-            and (incident.end_ms is None or phase.since_ms < incident.end_ms)
-            for phase in slow
-        ):
+        if any(incident.accounted_ms((phase.since_ms, phase.until_ms)) for phase in slow):
             yield f"during this time: {incident.text}"

@@ -1,36 +1,119 @@
 """Find the causes of a table's problems by combining the detectors for each kind of fault.
 
 One fault has several symptoms: a slow node's frames also arrive with gaps, and a node that is down
-also misses its views. Each detector therefore discounts what a more direct one can explain. A stall
-that no detector explains becomes an incident of unknown cause.
+also misses its views. Each detector therefore discounts what a more direct one accounts for. A
+stall that no incident accounts for becomes an incident of unknown cause.
 """
 
 from bisect import bisect_left, bisect_right
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from itertools import pairwise
 
 from consensus.protocol.messages import VoteKind
 from node.analysis.clock_skew import find_clock_skew
-from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.incidents import Incident, Kind, Table, account_for
 from node.analysis.leaders import find_byzantine_leaders
 from node.analysis.network_faults import find_network_faults
 from node.analysis.node_faults import find_node_faults, running_periods
-from node.analysis.periods import overlap_ms
+from node.analysis.periods import Period, merge_periods, overlap_ms
 from node.analysis.slow_nodes import find_slow_disks, find_slow_links
-from node.analysis.stalls import SharedStall, is_explained
+from node.analysis.stalls import SharedStall
+from node.analysis.traffic import ViewId
 from node.recording.entries import TIME_MS_MAX
+from node.recording.run_summary import SLOW_ROUND_MS, STALL_MS
+
+_ABSENCES = frozenset({Kind.CRASH, Kind.STOP, Kind.PAUSE})
 
 
 def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident]:
-    """Return the incidents of a table in the order in which they began."""
+    """Return the incidents of a table, ordered by the time that they cost, and then by start."""
     skews = [*find_clock_skew(table)]
     slow = [*find_slow_disks(table), *find_slow_links(table)]
     slow += [*find_byzantine_leaders(table, [*slow, *skews])]
-    incidents = [*find_node_faults(table), *find_network_faults(table, slow), *slow]
+    incidents = [*find_node_faults(table), *find_network_faults(table, slow), *slow, *skews]
     unexplained = [stall for stall in stalls if not is_explained(table, stall, incidents)]
     incidents += [_unknown_cause(table, stall) for stall in unexplained]
-    incidents += skews
-    return sorted(_with_ranges(table, incidents), key=lambda incident: incident.start_ms)
+    described = _with_ranges(table, _with_lost_time(table, incidents))
+    return sorted(described, key=lambda incident: (-incident.lost_ms, incident.start_ms))
+
+
+def is_explained(table: Table, stall: SharedStall, incidents: Sequence[Incident]) -> bool:
+    """Return True if some of `incidents` account for a stall."""
+    wait = stall.start_ms, stall.end_ms or table.end_ms
+    return account_for(_suspects(table, wait, incidents), wait)
+
+
+def _suspects(table: Table, wait: Period, incidents: Sequence[Incident]) -> list[Incident]:
+    """Return the incidents that can have caused a part of a wait.
+
+    A node that has long been down counts only if no quorum is left without the absent nodes.
+    """
+    suspects = [incident for incident in incidents if incident.accounted_ms(wait)]
+    down = {slot for each in suspects if each.kind in _ABSENCES for slot in each.nodes}
+    if len(set(table.validators) - down) < table.quorum:
+        return suspects
+    return [
+        each
+        for each in suspects
+        if each.kind not in _ABSENCES or each.start_ms >= wait[0] - STALL_MS
+    ]
+
+
+def _with_lost_time(table: Table, incidents: Sequence[Incident]) -> Iterator[Incident]:
+    """Add to each incident the most time that it cost one node while it lasted.
+
+    If a node's own faults account for a wait, those of other nodes have no part in it. Otherwise
+    the wait counts for every suspect, so the times of overlapping incidents do not add up.
+    """
+    lost_ms: Counter[Incident] = Counter()
+    for slot, waits in _waits(table):
+        own = [incident for incident in incidents if slot in incident.nodes]
+        node_lost_ms: Counter[Incident] = Counter()
+        for wait in waits:
+            for incident in own if account_for(own, wait) else _suspects(table, wait, incidents):
+                during_ms = overlap_ms(wait, [(incident.start_ms, incident.end_ms or TIME_MS_MAX)])
+                node_lost_ms[incident] += min(during_ms, incident.wait_ms_max)
+        lost_ms |= node_lost_ms
+    return (replace(incident, lost_ms=lost_ms[incident]) for incident in incidents)
+
+
+def _waits(table: Table) -> Iterator[tuple[int, list[Period]]]:
+    """Yield each member's slot, and the periods in which a block was overdue there.
+
+    A block is overdue from `SLOW_ROUND_MS` after any node voted in a later view than that of the
+    member's last progress, until its next. Time at an idle table is therefore not lost. A stall
+    counts too, because a node that is cut off may see no view begin.
+    """
+    began_ms: dict[ViewId, int] = {}
+    for traffic in table.traffic.values():
+        for view, log in traffic.views.items():
+            for ms in log.own_votes.values():
+                began_ms[view] = min(ms, began_ms.get(view, ms))
+    next_began_ms = {view: began_ms[later] for view, later in pairwise(sorted(began_ms))}
+    for slot in {*table.validators, *table.recorded}:
+        report = table.recorded.get(slot)
+        end_ms = report.runs[-1].until_ms if report else table.end_ms
+        steps = sorted((ms, next_began_ms.get(view, end_ms)) for ms, view in _progress(table, slot))
+        waits = [(max(last), ms) for last, (ms, _) in pairwise((*steps, (end_ms, end_ms)))]
+        if report:
+            waits += [(stall.since_ms, stall.until_ms or end_ms) for stall in report.stalls]
+        overdue = ((since_ms + SLOW_ROUND_MS, until_ms) for since_ms, until_ms in waits)
+        yield slot, merge_periods(wait for wait in overdue if wait[0] < wait[1])
+
+
+def _progress(table: Table, slot: int) -> Iterator[tuple[int, ViewId]]:
+    """Yield the times and views of a member's votes to finalize a block.
+
+    Without its recording, any vote that another node received from it counts.
+    """
+    own = table.traffic.get(slot)
+    for traffic in [own] if own else table.traffic.values():
+        for view, log in traffic.views.items():
+            ms = log.own_votes.get(VoteKind.FINALIZE) if own else log.votes.get(slot)
+            if ms is not None:
+                yield ms, view
 
 
 def _unknown_cause(table: Table, stall: SharedStall) -> Incident:

@@ -26,13 +26,15 @@ def find_clock_skew(table: Table) -> Iterator[Incident]:
         end_ms = None if skew.until_ms > table.end_ms - SKEW_MS_MIN else skew.until_ms
         if 2 * len(others) > len(table.validators):
             text += " the others; the times shown here are corrected"
-            yield Incident(Kind.CLOCK_SKEW, (skew.slot,), skew.since_ms, end_ms, text)
+            yield Incident(
+                Kind.CLOCK_SKEW, (skew.slot,), skew.since_ms, end_ms, text, wait_ms_max=0
+            )
         else:
             text += (
                 f" that of {table.join(others) or 'the table'}; no majority of the clocks agrees, "
                 "so the recordings cannot tell which is wrong"
             )
-            yield Incident(Kind.UNKNOWN, (), skew.since_ms, end_ms, text)
+            yield Incident(Kind.UNKNOWN, (), skew.since_ms, end_ms, text, wait_ms_max=0)
 
 
 def _skewed_periods(table: Table, slot: int) -> list[ClockLead]:

@@ -16,6 +16,8 @@ TRAFFIC_BUCKETS_MAX = 400
 """Limit on time buckets in the traffic plot; about as many as its width can resolve."""
 MESSAGES_PER_BUCKET = 16
 """A log with a small message limit gets fewer buckets, so that thousands of logs stay small."""
+TEXT_CHARS_MAX = 300
+"""Limit on the text of a message or of an event in a block, which may list dozens of bets."""
 _GOLDEN_RATIO = 0x9E3779B9
 """Multiples of this modulo 2**32 are evenly spread. Keeping every n-th message instead could
 select the same recipient of every broadcast."""
@@ -25,6 +27,7 @@ class TraceEvent(NamedTuple):
     """One event of a table, `ms` milliseconds after the start. Host -1 stands for the whole table.
 
     A message has a `peer`, a `size` in bytes and an arrival time `at_ms`, or `LOST` or `UNKNOWN`.
+    `view` and `block` are the view and the block height that an event concerns, or 0.
     """
 
     ms: int
@@ -34,6 +37,8 @@ class TraceEvent(NamedTuple):
     at_ms: int = 0
     size: int = 0
     text: str = ""
+    view: int = 0
+    block: int = 0
 
 
 class MessageTotals(msgspec.Struct, array_like=True):
@@ -82,6 +87,8 @@ class EventLog:
     def add(self, event: TraceEvent) -> None:
         """Add an event. Events need not be in time order, but `event.ms` must not be negative."""
         self._count += 1
+        if len(event.text) > TEXT_CHARS_MAX and (event.peer >= 0 or event.block):
+            event = event._replace(text=f"{event.text[: TEXT_CHARS_MAX - 1]}…")
         if event.peer < 0:
             self._others.append((self._count, event))
             return

@@ -5,6 +5,7 @@ All times are milliseconds since the start of the run. Nodes are identified by t
 
 import json
 import re
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from html import escape
@@ -16,6 +17,10 @@ from node.analysis.event_log import EventLog, MessageStatistics, TraceEvent
 
 MESSAGES_MAX = 10_000
 """Limit on message arrows per report, so that a browser can draw them without delay."""
+EVENTS_PER_KIND_MAX = 4_000
+"""Limit on the blocks, the bets and so on in a report. An hour of play has fewer of each."""
+_UNSAMPLED_KINDS = frozenset({"boot", "crash", "stop"})
+"""The page pairs these events to show when a node was down, so a sample would mislead."""
 MARGIN_MS = 50
 """How long the timeline continues after the last event."""
 
@@ -29,6 +34,8 @@ class Period:
     kind: str
     nodes: Sequence[int]
     text: str
+    lost: str = ""
+    """For an incident, the time that it cost, such as "lost 1.5 s"."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +57,8 @@ class TableReport:
     Attributes:
         names: The name of each node.
         events: The retained events in time order. The page draws the kinds `final`, `view-change`,
-            `conviction`, `boot`, `crash`, `stop` and `heal` specially, and lists all others.
+            `conviction`, `bet`, `betting-closed`, `roll`, `boot`, `crash`, `stop` and `heal`
+            specially, and lists all others.
         traffic: The statistics of all messages, including those that are not in `events`.
         periods: The faults or incidents.
         byzantine: The strategy of each node that is known to be Byzantine.
@@ -102,7 +110,7 @@ def render_report(report: Report) -> bytes:
         **{name: getattr(report, name) for name in Report.__slots__},
         "violations": [asdict(violation) for violation in report.violations],
         "tables": {
-            number: _table_data(table, MESSAGES_MAX // len(report.tables), kinds)
+            number: _table_data(table, len(report.tables), kinds)
             for number, table in report.tables.items()
         },
         "kinds": list(kinds),
@@ -122,16 +130,29 @@ def render_report(report: Report) -> bytes:
     return re.sub("__([A-Z]+)__", lambda match: parts[match[1]], template).encode()
 
 
-def _table_data(table: TableReport, messages_max: int, kinds: dict[str, int]) -> dict[str, object]:
-    """Return the data that the page draws. New message types are numbered in `kinds`."""
+def _table_data(table: TableReport, shares: int, kinds: dict[str, int]) -> dict[str, object]:
+    """Return the data that the page draws for one of `shares` tables, which share the limits.
+
+    New message types are numbered in `kinds`.
+    """
 
     def number_of(kind: str) -> int:
         return kinds.setdefault(kind, len(kinds))
 
-    shown, traffic = EventLog(messages_max), table.traffic
+    shown, traffic = EventLog(MESSAGES_MAX // shares), table.traffic
+    events_max = max(EVENTS_PER_KIND_MAX // shares, 2)
     for event in table.events:
         shown.add(event)
     events = shown.events()
+    by_kind: dict[str, list[int]] = defaultdict(list)
+    for index, item in enumerate(events):
+        if item.peer < 0:
+            by_kind[item.kind].append(index)
+    kept = sorted(
+        index
+        for kind, indexes in by_kind.items()
+        for index in (indexes if kind in _UNSAMPLED_KINDS else _sample(indexes, events_max))
+    )
     last_ms = max((max(event.ms, event.at_ms) for event in events), default=0)
     end_ms = last_ms + MARGIN_MS
     return {
@@ -140,17 +161,21 @@ def _table_data(table: TableReport, messages_max: int, kinds: dict[str, int]) ->
         "end": end_ms,
         "completeFrom": max(traffic.complete_from_ms, shown.traffic.complete_from_ms),
         "messages": [
-            [item.ms, item.host, number_of(item.kind), item.peer, item.at_ms, item.size]
+            [item.ms, item.host, number_of(item.kind), *item[3:]]
             for item in events
             if item.peer >= 0
         ],
-        "events": [[item.ms, item.host, item.kind, item.text] for item in events if item.peer < 0],
+        "events": [
+            [item.ms, item.host, item.kind, item.text, item.block]
+            for item in (events[index] for index in kept)
+        ],
+        "counts": {kind: len(indexes) for kind, indexes in by_kind.items()},
         "periods": [
             {**asdict(period), "end_ms": min(period.end_ms, end_ms)}
             for period in table.periods
             if period.start_ms <= end_ms
         ],
-        "intervals": _block_intervals([item.ms for item in events if item.kind == "final"]),
+        "intervals": _block_intervals([events[i].ms for i in by_kind["final"]], events_max),
         "step": traffic.step_ms,
         "buckets": {number_of(kind): row for kind, row in traffic.buckets.items()},
         "totals": {
@@ -163,16 +188,24 @@ def _table_data(table: TableReport, messages_max: int, kinds: dict[str, int]) ->
     }
 
 
-def _block_intervals(finalized_ms: Sequence[int]) -> dict[str, int] | None:
+def _sample(items: list[int], limit: int) -> list[int]:
+    """Return at most `limit` items: the last ones, and as many spread evenly over the others."""
+    if len(items) <= limit:
+        return items
+    half = limit // 2
+    return [items[index * (len(items) - half) // half] for index in range(half)] + items[-half:]
+
+
+def _block_intervals(finalized_ms: Sequence[int], limit: int) -> dict[str, object] | None:
     """Return percentiles of the time between blocks, or None if there are fewer than two blocks.
 
-    The longest interval is included, because one stall among many blocks moves no percentile.
+    `bars` has the length and start of the `limit` longest intervals, longest first, because one
+    stall among many blocks moves no percentile.
     """
     intervals = sorted((later - earlier, earlier) for earlier, later in pairwise(finalized_ms))
     if not intervals:
         return None
     return {
         **{f"p{rank}": intervals[len(intervals) * rank // 100][0] for rank in (50, 90, 99)},
-        "longest": intervals[-1][0],
-        "longestFrom": intervals[-1][1],
+        "bars": intervals[::-1][:limit],
     }

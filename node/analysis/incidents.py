@@ -1,13 +1,24 @@
-"""The input and the output of a diagnosis: the reports of a table's nodes, and incidents."""
+"""The input and the output of a diagnosis: the reports of a table's nodes, and incidents.
+
+One rule decides whether incidents explain a wait, be it a stall, a silent link or a late vote: they
+must account for at least half of it. A small fault therefore cannot hide a large one.
+"""
 
 import enum
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from node.analysis.periods import Period
 from node.analysis.traffic import Traffic
+from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import NodeReport
 from node.views.wording import join_names, name_at
+
+CONNECT_MS = 8_000
+"""Time that two nodes may need to open a link, once both are running and can reach each other."""
+DATING_ERROR_MS = 2_000
+"""A fault can have begun this much earlier or ended this much later than the recordings show."""
 
 
 class Kind(enum.StrEnum):
@@ -39,6 +50,8 @@ class Incident:
         views: The first and last consensus view during the fault.
         sides: The slots on each side of a partition. For one-way loss, the senders and then the
             receivers of the lost messages.
+        wait_ms_max: The most that the fault can add to one wait. An outage has no limit.
+        lost_ms: The most time that one validator lost to the fault, in waits for a block.
     """
 
     kind: Kind
@@ -49,6 +62,26 @@ class Incident:
     heights: tuple[int, int] = (0, 0)
     views: tuple[int, int] = (0, 0)
     sides: tuple[tuple[int, ...], ...] = ()
+    wait_ms_max: int = TIME_MS_MAX
+    lost_ms: int = 0
+
+    def accounted_ms(self, wait: Period) -> int:
+        """Return how much of a wait this fault can have caused.
+
+        A wait that began during the fault can go on until the links have opened again.
+        """
+        end_ms = self.end_ms or TIME_MS_MAX
+        if wait[0] > end_ms + DATING_ERROR_MS:
+            return 0
+        shared_ms = min(wait[1], end_ms + CONNECT_MS) - max(
+            wait[0], self.start_ms - DATING_ERROR_MS
+        )
+        return min(max(shared_ms, 0), self.wait_ms_max)
+
+
+def account_for(incidents: Iterable[Incident], wait: Period) -> bool:
+    """Return True if some incidents together can have caused at least half of a wait."""
+    return 2 * sum(incident.accounted_ms(wait) for incident in incidents) >= wait[1] - wait[0]
 
 
 @dataclass(frozen=True)

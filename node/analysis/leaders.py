@@ -12,13 +12,16 @@ from typing import NamedTuple
 
 from consensus.protocol.messages import DRAFT_BYTES_MAX, VoteKind
 from consensus.protocol.validators import faults_tolerated
-from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.incidents import Incident, Kind, Table, account_for
 from node.analysis.slow_nodes import split_where
 from node.analysis.traffic import ReceivedBlock, Traffic, ViewId, ViewLog
 from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS
 
 PROMPT_MS = 250
-"""A peer voted promptly if its vote arrived at most this long after the node's own vote."""
+"""A peer voted promptly if its vote arrived at most this long after the node's own vote.
+
+A later vote also counts as prompt if the node's own slow disk accounts for the wait.
+"""
 LATE_BLOCK_MS = 100
 """A block is late if it took this much longer than `LAG_FACTOR` times its leader's vote lag."""
 LAG_FACTOR = 3
@@ -34,6 +37,8 @@ EXCUSE_MS = 30_000
 
 For example, a clock that is corrected disturbs the node until it has measured its peers again.
 """
+FAILED_VIEW_MS_MIN, FAILED_VIEW_MS_MAX = 1_000, 3_000
+"""A fault must cause waits this long to excuse a leader, and a leader causes no longer ones."""
 WITNESSES_MIN = 2
 """The recordings that must agree before a leader is named. A single one may be the liar's."""
 
@@ -64,12 +69,13 @@ class _Turn(NamedTuple):
 def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator[Incident]:
     """Yield the periods in which a leader broke the protocol in its views.
 
-    `faults` holds the other incidents. During one of them, only conclusive failures count against
-    its nodes. For example, an honest leader whose clock was set back may not propose.
+    `faults` holds the other incidents. During one that can make a view fail, only conclusive
+    failures count against its nodes. For example, an honest leader whose clock was set back may not
+    propose.
     """
     episodes = [
         (leader, failed)
-        for leader, turns in _turns_by_leader(table).items()
+        for leader, turns in _turns_by_leader(table, faults).items()
         for failed in _episodes([turn for turn in turns if not _is_excused(leader, turn, faults)])
     ]
     for leader, failed in episodes:
@@ -88,15 +94,17 @@ def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator
         if counts.keys() == {_Failure.WITHHELD} and leader not in table.traffic:
             details += "; its recording would show whether its clock was set back instead"
         name, seen_by = table.name(leader), table.join(witnesses)
+        nodes: tuple[int, ...]
         if len(witnesses) >= WITNESSES_MIN:
             text = f"{name}'s node misbehaved as leader, as recorded by {seen_by}: {details}"
-            yield Incident(Kind.BYZANTINE_LEADER, (leader,), start_ms, end_ms, text)
+            kind, nodes = Kind.BYZANTINE_LEADER, (leader,)
         else:
             text = (
                 f"only the recording of {seen_by} shows that {name}'s node misbehaved as leader "
                 f"({details}); another player's recording is needed to confirm it"
             )
-            yield Incident(Kind.UNKNOWN, (), start_ms, end_ms, text)
+            kind, nodes = Kind.UNKNOWN, ()
+        yield Incident(kind, nodes, start_ms, end_ms, text, wait_ms_max=FAILED_VIEW_MS_MAX)
 
 
 def _overlaps(failed: Sequence[_Turn], start_ms: int, end_ms: int) -> bool:
@@ -111,6 +119,7 @@ def _overlaps(failed: Sequence[_Turn], start_ms: int, end_ms: int) -> bool:
 def _is_excused(leader: int, turn: _Turn, faults: Sequence[Incident]) -> bool:
     return turn.failure not in _CONCLUSIVE and any(
         leader in fault.nodes
+        and (fault.kind is Kind.CLOCK_SKEW or fault.wait_ms_max >= FAILED_VIEW_MS_MIN)
         and fault.start_ms - EXCUSE_MS <= turn.ms <= (fault.end_ms or turn.ms) + EXCUSE_MS
         for fault in faults
     )
@@ -128,7 +137,7 @@ def _episodes(turns: Sequence[_Turn]) -> Iterator[list[_Turn]]:
             yield [turns[index] for index in indices]
 
 
-def _turns_by_leader(table: Table) -> dict[int, list[_Turn]]:
+def _turns_by_leader(table: Table, faults: Sequence[Incident]) -> dict[int, list[_Turn]]:
     """Judge each view in which a recorded node other than the leader voted."""
     orders = {epoch: order for report in table.reports for epoch, order in report.leaders.items()}
     rejected = {
@@ -137,6 +146,10 @@ def _turns_by_leader(table: Table) -> dict[int, list[_Turn]]:
         for peer, fault in report.faults
         if "proposal" in fault
     }
+    disks = {
+        slot: [fault for fault in faults if (fault.kind, fault.nodes) == (Kind.SLOW_DISK, (slot,))]
+        for slot in table.traffic
+    }
     turns = defaultdict(list)
     for view_id in sorted({view_id for node in table.traffic.values() for view_id in node.views}):
         epoch, view = view_id
@@ -144,7 +157,9 @@ def _turns_by_leader(table: Table) -> dict[int, list[_Turn]]:
             continue
         leader = order[view % len(order)]
         witnesses = {
-            slot: _Witness(node, view_id, leader, len(order), (slot, leader) in rejected)
+            slot: _Witness(
+                node, view_id, leader, len(order), (slot, leader) in rejected, disks[slot]
+            )
             for slot, node in table.traffic.items()
             if slot != leader and view_id in node.views and node.views[view_id].own_votes
         }
@@ -196,6 +211,8 @@ class _Witness(NamedTuple):
     validators: int
     has_rejected_leader: bool
     """True if the node reported an invalid proposal from this leader at any time."""
+    slow_disks: Sequence[Incident]
+    """The incidents of the node's own disk, which make every peer seem slow to it."""
 
     @property
     def block(self) -> ReceivedBlock | None:
@@ -220,8 +237,8 @@ class _Witness(NamedTuple):
         block = self.block
         if block is None and self._is_leader_silent():
             return _Failure.SILENT
-        lag_ms = self._vote_lag_ms()
-        if lag_ms is None or lag_ms > PROMPT_MS:
+        lag_ms = self._prompt_lag_ms()
+        if lag_ms is None:
             return None
         if block is None:
             return _Failure.WITHHELD if self.has_only_nullified else None
@@ -256,10 +273,10 @@ class _Witness(NamedTuple):
             for start_ms in (ms - SILENT_MS, ms)
         )
 
-    def _vote_lag_ms(self) -> int | None:
+    def _prompt_lag_ms(self) -> int | None:
         """Return how long after this node the leader voted for the previous and the next block.
 
-        The result is the longer of the two times, or None if the leader missed either vote.
+        The result is the longer of the two times, or None if either vote is missing or not prompt.
         """
         lags_ms = [0]
         for direction in (-1, 1):
@@ -267,5 +284,8 @@ class _Witness(NamedTuple):
             log = next((log for log in logs if VoteKind.NOTARIZE in log.own_votes), None)
             if log is None or self.leader not in log.votes:
                 return None
-            lags_ms.append(log.votes[self.leader] - log.own_votes[VoteKind.NOTARIZE])
+            wait = own_ms, leader_ms = log.own_votes[VoteKind.NOTARIZE], log.votes[self.leader]
+            if leader_ms - own_ms > PROMPT_MS and not account_for(self.slow_disks, wait):
+                return None
+            lags_ms.append(leader_ms - own_ms)
         return max(lags_ms)

@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
-from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.incidents import CONNECT_MS, Incident, Kind, Table, account_for
 from node.analysis.node_faults import absences, running_periods
 from node.analysis.periods import Period, group_overlapping, merge_periods, overlap_ms, subtract
 from node.analysis.time_format import format_duration
@@ -32,8 +32,6 @@ IN_FLIGHT_MS = 300
 """Frames that were sent before a fault may arrive this long after the first one was lost."""
 RECOVERY_MS = 1_000
 """When a fault ends, the links that stayed open resume within this time of each other."""
-CONNECT_MS = 8_000
-"""Time that two nodes may need to open a link, once both are running and can reach each other."""
 LINK_TIMEOUT_MS = 1_000 * (IDLE_TIMEOUT_SECONDS + TIMEOUT_POLL_SECONDS)
 """A link that delivers nothing at all closes within this time."""
 OPEN_LINK_MS_MAX = LINK_TIMEOUT_MS + 1_000 * PING_SECONDS
@@ -81,7 +79,7 @@ class _Gap:
 def find_network_faults(table: Table, slow: Sequence[Incident]) -> Iterator[Incident]:
     """Yield partitions, one-way loss, and members that were unreachable for an unknown reason.
 
-    `slow` holds the incidents of slow or Byzantine nodes. They can also explain gaps.
+    `slow` holds the incidents of slow or Byzantine nodes. A gap that they account for is no outage.
     """
     away = {slot: absences(table, report) for slot, report in table.recorded.items()}
     gaps: list[_Gap] = []
@@ -92,59 +90,26 @@ def find_network_faults(table: Table, slow: Sequence[Incident]) -> Iterator[Inci
                 absent = merge_periods([*away[receiver], *away.get(sender, ())])
                 for gap, is_verified in _gaps(table, sender, receiver, absent):
                     (gaps if is_verified else unverified).append(gap)
-    slowness = _Slowness(table, slow)
-    certain = [gap for gap in gaps if not slowness.affects(gap)]
-    affected = [*filter(slowness.affects, gaps)]
-    for outages in group_overlapping(filter(slowness.is_outage, gaps), lambda gap: gap.period):
-        # A slow node's gaps are poor evidence, so they count only if there is no other.
-        evidence = [gap for gap in outages if not slowness.affects(gap)]
-        for incident in _incidents(table, evidence or outages, certain, unverified + affected):
-            unverified = [gap for gap in unverified if not _explains(incident, gap)]
+    explained = [gap for gap in gaps if _is_explained(gap, slow)]
+    gaps = [gap for gap in gaps if not _is_explained(gap, slow)]
+    unknown = [gap for gap in unverified if not _is_explained(gap, slow)]
+    overdue = (gap for gap in gaps if gap.overdue_ms >= OVERDUE_MS_MIN)
+    for outages in group_overlapping(overdue, lambda gap: gap.period):
+        for incident in _incidents(table, outages, gaps, unverified + explained):
+            unknown = [gap for gap in unknown if not _is_between_sides(gap, incident)]
             yield incident
-    yield from _unreachable(table, [*filter(slowness.is_outage, unverified)])
+    yield from _unreachable(table, unknown)
 
 
-class _Slowness:
-    """The periods in which nodes were slow or Byzantine, which can also cause gaps."""
+def _is_explained(gap: _Gap, slow: Sequence[Incident]) -> bool:
+    """Return True if slow or Byzantine nodes at the ends of a gap account for it.
 
-    def __init__(self, table: Table, incidents: Sequence[Incident]) -> None:
-        self._table = table
-        self._incidents = incidents
-
-    def affects(self, gap: _Gap) -> bool:
-        """Return True if either end of a gap was slow during it."""
-        return any(self._concurrent(gap)) or any(
-            self._table.traffic[slot].blocked_ms(*gap.period) > GAP_MS_MIN
-            for slot in gap.link
-            if slot in self._table.traffic
-        )
-
-    def is_outage(self, gap: _Gap) -> bool:
-        """Return True if a gap is long, and no slow node accounts for all of it.
-
-        A link or a disk can be so slow that links time out, and they then take a while to reopen.
-        """
-        if gap.overdue_ms < OVERDUE_MS_MIN:
-            return False
-        if not gap.has_closed:
-            return not self.affects(gap)
-        return not any(
-            incident.start_ms - GAP_MS_MIN <= gap.due_ms
-            and gap.end_ms <= (incident.end_ms or gap.end_ms) + LINK_TIMEOUT_MS + CONNECT_MS
-            for incident in self._concurrent(gap)
-        )
-
-    def _concurrent(self, gap: _Gap) -> Iterator[Incident]:
-        """Yield the incidents at either end of a gap. A Byzantine leader closes no links."""
-        slack_ms = LINK_TIMEOUT_MS if gap.has_closed else GAP_MS_MIN
-        for incident in self._incidents:
-            if (
-                not gap.link.isdisjoint(incident.nodes)
-                and incident.start_ms - GAP_MS_MIN < gap.end_ms
-                and gap.due_ms < (incident.end_ms or gap.end_ms) + slack_ms
-                and not (gap.has_closed and incident.kind is Kind.BYZANTINE_LEADER)
-            ):
-                yield incident
+    If the link closed, they must also account for the silence that made it time out.
+    """
+    return account_for(
+        (incident for incident in slow if not gap.link.isdisjoint(incident.nodes)),
+        (gap.start_ms, gap.end_ms) if gap.has_closed else gap.period,
+    )
 
 
 def _gaps(
@@ -219,19 +184,19 @@ def _incidents(
 ) -> Iterator[Incident]:
     """Yield the incidents for outages that overlap in time.
 
-    `doubtful` are the gaps of members that were slow or have no recording, and `gaps` all others.
+    `doubtful` are the gaps that slow nodes account for or whose sender has no recording, and `gaps`
+    all others.
     """
     by_link: dict[frozenset[int], list[_Gap]] = defaultdict(list)
     for gap in outages:
         by_link[gap.link].append(gap)
-    one_way, two_way = [], []
+    one_way: list[_Gap] = []
+    two_way: list[_Gap] = []
     for link_gaps in by_link.values():
         for group in group_overlapping(link_gaps, lambda gap: gap.period):
             first = group[0]
-            if not _is_one_way(table, first, group):
-                two_way.append(first)
-            elif first.has_closed or first.overdue_ms <= OPEN_LINK_MS_MAX:
-                one_way.append(first)
+            if first.has_closed or first.overdue_ms <= OPEN_LINK_MS_MAX:
+                (one_way if _is_one_way(table, first, group) else two_way).append(first)
     if one_way:
         senders = {gap.sender for gap in one_way}
         receivers = {gap.receiver for gap in one_way}
@@ -328,10 +293,10 @@ def _partition(
         text += f"; {table.join(bridging)} still reached more than one side"
     if unplaced:
         text += f"; the recordings do not show the side of {table.join(unplaced)}"
-    if not all(
-        any(table.traffic[slot].has_voted(longest.start_ms, longest.lasted_ms) for slot in side)
-        for side in witnesses
-    ):
+    # A vote that was signed after the link had closed was never sent, so it tested no direction.
+    closed_ms = table.traffic[longest.receiver].link_end_ms(longest.sender, longest.start_ms)
+    tested = longest.start_ms, min(longest.lasted_ms, closed_ms)
+    if not all(any(table.traffic[slot].has_voted(*tested) for slot in side) for side in witnesses):
         text += "; a side sent no vote meanwhile, so only one direction may have failed"
     elif bridging and longest.has_closed:
         text += "; a link can also close because only one direction failed"
@@ -394,7 +359,7 @@ def _reached_sides(
     return sorted(reached)
 
 
-def _explains(incident: Incident, gap: _Gap) -> bool:
+def _is_between_sides(gap: _Gap, incident: Incident) -> bool:
     """Return True if `gap` lies between two sides of an incident."""
     return (
         sum(not gap.link.isdisjoint(side) for side in incident.sides) == len(gap.link)

@@ -2,8 +2,9 @@
 
 from collections.abc import Iterator
 
-from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.incidents import Incident, Kind, Table, account_for
 from node.analysis.periods import Period, merge_periods, subtract
+from node.analysis.slow_nodes import slow_disk_periods
 from node.analysis.time_format import format_duration
 from node.analysis.traffic import Traffic
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN
@@ -11,6 +12,8 @@ from node.recording.run_summary import FREEZE_MS_MIN, LOST, STOPPED, NodeReport
 
 SESSION_END_WINDOW_MS = 60_000
 """A node that stops within this time of the end is assumed to have stopped with the others."""
+WRITE_PAUSE_MS_MIN = 2_000
+"""A single write that takes less is not reported, like an outage of that length."""
 
 
 def find_node_faults(table: Table) -> Iterator[Incident]:
@@ -29,6 +32,9 @@ def find_node_faults(table: Table) -> Iterator[Incident]:
                 f"{table.name(report.me)}'s computer slept, or its node was paused, for "
                 f"{format_duration(end_ms - start_ms)}"
             )
+            own = table.traffic.get(-1 if report.me is None else report.me, Traffic())
+            if own.blocked_ms(start_ms, end_ms) >= WRITE_PAUSE_MS_MIN:
+                text += "; it was writing, so its disk may have hung instead"
             yield Incident(Kind.PAUSE, _slots(report), start_ms, end_ms, text)
 
 
@@ -97,7 +103,8 @@ def _pauses(table: Table, report: NodeReport) -> list[Period]:
     """Return the periods in which a node's process did not run, unless it waited for its disk.
 
     A short freeze counts only if a peer voted meanwhile. Otherwise it did no harm, or it was a
-    small adjustment of the clock.
+    small adjustment of the clock. A process that is paused during a write records a slow write,
+    so a long write is a pause too, unless a slow disk accounts for it.
     """
     freezes = [
         (since_ms, until_ms)
@@ -110,9 +117,17 @@ def _pauses(table: Table, report: NodeReport) -> list[Period]:
     ]
     # The monotonic clock counts the first seconds of a sleep, so the jump is shorter than it.
     sleeps = [(ms, ms + jump_ms + CLOCK_JUMP_MS_MIN) for ms, jump_ms in report.clock_jumps]
-    own = table.traffic.get(-1 if report.me is None else report.me, Traffic())
-    return [
+    me = -1 if report.me is None else report.me
+    own = table.traffic.get(me, Traffic())
+    disks = [*slow_disk_periods(table, me, own.slow_syncs)]
+    pauses = [
+        write
+        for write in own.slow_syncs
+        if write[1] - write[0] >= WRITE_PAUSE_MS_MIN and not account_for(disks, write)
+    ]
+    pauses += [
         (start_ms, end_ms)
         for start_ms, end_ms in merge_periods([*freezes, *sleeps])
         if 3 * own.blocked_ms(start_ms, end_ms) < end_ms - start_ms
     ]
+    return merge_periods(pauses)

@@ -11,7 +11,13 @@ from node.analysis.merge import Transmission, merged_events
 from node.analysis.run_summaries import node_reports
 from node.analysis.sources import Recording
 from node.analysis.stalls import SharedStall
-from node.analysis.summary import RecordingSummary, incident_text, stall_text, summarize_recordings
+from node.analysis.summary import (
+    RecordingSummary,
+    incident_text,
+    lost_text,
+    stall_text,
+    summarize_recordings,
+)
 from node.analysis.time_format import local_time
 from node.analysis.timeline import EventFilter, TimelineEvent
 from node.views.wording import join_names, name_at
@@ -90,7 +96,8 @@ def _periods(summary: RecordingSummary, start_ms: int, end_ms: int) -> Iterator[
         return first_ms, max((item.end_ms or end_ms) - start_ms, first_ms)
 
     for incident in summary.incidents:
-        yield Period(*span(incident), incident.kind, incident.nodes, incident_text(incident))
+        text = incident_text(incident)
+        yield Period(*span(incident), incident.kind, incident.nodes, text, lost_text(incident))
     for stall in summary.stalls:
         nodes = () if stall.is_table_wide else stall.nodes
         yield Period(*span(stall), "stall", nodes, stall_text(stall))
@@ -118,7 +125,7 @@ class _TimelineConverter:
         self._recent: deque[_Message] = deque()
         self._in_flight: dict[Transmission, list[_Message]] = {}
         self._link_up_ms: dict[tuple[int, int], int] = {}
-        self._seen: set[tuple[int, int, str, str]] = set()
+        self._seen: set[tuple[int, int, str, int, str]] = set()
 
     def add(self, event: TimelineEvent, names: Sequence[str]) -> None:
         """Add the next event in causal order."""
@@ -170,8 +177,9 @@ class _TimelineConverter:
             self._in_flight.pop(message.transmission, None)
         event, (sender, receiver, _) = message.event, message.transmission
         at_ms = message.arrival_ms if message.arrival_ms < 0 else self._elapsed(message.arrival_ms)
+        contents = event.size, event.text, event.view, event.block
         self._log.add(
-            TraceEvent(self._elapsed(event.ms), sender, event.kind, receiver, at_ms, event.size)
+            TraceEvent(self._elapsed(event.ms), sender, event.kind, receiver, at_ms, *contents)
         )
 
     def _add_other(self, event: TimelineEvent, slot: int, names: Sequence[str]) -> None:
@@ -179,9 +187,7 @@ class _TimelineConverter:
         match event.kind:
             case "final":
                 host, text = -1, f"{event.block} view {event.view}"
-            case "view-change" | "roll":
-                host = -1
-            case "conviction":
+            case "view-change" | "conviction" | "bet" | "betting-closed" | "roll":
                 host = event.peer
             case _:
                 # A peer can cause an event with every frame, so keep one copy for each second.
@@ -189,10 +195,12 @@ class _TimelineConverter:
                 text = f"{name_at(names, event.peer)}: {text}" if event.peer >= 0 else text
         if (event.kind, event.text) == ("link", "up"):
             self._link_up_ms[slot, event.peer] = event.ms
-        if (key := (second, host, event.kind, text)) not in self._seen:
+        if (key := (second, host, event.kind, event.block, text)) not in self._seen:
             self._seen.add(key)
             kind = _REPORT_KINDS.get(event.kind, event.kind)
-            self._log.add(TraceEvent(self._elapsed(event.ms), host, kind, text=text))
+            self._log.add(
+                TraceEvent(self._elapsed(event.ms), host, kind, text=text, block=event.block)
+            )
 
     def _elapsed(self, unix_ms: int) -> int:
         return max(unix_ms - self._start_ms, 0)

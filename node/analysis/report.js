@@ -14,12 +14,12 @@ const LEFT = 92;
 const RIGHT = 14;
 /** Limit on listed events of one kind, so that a frequent kind cannot displace a rare one. */
 const LISTED_PER_KIND_MAX = 100;
+const PLAY_KINDS = new Set(["bet", "betting-closed", "roll"]);
 const BLUE = "#2f7fd1";
 const AMBER = "#d98b1c";
 const MESSAGE_COLORS = {
   vote: BLUE,
   proposal: "#e0812b",
-  draft: "#e8a25f",
   certificate: "#8a63d2",
   action: "#2b9f63",
   deal: "#c79a15",
@@ -97,10 +97,14 @@ function row(tag, cells, numeric, properties = {}) {
 // The data of a table.
 
 function prepareTable(data, tableNumber) {
-  const messages = data.messages.map(([ms, sender, kind, receiver, arrival, size]) => {
-    return { ms, sender, kind, receiver, arrival, size };
+  const messages = data.messages.map(
+    ([ms, sender, kind, receiver, arrival, size, text, view, block]) => {
+      return { ms, sender, kind, receiver, arrival, size, text, view, block };
+    },
+  );
+  const events = data.events.map(([ms, node, kind, text, block]) => {
+    return { ms, node, kind, text, block };
   });
-  const events = data.events.map(([ms, node, kind, text]) => ({ ms, node, kind, text }));
   const ofKind = (kind) => events.filter((event) => event.kind === kind);
   const downtimes = [];
   const down = new Map();
@@ -118,7 +122,10 @@ function prepareTable(data, tableNumber) {
     messages,
     events,
     downtimes,
+    incidents: data.periods,
     periods: data.periods.toSorted((a, b) => a.start_ms - b.start_ms),
+    messageCount: sum(Object.values(data.totals).map(({ count }) => count)),
+    rolls: ofKind("roll"),
     blocks: ofKind("final"),
     viewChanges: ofKind("view-change"),
     convictions: ofKind("conviction"),
@@ -131,17 +138,26 @@ const tables = new Map(
   Object.entries(report.tables).map(([key, data]) => [+key, prepareTable(data, +key)]),
 );
 
-const matchesFilter = (describe) =>
-  filterTerms.every((term) => describe().toLowerCase().includes(term));
-
-function matchesEvent({ kind, node, text }) {
-  return matchesFilter(() => `${kind} ${node < 0 ? "" : nameOf(node)} ${text}`);
+/** A term such as `view:7` must match exactly. Any other one must occur in the description. */
+function matchesFilter(item, describe) {
+  return filterTerms.every((term) => {
+    const [, field, value] = /^(view|block):(\d+)$/.exec(term) ?? [];
+    return field ? item[field] === +value : describe().toLowerCase().includes(term);
+  });
 }
 
-function matchesMessage({ kind, sender, receiver, arrival }) {
+function matchesEvent(event) {
+  const { kind, node, text } = event;
+  return matchesFilter(event, () => `${kind} ${node < 0 ? "" : nameOf(node)} ${text}`);
+}
+
+function matchesMessage(message) {
+  const { kind, sender, receiver, arrival, text } = message;
   const link = () => `${sender}>${receiver} ${nameOf(sender)}>${nameOf(receiver)}`;
-  const describe = () => `${report.kinds[kind]} ${link()}${arrival === LOST ? " lost" : ""}`;
-  return !hiddenKinds.has(kind) && matchesFilter(describe);
+  // Without the digits of its text, so that a number selects a node.
+  const words = () => `${text.replace(/\d/g, "")}${arrival === LOST ? " lost" : ""}`;
+  const describe = () => `${report.kinds[kind]} ${link()} ${words()}`;
+  return !hiddenKinds.has(kind) && matchesFilter(message, describe);
 }
 
 // The header: the verdict and its reasons.
@@ -171,22 +187,35 @@ function showFindings() {
     const heading = isRecording ? "Parts cannot be read" : "This run is inconclusive";
     cards.push(card("inconclusive", element("h3", {}, heading), bulletList(report.missing)));
   }
-  if (report.notes.length) {
-    cards.push(
-      card("plain", ...report.notes.map((note) => element("div", { className: "note" }, note))),
-    );
+  const notes = [...report.notes, ...describeOmissions()];
+  if (notes.length) {
+    cards.push(card("plain", ...notes.map((note) => element("div", { className: "note" }, note))));
   }
   $("findings").replaceChildren(...cards);
 }
 
+/** Returns a sentence about the messages and events that the report lacks, if there are any. */
+function describeOmissions() {
+  const parts = [];
+  const add = (shown, all, noun) => {
+    if (shown < all) parts.push(`${number(all - shown)} of ${number(all)} ${noun}`);
+  };
+  add(table.messages.length, table.messageCount, "messages");
+  for (const [kind, count] of Object.entries(table.counts)) {
+    add(table.events.filter((event) => event.kind === kind).length, count, `"${kind}" events`);
+  }
+  const kept = "It has the last ones and an even sample of the others. Its totals cover them all.";
+  return parts.length ? [`Left out to keep this report small: ${parts.join(", ")}. ${kept}`] : [];
+}
+
 function incidentTable() {
-  const rows = table.periods.map((period) => {
+  const rows = table.incidents.map((period) => {
     const times = `${time(period.start_ms, 0)} to ${time(period.end_ms, 0)}`;
     const onclick = () => {
       const margin = Math.max((period.end_ms - period.start_ms) / 4, 500);
       showRange(period.start_ms - margin, period.end_ms + margin);
     };
-    const cells = [times, element("b", {}, period.kind), period.text];
+    const cells = [times, period.lost, element("b", {}, period.kind), period.text];
     return row("td", cells, [], { className: "go", onclick });
   });
   return element("div", { className: "list" }, element("table", {}, ...rows));
@@ -342,12 +371,13 @@ function drawOverview() {
   const rows = assignRows(table.periods, 7, table.end / 200);
   const periodsTop = 66;
   const ticksTop = periodsTop + (rows.length && largest(rows.map((index) => index + 1))) * 16 + 2;
-  const plot = startPlot("overview", ticksTop + 30, 0, table.end);
+  const plot = startPlot("overview", ticksTop + 46, 0, table.end);
   const { g, x } = plot;
   g.fillText("bytes", 8, 56);
   if (rows.length) g.fillText(periodsLabel, 8, periodsTop + 11);
   g.fillText("view changes", 8, ticksTop + 9);
   g.fillText("blocks", 8, ticksTop + 25);
+  g.fillText("rolls", 8, ticksTop + 41);
   const bytes = bytesOf(Object.keys(table.buckets));
   drawArea(plot, bytes, `${BLUE}aa`, 60, 44 / largest(bytes));
   for (const [i, period] of table.periods.entries()) {
@@ -358,6 +388,7 @@ function drawOverview() {
   }
   drawTicks(plot, table.viewChanges, ticksTop, AMBER);
   drawTicks(plot, table.blocks, ticksTop + 16, css("--ok"));
+  drawTicks(plot, table.rolls, ticksTop + 32, css("--fg"));
   drawSelection(plot);
   if (table.healed && rows.length) drawFlag(plot, table.healed.ms, 14, css("--ok"), "healed");
   for (const [i, { ms, node }] of table.convictions.entries()) {
@@ -370,15 +401,20 @@ function drawOverview() {
 function drawIntervals() {
   const plot = startPlot("intervals", 150, 0, table.end, 60);
   const { g, x, height } = plot;
-  const { blocks, intervals } = table;
+  const { intervals } = table;
   if (!intervals) return;
-  g.fillText(duration(intervals.longest), 2, 28);
+  const [[longest]] = intervals.bars;
+  g.fillText(duration(longest), 2, 28);
   g.fillText("0", 2, height - 3);
-  for (let i = 1; i < blocks.length; i++) {
-    const [start, end] = [blocks[i - 1].ms, blocks[i].ms];
-    const barHeight = Math.max(((end - start) / (intervals.longest || 1)) * (height - 22), 1);
-    g.fillStyle = end - start > 2 * intervals.p90 ? AMBER : BLUE;
-    g.fillRect(x(start), height - barHeight, Math.max(x(end) - x(start) - 0.5, 1), barHeight);
+  for (const [ms, start] of intervals.bars.toReversed()) {
+    const barHeight = Math.max((ms / (longest || 1)) * (height - 22), 1);
+    g.fillStyle = ms > 2 * intervals.p90 ? AMBER : BLUE;
+    g.fillRect(
+      x(start),
+      height - barHeight,
+      Math.max(x(start + ms) - x(start) - 0.5, 1),
+      barHeight,
+    );
   }
   drawSelection(plot);
 }
@@ -403,7 +439,7 @@ const PERIOD_ROWS = 3;
 
 function drawLanes() {
   const lane = Math.max(15, Math.min(44, 620 / table.names.length));
-  const top = 34 + (table.periods.length && PERIOD_ROWS * 16);
+  const top = 56 + (table.periods.length && PERIOD_ROWS * 16);
   const base = startPlot("lanes", top + table.names.length * lane + 8, from, until);
   const plot = { ...base, top, lane, y: (node) => top + (node + 0.5) * lane };
   const { g, y, width, height } = plot;
@@ -421,14 +457,16 @@ function drawLanes() {
   g.clip();
   targets = [];
   drawPeriods(plot);
-  const count = drawMessages(plot);
+  const messages = drawMessages(plot);
   drawEvents(plot);
+  listTimeline(messages, drawPlay(plot));
   if (table.violation && from <= table.violation.at_ms && table.violation.at_ms <= until) {
     drawFlag(plot, table.violation.at_ms, 0, css("--bad"), table.violation.rule);
   }
   const isSample = from < table.completeFrom;
   const sampleNote = `; those before ${time(table.completeFrom, 1)} are only a sample`;
-  $("shown").textContent = `${plural(count, "message")} shown${isSample ? sampleNote : ""}`;
+  $("shown").textContent =
+    `${plural(messages.length, "message")} shown${isSample ? sampleNote : ""}`;
 }
 
 function drawPeriods({ g, x, y, top, lane, height }) {
@@ -461,7 +499,7 @@ function drawPeriods({ g, x, y, top, lane, height }) {
   }
 }
 
-/** Draws an arrow for each message that passes the filter, and returns their number. */
+/** Draws an arrow for each message that passes the filter, and returns those messages. */
 function drawMessages({ g, x, y }) {
   const messages = table.messages.filter(
     (message) =>
@@ -512,7 +550,7 @@ function drawMessages({ g, x, y }) {
     g.lineWidth = 2.5;
     g.stroke(new Path2D(`M${x1} ${y1}L${x2} ${y2}`));
   }
-  return messages.length;
+  return messages;
 }
 
 function drawEvents({ g, x, y, top }) {
@@ -523,6 +561,7 @@ function drawEvents({ g, x, y, top }) {
     const { ms, node, kind, text } = event;
     const isTick = kind === "final" || kind === "view-change";
     if (ms < from || ms > until || (node < 0 && !isTick) || !matchesEvent(event)) continue;
+    if (PLAY_KINDS.has(kind)) continue;
     const [left, middle] = [x(ms), isTick ? top - 9 : y(node)];
     g.fillStyle = colors[kind] ?? AMBER;
     if (isTick) g.fillRect(left - 0.75, middle - 5, 1.5, 10);
@@ -540,9 +579,39 @@ function drawEvents({ g, x, y, top }) {
   }
 }
 
-function describeMessage({ ms, kind, sender, receiver, arrival, size }) {
+/** Draws the bets on the players' lanes and the rolls above them, and returns those events. */
+function drawPlay({ g, x, y, top }) {
+  const events = table.events.filter(
+    (event) =>
+      PLAY_KINDS.has(event.kind) && from <= event.ms && event.ms <= until && matchesEvent(event),
+  );
+  g.fillStyle = g.strokeStyle = css("--fg");
+  g.lineWidth = 1;
+  g.font = "20px system-ui, sans-serif";
+  let diceEnd = 0;
+  for (const { ms, node, kind, text, block } of events) {
+    const [left, middle] = [x(ms), node < 0 ? top - 27 : y(node)];
+    if (kind === "bet") g.fill(new Path2D(`M${left} ${middle - 3}a3 3 0 1 0 0.01 0`));
+    else if (kind === "roll") g.fillRect(left - 0.75, middle - 7, 1.5, 14);
+    else if (left > diceEnd) g.stroke(new Path2D(`M${left} ${middle + 4}l-4 -8h8z`));
+    if (kind === "roll" && left > diceEnd) {
+      const faces = / is ([1-6 ]+)/.exec(text)?.[1].split(" ") ?? [];
+      const dice = faces.map((face) => "⚀⚁⚂⚃⚄⚅"[face - 1]).join("");
+      g.fillText(dice, left + 2, middle + 7);
+      diceEnd = left + g.measureText(dice).width + 4;
+    }
+    const tip = `${time(ms)}  ${kind} ${node < 0 ? "" : nameOf(node)}, block ${block}\n${text}`;
+    targets.push({ line: [left - 4, middle, left + 4, middle], tip });
+  }
+  g.font = "11px system-ui, sans-serif";
+  return events;
+}
+
+function describeMessage({ ms, kind, sender, receiver, arrival, size, text, view, block }) {
   const route = `${nameOf(sender)} to ${nameOf(receiver)}`;
-  const first = `${report.kinds[kind]}: ${route}, ${number(size)} bytes`;
+  const details = [view && `view ${view}`, block && `block ${block}`, text].filter(Boolean);
+  const first =
+    `${report.kinds[kind]}: ${route}, ${number(size)} bytes\n${details.join(", ")}`.trim();
   if (arrival === UNKNOWN) return `${first}\n${time(ms)}; only one end was recorded`;
   const end = arrival === LOST ? "lost" : `arrived ${time(arrival)} (${number(arrival - ms)} ms)`;
   return `${first}\nsent ${time(ms)}, ${end}`;
@@ -582,20 +651,22 @@ function kindsBySize() {
 }
 
 function showHeadings() {
-  const { blocks, viewChanges, intervals, totals, violation } = table;
+  const { blocks, intervals, violation } = table;
   const counts = [
-    plural(blocks.length, "finalized block"),
-    plural(viewChanges.length, "view change"),
-    plural(sum(Object.values(totals).map(({ count }) => count)), "message"),
+    plural(table.counts.final ?? 0, "finalized block"),
+    plural(table.counts["view-change"] ?? 0, "view change"),
+    plural(table.messageCount, "message"),
+    plural(table.counts.roll ?? 0, "roll"),
   ];
   $("overview-heading").textContent =
     `The whole run: ${counts.join(", ")}. Drag to select the range shown below.`;
   let text = "fewer than two blocks were finalized";
   if (intervals) {
+    const [[longest, longestFrom]] = intervals.bars;
     text = `median ${duration(intervals.p50)}, 99th percentile ${duration(intervals.p99)}, `;
-    text += `longest ${duration(intervals.longest)} from ${time(intervals.longestFrom, 1)}`;
+    text += `longest ${duration(longest)} from ${time(longestFrom, 1)}`;
     const silence = (violation?.at_ms ?? table.end) - blocks.at(-1).ms;
-    if (silence > intervals.longest) text += `; no block in the last ${duration(silence)}`;
+    if (silence > longest) text += `; no block in the last ${duration(silence)}`;
   }
   $("intervals-heading").textContent = `Time between finalized blocks: ${text}`;
 }
@@ -620,6 +691,25 @@ function showMessageTypes() {
   $("legend").replaceChildren(...buttons);
 }
 
+/** Lists the messages, bets and rolls that the timeline shows. */
+function listTimeline(messages, play) {
+  const list = (id, heading, items, cellsOf) => {
+    const rows = items.slice(0, LISTED_PER_KIND_MAX).map((item) => {
+      const cells = [time(item.ms), item.block || "", ...cellsOf(item), item.text];
+      return row("td", cells, [0, 1], { className: "go", onclick: () => jumpTo(item.ms) });
+    });
+    const more = `${number(items.length - rows.length)} more; zoom in, or use the filter`;
+    if (rows.length < items.length) rows.push(element("caption", {}, more));
+    $(id).replaceChildren(row("th", ["time", "block", ...heading, ""], [0, 1]), ...rows);
+  };
+  list("messages", ["view", "link", "type"], messages, (message) => [
+    message.view || "",
+    `${nameOf(message.sender)} to ${nameOf(message.receiver)}`,
+    `${report.kinds[message.kind]}${message.arrival === LOST ? ", lost" : ""}`,
+  ]);
+  list("play", ["player", "event"], play, ({ node, kind }) => [node < 0 ? "" : nameOf(node), kind]);
+}
+
 function showEvents() {
   const periods = table.periods.map((period) => {
     const text = `${describePeriod(period)}, for ${duration(period.end_ms - period.start_ms)}`;
@@ -627,7 +717,8 @@ function showEvents() {
     return { ms: period.start_ms, node, kind: isRecording ? "incident" : "fault", text };
   });
   const events = [...table.events, ...periods]
-    .filter((event) => (event.kind !== "final" || filterTerms.length) && matchesEvent(event))
+    .filter(({ kind }) => filterTerms.length || !(kind === "final" || PLAY_KINDS.has(kind)))
+    .filter(matchesEvent)
     .sort((a, b) => a.ms - b.ms);
   const rows = [row("th", ["time", "node", "event", ""], [0])];
   const counts = new Map();

@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeVar
 
 from consensus.protocol.messages import VoteKind
 from node.analysis.incidents import Incident, Kind, Table
-from node.analysis.periods import group_overlapping
+from node.analysis.periods import Period, group_overlapping, overlap_ms
 from node.analysis.time_format import format_duration
 from node.analysis.traffic import Traffic
 from node.recording.entries import TIME_MS_MAX
@@ -30,10 +30,17 @@ SLOW_SYNCS_MIN = 3
 SLOW_DISK_MS_MIN = 1_000
 """A disk is slow if its slow writes take this long in total within `SLOW_DISK_WINDOW_MS`."""
 SLOW_DISK_WINDOW_MS = 10_000
+DELAYS_PER_WAIT = 5
+"""A block takes about this many writes or messages in a row, and a slow node delays each."""
+WRITES_PER_VOTE = 3
+"""A vote waits for at most this many writes at both ends together. Others only coincide with it."""
 LATE_MS_MIN = 150
 """A vote is late if its one-way delay is at least this, and far above the usual delay."""
 LATE_FACTOR = 3
-"""A late vote takes at least this many times the usual delay of the table's links."""
+"""A late vote takes at least this many times the usual delay of the table's links.
+
+The same factor separates the slow writes of one incident from those of a worse one.
+"""
 TIMELY_VOTES_MAX = 8
 """This many timely votes in a row end a period of late votes."""
 LATE_BURSTS_MIN = 4
@@ -70,19 +77,34 @@ def split_where(
 def find_slow_disks(table: Table) -> Iterator[Incident]:
     """Yield the periods in which a node spent much of its time waiting for its disk."""
     for slot, traffic in table.traffic.items():
-        for syncs in split_where(
-            traffic.slow_syncs, lambda group, sync: sync[0] - group[-1][1] > EPISODE_GAP_MS
+        yield from slow_disk_periods(table, slot, traffic.slow_syncs)
+
+
+def slow_disk_periods(table: Table, slot: int, writes: Sequence[Period]) -> Iterator[Incident]:
+    """Yield the incidents that some of a node's slow writes show. `writes` must be in order.
+
+    Writes that took far longer than the others form their own incidents.
+    """
+    for episode in split_where(
+        writes, lambda group, write: write[0] - group[-1][1] > EPISODE_GAP_MS
+    ):
+        limit_ms = LATE_FACTOR * sorted(end - start for start, end in episode)[len(episode) // 4]
+        usual = [(start, end) for start, end in episode if end - start <= limit_ms]
+        if len(usual) >= SLOW_SYNCS_MIN and any(
+            overlap_ms((start_ms, start_ms + SLOW_DISK_WINDOW_MS), usual) >= SLOW_DISK_MS_MIN
+            for start_ms, _ in usual
         ):
-            if len(syncs) >= SLOW_SYNCS_MIN and any(
-                traffic.blocked_ms(start_ms, start_ms + SLOW_DISK_WINDOW_MS) >= SLOW_DISK_MS_MIN
-                for start_ms, _ in syncs
-            ):
-                durations = [end_ms - start_ms for start_ms, end_ms in syncs]
-                text = (
-                    f"{table.name(slot)}'s disk was slow: {len(syncs):,} writes blocked the node "
-                    f"for {_typical(durations)}"
-                )
-                yield Incident(Kind.SLOW_DISK, (slot,), syncs[0][0], syncs[-1][1], text)
+            durations = [end_ms - start_ms for start_ms, end_ms in usual]
+            text = (
+                f"{table.name(slot)}'s disk was slow: {len(usual):,} writes blocked the node "
+                f"for {_typical(durations)}"
+            )
+            wait_ms = DELAYS_PER_WAIT * max(durations)
+            yield Incident(
+                Kind.SLOW_DISK, (slot,), usual[0][0], usual[-1][1], text, wait_ms_max=wait_ms
+            )
+        longer = [(start, end) for start, end in episode if end - start > limit_ms]
+        yield from slow_disk_periods(table, slot, longer)
 
 
 def skipped_proposals(table: Table, slot: int) -> int:
@@ -117,7 +139,7 @@ class _Transit(NamedTuple):
         sent_ms: When the vote was signed, on the sender's clock.
         arrived_ms: When it or a later vote arrived, or else the link closed, on the receiver's
             clock. A link delivers in order, so it does not explain a wait beyond that time.
-        delay_ms: The time between them, without slow writes at either end.
+        delay_ms: The time between them, without the slow writes that can have held it up.
         is_in_order: True if the vote itself arrived, and no later one did before it.
     """
 
@@ -151,6 +173,11 @@ class _SlowRoute:
     def end_ms(self) -> int:
         return self.late[-1].arrived_ms
 
+    @property
+    def delay_ms(self) -> int:
+        """The median delay of the votes that arrived. The others may have met an outage."""
+        return median_low(vote.delay_ms for vote in self.late if vote.is_in_order)
+
 
 def find_slow_links(table: Table) -> Iterator[Incident]:
     """Yield the periods in which the messages to or from a node took far longer than usual."""
@@ -169,13 +196,7 @@ def find_slow_links(table: Table) -> Iterator[Incident]:
         period
         for route, route_transits in transits.items()
         for period in _late_periods(route, route_transits, nodes[route[1]], late_ms)
-        if (period.is_steady or period.is_congested)
-        # A node that mostly waits for its disk also falls behind with sending and receiving.
-        and all(
-            2 * nodes[slot].blocked_ms(period.start_ms, period.end_ms)
-            < period.end_ms - period.start_ms
-            for slot in route
-        )
+        if (period.is_steady or period.is_congested) and not _is_due_to_disk(table, period)
     ]
     for together in group_overlapping(slow, lambda period: (period.start_ms, period.end_ms)):
         yield from _attribute(table, together, usual_ms)
@@ -219,9 +240,12 @@ def _transits(
             arrived_ms = min(next_ms, target_end_ms)
             if source_end_ms < arrived_ms:  # Queued frames still arrive after the sender gave up.
                 arrived_ms = max(source_end_ms, target.last_frame_ms(sender, arrived_ms))
-            blocked_ms = source.blocked_ms(sent.ms, arrived_ms - lead_ms)
-            blocked_ms += target.blocked_ms(sent_ms, arrived_ms)
-            delay_ms = arrived_ms - sent_ms - blocked_ms
+            ends = (source, (sent.ms, arrived_ms - lead_ms)), (target, (sent_ms, arrived_ms))
+            disk_ms = min(
+                sum(node.blocked_ms(*period) for node, period in ends),
+                WRITES_PER_VOTE * max(node.longest_write_ms(*period) for node, period in ends),
+            )
+            delay_ms = arrived_ms - sent_ms - disk_ms
             is_in_order = arrived is not None and arrived.ms == arrived_ms
             transits.append(_Transit(sent.ms, arrived_ms, delay_ms, is_in_order))
     return transits[::-1]
@@ -261,7 +285,7 @@ def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Itera
         if len(peers[node]) > 1:
             part = "link" if len(directions) > 1 else next(iter(directions))
             nodes, subject = [node], f"{table.name(node)}'s {part} was slow"
-        elif any(period.is_steady and not _has_slow_disk(table, period) for period in own):
+        elif any(period.is_steady for period in own):
             nodes = sorted((node, *peers[node]))
             subject = (
                 f"the link between {table.join(nodes)} was slow; the recordings do not show at "
@@ -276,13 +300,18 @@ def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Itera
             max(period.end_ms for period in own),
             f"{subject}: {'; '.join(directions.values())}; the usual delay at this table is "
             f"{_format_delay(usual_ms)}",
+            wait_ms_max=DELAYS_PER_WAIT * max(period.delay_ms for period in own),
         )
 
 
-def _has_slow_disk(table: Table, period: _SlowRoute) -> bool:
-    """Return True if either end of a route waited noticeably for its disk during the period."""
+def _is_due_to_disk(table: Table, period: _SlowRoute) -> bool:
+    """Return True if the writes at one end of a route were long enough for its remaining delay.
+
+    A node that waits for its disk also falls behind with sending and receiving.
+    """
     return any(
-        table.traffic[slot].blocked_ms(period.start_ms, period.end_ms) >= SLOW_DISK_MS_MIN
+        WRITES_PER_VOTE * table.traffic[slot].longest_write_ms(period.start_ms, period.end_ms)
+        >= period.delay_ms
         for slot in period.route
     )
 

@@ -5,11 +5,11 @@ counts as the table's only if the recordings show that no quorum of validators w
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from consensus.protocol.messages import VoteKind
-from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.incidents import Table
 from node.analysis.node_faults import absences
 from node.analysis.periods import Period, overlap_ms
 from node.analysis.time_format import format_duration
@@ -17,7 +17,6 @@ from node.recording.run_summary import STALL_MS, NodeReport, Stall
 
 STALL_OVERLAP_MS = 1_000
 """Stalls that overlap within this tolerance are reported as one."""
-_ABSENCES = frozenset({Kind.CRASH, Kind.STOP, Kind.PAUSE})
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,25 +66,6 @@ def find_stalls(table: Table) -> list[SharedStall]:
     )
     stalls = [_combine(table, group, away) for group in _group(observed)]
     return sorted(stalls, key=lambda stall: stall.start_ms)
-
-
-def is_explained(table: Table, stall: SharedStall, incidents: Iterable[Incident]) -> bool:
-    """Return True if one of `incidents` can have caused a stall.
-
-    A node that has long been down explains a stall only if no quorum is left without it.
-    """
-    down: set[int] = set()
-    for incident in incidents:
-        if (
-            incident.kind is Kind.CLOCK_SKEW
-            or incident.start_ms > (stall.end_ms or table.end_ms)
-            or stall.start_ms > (incident.end_ms or table.end_ms)
-        ):
-            continue
-        if incident.kind not in _ABSENCES or incident.start_ms >= stall.start_ms - STALL_MS:
-            return True
-        down.update(incident.nodes)
-    return bool(down) and len(set(table.validators) - down) < table.quorum
 
 
 def _is_mostly_within(period: Period, others: Sequence[Period]) -> bool:

@@ -4,16 +4,16 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from node.analysis.causes import find_incidents
+from node.analysis.causes import find_incidents, is_explained
 from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.run_summaries import node_reports, slow_validators
 from node.analysis.slow_nodes import SKIPPED_PROPOSALS_MIN, skipped_proposals
 from node.analysis.sources import Recording
-from node.analysis.stalls import SharedStall, find_stalls, is_explained
+from node.analysis.stalls import SharedStall, find_stalls
 from node.analysis.time_format import format_duration, format_time, local_time
 from node.analysis.traffic import Traffic, read_traffic
 from node.errors import OperatorError
-from node.recording.run_summary import SLOW_ROUND_MS, NodeReport
+from node.recording.run_summary import NodeReport
 from node.storage.files import is_locked
 from node.views.wording import join_names, name_at, plural
 
@@ -28,7 +28,7 @@ class RecordingSummary:
     names: tuple[str, ...]
     """The members' nicknames, by slot."""
     incidents: tuple[Incident, ...]
-    """The faults that the recordings show, in the order in which they began."""
+    """The faults that the recordings show. The one that cost the most time is first."""
     stalls: tuple[SharedStall, ...]
     notes: tuple[str, ...]
     gaps: tuple[str, ...]
@@ -41,19 +41,16 @@ class RecordingSummary:
     @property
     def text(self) -> str:
         """The whole summary as text."""
-        timed = [
-            (incident.start_ms, _line(incident, incident.kind, incident_text(incident)))
-            for incident in self.incidents
+        lines = [
+            *(
+                _line(each, lost_text(each), each.kind, incident_text(each))
+                for each in self.incidents
+            ),
+            *(_line(stall, "", "stall", stall_text(stall)) for stall in self.stalls),
         ]
-        # A stall follows its cause, although a node may have begun to wait just before the fault.
-        timed += [
-            (stall.start_ms + SLOW_ROUND_MS, _line(stall, "stall", stall_text(stall)))
-            for stall in self.stalls
-        ]
-        all_clear = () if self.has_problems or timed else ("no problems found",)
+        all_clear = () if self.has_problems or lines else ("no problems found",)
         if self.gaps and all_clear:
             all_clear = ("no problems found in the readable parts",)
-        lines = (line for _, line in sorted(timed))
         # A line break in a text from a forged recording must not start a line of the summary.
         return "\n".join(
             line.replace("\n", " ")
@@ -75,9 +72,14 @@ class RecordingSummary:
             )
 
 
-def _line(event: Incident | SharedStall, label: str, text: str) -> str:
+def _line(event: Incident | SharedStall, lost: str, label: str, text: str) -> str:
     until = "onward" if event.end_ms is None else f"to {format_time(event.end_ms)}"
-    return f"{format_time(event.start_ms)} {until:11}  {label:{LABEL_WIDTH}}  {text}"
+    return f"{format_time(event.start_ms)} {until:11}  {lost:11}  {label:{LABEL_WIDTH}}  {text}"
+
+
+def lost_text(incident: Incident) -> str:
+    """Say how much time an incident cost, such as "lost 1.5 s"."""
+    return f"lost {format_duration(incident.lost_ms)}"
 
 
 def incident_text(incident: Incident) -> str:
@@ -196,7 +198,7 @@ def _slow_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
     One node cannot tell at which end a delay arose. Its suspects are therefore named only if they
     have no recording to check against, and if no incident accounts for delays.
     """
-    has_cause = any(incident.kind is not Kind.CLOCK_SKEW for incident in incidents)
+    has_cause = any(incident.wait_ms_max for incident in incidents)
     suspects = set() if has_cause else set(range(len(table.names))) - table.recorded.keys()
     for slot in table.recorded:
         skipped = skipped_proposals(table, slot) if suspects and slot in table.traffic else 0
@@ -274,6 +276,7 @@ def _incident_to_dict(incident: Incident, names: Sequence[str]) -> Mapping[str, 
         "slots": list(incident.nodes),
         "start": incident.start_ms,
         "end": incident.end_ms,
+        "lost": incident.lost_ms,
         "heights": list(incident.heights),
         "views": list(incident.views),
         "text": incident.text,

@@ -10,8 +10,6 @@ from zlib import compress, decompress
 
 from msgspec.msgpack import decode, encode
 
-from consensus.crypto.signing import Envelope, parse_envelope
-from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import (
     CertificateLogged,
     Committed,
@@ -22,25 +20,12 @@ from consensus.protocol.effects import (
     Send,
 )
 from consensus.protocol.messages import (
-    Blocks,
     Body,
-    Certificate,
-    DealMessage,
-    Draft,
     FrameType,
-    GetBlocks,
-    Header,
-    Message,
-    Proposal,
-    Status,
     VoteKind,
-    block_hash,
-    parse_frame,
-    parse_vote,
 )
-from consensus.vss.dealing import AckPayload, DealHeader
-from consensus.vss.reveal import RevealPayload
 from node.analysis.clocks import RunClock
+from node.analysis.describer import Describer, short_hash
 from node.analysis.run_cache import RecordedRun
 from node.analysis.sources import (
     Divergence,
@@ -60,12 +45,9 @@ from node.recording.playback import submission_of
 from node.recording.ring_buffer import Gap
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted, SubmissionResult
 from node.replica.membership import offence_text
-from node.replica.mempool import ActionBody
 from node.replica.replica import Replica
 from node.views.wording import name_at, plural
 
-HASH_CHARS = 8
-"""Hex digits shown of a block hash: enough to distinguish the blocks of one play session."""
 FRAME_HASH_BYTES = 8
 CHUNK_EVENTS = 1_000
 """Events per compressed chunk: few enough that looking up one block or view is fast."""
@@ -73,7 +55,7 @@ EVENT_KINDS = (
     *(number.name.lower() for number in FrameType if number is not FrameType.DRAFT),
     "malformed", "start", "link", "submit", "forward", "entropy", "deadline", "end", "error",
     "final", "roll", "receipt", "fault", "halt", "state-sync", "gap", "divergence", "slow-sync",
-    "view-change", "evidence", "conviction",
+    "view-change", "evidence", "conviction", "bet", "betting-closed",
 )  # fmt: skip
 """All event kinds: message types, other inputs of a node, and their results."""
 
@@ -106,16 +88,6 @@ class TimelineEvent:
     """Length of the message's frame in bytes."""
 
 
-@dataclass(frozen=True, slots=True)
-class _MessageInfo:
-    """Description of a message, with the view and block that it refers to."""
-
-    text: str
-    view: int = 0
-    block: int = 0
-    hash: bytes = b""
-
-
 class TimelineBuilder:
     """Converts the items of a replay to timeline events."""
 
@@ -125,8 +97,8 @@ class TimelineBuilder:
         """Name of the recording node's player, or "?" until it is known."""
         self.slot: int | None = None
         self.names: tuple[str, ...] = ()
-        # Height of each proposed block by hash, because a vote contains only the hash.
-        self._heights: dict[bytes, int] = {}
+        self._describer = Describer()
+        self._final_body: Body | None = None
         self._recovered_count = 0
         self._convicted: set[int] = set()
         self._ms = 0
@@ -156,7 +128,7 @@ class TimelineBuilder:
 
     def _step_events(self, step: Step) -> Iterator[TimelineEvent]:
         replica, entry = step.playback.replica, step.entry
-        self._ms = entry.wall_ms
+        self._ms, self._describer.replica = entry.wall_ms, replica
         members = replica.final.membership.members
         if len(members) != len(self.names) or self.slot is None:
             self.names, self.slot = tuple(member.nickname for member in members), replica.player
@@ -165,7 +137,7 @@ class TimelineBuilder:
         match InputKind(entry.kind):
             case InputKind.RECEIVE:
                 for peer, frame in entry.arguments:
-                    yield self._message_event("<", peer, frame, replica)
+                    yield self._message_event("<", peer, frame)
             case InputKind.SUBMIT:
                 for ticket, operation in entry.arguments:
                     submitted = submission_of(ticket, operation).operation
@@ -188,7 +160,7 @@ class TimelineBuilder:
         if timers or entry.kind == InputKind.DEADLINE:
             text = ", ".join(timers) or "no timer had expired"
             if "proposal timeout" in timers:
-                leader = _validator_name(replica.validators.leader(view), replica)
+                leader = self._describer.validator_name(replica.validators.leader(view))
                 text += f"; the leader is {leader}"
             yield self._event("deadline", text, view=view)
         if entry.error and entry.kind != InputKind.END:
@@ -196,22 +168,11 @@ class TimelineBuilder:
         for effect in step.effects:
             yield from self._effect_events(effect, replica, rules)
 
-    def _message_event(
-        self, direction: str, peer: int, frame: bytes, replica: Replica
-    ) -> TimelineEvent:
-        try:
-            frame_type, message = parse_frame(frame)
-            info = _describe_message(frame_type, message, replica)
-            kind = (
-                FrameType.PROPOSAL if frame_type is FrameType.DRAFT else frame_type
-            ).name.lower()
-        except DecodeError as error:
-            kind, info = "malformed", _MessageInfo(str(error))
-        if info.hash and info.block:
-            self._heights[info.hash] = info.block
+    def _message_event(self, direction: str, peer: int, frame: bytes) -> TimelineEvent:
+        info = self._describer.message(frame)
         return TimelineEvent(
-            ms=self._ms, node=self.name, kind=kind, direction=direction, peer=peer,
-            view=info.view, block=self._heights.get(info.hash, info.block), text=info.text,
+            ms=self._ms, node=self.name, kind=info.kind, direction=direction, peer=peer,
+            view=info.view, block=info.block, text=info.text,
             frame_hash=blake2b(frame, digest_size=FRAME_HASH_BYTES).digest(), size=len(frame),
         )  # fmt: skip
 
@@ -220,14 +181,15 @@ class TimelineBuilder:
     ) -> Iterator[TimelineEvent]:
         match effect:
             case Send(to, frame):
-                yield self._message_event(">", -1 if to is None else to, frame, replica)
+                yield self._message_event(">", -1 if to is None else to, frame)
             case Committed(height, block_digest, header, body):
-                text = f"{_short_hash(block_digest)} with {plural(len(body.actions), 'action')}"
+                self._final_body = body
+                text = f"{short_hash(block_digest)} with {plural(len(body.actions), 'action')}"
                 yield self._event("final", text, view=header.view, block=height)
             case BlockExecuted(height, result):
-                for roll in result.rolls:
-                    dice = " ".join(map(str, roll.dice)) or roll.failure
-                    yield self._event("roll", f"{roll.number} is {dice}", block=height)
+                assert self._final_body is not None, "BlockExecuted follows Committed"
+                for kind, player, text in self._describer.play(self._final_body, result):
+                    yield self._event(kind, text, peer=player, block=height)
                 for slot, member in enumerate(replica.final.membership.members):
                     if member.offence and slot not in self._convicted:
                         self._convicted.add(slot)
@@ -249,75 +211,6 @@ class TimelineBuilder:
                 yield self._event("state-sync", "resumed from a downloaded snapshot", block=height)
             case _:
                 pass  # Other effects follow from the messages already shown.
-
-
-def _short_hash(block_digest: bytes) -> str:
-    return block_digest.hex()[:HASH_CHARS]
-
-
-def _describe_message(frame_type: FrameType, message: Message, replica: Replica) -> _MessageInfo:
-    """Describe a message; raise `DecodeError` if a nested part of it is malformed."""
-    match message:
-        case Envelope():
-            return _describe_envelope(frame_type, message, replica)
-        case Proposal(header, body, _) | Draft(header, body):
-            block, items = decode_as(header, Header), decode_as(body, Body)
-            counts = f"{plural(len(items.actions), 'action')}, {plural(len(items.system), 'item')}"
-            block_digest = block_hash(header)
-            if isinstance(message, Draft):
-                counts += ", as a draft"
-            return _MessageInfo(
-                f"{_short_hash(block_digest)} with {counts}", block.view, block.height, block_digest
-            )
-        case Certificate(kind, _, view, digest, signers):
-            signer_count = sum(byte.bit_count() for byte in signers)
-            return _MessageInfo(f"{_vote_text(kind, digest)} by {signer_count}", view, hash=digest)
-        case Status(ask=ask, view=view, final_height=height):
-            return _MessageInfo("progress, reply requested" if ask else "progress", view, height)
-        case DealMessage(deal):
-            deal_header = decode_as(parse_envelope(deal).payload, DealHeader)
-            return _MessageInfo(
-                f"batch {deal_header.batch} of {_validator_name(deal_header.dealer, replica)}"
-            )
-        case GetBlocks(wanted, count):
-            return _MessageInfo(f"{plural(count, 'block')} up to {_short_hash(wanted)}")
-        case Blocks(blocks=blocks):
-            return _MessageInfo(plural(len(blocks), "block"))
-        case _:
-            return _MessageInfo("")
-
-
-def _describe_envelope(frame_type: FrameType, message: Envelope, replica: Replica) -> _MessageInfo:
-    match frame_type:
-        case FrameType.VOTE:
-            vote = parse_vote(message.payload)
-            return _MessageInfo(_vote_text(vote.kind, vote.digest), vote.view, hash=vote.digest)
-        case FrameType.ACTION:
-            rules = valid_rules(replica.setup.params.rules)
-            operations = decode_as(message.payload, ActionBody).operations
-            names = replica.final.membership.names()
-            return _MessageInfo(
-                ", ".join(operation_text(operation, rules, names) for operation in operations)
-            )
-        case FrameType.ACK:
-            acked = decode_as(message.payload, AckPayload)
-            return _MessageInfo(f"batch {acked.batch} of {_validator_name(acked.dealer, replica)}")
-        case FrameType.REVEAL:
-            return _MessageInfo(f"shares of roll {decode_as(message.payload, RevealPayload).roll}")
-        case _:
-            return _MessageInfo("")
-
-
-def _vote_text(kind: int, block_digest: bytes) -> str:
-    name = VoteKind(kind).name.lower()
-    return name if kind == VoteKind.NULLIFY else f"{name} {_short_hash(block_digest)}"
-
-
-def _validator_name(index: int, replica: Replica) -> str:
-    membership = replica.final.membership
-    if index >= len(membership.validator_slots):  # A peer may send an invalid index.
-        return f"validator {index}"
-    return membership.members[membership.validator_slots[index]].nickname
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

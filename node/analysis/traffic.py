@@ -23,7 +23,7 @@ from consensus.protocol.messages import (
     parse_vote,
 )
 from consensus.protocol.timing import CLOCK_STEP_MS_MAX
-from node.analysis.periods import Period
+from node.analysis.periods import Period, overlap_ms
 from node.analysis.sources import Recording
 from node.recording.entries import TIME_MS_MAX, Input, InputKind, RunStart
 
@@ -133,9 +133,13 @@ class Traffic:
 
     def blocked_ms(self, start_ms: int, end_ms: int) -> int:
         """Return for how much of the period the node waited for slow writes."""
-        first = max(bisect_left(self.slow_syncs, (start_ms, 0)) - 1, 0)
-        syncs = self.slow_syncs[first : bisect_left(self.slow_syncs, (end_ms, 0))]
-        return sum(max(min(end, end_ms) - max(start, start_ms), 0) for start, end in syncs)
+        return overlap_ms((start_ms, end_ms), self.slow_syncs)
+
+    def longest_write_ms(self, start_ms: int, end_ms: int) -> int:
+        """Return the duration of the longest slow write that overlaps the period, or 0."""
+        first = bisect_right(self.slow_syncs, start_ms, key=lambda write: write[1])
+        writes = self.slow_syncs[first : bisect_left(self.slow_syncs, (end_ms, 0))]
+        return max((end - start for start, end in writes), default=0)
 
 
 def read_traffic(source: Recording, since_ms: int | None, until_ms: int | None) -> Traffic:

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from bench.diagnosis import NO_FAULT, Reported, Scope, Truth, compare, format_table, score_case
-from bench.diagnosis_cases import FAULT_KINDS, Fault, draw_case
+from bench.diagnosis_cases import FAULT_KINDS, NOISES, Fault, draw_case
 from netsim.model.host import WALL_MS_START
 from netsim.scenario.schema import parse_scenario
 from node.analysis.incidents import Kind
@@ -25,6 +25,8 @@ CASES = [
         ("clock-skew", 2),
         ("byzantine-leader", 15),
         ("crash+clock-skew", 8),
+        ("partition@disks", 0),
+        ("slow-link@disks", 0),
     ),
 ]
 """The seeds draw small tables at a slow pace, which are cheap to simulate.
@@ -74,6 +76,14 @@ def test_every_kind_and_pair_of_faults_gives_a_valid_scenario_that_outlasts_them
             assert all((fault.end_ms or fault.start_ms) < case.until_ms for fault in case.faults)
 
 
+@pytest.mark.parametrize("noise", NOISES)
+def test_noise_changes_one_setting_of_a_case(noise: str) -> None:
+    quiet, noisy = draw_case([Kind.PAUSE], 1), draw_case([Kind.PAUSE], 1, noise)
+    assert parse_scenario(noisy.scenario) != parse_scenario(quiet.scenario)
+    assert len({*noisy.scenario.splitlines()} - {*quiet.scenario.splitlines()}) == 1
+    assert noisy.faults == quiet.faults
+
+
 LOSS = Fault(Kind.ONE_WAY_LOSS, "one link", (1, 2), 5_000, 9_000, ((1,), (2,)))
 RIGHT = Reported(
     Kind.ONE_WAY_LOSS, (1, 2), WALL_MS_START + 5_500, WALL_MS_START + 9_000, "",
@@ -105,11 +115,20 @@ def test_missing_wrong_or_repeated_incident_is_not_scored_as_correct(
     assert not score.is_correct
 
 
+def test_slow_disk_of_the_noise_is_no_extra_and_names_no_fault() -> None:
+    truth = Truth((Fault(Kind.SLOW_DISK, "", (1,), 5_000, 9_000),), has_delayed_play=True)
+    noise = Reported(Kind.SLOW_DISK, (1,), WALL_MS_START + 100, None, "")
+    fault = replace(noise, start=WALL_MS_START + 5_000)
+    assert not compare("slow-disk@disks", 0, Scope.ALL, truth, [noise]).is_named
+    score = compare("slow-disk@disks", 0, Scope.ALL, truth, [noise, fault])
+    assert (score.is_correct, score.is_first) == (True, False)
+
+
 def test_table_counts_faults_that_delayed_play_apart_from_those_that_did_not() -> None:
     scores = [
         compare("one-way-loss", 0, Scope.ALL, Truth((LOSS,), has_delayed_play=True), [RIGHT]),
         compare("one-way-loss", 1, Scope.ALL, Truth((LOSS,), has_delayed_play=False), []),
     ]
     assert all(score.is_correct for score in scores)
-    row = "| one-way-loss | 2 | 1 | 1 (100%) | 1 (50%) | 0 | 0 | 0 | 0.5 s | 0.0 s |"
+    row = "| one-way-loss | 2 | 1 | 1 (100%) | 1 (50%) | 1 | 0 | 0 | 0 | 0.5 s | 0.0 s |"
     assert row in format_table(scores).splitlines()

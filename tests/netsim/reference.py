@@ -171,6 +171,17 @@ def _faults() -> Iterator[str]:
             yield " ".join(notes)
         if own := [field for field in fields if field not in common]:
             yield key_table(kind, own)
+    yield "### Events"
+    yield _wrap(
+        "The key `on` accepts these events. Each happens once, when the first node that is not "
+        "faulty sees it. `on` also accepts the name of a plug-in's counter."
+    )
+    yield _table(("Event", "Meaning"), ((f"`{name}`", text) for name, text in s.EVENTS.items()))
+    yield "### Roles"
+    yield _wrap(
+        "The key `nodes` accepts the `leader` of the newest view, the `next-leader` after it, and "
+        "the `shooter` of the first session. [Aim a fault](../how-to/aim-a-fault.md) has examples."
+    )
     yield "### Kinds of frame"
     names = ", ".join(f"`{name}`" for name in s.FRAME_KINDS)
     yield _wrap(f"The key `frames` accepts {names}. The first three are votes.")
@@ -180,6 +191,7 @@ def _tiers_of(tag: str) -> Iterator[str]:
     """Yield the tiers in which the simulator accepts some scenario with this kind of fault."""
     for tier in typing.get_args(s.Tier):
         text = f'name = "x"\ntier = "{tier}"\n[[fault]]\nkind = "{tag}"\nat = "1s"\n'
+        text += "loss = 0.1\n" if tag.startswith("degraded-") else ""
         cheater = '[[byzantine]]\nstrategy = "scripted"'
         for prerequisite in ("", "[relays]\ncount = 1", "[nodes]\nnewcomers = 1", cheater):
             with suppress(s.ScenarioError):

@@ -65,6 +65,7 @@ SWEEPS = {
     "flood": Seeds(15, 6.8),
     "lossy-udp": Seeds(15, 6.9),
     "timed": Seeds(15, 6.0),
+    "guests": Seeds(10, 4.5),
     "idle": Seeds(5, 5.5),
 }
 """The seed plan. Scenarios get more seeds the more faults they mix, and the less a seed costs."""

@@ -6,13 +6,13 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from netsim.cluster.network_faults import black_hole_links
 from netsim.model.network_model import Links, NetworkModel
 from netsim.model.virtual_sockets import VirtualNetwork
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import ScenarioError, load_scenario, parse_scenario
 from netsim.tiers.core import CoreTierRun
+from netsim.tiers.network_faults import black_hole_links
 from tests.netsim.model.test_queues import make_network
 from tests.netsim.tiers.test_node import two_host_network
 

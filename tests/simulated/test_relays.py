@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from netsim.cluster.players import CRAPS
+from netsim.cluster.craps_cluster import CRAPS
 from netsim.model.broker import BrokerConditions
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve

@@ -225,6 +225,8 @@ class TableMachine(RuleBasedStateMachine):
     @rule(loss=st.sampled_from((0, 0.4)), duplication=st.sampled_from((0, 0.3)), ms=DURATIONS_MS)
     def degrade_links(self, loss: float, duplication: float, ms: int) -> None:
         """Make all links drop, duplicate and replay frames for `ms`."""
+        if not (loss or duplication):  # A saved scenario cannot have a fault that changes nothing.
+            return
         duration = DurationDistribution(str(Duration(ms * 1_000)))
         self.inject_fault(
             s.DegradedLinks(

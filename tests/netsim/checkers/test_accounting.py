@@ -4,9 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
-from netsim.cluster.players import PLAYER_PARAMS
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.schema import PLAYER_PARAMS, parse_scenario
 from netsim.tiers.core import CoreTierRun
 from node.replica.genesis import name_id
 
@@ -21,7 +20,7 @@ def test_rebuy_beyond_the_limit_of_the_whole_game_is_a_violation(
 ) -> None:
     used = tuple((name_id(f"player {slot}"), PLAYER_PARAMS.rebuys_max) for slot in range(4))
     monkeypatch.setattr(
-        "netsim.cluster.players.PLAYER_PARAMS", replace(PLAYER_PARAMS, rebuys_used=used)
+        "netsim.scenario.schema.PLAYER_PARAMS", replace(PLAYER_PARAMS, rebuys_used=used)
     )
     if is_renewed:
         monkeypatch.setattr("node.replica.state.rebuys_used", lambda _params, _nickname: 0)
@@ -47,7 +46,7 @@ def test_admission_of_a_barred_key_or_without_a_majority_is_a_violation(
     else:
         barred = (key_id(CoreTierRun(scenario, 1).cluster.identity_of(4)),)
         monkeypatch.setattr(
-            "netsim.cluster.players.PLAYER_PARAMS", replace(PLAYER_PARAMS, barred=barred)
+            "netsim.scenario.schema.PLAYER_PARAMS", replace(PLAYER_PARAMS, barred=barred)
         )
     if bug == "bar":
         monkeypatch.setattr("node.replica.execution.key_id", lambda _key: b"")
@@ -61,7 +60,8 @@ def test_admission_of_a_barred_key_or_without_a_majority_is_a_violation(
         assert violation in run.violation.text
 
 
-TIMED = 'name = "x"\nduration = "150s"\n[nodes]\ncount = 3\n[workload]\nthink = "1s"\nminutes = 1\n'
+TIMED = 'name = "x"\nduration = "150s"\n[nodes]\ncount = 3\n[workload]\nthink = "1s"\n'
+TIMED += '[table]\nrules = ["minutes=1", "betting_min_ms=6000"]\n'
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from fractions import Fraction
 
 import pytest
 
-from netsim.checkers.craps_reference import FIELD, PASS, next_point
+from netsim.checkers.craps_reference import FIELD, PASS, STANDARD_CRAPS
 from netsim.checkers.dice_fairness import ROLLS_MIN
 from netsim.checkers.house_edge import (
     BETS,
@@ -74,7 +74,7 @@ def play_bets(
             increments = roll_increments(name, point, dice, 10)
             totals[:] = [a + b for a, b in zip(totals, increments, strict=True)]
         gained += sums["pass line"][2]
-        point, _ = next_point(point, sum(dice))
+        point, _ = STANDARD_CRAPS.next_point(point, sum(dice))
         if quits and gained > 0:
             break
     return {"share-withholder": sums}

@@ -43,7 +43,9 @@ def run_traced(text: str, signatures: str) -> tuple[list[TraceEvent], dict[str, 
     scenario = replace(parse_scenario(text), signatures=signatures)
     outcome, run = simulate(scenario, 1, trace_limit=1_000_000)
     assert outcome.violations == ()
-    return run.traces[0], dict(outcome.counters)
+    # The text of a message has block hashes, which cover signatures.
+    events = [event._replace(text="") if event.peer >= 0 else event for event in run.traces[0]]
+    return events, dict(outcome.counters)
 
 
 def until_seal(events: list[TraceEvent]) -> list[TraceEvent]:

@@ -1,43 +1,60 @@
-"""Running a sweep on a Dask cluster."""
+"""Sweeps on a Dask cluster of real processes with default options."""
 
 import json
 import os
+import re
+import shutil
+import signal
 import socket
+import sqlite3
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
+from typing import Any
 
+import psutil
 import pytest
 
+from netsim import load_scenario
 from netsim.__main__ import main
-from netsim.runner import dask_sweep as dask_engine
-from netsim.runner.sweep import LocalEngine, Sweep
-from netsim.scenario.schema import parse_scenario
-from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
+from netsim.model.determinism import PROJECT_PACKAGES
+from netsim.runner import dask_sweep, sweep as sweep_module
+from netsim.runner.sweep import Sweep, run_sweep
+from node.errors import OperatorError
+from tests.netsim.runner.test_sweep import SHORT_SCENARIO
 
 pytestmark = [
     pytest.mark.extended,
+    pytest.mark.process,
     pytest.mark.posix("Dask imports numpy, which aborts under Wine 8"),
 ]
 
-WORKER_ARGS = ["worker", "--nthreads", "1", "--no-nanny", "--no-dashboard", "--memory-limit", "0"]
+ROOT = Path(__file__).parents[3]
+PLUGIN = """
+import os, time, traceback, netsim
+
+class Mine(netsim.RandomPlayer): pass
+
+# A plug-in is executed again for each seed.
+for frame, _ in traceback.walk_stack(None):
+    if frame.f_code.co_name == "run_seed":
+        seed = frame.f_locals["seed"]
+        if os.path.exists(f"{directory}/crash-{seed}"):
+            os._exit(7)
+        if os.path.exists(f"{directory}/hold-{seed}"):
+            open(f"{directory}/{os.getpid()}.pid", "w").close()
+        while os.path.exists(f"{directory}/hold-{seed}"):
+            time.sleep(0.05)
+"""
 
 
-@contextmanager
-def dask_process(*args: str) -> Iterator[subprocess.Popen[bytes]]:
-    code = f"from distributed.cli.dask_{args[0]} import main; main()"
-    with subprocess.Popen(
-        [sys.executable, "-c", code, *args[1:]],
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
-    ) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
+def dask_cores() -> int:
+    from dask.system import CPU_COUNT  # Not at collection; see `pytestmark`.
+
+    return int(CPU_COUNT)
 
 
 def free_port() -> int:
@@ -46,65 +63,202 @@ def free_port() -> int:
         return port
 
 
-def wait_until_workers_busy(address: str, workers: int, timeout_s: int = 60) -> None:
-    """Poll the scheduler until `workers` workers are each running a seed."""
-    from distributed import Client  # Not at collection; see `pytestmark`.
-
-    deadline = time.monotonic() + timeout_s
-    with Client(address, timeout=timeout_s) as client:
-        while sum(map(bool, client.processing().values())) < workers:
-            assert time.monotonic() < deadline, client.processing()
-            time.sleep(0.05)
+def wait_until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 90
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
 
 
-@pytest.mark.process
-@pytest.mark.long
-def test_dask_sweep_completes_when_one_of_two_workers_is_killed(tmp_path: Path) -> None:
-    file = tmp_path / "quick.toml"
-    file.write_text(QUICK_SCENARIO + '[workload]\nplayers = ["mine"]\n')
-    plugin = tmp_path / "own.py"
-    plugin.write_text("import netsim\nclass Mine(netsim.RandomPlayer): pass\n")
-    port = free_port()
-    address = f"tcp://127.0.0.1:{port}"
-    scheduler = ("scheduler", "--host", "127.0.0.1", "--port", str(port), "--no-dashboard")
-    with (
-        dask_process(*scheduler),
-        dask_process(*WORKER_ARGS, address) as first,
-        dask_process(*WORKER_ARGS, address),
-    ):
-        args = ["sweep", str(file), "--seeds", "38..43", "--engine", "dask", "--json"]
-        args += ["--plugin", str(plugin)]
-        with subprocess.Popen(
-            [sys.executable, "-m", "netsim", *args, "--scheduler", address, "--runs", tmp_path],
-            stdout=subprocess.PIPE,
-            env={**os.environ, "PYTHONHASHSEED": "7"},
-        ) as sweep:
-            wait_until_workers_busy(address, 2)
-            first.kill()
-            out, _ = sweep.communicate(timeout=120)
+def is_running(pid: int) -> bool:
+    try:
+        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return False
+
+
+def kill_tree(pid: int) -> None:
+    with suppress(psutil.NoSuchProcess):
+        parent = psutil.Process(pid)
+        for process in (parent, *parent.children(recursive=True)):
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
+
+
+class Cluster:
+    """A Dask scheduler, and a scenario whose seeds stop or crash when the test says so."""
+
+    def __init__(self, directory: Path, stack: ExitStack) -> None:
+        self.directory, self._stack = directory, stack
+        (directory / "short.toml").write_text(SHORT_SCENARIO + '[workload]\nplayers = ["mine"]\n')
+        (directory / "own.py").write_text(f"directory = {str(directory)!r}\n{PLUGIN}")
+        port = str(free_port())
+        self.address = f"tcp://127.0.0.1:{port}"
+        loopback = ("--host", "127.0.0.1", "--port", port, "--dashboard-address", "127.0.0.1:0")
+        self.scheduler = self._start("dask", "scheduler", *loopback)
+
+    def _start(self, *args: str, **options: Any) -> "subprocess.Popen[str]":
+        command = [sys.executable, "-m", *args]
+        process = subprocess.Popen(command, cwd=self.directory, text=True, **options)
+        self._stack.enter_context(process)
+        self._stack.callback(kill_tree, process.pid)
+        return process
+
+    def start_worker(self, **variables: str) -> "subprocess.Popen[str]":
+        return self._start("dask", "worker", self.address, env={**os.environ, **variables})
+
+    def start_sweep(self, *options: str, is_local: bool = False) -> "subprocess.Popen[str]":
+        engine = () if is_local else ("--engine", "dask", "--scheduler", self.address)
+        args: tuple[str, ...] = (
+            "sweep",
+            "short.toml",
+            "--plugin",
+            "own.py",
+            "--json",
+            *engine,
+            *options,
+        )
+        args += ("--runs", str(self.directory))
+        return self._start("netsim", *args, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+
+    def held(self) -> list[int]:
+        """Return the IDs of the processes that have reached a seed that the test holds."""
+        return [int(path.stem) for path in self.directory.glob("*.pid")]
+
+    def hold(self, seeds: range) -> None:
+        for seed in seeds:
+            (self.directory / f"hold-{seed}").touch()
+
+    def release(self) -> None:
+        for path in self.directory.glob("hold-*"):
+            path.unlink()
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with ExitStack() as stack:
+        yield Cluster(tmp_path, stack)
+
+
+def finish(sweep: "subprocess.Popen[str]") -> tuple[dict[str, Any], list[tuple[Any, ...]]]:
+    """Wait for a sweep, and return its summary and the rows of its seeds, without real times."""
+    out, err = sweep.communicate(timeout=120)
+    assert out, err
     summary = json.loads(out)
-    assert sweep.returncode == 0, summary
-    assert (summary["seeds"], summary["violated"], summary["run_twice"]) == (6, 0, 1)
-    assert summary["mismatches"] == []
-    local_sweep = Sweep(parse_scenario(QUICK_SCENARIO), 1)
-    LocalEngine(local_sweep.scenario, 1).run(
-        [41], lambda s, r, is_rerun: local_sweep.add_result(s, r, is_rerun=is_rerun)
-    )
-    code, replay_out, _ = run_netsim("replay", local_sweep.results[41]["token"], "--json")
-    assert code == 0
-    assert json.loads(replay_out)["digest"] == local_sweep.results[41]["digest"]
+    with closing(sqlite3.connect(Path(summary["run"], "results.sqlite"))) as db:
+        query = "SELECT seed, verdict, rule, digest, token, rerun_digest FROM seed ORDER BY seed"
+        rows = db.execute(query).fetchall()
+    for key in ("wall_seconds", "seeds_per_s", "sim_seconds_per_s"):
+        del summary[key]
+    return summary, rows
 
 
-@pytest.mark.slow
-def test_unreachable_or_invalid_scheduler_address_is_reported_as_usage_error(
+def test_dask_sweep_equals_local_sweep_although_a_worker_is_killed(cluster: Cluster) -> None:
+    threads = 2 * dask_cores()
+    seeds = range(39, 42 + threads)
+    cluster.hold(seeds)
+    (cluster.directory / f"crash-{seeds[-1]}").touch()
+    options = ("--seeds", f"{seeds[0]}..{seeds[-1]}")
+    sweep = cluster.start_sweep(*options)
+    assert sweep.stderr is not None
+    assert f"Start one with: dask worker {cluster.address}" in sweep.stderr.readline()
+    first, _ = cluster.start_worker(), cluster.start_worker()
+    # Each core of each worker has its own process.
+    wait_until(lambda: len(cluster.held()) == threads)
+    kill_tree(first.pid)
+    cluster.release()
+    summary, rows = finish(sweep)
+    assert [row[:3] for row in rows] == [
+        *((seed, "ok", "") for seed in seeds[:-1]),
+        (seeds[-1], "violated", "died"),
+    ]
+    assert (sweep.returncode, summary["mismatches"], rows[1][3]) == (1, [], rows[1][5])
+    assert (summary, rows) == finish(cluster.start_sweep(*options, is_local=True))
+
+
+@pytest.mark.long
+def test_worker_with_edited_code_is_refused_also_if_it_joins_later(cluster: Cluster) -> None:
+    clone = cluster.directory / "clone"
+    for package in PROJECT_PACKAGES:
+        shutil.copytree(ROOT / package, clone / package)
+    with (clone / "node/replica/replica.py").open("a") as file:
+        file.write("Replica.start = None\n")
+    good = cluster.start_worker()
+    cluster.hold(range(dask_cores() + 1, 99))  # The first of these starts when a seed has ended.
+    sweep = cluster.start_sweep("--seeds", "1..99")
+    wait_until(cluster.held)
+    cluster.start_worker(PYTHONPATH=str(clone))
+    out, err = sweep.communicate(timeout=120)
+    assert (sweep.returncode, json.loads(out)["verdict"]) == (2, "unknown")
+    assert re.search(r"started the sweep: node is \w+ instead of \w+\. Use", err)
+
+    kill_tree(good.pid)
+    sweep = cluster.start_sweep()
+    assert "differs from the code" in sweep.communicate(timeout=120)[1]
+    assert sweep.returncode == 64
+
+    (clone / "node/replica/replica.py").write_text("broken(")
+    sweep = cluster.start_sweep()
+    assert "cannot start (exit 1)" in sweep.communicate(timeout=120)[1]
+    assert sweep.returncode == 64
+
+
+@pytest.mark.long
+def test_dask_sweep_ends_at_ctrl_c_at_its_time_limit_and_at_a_hang(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster.start_worker()
+    cluster.hold(range(1, 2))
+    sweep = cluster.start_sweep("--seeds", "1")
+    wait_until(cluster.held)
+    sweep.send_signal(signal.SIGINT)
+    assert finish(sweep)[0]["verdict"] == "unknown"
+    wait_until(lambda: not any(map(is_running, cluster.held())))
+
+    summary, _ = finish(cluster.start_sweep("--seeds", "2..999999", "--seconds", "4"))
+    assert (summary["verdict"], 0 < summary["seeds"] < 999) == ("ok", True)
+
+    monkeypatch.setattr(sweep_module, "SEED_TIMEOUT_SECONDS", 5)
+    scenario = load_scenario(str(cluster.directory / "short.toml"), [cluster.directory / "own.py"])
+    hung = Sweep(scenario, 1)
+    with dask_sweep.dask_engine(cluster.address, print) as engine:
+        run_sweep(hung, [1], engine)
+    assert (hung.verdict, hung.results[1]["violations"][0]["rule"]) == ("violated", "hung")
+    assert not any(map(is_running, cluster.held()))
+
+
+@pytest.mark.long
+def test_worker_without_the_simulator_is_reported(cluster: Cluster) -> None:
+    (cluster.directory / "other").mkdir()
+    (cluster.directory / "other/netsim.py").touch()
+    cluster.start_worker(PYTHONPATH=str(cluster.directory / "other"))
+    sweep = cluster.start_sweep("--seeds", "1")
+    assert "cannot run seed 1: No module named 'netsim.runner'" in sweep.communicate(timeout=120)[1]
+    assert sweep.returncode == 64
+
+
+@pytest.mark.long
+def test_sweep_gives_up_on_a_cluster_without_workers(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(dask_sweep, "NO_WORKERS_SECONDS_MAX", 0)
+    with (
+        dask_sweep.dask_engine(cluster.address, print) as engine,
+        pytest.raises(OperatorError, match="has had no worker for 0 s"),
+    ):
+        run_sweep(Sweep(load_scenario("party"), 1), [1], engine)
+
+
+def test_unusable_scheduler_or_option_is_reported_as_usage_error(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(dask_engine, "CONNECT_TIMEOUT_SECONDS", 1)
-    for address, message in (
+    monkeypatch.setattr(dask_sweep, "CONNECT_TIMEOUT_SECONDS", 1)
+    for options, message in (
         (f"tcp://127.0.0.1:{free_port()}", "Timed out trying to connect to tcp://127.0.0.1"),
         ("nowhere", "the dask engine needs --scheduler tcp://HOST:PORT"),
+        ("tcp://127.0.0.1:1 --jobs 2", "--jobs needs --engine local"),
     ):
-        args = ["netsim", "sweep", "party", "--engine", "dask", "--scheduler", address]
+        args = ["netsim", "sweep", "party", "--engine", "dask", "--scheduler", *options.split()]
         monkeypatch.setattr(sys, "argv", args)
         with pytest.raises(SystemExit) as exit_info:
             main()

@@ -30,9 +30,9 @@ QUICK_BUGS = (
     "signature-unchecked", "impure-execution", "no-spam-delay", "early-close", "private-address",
     "absent-shooter", "final-not-stored", "certificate-not-stored", "action-not-stored",
     "draft-leaks-vote", "budget-per-member", "rebuy-miscounted", "sole-validator",
-    "old-snapshot-blamed",
+    "old-snapshot-blamed", "wrong-sicbo-payout", "field-rule-ignored",
 )  # fmt: skip
-"""Bugs that are found in about half a second or less."""
+"""Bugs that are found in about a second or less."""
 
 
 @pytest.mark.slow

@@ -98,6 +98,52 @@ def test_sweep_of_the_guide_uses_plugins_in_its_workers(netsim: Netsim) -> None:
     code, out = netsim(f"{COMMANDS[1]} --jobs 2")
     assert code == 0
     assert "two-votes: " in out
+    assert re.search(r"second_votes [1-9]", out)
+
+
+COUNTING = """
+ticks, turns, sends, misses = EventCounter(), EventCounter(), EventCounter(), EventCounter()
+class Ticker(Invariant):
+    def on_tick(self, table): ticks.add(table.now_ms < 1_500)
+class Player(Behavior):
+    def next_operations(self, replica): return turns.add(2) or []
+class Mine(Strategy):
+    def on_send(self, adversary, send): return sends.add() or [send, send]
+"""
+COUNTED = SHORT + 'workload = {players = ["player"]}\nliveness = {rolls = 0}\n'
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("tier", ["core", "node"])
+def test_counters_add_up_over_tables_and_workers_and_start_fresh(tier: str) -> None:
+    text = f'{COUNTED}tier = "{tier}"\nnodes = {{count = 2, table_size = 1}}'
+    scenario = parse_scenario(text, [write_plugin(COUNTING)])
+    for jobs in (1, 2):
+        counters = simulate_with_options(scenario, 1, jobs=jobs, until_ms=1_100)[0].counters
+        assert (counters["ticks"], counters["misses"]) == (2, 0)
+        assert counters["turns"] >= 4
+
+
+@pytest.mark.process
+def test_counter_that_stays_zero_is_listed_and_fails_an_expectation(netsim: Netsim) -> None:
+    text = COUNTED + 'byzantine = [{strategy = "mine"}]\n[expect]\nbets = 0\nrolls = 0\ncounters = '
+    options = f"--plugin {write_plugin(COUNTING)}"
+    Path("short.toml").write_text(text + '["ticks", "turns", "sends"]', "utf-8")
+    code, out = netsim(f"run short.toml --seed 1 {options}")
+    assert code == 0
+    assert "never reached: misses\n" in out
+    assert (
+        out.splitlines()[2:4] == netsim(f"replay {out.split()[-1]} {options}")[1].splitlines()[2:4]
+    )
+    Path("short.toml").write_text(text + '["misses"]', "utf-8")
+    for command in ("run short.toml --seed 1", "sweep short.toml --seeds 1"):
+        code, out = netsim(f"{command} {options}")
+        assert code == 2
+        assert "never reached: misses\n" in out
+    Path("short.toml").write_text(text + '["tick"]', "utf-8")
+    code, out = netsim(f"run short.toml {options}")
+    assert code == EXIT_USAGE
+    assert re.search(r"line 9: 'tick' is not one of .* ticks", out)
 
 
 @pytest.mark.process
@@ -128,13 +174,15 @@ def test_token_needs_its_plugins_unchanged_except_for_line_endings(netsim: Netsi
 @pytest.mark.simulation
 def test_shrunk_scenario_expects_only_what_it_covers(netsim: Netsim) -> None:
     faults = 'fault = [{kind = "pause", at = "10ms", for = "10ms"}]\n'
-    text = f'{SHORT}{faults}expect = {{counters = ["pauses"], bets = 99, rolls = 99}}'
-    token = run_briefly(text, FAILS_AT_ONCE).token
+    text = f'{SHORT}{faults}expect = {{counters = ["pauses", "blocks"], bets = 99, rolls = 99}}'
+    counting = "\nblocks = EventCounter()" + FAILS_AT_ONCE
+    token = run_briefly(text, counting.replace('print("not a result")', "blocks.add()")).token
     shrunk = json.loads(netsim(f"shrink {token} --runs-max 2 --json --plugin own.py")[1])
-    assert shrunk["faults"] == 0
+    assert (shrunk["faults"], shrunk["counters"]["blocks"]) == (0, 1)
+    assert 'counters = ["blocks"]' in Path(shrunk["file"]).read_text("utf-8")
     rerun = json.loads(netsim(f"run {shrunk['file']} --json --plugin own.py")[1])
     assert rerun["token"] == shrunk["token"]
-    write_plugin("")  # The bug is fixed.
+    write_plugin(counting.replace('assert False, "no blocks"', "blocks.add()"))  # The bug is fixed.
     assert netsim(f"run {shrunk['file']} --plugin own.py")[0] == 0
 
 
@@ -196,7 +244,7 @@ def test_assert_ok_fails_with_the_violation_and_the_token() -> None:
     with pytest.raises(AssertionError, match=r"mine: no blocks \(own.py, line 5\)\n  replay nets"):
         outcome.assert_ok()
     with pytest.raises(AssertionError, match="missing: the end of the run"):
-        run_briefly(SHORT, "").assert_ok()
+        run_briefly(SHORT, "unused = EventCounter()").assert_ok()
 
 
 @pytest.mark.slow
@@ -260,6 +308,8 @@ class Count(Invariant):
     [
         (SHORT, "Invariant", "on_tick(*_): 1 / 0", "own.py, line 3: ZeroDivisionError"),
         (SHORT, "Invariant", "on_effect(*_): return False", "must return None; use assert"),
+        (SHORT, "Invariant", "on_effect(*_): EventCounter().add()", "must be a global variable"),
+        (SHORT, "Invariant", "on_effect(*_): a.add(-1)\na = EventCounter()", "cannot count -1"),
         (SHORT, "Invariant", "on_effect(*_): time.time()", "time.time is nondeterministic"),
         (ATTACKED, "Strategy", "__init__(_): assert False", "line 3: AssertionError"),
         (ATTACKED, "Strategy", "on_send(*_): pass", "returned None, but must return a list"),
@@ -286,15 +336,27 @@ def test_mistake_in_a_hook_is_attributed_to_the_plugin(
         ("\nimport nowhere", "own.py, line 2: ModuleNotFoundError"),
         ("\ndef patch(patcher): plant_bug(patcher, 'x')", "'x' is not one of small-quorum"),
         ("\nclass Silent(Strategy): pass", "the name silent is taken"),
+        ("\nrolls = EventCounter()", "the name rolls is taken"),
         ("\nclass Ledger(Invariant): pass", "the name ledger is taken"),
         ("\nclass A(Invariant):\n def on_blok(_): pass", "A.on_blok is not one of the hooks"),
         ("\nclass A:\n def on_block(_): pass", "A must inherit from"),
+        ("\nclass A: pass\ndef pach(patcher): pass", "defines no strategy, invariant"),
+        ("\ndef patch(p): p.patch(time, 'tme', 0)", "time has no attribute 'tme'"),
     ],
 )
 def test_faulty_plugin_is_rejected_before_the_run(netsim: Netsim, code: str, reason: str) -> None:
     exit_code, out = netsim(f"sweep short.toml --plugin {write_plugin(code)}")
     assert exit_code == EXIT_USAGE
     assert reason in out
+
+
+@pytest.mark.simulation
+@pytest.mark.parametrize("tier", ["core", pytest.param("node", marks=pytest.mark.slow)])
+def test_run_that_ends_in_a_violation_keeps_its_counters(tier: str) -> None:
+    text = f'{SHORT}tier = "{tier}"\n[[fault]]\nkind = "crash"\nat = "100ms"\nfor = "200ms"\n'
+    outcome = run_briefly(text, "\nclass Mine(Invariant):\n  def on_tick(*_): assert False")
+    assert [violation.rule for violation in outcome.violations] == ["mine"]
+    assert (outcome.counters["crashes"], outcome.counters["restarts"]) == (1, 1)
 
 
 @pytest.mark.parametrize("text", [ATTACKED, PLAYED])

@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser
+from playwright.sync_api import Browser, expect
 
 import netsim
 from netsim.checkers.rules import RULES
@@ -55,6 +55,25 @@ def test_report_is_self_contained_and_shows_first_violation(
         assert re.fullmatch(r"[1-9]\d+ messages shown", page.inner_text("#shown"))
 
 
+def test_report_shows_bets_rolls_and_the_view_and_block_of_messages(
+    browser: Browser, tmp_path: Path
+) -> None:
+    text = 'name = "play"\nduration = "3s"\nnodes.count = 4\nworkload.think = "300ms"\n'
+    outcome, run = simulate(parse_scenario(text), 1, trace_limit=MESSAGES_MAX)
+    finals = [event.text.split() for event in run.traces[0] if event.kind == "final"]
+    height, _, view = finals[2]
+    with open_report(browser, write_report(save_run(tmp_path, outcome, run))) as page:
+        assert "Left out" not in page.inner_text("#findings")
+        play = page.inner_text("#play")
+        assert len(re.findall(r"roll\t\d+ is [1-6] [1-6]", play)) == outcome.counters["rolls"] > 0
+        assert re.search(r"node \d\tbet\tbet pass \d+", play)
+        assert re.search(r"; player \d [+-]\d", play)
+        page.fill("#filter", f"vote view:{view}")
+        expect(page.locator("#play td")).to_have_count(0)
+        rows = [line.split("\t") for line in page.inner_text("#messages").splitlines()[1:]]
+        assert {(row[1], row[2], row[4]) for row in rows} == {(height, view, "vote")}
+
+
 @pytest.mark.long
 def test_report_of_long_run_shows_its_early_partition_stall_and_conviction(
     browser: Browser, tmp_path: Path
@@ -77,6 +96,7 @@ def test_report_of_long_run_shows_its_early_partition_stall_and_conviction(
         assert page.inner_text("#verdict") == "PASSED"
         counts = rf"{len(heights)} finalized blocks, [1-9]\d* view changes?, {sent:,} messages"
         assert re.search(counts, page.inner_text("#overview-heading"))
+        assert f"{sent - MESSAGES_MAX:,} of {sent:,} messages" in page.inner_text("#findings")
         listed = page.inner_text("#events")
         assert "partition 0 1 2 | 3 4 5 6, for 15.0 s" in listed
         assert "evidence\tagainst node 6" in listed

@@ -8,7 +8,7 @@ import sqlite3
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from io import BufferedReader
 from itertools import chain, repeat
@@ -21,10 +21,11 @@ from netsim.runner import sweep as sweep_module
 from netsim.runner.shrink import shrink
 from netsim.runner.simulate import simulate
 from netsim.runner.sweep import (
-    LocalEngine,
     Sweep,
+    local_engine,
     parse_seeds,
     run_seed,
+    run_sweep,
     save_sweep,
     worker_failure_result,
 )
@@ -43,10 +44,8 @@ SHORT_SCENARIO = (
 
 def sweep_seeds(seeds: range, text: str = SHORT_SCENARIO) -> Sweep:
     sweep = Sweep(parse_scenario(text), len(seeds))
-    engine = LocalEngine(sweep.scenario, 2)
-    engine.run(
-        seeds, lambda seed, result, is_rerun: sweep.add_result(seed, result, is_rerun=is_rerun)
-    )
+    with local_engine(2) as engine:
+        run_sweep(sweep, seeds, engine)
     return sweep
 
 
@@ -103,6 +102,47 @@ def test_seed_whose_worker_dies_is_reported_and_other_seeds_still_run(
 
 
 @pytest.mark.process
+@pytest.mark.posix("needs SIGKILL")
+def test_seed_gets_one_more_attempt_only_if_its_worker_was_killed(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    worker_code = (
+        "import os, netsim.runner.sweep as c\n"
+        "def fail(text, seed, plugins, run=c.run_seed):\n"
+        f"    with open({str(tmp_path)!r} + f'/{{seed}}', 'ab', 0) as attempts:\n"
+        "        attempts.write(b'x')\n"
+        "        if attempts.tell() == 1 or seed == 2:\n"
+        "            os._exit(7) if seed == 3 else os.kill(os.getpid(), 9)\n"
+        "    return run(text, seed, plugins)\n"
+        "c.run_seed = fail\n"
+        "c.run_worker()"
+    )
+    monkeypatch.setattr(sweep_module, "_WORKER_CODE", worker_code)
+    sweep = sweep_seeds(range(1, 4))
+    assert [sweep.results[seed]["verdict"] for seed in (1, 2, 3)] == ["ok", "violated", "violated"]
+    assert [(tmp_path / seed).read_text() for seed in "123"] == ["xx", "xx", "x"]
+
+
+def test_sweep_whose_time_ends_before_its_first_seed_is_not_ok() -> None:
+    sweep = Sweep(parse_scenario(SHORT_SCENARIO), 1)
+    with local_engine(1) as engine:
+        run_sweep(sweep, [1], engine, seconds=0)
+    assert (sweep.results, sweep.verdict) == ({}, "unknown")
+
+
+@pytest.mark.process
+def test_sweep_that_is_interrupted_before_its_last_rerun_is_not_ok() -> None:
+    def interrupt(results: Sequence[object]) -> None:
+        if results:
+            raise KeyboardInterrupt
+
+    sweep = Sweep(parse_scenario(SHORT_SCENARIO), 1)
+    with pytest.raises(KeyboardInterrupt), local_engine(1) as engine:
+        run_sweep(sweep, [20], engine, on_progress=interrupt)
+    assert (sweep.results[20]["verdict"], sweep.verdict) == ("ok", "unknown")
+
+
+@pytest.mark.process
 def test_seed_that_exceeds_timeout_is_reported_as_hung(monkeypatch: pytest.MonkeyPatch) -> None:
     worker_code = (
         "import time, netsim.runner.sweep as c\n"
@@ -132,15 +172,13 @@ def test_suspending_and_resuming_sweep_does_not_mark_seeds_as_hung(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     sweep = Sweep(parse_scenario(SHORT_SCENARIO), 2)
-    engine = LocalEngine(sweep.scenario, 1)
     # The sweep is suspended for longer than the timeout between its first readings of the clock.
     step_s = sweep_module.SEED_TIMEOUT_SECONDS + 1
     offsets_s = chain(range(0, 9 * step_s, step_s), repeat(9 * step_s))
     clock = SimpleNamespace(perf_counter=lambda: time.perf_counter() + next(offsets_s))
     monkeypatch.setattr(sweep_module, "time", clock)
-    engine.run(
-        [1, 2], lambda seed, result, is_rerun: sweep.add_result(seed, result, is_rerun=is_rerun)
-    )
+    with local_engine(1) as engine:
+        run_sweep(sweep, [1, 2], engine)
     assert [result["verdict"] for result in sweep.results.values()] == ["ok", "ok"]
 
 
@@ -209,7 +247,7 @@ def test_sweep_worker_exits_silently_when_its_parent_is_gone() -> None:
         assert worker.stdout is not None
         worker.stdout.close()
         worker.stdout = None  # On Windows, `communicate` would read from the closed pipe.
-        _, stderr = worker.communicate(json.dumps([SHORT_SCENARIO, {}]).encode() + b"\n1\n")
+        _, stderr = worker.communicate(json.dumps([SHORT_SCENARIO, {}, {}]).encode() + b"\n1\n")
     assert (worker.returncode, stderr) == (1, b"")
 
 
@@ -225,6 +263,7 @@ def test_sweep_command_prints_summary_and_results_directory(tmp_path: Path) -> N
     assert (Path(summary["run"]) / "results.sqlite").exists()
     assert run_netsim("sweep", str(file), "--seeds", "3..1")[0] == 64
     assert run_netsim("sweep", str(file), "--engine", "dask")[0] == 64
+    assert run_netsim("sweep", str(file), "--scheduler", "tcp://127.0.0.1:1")[0] == 64
 
 
 def test_parse_seeds_accepts_number_or_range_and_rejects_other_text() -> None:

@@ -185,7 +185,6 @@ def test_scripted_operation_with_invalid_node_time_command_or_tier_is_rejected()
     [
         'signatures = "fake"',
         'signatures = "cached"',
-        "[workload]\nbank = 500",
         "[nodes]\nmessage_costs = true",
     ],
 )

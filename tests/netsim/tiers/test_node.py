@@ -84,7 +84,9 @@ def test_nodes_reconnect_after_all_connections_are_reset() -> None:
     assert (outcome.violations, outcome.verdict) == ((), "ok")
     assert outcome.counters["resets"] == 6
     events = run.traces[0]
-    assert {event.kind for event in events} >= {"fault", "heal", "final", "status"}
+    assert {event.kind for event in events} >= {"fault", "heal", "final", "status", "bet"}
+    numbers = [int(event.text.split()[0]) for event in events if event.kind == "roll"]
+    assert numbers == list(range(1, len(numbers) + 1)) != []
 
 
 async def test_virtual_socket_stream_through_full_queue_delivers_all_bytes_in_order(

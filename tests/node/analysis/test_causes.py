@@ -32,6 +32,8 @@ class Session:
     idle: dict[int, Period] = field(default_factory=dict)
     closed: Period | None = None
     """The period in which the links with a loss are down."""
+    writes: dict[int, list[Period]] = field(default_factory=dict)
+    """The slow writes of each node."""
     reports: list[NodeReport] = field(
         default_factory=lambda: [
             NodeReport(me, NAMES, EVERYONE, 3, [NodeRun(START_MS, END_MS, STOPPED)], height=399)
@@ -58,6 +60,12 @@ class Session:
         for slot in slots:
             self.reports[slot].stalls.append(Stall(*period, Counter({("waiting", True): 1})))
 
+    def slow_disks(self, slots: Collection[int], write_ms: int) -> None:
+        for slot in slots:
+            self.writes[slot] = [
+                (ms, ms + write_ms) for ms in range(START_MS, END_MS, 2 * write_ms)
+            ]
+
     def summary(self, recorded: Sequence[int] = EVERYONE, live: int = -1) -> RecordingSummary:
         return summarize(
             [self.reports[slot] for slot in recorded],
@@ -70,6 +78,7 @@ class Session:
 
     def _traffic(self, me: int) -> Traffic:
         traffic, peers = Traffic(), [slot for slot in EVERYONE if slot != me]
+        traffic.slow_syncs = self.writes.get(me, [])
         for peer in peers:
             has_loss = any({me, peer} == {sender, receiver} for sender, receiver, _ in self.lost)
             down = [self.closed] if self.closed and has_loss else []
@@ -111,6 +120,7 @@ def test_partition_is_reported_with_its_sides_times_heights_and_views(session: S
             "sides": [["anna", "carla"], ["ben", "dan"]],
             "start": 20_010,
             "end": 25_510,
+            "lost": 0,
             "heights": [39, 51],
             "views": [40, 52],
             "text": "the network separated anna and carla from ben and dan",
@@ -226,11 +236,19 @@ def test_partition_is_marked_as_possibly_one_way_if_a_side_sent_nothing(session:
     assert "only one direction may have failed" in session.summary().text
 
 
+def test_vote_after_the_links_closed_does_not_rule_out_one_way_loss(session: Session) -> None:
+    session.closed = (28_000, 40_000)
+    session.partition([BEN], (20_000, 40_000))
+    assert "only one direction may have failed" not in session.summary().text
+    session.idle[BEN] = (20_000, 30_000)
+    assert "only one direction may have failed" in session.summary().text
+
+
 def test_stall_is_not_attributed_to_a_node_that_left_long_before(session: Session) -> None:
     session.silence(DAN, (FAULT_START_MS, END_MS))
     session.reports[DAN].runs[:] = [NodeRun(START_MS, FAULT_START_MS, STOPPED)]
     session.stall([ANNA, BEN, CARLA], (100_000, 110_000))
-    assert session.causes() == [(Kind.STOP, (DAN,)), (Kind.UNKNOWN, ())]
+    assert session.causes() == [(Kind.UNKNOWN, ()), (Kind.STOP, (DAN,))]
     assert "no block for 10 s; anna's node reported: waiting" in session.summary().text
 
 
@@ -248,3 +266,74 @@ def test_stall_is_not_the_stall_of_the_table_if_a_quorum_voted_meanwhile(session
     for recorded, is_table_wide in (({}, True), ({CARLA: traffic}, False)):
         (stall,) = find_stalls(Table(session.reports, [False] * len(EVERYONE), recorded))
         assert stall.is_table_wide == is_table_wide
+
+
+@pytest.mark.parametrize("closed", [None, (28_000, 40_000)])
+def test_mildly_slow_disks_do_not_hide_a_partition(session: Session, closed: Period | None) -> None:
+    fault = (20_000, 40_000) if closed else FAULT
+    session.slow_disks(EVERYONE, 100)
+    session.partition([DAN], fault)
+    session.stall([DAN], fault)
+    session.closed = closed
+    first, *disks = session.summary().incidents
+    assert (first.kind, first.nodes) == (Kind.PARTITION, (DAN,))
+    assert first.lost_ms == fault[1] - fault[0] - 1_000
+    assert [(each.kind, each.lost_ms <= 500) for each in disks] == [(Kind.SLOW_DISK, True)] * 4
+
+
+def test_very_slow_disk_accounts_for_the_silence_of_its_node(session: Session) -> None:
+    session.slow_disks([DAN], 1_500)
+    session.partition([DAN])
+    assert session.causes() == [(Kind.SLOW_DISK, (DAN,))]
+
+
+def test_stall_is_unexplained_if_the_incidents_account_for_little_of_it(session: Session) -> None:
+    session.slow_disks(EVERYONE, 100)
+    session.partition([DAN])
+    session.stall(EVERYONE, (FAULT_START_MS, 100_000))
+    assert [cause[0] for cause in session.causes()[:2]] == [Kind.UNKNOWN, Kind.PARTITION]
+    assert "node reported: waiting" in session.summary().text
+
+
+def test_much_slower_writes_are_an_incident_of_their_own(session: Session) -> None:
+    session.slow_disks([DAN], 80)
+    mild = [write for write in session.writes[DAN] if not 19_000 < write[0] < 30_000]
+    session.writes[DAN] = sorted(mild + [(ms, ms + 900) for ms in range(20_000, 30_000, 1_000)])
+    periods = [(each.start_ms, each.wait_ms_max) for each in session.summary().incidents]
+    assert periods == [(START_MS, 400), (20_000, 4_500)]
+
+
+def test_pause_during_a_write_is_not_hidden_by_a_mildly_slow_disk(session: Session) -> None:
+    session.slow_disks([DAN], 80)
+    mild = [write for write in session.writes[DAN] if not 20_000 < write[0] < FAULT_END_MS]
+    session.writes[DAN] = sorted([*mild, FAULT])
+    session.silence(DAN)
+    assert session.causes() == [(Kind.SLOW_DISK, (DAN,)), (Kind.PAUSE, (DAN,))]
+    assert "its disk may have hung instead" in session.summary().text
+
+
+def test_wait_for_a_block_is_lost_time_but_an_idle_table_is_not(session: Session) -> None:
+    session.partition([DAN])
+    session.idle = dict.fromkeys(EVERYONE, (22_200, 24_000))
+    assert session.summary([ANNA, BEN]).incidents[0].lost_ms == 4_010
+    session.lost.clear()
+    session.slow_disks([ANNA], 900)
+    assert [each.lost_ms for each in session.summary([ANNA, BEN]).incidents] == [0]
+
+
+def test_incidents_are_listed_by_the_time_that_they_cost(session: Session) -> None:
+    for slot, period in ((BEN, FAULT), (DAN, (60_000, 68_000))):
+        session.partition([slot], period)
+        session.stall([slot], period)
+    lines = session.summary().text.splitlines()[2:4]
+    assert "lost 7.0 s   partition         the network separated dan" in lines[0]
+    assert "lost 4.0 s   partition         the network separated ben" in lines[1]
+
+
+def test_silence_of_a_member_without_a_recording_is_listed_before_mildly_slow_disks(
+    session: Session,
+) -> None:
+    session.slow_disks(EVERYONE, 100)
+    session.partition([DAN])
+    first, *_ = session.summary([ANNA, BEN]).incidents
+    assert (first.kind, first.lost_ms) == (Kind.UNKNOWN, 4_010)

@@ -40,7 +40,9 @@ def test_partition_is_reported_once_and_at_its_true_time_despite_a_wrong_clock(
     assert re.match(r".* 22:13:20 to 22:13:4\d,", output), output
     assert len(re.findall(" stall ", output)) == 1, output
     assert "slept" not in output
-    (views,) = re.findall(r"22:13:2[12] to 22:13:3[67] +partition .* views ([\d.]+)\)", output)
+    (views,) = re.findall(
+        r"22:13:2[12] to 22:13:3[67] +lost .* +partition .* views ([\d.]+)\)", output
+    )
     assert "nullify" in log("show", tmp_path, "--kind", "vote", "--view", views)[1]
     for report in node_reports(find_sources([tmp_path])):
         (stall,) = report.stalls

@@ -68,6 +68,17 @@ def test_one_recording_is_not_enough_to_accuse_a_leader(table_with_faulty_leader
     assert "only the recording of player 3 shows that player 0's node" in incidents[0].text
 
 
+def test_mildly_slow_disks_do_not_hide_a_silent_leader(tmp_path: Path, log: LogCommand) -> None:
+    disks = (
+        'kind = "slow-host"\nat = "0s"\nfor = "99s"\ncpu = "0ms"\nwrite = "130ms"\n'
+        "nodes = [0, 1, 2, 3]"
+    )
+    silent = faulty_leader(1, 3, "silent").replace("5s", "99s")
+    record_full_nodes(tmp_path, disks, silent, seconds=16, think="700ms")
+    others = [incident for incident in log.incidents(tmp_path) if incident[0] != "slow-disk"]
+    assert others == [("byzantine-leader", ["player 1"])]
+
+
 def test_leader_whose_clock_was_set_back_is_not_accused(tmp_path: Path, log: LogCommand) -> None:
     step = 'kind = "clock"\nat = "2s"\nfor = "99s"\nstep = "-10m"\nnodes = [1]'
     record_full_nodes(tmp_path, step, seconds=7, think="700ms")

@@ -15,7 +15,7 @@ from node.analysis.event_log import LOST, UNKNOWN, MessageStatistics, TraceEvent
 from node.analysis.html_report import Period, Report, TableReport, render_report
 from node.analysis.recording_report import report_of_recordings
 from node.analysis.sources import find_sources
-from node.analysis.time_format import format_time
+from node.analysis.time_format import format_duration, format_time
 from tests.node.analysis.recordings import LogCommand, record_scenario
 from tests.node.analysis.reports import open_report
 
@@ -41,16 +41,16 @@ def test_report_of_recordings_agrees_with_the_trace_of_the_simulator(tmp_path: P
     report = report_of_recordings(sources, None, None)
     events = report.tables[0].events
 
-    for kind in ("final", "view-change", "conviction"):
+    for kind in ("final", "view-change", "conviction", "bet", "betting-closed", "roll"):
         expected = [(event.host, event.text) for event in run.traces[0] if event.kind == kind]
         assert [(event.host, event.text) for event in events if event.kind == kind] == expected
         assert expected
     assert any(event.kind == "evidence" for event in events)
 
-    def outcomes(trace: Sequence[TraceEvent]) -> Counter[tuple[int, int, int, bool]]:
+    def outcomes(trace: Sequence[TraceEvent]) -> Counter[tuple[object, ...]]:
         # The simulator discards what is sent at 0 ms to a host that boots later in that instant.
         return Counter(
-            (event.host, event.peer, event.size, event.at_ms == LOST)
+            (event.host, event.peer, event.size, event.at_ms == LOST, event.kind, event.view)
             for event in trace
             if event.host in honest and event.peer in honest and 0 < event.ms < 5_000
         )
@@ -74,13 +74,38 @@ def test_report_lists_the_incidents_of_the_summary_and_replaces_no_file(
         assert page.inner_text("#verdict") == "PROBLEMS FOUND"
         findings = page.inner_text("#findings")
         for incident in incidents:
-            assert f"{incident['kind']}\t{incident['text']}" in findings
+            lost = format_duration(incident["lost"])
+            assert f"lost {lost}\t{incident['kind']}\t{incident['text']}" in findings
             assert format_time(incident["start"]) in findings
             assert "blocks {}..{}".format(*incident["heights"]) in findings
+        positions = [findings.index(incident["text"]) for incident in incidents]
+        assert positions == sorted(positions)
         assert "\tstall\t" in findings
         assert re.search(r"longest (9|10)\.\d s", page.inner_text("#intervals-heading"))
     code, text = log("report", faulty_table, "--out", path)
     assert (code, "already exists" in text) == (2, True)
+
+
+def test_report_of_many_events_is_small_and_says_what_it_left_out(
+    browser: Browser, tmp_path: Path
+) -> None:
+    events = [
+        TraceEvent(second * 1_000, host, kind, text=text, block=second)
+        for second in range(1, 30_001)
+        for host, kind, text in ((-1, "final", f"{second}"), (0, "bet", "bet field 5"))
+        if not 100 < second < 110
+    ]
+    table = TableReport(names=["Anna"], events=events, traffic=MessageStatistics(), periods=[])
+    report = Report(
+        title="", description="", verdict="ok", verdict_text="", tables={0: table}, facts=[]
+    )
+    (path := tmp_path / "report.html").write_bytes(render_report(report))
+    assert path.stat().st_size < 500_000
+    with open_report(browser, path) as page:
+        assert '25,991 of 29,991 "bet" events' in page.inner_text("#findings")
+        assert "29,991 finalized blocks" in page.inner_text("#overview-heading")
+        assert "longest 10.0 s from 100.0 s" in page.inner_text("#intervals-heading")
+        assert "3,900 more" in page.inner_text("#play")
 
 
 def test_markup_in_names_and_events_is_shown_as_text(browser: Browser, tmp_path: Path) -> None:

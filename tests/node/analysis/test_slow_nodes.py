@@ -1,5 +1,6 @@
 """The detectors of slow links and slow disks, on constructed traffic and on a simulated table."""
 
+import json
 from collections.abc import Callable
 from itertools import permutations
 from pathlib import Path
@@ -147,3 +148,21 @@ def test_slow_disk_is_named_and_its_writes_are_listed(tmp_path: Path, log: LogCo
     record_scenario(HEALTHY_SCENARIO.replace("9s", "6s") + fault + "nodes = [3]", tmp_path)
     assert log.incidents(tmp_path) == [("slow-disk", ["player 3"])]
     assert "the disk took 400 ms" in log("show", tmp_path / "node-3", "--kind", "slow-sync")[1]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_mildly_slow_disks_do_not_hide_that_all_packets_to_a_node_were_dropped(
+    tmp_path: Path, log: LogCommand
+) -> None:
+    disks = [
+        f'kind = "slow-host"\nat = "0s"\nfor = "99s"\ncpu = "0ms"\nwrite = "{70 + 10 * node}ms"\n'
+        f"nodes = [{node}]"
+        for node in range(4)
+    ]
+    loss = 'kind = "partition"\nat = "5s"\nfor = "20s"\ngroups = [[0, 1, 2], [3]]\noneway = true'
+    record_full_nodes(tmp_path, *disks, loss, seconds=33, think="1s")
+    first, *others = json.loads(log("--json", tmp_path)[1])["incidents"]
+    assert (first["kind"], first["slots"]) == ("one-way-loss", [3])
+    assert 18_000 < first["lost"] < 25_000
+    assert [(each["kind"], each["lost"] < 3_000) for each in others] == [("slow-disk", True)] * 4

@@ -163,7 +163,7 @@ def test_start_of_computer_sleep_at_an_idle_table_is_computed_from_the_wakeup_ti
         first, kind=InputKind.END, mono_ms=first.mono_ms + 32_000, wall_ms=first.wall_ms + 50_000
     )
     write_recording(tmp_path, start, first, wakeup)
-    assert re.search(r"22:13:50 to 22:14:10 +pause +player 1's .* 20 s", log(tmp_path)[1])
+    assert re.search(r"22:13:50 to 22:14:10 +lost .* +pause +player 1's .* 20 s", log(tmp_path)[1])
 
 
 @pytest.mark.slow

@@ -1,0 +1,100 @@
+"""What the ledger needs to know about a game, written independently of the game's code.
+
+A reference model reads the values of a table's house rules, but calls none of the game's functions.
+A change to a payout in the game must also be made in its model.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from fractions import Fraction
+from typing import ClassVar, NamedTuple
+
+from node.game.options import StakeLimits
+
+
+class Resolution(NamedTuple):
+    """The effect of one roll on one bet.
+
+    Attributes:
+        outcome: "wins", "loses", "pushes", "moves" or "stays".
+        win: A winning bet pays `win` chips for every `per` chips of its stake.
+        per: See `win`.
+        stays: True if the bet remains on the layout after it wins.
+        to: The number that becomes the point of a line bet or a come bet.
+    """
+
+    outcome: str
+    win: int = 0
+    per: int = 1
+    stays: bool = False
+    to: int = 0
+
+
+STAYS, LOSES, PUSHES = Resolution("stays"), Resolution("loses"), Resolution("pushes")
+
+
+class GameReference(ABC):
+    """The reference model of a game. The defaults suit a game whose every roll decides all bets.
+
+    A bet is identified by the wire number of its kind, and by the number that it is on, or 0.
+    `point` is the point before the roll, or 0 if there is none.
+
+    Attributes:
+        dice_tag: The hash tag under which a seed is extended (PROTOCOL 11.6).
+        rolls: Every ordered roll of the dice. All are equally likely.
+        numbers: The kinds that the model covers, each with the numbers that any table may offer.
+        flat_kinds: The kind of flat bet that each kind of odds backs.
+        vig_on_win: True if the vig is paid from a win, and not when the bet is placed.
+    """
+
+    dice_tag: ClassVar[bytes]
+    rolls: ClassVar[Sequence[tuple[int, ...]]]
+    numbers: ClassVar[Mapping[int, Sequence[int]]]
+    flat_kinds: ClassVar[Mapping[int, int]] = {}
+    vig_on_win = False
+
+    @abstractmethod
+    def resolve_bet(
+        self, kind: int, number: int, working: int, point: int, dice: Sequence[int]
+    ) -> Resolution:
+        """Return the effect of a roll on a bet that is called on (1), off (2) or neither (0)."""
+
+    @abstractmethod
+    def limits(self, kind: int) -> StakeLimits:
+        """Return the table's smallest and largest stake for a kind of bet."""
+
+    @abstractmethod
+    def is_legal(self, kind: int, number: int, stake: int, point: int, flat: int) -> bool:
+        """Return True if a bet may total `stake`. Odds back a flat bet whose stake is `flat`."""
+
+    def vig(self, kind: int, number: int, stake: int) -> int:
+        """Return the commission on a bet, in chips."""
+        del kind, number, stake
+        return 0
+
+    def next_point(self, point: int, total: int) -> tuple[int, bool]:
+        """Return the point after a roll, and True if the roll ends the shooter's hand."""
+        del point, total
+        return 0, True
+
+    def is_contract(self, kind: int, number: int, point: int) -> bool:
+        """Return True if the bet is a contract bet, which stays even if its player leaves."""
+        del kind, number, point
+        return False
+
+    def fair_value(
+        self, kind: int, number: int, point: int, stake: int, rake_bp: int = 0
+    ) -> Fraction:
+        """Return the chips that a player can expect from a stake, by keeping it or taking it down.
+
+        Only a don't bet with a point, or a bet that the house overpays, is worth more than its
+        refund. A bet without a point never is, so it may count as lost when it gets one.
+        """
+        if self.vig(kind, number, stake):
+            return Fraction(stake)
+        results = [self.resolve_bet(kind, number, 1, point, dice) for dice in self.rolls]
+        decided = [result for result in results if result != STAYS]
+        profits = [stake * each.win // each.per for each in decided if each.outcome == "wins"]
+        returned = sum(stake + profit - profit * rake_bp // 10_000 for profit in profits)
+        expected = Fraction(returned, len(decided))
+        return expected if self.is_contract(kind, number, point) else max(expected, Fraction(stake))

@@ -1,0 +1,67 @@
+"""The reference model of sic bo. See `netsim.checkers.game_reference`."""
+
+# mypy: disable-error-code="explicit-override"
+# `typing.override` requires Python 3.12.
+
+from collections.abc import Mapping, Sequence
+from itertools import combinations, product
+from typing import ClassVar
+
+from netsim.checkers.game_reference import LOSES, GameReference, Resolution
+from node.game.options import StakeLimits
+from node.game.sicbo.params import SicboParams
+
+SMALL, BIG, ODD, EVEN, TOTAL, SINGLE, DOUBLE, PAIR, TRIPLE, ANY_TRIPLE = range(1, 11)
+_FACES = range(1, 7)
+
+
+class SicboReference(GameReference):
+    """Sic bo with a table's house rules."""
+
+    dice_tag = b"sicbo/dice"
+    rolls = tuple(product(_FACES, repeat=3))
+    numbers: ClassVar[Mapping[int, Sequence[int]]] = {
+        **dict.fromkeys((SMALL, BIG, ODD, EVEN, ANY_TRIPLE), (0,)),
+        **dict.fromkeys((SINGLE, DOUBLE, TRIPLE), _FACES),
+        TOTAL: range(4, 18),
+        PAIR: [10 * low + high for low, high in combinations(_FACES, 2)],
+    }
+
+    def __init__(self, rules: SicboParams) -> None:
+        """Create the model of a table with these house rules."""
+        self._rules = rules
+
+    def resolve_bet(
+        self, kind: int, number: int, working: int, point: int, dice: Sequence[int]
+    ) -> Resolution:
+        """Decide a bet. A triple loses the four bets that pay even money."""
+        del working, point
+        rules, total, shown = self._rules, sum(dice), dice.count(number)
+        is_triple = min(dice) == max(dice)
+        if kind <= EVEN:
+            won = (total < 11, total > 10, total % 2 == 1, total % 2 == 0)[kind - SMALL]
+            return Resolution("wins", 1) if won and not is_triple else LOSES
+        if kind == TOTAL:
+            won, pays = total == number, (*rules.totals, *reversed(rules.totals))[number - 4]
+        else:
+            won, pays = {
+                SINGLE: (shown > 0, rules.number_pays[shown - 1]),
+                DOUBLE: (shown > 1, rules.double_pay),
+                PAIR: (set(divmod(number, 10)) <= set(dice), rules.pair_pay),
+                TRIPLE: (shown == 3, rules.triple_pay),
+                ANY_TRIPLE: (is_triple, rules.any_triple_pay),
+            }[kind]
+        return Resolution("wins", pays) if won else LOSES
+
+    def limits(self, kind: int) -> StakeLimits:
+        """Return the limits of the even-money bets, the triples, or the other bets."""
+        rules = self._rules
+        return rules.even_money if kind <= EVEN else rules.number if kind < TRIPLE else rules.triple
+
+    def is_legal(self, kind: int, number: int, stake: int, point: int, flat: int) -> bool:
+        """Return True if the table offers the bet, and the stake is within its limits."""
+        del point, flat
+        if kind in {ODD, EVEN} and not self._rules.odd_even:
+            return False
+        limits = self.limits(kind)
+        return number in self.numbers.get(kind, ()) and limits.minimum <= stake <= limits.maximum

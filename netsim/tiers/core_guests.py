@@ -1,0 +1,61 @@
+"""Guests in the core tier: members without a node, whose host forwards their signed actions."""
+
+from typing import cast
+
+from consensus.crypto.signing import key_id
+from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.players import Behavior
+from node.replica.membership import MEMBER_OPERATIONS
+from node.replica.mempool import Action, sign_action
+from node.replica.replica import Replica
+
+
+class Guest:
+    """A guest's browser. It sees its host's state, and has at most one action that is not final.
+
+    A behavior is given this object in place of a replica.
+
+    Attributes:
+        host: The node through which the guest plays.
+        final: The host's finalized state at the guest's last turn.
+        player: The guest's member slot, or None until the table has admitted it.
+        pending: The guest's action that is not final yet, if any.
+    """
+
+    def __init__(self, cluster: CrapsCluster, index: int, host: int) -> None:
+        """Create the guest that has the keys of the cluster's newcomer `index`."""
+        self._cluster, self._index, self.host = cluster, index, host
+        self.player: int | None = None
+        self.pending: tuple[Action, ...] = ()
+        self._seq = self._sent_at_boot = 0
+
+    def take_turn(self, behavior: Behavior | None) -> None:
+        """Ask for admission, sign the behavior's next operations, or repeat a lost action.
+
+        The host must be running. Without a behavior, the guest only completes its last action.
+        """
+        cluster, network = self._cluster, self._cluster.network
+        replica, boots = cluster.replicas[self.host], network.hosts[self.host].boots
+        self.final = replica.final
+        self.player = self.final.membership.slot_of(key_id(cluster.identity_of(self._index)))
+        if self.player is None:
+            if behavior is not None:
+                cluster.approve_newcomers(range(len(cluster.replicas), len(network.hosts)))
+            return
+        seq = self.final.game.accounts[self.player].seq
+        if self.final.membership.has_ended or (self.pending and self.pending[0].seq <= seq):
+            self.pending = ()
+        if behavior is not None and not self.pending and seq >= self._seq:
+            behavior.slot = self.player
+            chosen = behavior.next_operations(cast("Replica", self))
+            # A host refuses to forward operations that manage the table.
+            if operations := [each for each in chosen if not isinstance(each, MEMBER_OPERATIONS)]:
+                key, self._seq, self._sent_at_boot = cluster.key_of(self._index), seq + 1, -1
+                self.pending = (
+                    sign_action(key, cluster.chain_id, self.player, seq + 1, operations),
+                )
+        # A host forwards an action only once, and forgets it when it restarts.
+        if self.pending and self._sent_at_boot != boots:
+            self._sent_at_boot = boots
+            envelopes = [action.envelope for action in self.pending]
+            network.perform(self.host, replica.forward(envelopes, network.clock(self.host)))

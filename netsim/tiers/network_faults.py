@@ -1,0 +1,114 @@
+"""Build the network model of a scenario, and apply its network faults in any tier."""
+
+import random
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from netsim.model.network_model import FullMesh, Links, NetworkModel, Rates, pairs_between, pairs_of
+from netsim.model.topology import Cities
+from netsim.scenario import schema as s
+from netsim.tiers.faults import FaultLog, Injection
+
+ChangeLinks = Callable[[Sequence[tuple[int, int]]], None]
+
+
+def links_of(
+    link: s.LinkSection, conditions: s.LinkSection | s.DegradedLinks, *, stream: bool
+) -> Links:
+    """Return the link behavior under `conditions`. Over TCP, loss causes delay instead of gaps."""
+    return Links(
+        latency=conditions.latency or link.latency,
+        loss=conditions.loss * 1000,
+        duplication=conditions.duplication * 1000,
+        replay=conditions.replay * 1000,
+        reorder=conditions.reorder * 1000,
+        corruption=conditions.corruption * 1000,
+        stream=stream,
+    )
+
+
+def build_network_model(scenario: s.Scenario, rng: random.Random) -> NetworkModel:
+    """Return the network model for one table of full nodes or of node processes."""
+    link, n = scenario.link, scenario.table_size
+    links = links_of(link, link, stream=link.transport == "tcp")
+    topology = scenario.topology
+    placement = Cities(n, topology.cities) if topology.kind == "cities" else FullMesh()
+    return NetworkModel(
+        n, rng, links=links, topology=placement, rates=Rates(link.up, link.down, link.queue)
+    )
+
+
+def black_hole_links(fault: s.BlackHole, node_count: int) -> list[tuple[int, int]]:
+    """Return the directed links that an MTU black hole affects among `node_count` nodes."""
+    nodes, direction = s.listed_nodes(fault), fault.direction
+    pairs = pairs_of(nodes, node_count, outgoing=direction != "in", incoming=direction != "out")
+    return [
+        (a, b)
+        for a, b in pairs
+        if not fault.peers or (a in nodes and b in fault.peers) or (b in nodes and a in fault.peers)
+    ]
+
+
+class NetworkFaults:
+    """Starts the network faults of one table. The tier decides when they end."""
+
+    def __init__(
+        self,
+        model: NetworkModel,
+        link: s.LinkSection,
+        log: FaultLog,
+        cut: ChangeLinks,
+        heal: ChangeLinks,
+    ) -> None:
+        """`cut` must cut the given links. `heal` must undo one cut, and send the waiting data."""
+        self._model, self._link, self._log, self._cut, self._heal = model, link, log, cut, heal
+
+    def start(self, injection: Injection, end_us: int) -> Callable[[], None]:
+        """Start a fault, and return the function that the tier must call at `end_us`."""
+        model, log, fault = self._model, self._log, injection.fault
+        nodes, pairs = s.listed_nodes(fault), []
+        ends: list[Callable[[], None]] = []
+        match fault:
+            case s.Partition():
+                pairs = pairs_between(fault.groups, one_way=fault.oneway)
+                self._cut(pairs)
+                log.trace.count("partitions")
+                ends.append(partial(self._heal, pairs))
+            case s.Clog():
+                outgoing, incoming = fault.direction != "in", fault.direction != "out"
+                pairs = pairs_of(nodes, model.nodes, outgoing=outgoing, incoming=incoming)
+                model.clog(pairs, end_us)
+            case s.LatencySpike():
+                pairs = pairs_of(nodes, model.nodes)
+                model.spike(pairs, fault.delay.us, end_us)
+            case s.BlackHole():
+                model.add_black_hole(black_hole_links(fault, model.nodes), fault.mtu, end_us)
+                for node in nodes:
+                    span = log.start(injection, node, evidence=partial(self._drops, fault, node))
+                    ends.append(partial(log.stop, span))
+            case s.Throttle():
+                model.set_rates(nodes, Rates(fault.up, fault.down))
+                for node in nodes:
+                    span = log.start(injection, node, replaces=True)
+                    ends.append(partial(log.stop, span, partial(model.set_rates, (node,), None)))
+            case s.DegradedLinks():
+                model.set_links(links_of(self._link, fault, stream=model.links.stream))
+                span = log.start(injection, replaces=True)
+                ends.append(partial(log.stop, span, partial(model.set_links, None)))
+            case _:
+                raise AssertionError(f"{fault} is not a network fault")
+        if pairs:
+            ends += (partial(log.stop, span) for span in log.start_all(injection))
+
+        def end() -> None:
+            for each in ends:
+                each()
+
+        return end
+
+    def _drops(self, fault: s.BlackHole, node: int) -> int:
+        drops = self._model.counters.mtu_drops_by_link
+        links = black_hole_links(replace(fault, nodes=(node,)), self._model.nodes)
+        return sum(drops[link] for link in links)

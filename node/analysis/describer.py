@@ -1,0 +1,179 @@
+"""Describe frames and finalized blocks in words, for recordings and for the simulator's trace."""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from consensus.crypto.signing import Envelope, parse_envelope
+from consensus.encoding import DecodeError, decode_as
+from consensus.protocol.messages import (
+    Blocks,
+    Body,
+    Certificate,
+    DealMessage,
+    Draft,
+    FrameType,
+    GetBlocks,
+    Header,
+    Message,
+    Proposal,
+    Status,
+    VoteKind,
+    block_hash,
+    parse_frame,
+    parse_vote,
+)
+from consensus.vss.dealing import AckPayload, DealHeader
+from consensus.vss.reveal import RevealPayload
+from node.game.operations import PlaceBet, PlaceBets, Reduce, TakeDown, Working
+from node.game.receipts import BlockResult, describe
+from node.game.registry import valid_rules
+from node.game.rules import GameRules
+from node.proofs.receipt import operation_text
+from node.replica.mempool import ActionBody
+from node.replica.replica import Replica
+from node.views.wording import plural
+
+HASH_CHARS = 8
+"""Hex digits shown of a block hash: enough to distinguish the blocks of one play session."""
+
+
+class MessageInfo(NamedTuple):
+    """A message's type and contents, and the view and block height that it concerns, or 0."""
+
+    kind: str
+    text: str
+    view: int
+    block: int
+
+
+class _Contents(NamedTuple):
+    text: str
+    view: int = 0
+    block: int = 0
+    hash: bytes = b""
+
+
+class Describer:
+    """Describes the frames and blocks of one table, in the order in which they occur."""
+
+    def __init__(self) -> None:
+        """Start with no known blocks or members."""
+        self.replica: Replica | None = None
+        """Supplies the game's rules and the members' names. Without it, no bet is described."""
+        # Height of each proposed block by hash, because a vote contains only the hash.
+        self._heights: dict[bytes, int] = {}
+
+    def message(self, frame: bytes) -> MessageInfo:
+        """Describe any frame. One that cannot be decoded has the kind `malformed`."""
+        try:
+            frame_type, message = parse_frame(frame)
+            text, view, block, digest = self._contents(frame_type, message)
+        except DecodeError as error:
+            return MessageInfo("malformed", str(error), 0, 0)
+        if digest and block:
+            self._heights[digest] = block
+        kind = FrameType.PROPOSAL if frame_type is FrameType.DRAFT else frame_type
+        return MessageInfo(kind.name.lower(), text, view, self._heights.get(digest, block))
+
+    def play(self, body: Body, result: BlockResult) -> Iterator[tuple[str, int, str]]:
+        """Yield the kind, the player's slot or -1, and the text of each game event in a block.
+
+        The kinds are `bet`, once for each player who placed or changed any, `betting-closed`, and
+        `roll`, whose text has the dice and what each player won or lost.
+        """
+        if self.replica is None:
+            return
+        rules, names = _rules_and_names(self.replica)
+        bets: dict[int, list[str]] = defaultdict(list)
+        # Not strict, so that a bug in a simulated node fails a check instead of its description.
+        for envelope, (player, _, receipts) in zip(body.actions, result.actions, strict=False):
+            operations = decode_as(parse_envelope(envelope).payload, ActionBody).operations
+            for operation, receipt in zip(operations, receipts, strict=False):
+                if isinstance(operation, PlaceBet | PlaceBets | Reduce | TakeDown | Working):
+                    refusal = f" (refused: {describe(receipt, rules)})" if receipt.code else ""
+                    bets[player].append(operation_text(operation, rules, names) + refusal)
+        for player, texts in bets.items():
+            yield "bet", player, "; ".join(texts)
+        for session in result.closed:
+            yield "betting-closed", -1, f"in session {session}"
+        for roll in result.rolls:
+            gains = Counter[int]()
+            for bet in roll.bets:
+                gains[bet.player] += bet.profit - bet.lost - bet.vig - bet.rake
+            text = f"{roll.number} is {' '.join(map(str, roll.dice)) or roll.failure}"
+            for slot, gain in sorted(gains.items()):
+                text += f"; {names.get(slot, f'player {slot}')} {gain:+,}" if gain else ""
+            yield "roll", -1, text
+
+    def validator_name(self, index: int) -> str:
+        """Return the name of a current validator. A peer may send an invalid index."""
+        membership = self.replica and self.replica.final.membership
+        if not membership or index >= len(membership.validator_slots):
+            return f"validator {index}"
+        return membership.members[membership.validator_slots[index]].nickname
+
+    def _contents(self, frame_type: FrameType, message: Message) -> _Contents:
+        """Describe a message; raise `DecodeError` if a nested part of it is malformed."""
+        match message:
+            case Envelope():
+                return self._envelope_contents(frame_type, message)
+            case Proposal(header, body, _) | Draft(header, body):
+                block, items = decode_as(header, Header), decode_as(body, Body)
+                counts = (
+                    f"{plural(len(items.actions), 'action')}, {plural(len(items.system), 'item')}"
+                )
+                block_digest = block_hash(header)
+                if isinstance(message, Draft):
+                    counts += ", as a draft"
+                text = f"{short_hash(block_digest)} with {counts}"
+                return _Contents(text, block.view, block.height, block_digest)
+            case Certificate(kind, _, view, digest, signers):
+                signer_count = sum(byte.bit_count() for byte in signers)
+                return _Contents(f"{_vote_text(kind, digest)} by {signer_count}", view, hash=digest)
+            case Status(ask=ask, view=view, final_height=height):
+                return _Contents("progress, reply requested" if ask else "progress", view, height)
+            case DealMessage(deal):
+                deal_header = decode_as(parse_envelope(deal).payload, DealHeader)
+                return _Contents(
+                    f"batch {deal_header.batch} of {self.validator_name(deal_header.dealer)}"
+                )
+            case GetBlocks(wanted, count):
+                return _Contents(f"{plural(count, 'block')} up to {short_hash(wanted)}")
+            case Blocks(blocks=blocks):
+                return _Contents(plural(len(blocks), "block"))
+            case _:
+                return _Contents("")
+
+    def _envelope_contents(self, frame_type: FrameType, message: Envelope) -> _Contents:
+        match frame_type:
+            case FrameType.VOTE:
+                vote = parse_vote(message.payload)
+                return _Contents(_vote_text(vote.kind, vote.digest), vote.view, hash=vote.digest)
+            case FrameType.ACTION if self.replica is not None:
+                rules, names = _rules_and_names(self.replica)
+                operations = decode_as(message.payload, ActionBody).operations
+                return _Contents(
+                    ", ".join(operation_text(operation, rules, names) for operation in operations)
+                )
+            case FrameType.ACK:
+                acked = decode_as(message.payload, AckPayload)
+                return _Contents(f"batch {acked.batch} of {self.validator_name(acked.dealer)}")
+            case FrameType.REVEAL:
+                return _Contents(f"shares of roll {decode_as(message.payload, RevealPayload).roll}")
+            case _:
+                return _Contents("")
+
+
+def _rules_and_names(replica: Replica) -> tuple[GameRules, dict[int, str]]:
+    return valid_rules(replica.setup.params.rules), replica.final.membership.names()
+
+
+def short_hash(block_digest: bytes) -> str:
+    """Return the start of a block's hash in hexadecimal."""
+    return block_digest.hex()[:HASH_CHARS]
+
+
+def _vote_text(kind: int, block_digest: bytes) -> str:
+    name = VoteKind(kind).name.lower()
+    return name if kind == VoteKind.NULLIFY else f"{name} {short_hash(block_digest)}"
