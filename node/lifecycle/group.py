@@ -122,7 +122,7 @@ class OpenGroup:
         place: Where the node is, or None before it is anywhere.
         woken: The event that starts the next step.
         copy_reports: A warning for each peer that last said that it sees a copy of this node.
-        copied_peers: The warning for each peer of which this node sees a copy.
+        copied_peers: The peers of which this node sees a copy, and has warned.
     """
 
     def __init__(
@@ -143,7 +143,7 @@ class OpenGroup:
         self.place: Place | None = None
         self.woken = trio.Event()
         self.copy_reports: dict[bytes, str] = {}
-        self.copied_peers: dict[bytes, str] = {}
+        self.copied_peers: set[bytes] = set()
 
     @property
     def internet(self) -> InternetSettings | None:
@@ -595,8 +595,9 @@ class Place(ABC):
         Warnings stand while a link is down, because copies keep replacing each other's links.
         """
         group, notices = self.group, self.group.notices
-        for identity in group.copied_peers.keys() - copied:
-            notices.withdraw(group.copied_peers.pop(identity))
+        for identity in group.copied_peers.difference(copied):
+            group.copied_peers.remove(identity)
+            notices.warn_about(("copied", identity), "")
         for identity, (peer, presence) in group.peers.heard().items():
             name = self._known_name(identity) or presence.sender.member.nickname
             is_trusted = self.knows(identity) or identity in (self._asking or ())[:1]
@@ -606,8 +607,9 @@ class Place(ABC):
             else:
                 group.copy_reports.pop(identity, None)
             if identity in copied and identity not in group.copied_peers and self._may_watch(peer):
-                group.copied_peers[identity] = f"Two computers are playing as {name}, {COPY_ADVICE}"
-                notices.warn(group.copied_peers[identity])
+                group.copied_peers.add(identity)
+                text = f"Two computers are playing as {name}, {COPY_ADVICE}"
+                notices.warn_about(("copied", identity), text)
         report = next(iter(group.copy_reports.values()), "")
         notices.warn_of_copy(COPY_FOUND if self._has_met_copy else report)
 

@@ -1,5 +1,7 @@
 """What a node tells its player, through whichever user interfaces are attached."""
 
+from collections.abc import Hashable
+
 from node.errors import printable_line
 from node.runtime.events import EventDispatcher, Notice, WarningsChanged
 
@@ -10,16 +12,19 @@ WARNINGS_MAX = 8
 class Notices:
     """Publishes notices as events, and keeps the warnings for a page or terminal that opens later.
 
-    Attributes:
-        warnings: The warnings that still apply, oldest first.
+    Each warning has a topic, by which its author replaces or withdraws it.
     """
 
     def __init__(self, events: EventDispatcher) -> None:
         """Publish to `events`."""
         self._events = events
         self._told_last = ""
-        self.warnings: tuple[str, ...] = ()
-        self._by_topic: dict[str, str] = {}
+        self._by_topic: dict[Hashable, str] = {}
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """The distinct warnings that still apply, oldest first."""
+        return tuple(dict.fromkeys(self._by_topic.values()))
 
     @property
     def copy_warning(self) -> str:
@@ -40,19 +45,18 @@ class Notices:
             self.tell(text)
 
     def warn(self, text: str) -> None:
-        """Publish a warning, unless it already applies."""
-        if (line := printable_line(text)) not in self.warnings:
-            self.tell(line)
-            self._set_warnings((*self.warnings, line)[-WARNINGS_MAX:])
+        """Publish a warning that stands until `clear`, unless it already applies."""
+        self.warn_about(text, text)
 
-    def warn_about(self, topic: str, text: str) -> None:
+    def warn_about(self, topic: Hashable, text: str) -> None:
         """Replace the warning about `topic`, or withdraw it if `text` is ""."""
-        previous, line = self._by_topic.get(topic, ""), printable_line(text)
-        self._by_topic[topic] = line
-        if line != previous:
-            self.withdraw(previous)
+        if (line := printable_line(text)) == self._by_topic.get(topic, ""):
+            return
+        self._by_topic.pop(topic, None)
         if line:
-            self.warn(line)
+            self.tell(line)
+            self._by_topic = dict([*self._by_topic.items(), (topic, line)][-WARNINGS_MAX:])
+        self._events.publish(WarningsChanged())
 
     def warn_of_outage(self, outage: str) -> None:
         """Show why no relay can be reached, or withdraw that warning if `outage` is ""."""
@@ -62,14 +66,7 @@ class Notices:
         """Replace `copy_warning`, or withdraw it if `text` is ""."""
         self.warn_about("copy", text)
 
-    def withdraw(self, text: str) -> None:
-        """Drop a warning that no longer applies."""
-        self._set_warnings(tuple(warning for warning in self.warnings if warning != text))
-
     def clear(self) -> None:
         """Drop all warnings but `copy_warning`, which the player may act on from Home."""
-        self._set_warnings(tuple(filter(None, [self.copy_warning])))
-
-    def _set_warnings(self, warnings: tuple[str, ...]) -> None:
-        self.warnings = warnings
+        self._by_topic = {"copy": self.copy_warning} if self.copy_warning else {}
         self._events.publish(WarningsChanged())

@@ -318,7 +318,7 @@ class Joiner(Place):
             raise OperatorError("you cannot join a computer that has your own keys") from None
         host = self._invite.host
         if group.results.results(group.id) and not self.knows(host):
-            group.notices.warn(_UNKNOWN_HOST)
+            group.notices.warn_about("unknown host", _UNKNOWN_HOST)
         self._asking = host, self._invite.secret
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._ask)
@@ -331,7 +331,7 @@ class Joiner(Place):
             table = await self.run()
             nursery.cancel_scope.cancel()
         if self._lobby.click is not None and not group.player.confirms:
-            group.notices.withdraw(_UNKNOWN_HOST)  # The player has read it, and pressed Ready.
+            group.notices.warn_about("unknown host", "")  # The player has pressed Ready anyway.
         return table
 
     async def _dial_here_or_nearby(self, dial: Callable[[], Awaitable[Link]]) -> Link:

@@ -114,12 +114,12 @@ class TablePlace(Place):
         self._member = member_of(group.player.keys, dict(runtime.book.members)[group.identity])
         self._summary: Summary | None = None
         self._height, self._rolls = 0, runtime.progress[1]
-        self._stall_text = self._failure = self._results_warning = ""
+        self._stall_text = self._failure = ""
         self._stalled_since = self._linked_at = trio.current_time()
         self._sampled_at = -math.inf
         self._suspends_at = math.inf
         self._continues_when_suspended = False
-        self._warnings: dict[bytes, str] = {}  # By removed key; "" if the player needs none.
+        self._known_unwelcome: set[bytes] = set()  # Removed keys that need no further warning.
         self._ignored_until: dict[bytes, float] = {}
         self._published = self._shown()
         group.peers.register(runtime.mesh)
@@ -309,8 +309,8 @@ class TablePlace(Place):
         if not devices:
             raise OperatorError(f"nobody in this group is named {name!r}", ErrorCode.NOT_FOUND)
         group.set_roster(group.roster.remove(devices))
-        self._withdraw_warnings(keep=self._warnings.keys() - {d.identity for d in devices})
-        self._warnings.update((device.identity, "") for device in devices)
+        self._withdraw_warnings(keep=self._known_unwelcome - {d.identity for d in devices})
+        self._known_unwelcome.update(device.identity for device in devices)
         self._lobby.cancel()
         self._continues_when_suspended = self._must_suspend
         self.step()
@@ -341,12 +341,13 @@ class TablePlace(Place):
         unwelcome = [self._membership.members[slot] for slot in self.unwelcome()]
         self._withdraw_warnings(keep={member.identity for member in unwelcome})
         for member in unwelcome:
-            if member.identity not in self._warnings:
-                self._warnings[member.identity] = text = (
+            if member.identity not in self._known_unwelcome:
+                self._known_unwelcome.add(member.identity)
+                text = (
                     f"You removed {member.nickname}, but they are at this table. Let them back in, "
                     "remove them again, or leave."
                 )
-                self.group.notices.warn(text)
+                self.group.notices.warn_about(("unwelcome", member.identity), text)
 
     def _warn_if_removed(self) -> None:
         """Say who has removed this player. That stands while their link is down."""
@@ -354,14 +355,13 @@ class TablePlace(Place):
         for identity, presence in self.group.peers.presences().items():
             if name := self._known_name(identity):
                 text = f"{name} has removed you from the group, so the others may play without you."
-                if own_id in presence.removed:
-                    notices.warn(text)
-                elif text in notices.warnings:
-                    notices.withdraw(text)
+                is_removed = own_id in presence.removed
+                notices.warn_about(("removed by", identity), text if is_removed else "")
 
     def _withdraw_warnings(self, keep: Collection[bytes] = ()) -> None:
-        for identity in self._warnings.keys() - keep:
-            self.group.notices.withdraw(self._warnings.pop(identity))
+        for identity in self._known_unwelcome.difference(keep):
+            self._known_unwelcome.remove(identity)
+            self.group.notices.warn_about(("unwelcome", identity), "")
 
     # Play again and Continue.
 
@@ -579,11 +579,7 @@ class TablePlace(Place):
     def _warn_of_results(self, waiting: int) -> None:
         """Say how many results the standings lack, as they do on a player's new computer."""
         text = f"Earlier results to confirm: {waiting}. Open the standings to review them."
-        if (text := text if waiting else "") != self._results_warning:
-            self.group.notices.withdraw(self._results_warning)
-            self._results_warning = text
-            if text:
-                self.group.notices.warn(text)
+        self.group.notices.warn_about("results", text if waiting else "")
 
     def _move_to(self, table: Table) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Also show the click, which may have founded the table before any step could show it."""
