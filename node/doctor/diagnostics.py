@@ -230,9 +230,9 @@ def _check_mdns() -> DiagnosticResult:
     if not mdns.multicast_works():
         return DiagnosticResult(
             "discovery", False,
-            "a test message for table discovery (mDNS) was lost, so a firewall on this computer "
-            "probably blocks it",
-            "allow UDP port 5353, or use invites",
+            "a test message was lost, so a firewall on this computer probably keeps others from "
+            "finding your table without a link",
+            "send them the link, or allow port 5353 (UDP)",
         )  # fmt: skip
-    message = "this computer received its own test message for table discovery (mDNS)"
+    message = "this computer received its own test message for finding tables without a link"
     return DiagnosticResult("discovery", True, message)
