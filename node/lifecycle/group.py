@@ -82,7 +82,7 @@ Otherwise a flood of short connections would change the list faster than anyone 
 """
 PHONE_REQUEST_MS = 30_000
 """A page repeats its request every second, so this leaves room for a short loss of the Wi-Fi."""
-COPY_ADVICE = "because a data directory was copied: one of the two must start as a new player."
+COPY_ADVICE = "because a BitCraps folder was copied: one of the two must start as a new player."
 COPY_FOUND = f"Another computer is playing as you, {COPY_ADVICE}"
 
 

@@ -77,10 +77,10 @@ _UNKNOWN_HOST = (
     "in that group with the computer that this link leads to."
 )
 _OWN_LINK = (
-    "This link was made with your own keys: if another computer sent it, a data directory was "
-    "copied, and one of the two must start as a new player."
+    "this link names you as the host: use another player's link. If your BitCraps folder was "
+    "copied to the computer that sent it, open the link again with both on the same Wi-Fi"
 )
-"""For an own link that leads to no copy. It may be outdated, or have only a relay."""
+"""For an own link that leads to no copy. It may be outdated or forged, or have only a relay."""
 
 Show = Callable[[LobbyView | None, str], None]
 """Receives the lobby if the player is in one, and a sentence on what the node waits for or ""."""
@@ -310,12 +310,14 @@ class Joiner(Place):
         try:
             link = await self._dial_here_or_nearby(dial)
         except OperatorError:
-            if not self._has_met_copy and (table := self._unfinished_table()) is not None:
+            if self._has_met_copy:
+                group.notices.warn_of_copy(COPY_FOUND)
+                raise OperatorError("you cannot join a computer that has your own keys") from None
+            if (table := self._unfinished_table()) is not None:
                 return self._return_to(table)
-            if not (self._has_met_copy or self._invite.host == group.identity):
-                raise
-            group.notices.warn_of_copy(COPY_FOUND if self._has_met_copy else _OWN_LINK)
-            raise OperatorError("you cannot join a computer that has your own keys") from None
+            if self._invite.host == group.identity:
+                raise OperatorError(_OWN_LINK) from None
+            raise
         host = self._invite.host
         if group.results.results(group.id) and not self.knows(host):
             group.notices.warn_about("unknown host", _UNKNOWN_HOST)

@@ -288,3 +288,13 @@ async def test_host_is_told_of_a_bad_seat_count_a_busy_port_and_a_failed_write(
         await trio.Path(ann.data_dir.table_dir(bytes(32)).root.parent).touch()
         ann.node.host(ann.config, replace_plan(PLAN, seats=1))
         assert "cannot" in await ann.error()
+
+
+async def test_forged_link_with_the_players_own_key_is_no_proof_of_a_copy(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        _, invite = await open_place(group)
+        ben = await group.player("Ben")
+        ben.node.join(ben.config, replace(invite, host=ben.keys.identity.public_key))
+        error = await ben.error()
+        assert not ben.node.notices.copy_warning
+        assert "this link names you as the host" in error

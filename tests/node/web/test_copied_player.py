@@ -14,9 +14,9 @@ from tests.node.web.conftest import Visit
 
 pytestmark = [pytest.mark.extended, pytest.mark.process]
 
-FOUND = "Another computer is playing as you, because a data directory was copied"
-REPORTED = "Anna's computer sees two computers playing as you, because a data directory was copied"
-SEEN = "Two computers are playing as Ben, because a data directory was copied"
+FOUND = "Another computer is playing as you, because a BitCraps folder was copied"
+REPORTED = "Anna's computer sees two computers playing as you, because a BitCraps folder was copied"
+SEEN = "Two computers are playing as Ben, because a BitCraps folder was copied"
 BUTTON = "Start as a new player"
 
 
@@ -120,7 +120,7 @@ def test_both_resume_one_table_after_a_restart_that_is_no_copy(
     with start_copy(ben) as copy:
         copy.call("app/resume", {"id": copy.call("app")["groups"][0]["games"][0]["id"]})
         warns(visit(anna.link), SEEN, has_button=False)
-        reason = "playing as you, because a data directory was copied"  # Anna's report, or a vote.
+        reason = "playing as you, because a BitCraps folder was copied"  # Anna's report, or a vote.
         warns(visit(ben.link), reason)
         warns(page := visit(copy.link), reason)
         join_as_new_player(page, link)
