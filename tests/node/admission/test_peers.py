@@ -13,6 +13,7 @@ from node.admission.peers import (
     BYTES_PER_SECOND,
     COPY_SECONDS,
     FRAMES_PER_SECOND,
+    KEYS_WATCHED,
     LINKS_PER_PEER,
     STRANGER_SECONDS,
     Peer,
@@ -50,9 +51,11 @@ class Links:
     def _count(self) -> None:
         self.changes += 1
 
-    async def connect(self, program: str = "", delay: float = 0) -> tuple[RawPeer, Peer]:
+    async def connect(
+        self, program: str = "", delay: float = 0, master: bytes = A.master
+    ) -> tuple[RawPeer, Peer]:
         """Return both ends of a link from one of Ann's programs. It reaches Bob after `delay` s."""
-        end = LinkEnd(credentials(Keys(A.master, program.encode())))
+        end = LinkEnd(credentials(Keys(master, program.encode())))
         remote, local = (await open_link_pair(end)).links
         await trio.sleep(delay)
 
@@ -134,6 +137,16 @@ async def test_copies_keep_their_links_and_count_until_one_has_gone() -> None:
             assert links.peers.check_copies()
         copy.close()
         await trio.sleep(COPY_SECONDS)
+        assert not links.peers.check_copies()
+
+
+async def test_only_the_latest_keys_are_watched_for_copies() -> None:
+    async with open_links() as links:
+        for program in "aba":
+            await links.connect(program)
+        for number in range(1, KEYS_WATCHED + 1):  # 0 is Ann's key.
+            assert links.peers.check_copies()
+            await links.connect(master=number.to_bytes(32))
         assert not links.peers.check_copies()
 
 
