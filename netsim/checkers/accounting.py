@@ -429,6 +429,8 @@ class AccountingChecker:
             self.tally.refusals += 1
             if code == TOO_LATE and player in (late := self._sessions[operation[1]]).seats:
                 self._record_activity(player, late, ROLL, time_ms)  # Like a roll, it keeps `ready`.
+            if code == TOO_LATE and self._pauses.on_player_operation():
+                self._restart_timers(was_manual=False)
             return
         tag, *rest = operation
         removed = self.lifecycle.on_operation(player, operation, time_ms)

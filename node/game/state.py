@@ -1,7 +1,8 @@
 """Apply player operations and dice rolls to a table's game state (PROTOCOL 12).
 
 Operations are atomic: a refused operation changes nothing, with one exception. An operation that
-came too late for its roll still counts as activity, so its player stops sitting out.
+came too late for its roll still counts as activity, so its player stops sitting out, and an
+automatic pause ends.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -79,6 +80,8 @@ class GameState(SharedState):
             return Receipt(ReceiptCode.TOO_MANY_OPERATIONS, (self.params.operations_per_block,))
         self._operation_counts[player] = count + 1
         if getattr(operation, "roll", 0) and self._note_if_late(player, operation):
+            if self.pause.automatic_rolls:
+                self._end_automatic_pause()
             return Receipt(ReceiptCode.TOO_LATE)
         receipt = handler(self, player, operation, index)
         if self.pause.automatic_rolls and not receipt.code and type(operation) is not op.Tick:

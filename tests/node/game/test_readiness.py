@@ -168,3 +168,13 @@ def test_player_still_stays_ready_in_a_state_restored_from_its_leaves(game: Game
     game.expect_ok((1, Ready(0, STAY_READY)), ms=0)
     game.state = GameState.from_leaves(game.state.params, game.state.leaves(), GAMES)
     roll_after(game, SHORT_MS)
+
+
+def test_tap_that_came_too_late_ends_an_automatic_pause(game: GameHarness) -> None:
+    for _ in range(2):
+        game.expect_ok((0, Tick(0)), ms=SHORT_TIMERS.betting_max_ms)
+        game.run_block(outcomes=[(0, 2)], ms=1)
+    paused = game.state.pause
+    assert game.run_block((1, for_roll(BET, 3)), ms=1_000) == [TOO_LATE]
+    assert (paused.is_paused, game.state.pause.is_paused) == (True, False)
+    assert game.session().since_ms == game.state.time_ms
