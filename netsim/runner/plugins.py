@@ -139,6 +139,19 @@ def _load(plugin: PluginFile, registry: Registry, patcher: Patcher) -> None:
         raise PluginError(
             f"{plugin} defines no strategy, invariant, behavior, counter or function named patch"
         )
+    _refuse_unused_functions(plugin, ast.parse(plugin.source))
+
+
+def _refuse_unused_functions(plugin: PluginFile, tree: ast.Module) -> None:
+    """Raise `PluginError` for a public function that nothing uses, such as a misspelled `patch`."""
+    used = {"patch", *(node.id for node in ast.walk(tree) if isinstance(node, ast.Name))}
+    for node in tree.body:
+        match node:
+            case ast.FunctionDef(name, decorator_list=[]) if name not in used and name[0] != "_":
+                raise PluginError(
+                    f"{plugin}, line {node.lineno}: nothing calls {name}; name it patch, "
+                    "or start its name with an underscore"
+                )
 
 
 def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> bool:

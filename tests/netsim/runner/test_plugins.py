@@ -341,11 +341,13 @@ def test_mistake_in_a_hook_is_attributed_to_the_plugin(
         ("\nclass A(Invariant):\n def on_blok(_): pass", "A.on_blok is not one of the hooks"),
         ("\nclass A:\n def on_block(_): pass", "A must inherit from"),
         ("\nclass A: pass\ndef pach(patcher): pass", "defines no strategy, invariant"),
+        ("\nclass A(Invariant): pass\ndef pach(p): pass", "line 3: nothing calls pach"),
+        ("\nhits = EventCounter()\ndef plant(p): hits.add()", "nothing calls plant"),
         ("\ndef patch(p): p.patch(time, 'tme', 0)", "time has no attribute 'tme'"),
     ],
 )
 def test_faulty_plugin_is_rejected_before_the_run(netsim: Netsim, code: str, reason: str) -> None:
-    exit_code, out = netsim(f"sweep short.toml --plugin {write_plugin(code)}")
+    exit_code, out = netsim(f"sweep short.toml --seeds 1 --plugin {write_plugin(code)}")
     assert exit_code == EXIT_USAGE
     assert reason in out
 
