@@ -18,6 +18,7 @@ from types import SimpleNamespace
 import pytest
 
 from netsim.runner import sweep as sweep_module
+from netsim.runner.fingerprint import fingerprint_code
 from netsim.runner.shrink import shrink
 from netsim.runner.simulate import simulate
 from netsim.runner.sweep import (
@@ -30,6 +31,7 @@ from netsim.runner.sweep import (
     worker_failure_result,
 )
 from netsim.scenario.schema import parse_scenario
+from node.errors import OperatorError
 from tests.cases import long_cases
 from tests.netsim.runner.test_report import LIVENESS_FAILURE_SCENARIO
 from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
@@ -121,6 +123,16 @@ def test_seed_gets_one_more_attempt_only_if_its_worker_was_killed(
     sweep = sweep_seeds(range(1, 4))
     assert [sweep.results[seed]["verdict"] for seed in (1, 2, 3)] == ["ok", "violated", "violated"]
     assert [(tmp_path / seed).read_text() for seed in "123"] == ["xx", "xx", "x"]
+
+
+@pytest.mark.process
+def test_worker_refuses_a_sweep_that_was_started_with_other_code() -> None:
+    request = json.dumps((SHORT_SCENARIO, {}, fingerprint_code(()) | {"node": "0"})).encode()
+    with (
+        local_engine(1) as engine,
+        pytest.raises(OperatorError, match=r"started the sweep: node is \w+ instead of 0\. Use"),
+    ):
+        engine.submit(request, 1, False, 60).result()
 
 
 def test_sweep_whose_time_ends_before_its_first_seed_is_not_ok() -> None:
