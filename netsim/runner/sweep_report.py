@@ -100,7 +100,11 @@ def format_sweep(summary: object, directory: Path) -> str:
 
 
 def _totals(sweep: _Summary) -> Iterator[str]:
-    yield f"{sweep.name}: {sweep.verdict}"
+    title = f"{sweep.name}: {sweep.verdict}"
+    if sweep.verdict == "ok" and sweep.unknown:
+        title += f", but {sweep.unknown:,} of {sweep.seeds:,} seeds lacked a fault, an attack or"
+        title += " an event that they needed"
+    yield title
     yield (
         f"  {sweep.seeds:,} seeds: {sweep.ok:,} ok, {sweep.violated:,} violated, "
         f"{sweep.unknown:,} inconclusive; {sweep.run_twice} run twice, "

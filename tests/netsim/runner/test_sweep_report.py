@@ -13,6 +13,7 @@ import pytest
 from netsim.checkers.rules import RULES
 from netsim.runner.report import ReportError, report_on
 from netsim.runner.sweep import LISTED_MAX, Sweep, save_sweep, worker_failure_result
+from netsim.scenario.counters import COUNTERS
 from netsim.scenario.schema import parse_scenario
 
 TOKEN = "netsim1:a.0:1:-:3.11:00"
@@ -107,6 +108,17 @@ def test_report_groups_the_seeds_and_lists_what_none_reached(tmp_path: Path) -> 
     assert len(summary["failures"]) == LISTED_MAX + 1
     (piped := tmp_path / "out.json").write_text(json.dumps(summary | {"run": ""}), "utf-16")
     assert report_on(piped) == report_on(directory / "result.json") == text
+
+
+def test_first_line_says_how_many_seeds_of_a_passed_sweep_lacked_their_fault(
+    tmp_path: Path,
+) -> None:
+    ran: dict[str, Any] = {"violations": [], "counters": dict.fromkeys(COUNTERS, 1)}
+    lacking = (result(n, verdict="unknown", missing=["fault 1"], **ran) for n in range(1, 1_000))
+    sweep = sweep_of(result(0, verdict="ok", **ran), *lacking)
+    assert report_on(save_sweep(tmp_path, sweep, [0])).startswith(
+        "a: ok, but 999 of 1,000 seeds lacked a fault, an attack or an event that they needed\n"
+    )
 
 
 def test_sweep_that_was_stopped_before_its_first_result_has_a_report(tmp_path: Path) -> None:
