@@ -46,14 +46,12 @@ def scenario_from_recordings(name: str, sources: Sequence[Recording]) -> Scenari
     """
     all_reports = [node_report(source) for source in sources]
     reports = [report for report in all_reports if report.runs]
-    operations: list[str] = []
-    for source in sources:  # Use the recording that contains the most operations.
-        candidates = list(_format_operations(source))
-        operations = max(operations, candidates, key=len)
+    begin_ms = min((report.runs[0].since_ms for report in reports), default=0)
+    end_ms = max((report.runs[-1].until_ms for report in reports), default=0)
+    # Use the recording that contains the most operations.
+    operations = max((list(_format_operations(s, begin_ms, end_ms)) for s in sources), key=len)
     if not reports or not operations:
         raise ScenarioError(f"{sources[0].data_dir} contains no player operations to convert")
-    begin_ms = min(report.runs[0].since_ms for report in reports)
-    end_ms = max(report.runs[-1].until_ms for report in reports)
     count = max(len(report.names) for report in reports)
     faults = [fault for report in reports for fault in _format_faults(report, begin_ms)]
     for slot, (_, median_ms) in slow_validators(reports).items():
@@ -67,20 +65,23 @@ def scenario_from_recordings(name: str, sources: Sequence[Recording]) -> Scenari
     return parse_scenario(header + "".join((*operations[:OPERATIONS_MAX], *faults)), name)
 
 
-def _format_operations(source: Recording) -> Iterator[str]:
+def _format_operations(source: Recording, begin_ms: int, end_ms: int) -> Iterator[str]:
     """Yield a TOML `[[operation]]` entry for each finalized player operation.
 
-    Times are block timestamps, relative to the first block of the recording.
+    Times are block timestamps, counted from `begin_ms` like those of the faults. If the first
+    block's timestamp is outside the recorded period, as with a wrong clock, they count from it.
     """
-    first_ms: int | None = None
+    origin_ms: int | None = None
     block: Committed | None = None
     for replay_item in replay_entries(read_entries(source.files)):
         for effect in replay_item.effects if isinstance(replay_item, Step) else ():
             if isinstance(effect, Committed):
                 block = effect
             elif isinstance(effect, BlockExecuted) and block is not None:
-                first_ms = block.header.time_ms if first_ms is None else first_ms
-                at_ms = block.header.time_ms - first_ms
+                time_ms = block.header.time_ms
+                if origin_ms is None:
+                    origin_ms = begin_ms if begin_ms <= time_ms <= end_ms else time_ms
+                at_ms = min(time_ms - origin_ms, end_ms - begin_ms)
                 for envelope, (player, _, _) in zip(
                     block.body.actions, effect.result.actions, strict=True
                 ):
