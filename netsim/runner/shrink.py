@@ -167,7 +167,7 @@ def _fewer_guests(scenario: Scenario) -> Iterator[Scenario]:
     guests = scenario.table.guests
     for index in range(len(guests)):
         rest = (*guests[:index], *guests[index + 1 :])
-        yield replace(scenario, table=replace(scenario.table, guests=rest))
+        yield _drop_spare_behaviors(replace(scenario, table=replace(scenario.table, guests=rest)))
 
 
 def _fewer_tables(scenario: Scenario) -> Iterator[Scenario]:
@@ -191,7 +191,14 @@ def _fewer_tables(scenario: Scenario) -> Iterator[Scenario]:
 def _fewer_nodes(scenario: Scenario) -> Iterator[Scenario]:
     if scenario.table_count == 1 and scenario.table_size > 1:
         count = scenario.table_size - 1
-        yield replace(scenario, nodes=replace(scenario.nodes, count=count, table_size=count))
+        nodes = replace(scenario.nodes, count=count, table_size=count)
+        yield _drop_spare_behaviors(replace(scenario, nodes=nodes))
+
+
+def _drop_spare_behaviors(scenario: Scenario) -> Scenario:
+    """Shorten the list of behaviors to the number of players, so that the scenario stays valid."""
+    players = scenario.workload.players[: scenario.player_count]
+    return replace(scenario, workload=replace(scenario.workload, players=players))
 
 
 def _narrower_cheats(scenario: Scenario) -> Iterator[Scenario]:

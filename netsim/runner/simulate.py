@@ -211,6 +211,9 @@ def _build_outcome(
     is_complete = result.done and not result.violations
     due = [each for each in requests if is_complete and each.table in run.traces]
     missing += _find_unmet((each for each in due if not each.is_optional), result.faults)
+    skips = result.counters.get("operations_skipped")
+    if skips and is_complete and not run.scenario.swarm.omits_entries:
+        missing.append(f"{skips} of the scripted operations (a node was down, paused or faulty)")
     missing += [*result.missing, *unchecked_rules(run.scenario)]
     if not result.done:
         missing.append("the end of the run")

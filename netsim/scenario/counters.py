@@ -8,6 +8,7 @@ COUNTERS: Mapping[str, str] = {
     "points_made": "Rolls on which the shooter made the point.",
     "seven_outs": "Rolls on which the shooter sevened out.",
     "refusals": "Operations that the table refused.",
+    "operations_skipped": "Scripted operations whose node was down, paused or faulty.",
     "view_changes": "Certificates that skip a view, counted at each node that stores one.",
     "crashes": "Times that a host lost power or its node was killed.",
     "restarts": "Times that a node started again.",

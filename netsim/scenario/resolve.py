@@ -178,8 +178,7 @@ def _choose_byzantine(
             for node, strategy in zip(nodes, drawn, strict=True)
         ]
         name = f"attack {number} ({', '.join(dict.fromkeys(drawn or strategies))})"
-        swarm = scenario.swarm
-        is_optional = len(strategies) > 1 or bool(swarm.omit_fault or swarm.omit_byzantine)
+        is_optional = len(strategies) > 1 or scenario.swarm.omits_entries
         requests.append(Request(name, table, nodes, is_optional, [None] if nodes else []))
     return entries
 

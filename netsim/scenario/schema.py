@@ -224,7 +224,7 @@ class WorkloadSection(_Section, frozen=True):
         kind: With `play`, the players bet and roll. With `bets-only`, they place and take down one
             bet, and never roll. With `idle`, they do nothing.
         players: For `play`: the behaviors of the players at nodes 0, 1, 2 and so on. A list that is
-            shorter than the table is repeated.
+            shorter than the table is repeated. A behavior that no player would get is refused.
         think: The mean time between two decisions of a player.
         sessions: For `play`: the number of sessions that run side by side at each table.
         bets_per_s: For `bets-only`: how many bets are placed or taken down per table and second.
@@ -746,7 +746,7 @@ class ScriptedOperation(_Section, frozen=True):
     """An `[[operation]]` entry: one operation that a member submits, in the core tier.
 
     The operation is submitted even if the rules will reject it. It is skipped if the node is down,
-    paused or faulty.
+    paused or faulty. The verdict is then `unknown`, unless a swarm omits faults or attackers.
 
     Attributes:
         at: When the operation is submitted.
@@ -794,7 +794,7 @@ class SwarmSection(_Section, frozen=True):
     """The `[swarm]` section: settings that each seed draws at random (swarm testing).
 
     Attributes:
-        omit_fault: Probability that a seed omits all faults of one kind.
+        omit_fault: Probability that a seed omits all faults of one kind. 1 is refused.
         omit_byzantine: Probability that a seed has no Byzantine hosts. In half of those seeds, f
             hosts stay down after healing.
         loss: The range from which `loss` under `[link]` is drawn.
@@ -815,6 +815,11 @@ class SwarmSection(_Section, frozen=True):
     corruption: Range = (0.0, 0.0)
     latency: tuple[DurationDistribution, ...] = ()
     table_sizes: tuple[Annotated[int, msgspec.Meta(ge=1, le=TABLE_MAX)], ...] = ()
+
+    @property
+    def omits_entries(self) -> bool:
+        """True if a seed may leave out faults or attackers."""
+        return bool(self.omit_fault or self.omit_byzantine)
 
 
 class ExpectSection(_Section, frozen=True):
@@ -881,6 +886,11 @@ class Scenario(_Section, frozen=True):
     def table_size(self) -> int:
         """Number of genesis members at each table."""
         return self.nodes.table_size or self.nodes.count
+
+    @property
+    def player_count(self) -> int:
+        """The most players that one table can have, including newcomers and guests."""
+        return self.table_size + self.nodes.newcomers + len(self.table.guests)
 
     @property
     def table_count(self) -> int:
@@ -1039,6 +1049,9 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
         minimum, maximum = getattr(scenario.swarm, name)
         if minimum > maximum:
             yield f"$.swarm.{name}", f"the minimum {minimum} is greater than the maximum {maximum}"
+    for key, entries in (("omit_fault", scenario.fault), ("omit_byzantine", scenario.byzantine)):
+        if entries and getattr(scenario.swarm, key) == 1:
+            yield f"$.swarm.{key}", "every seed would omit these entries; use a value below 1"
     if scenario.heals_at.us > scenario.duration.us:
         yield "$.liveness.at", f"{scenario.heals_at} is after the end at {scenario.duration}"
     for index, operation in enumerate(scenario.operation):
@@ -1086,6 +1099,10 @@ def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
             yield "$.workload.players", "player behaviors need kind play, without roll_every"
         if scenario.tier == "process":
             yield "$.workload.players", "player behaviors need tier core or node"
+    count = scenario.player_count
+    for name in workload.players[count:]:
+        if name not in workload.players[:count]:
+            yield "$.workload.players", f"none of the {count} players would be {name!r}"
 
 
 def _validate_relays(scenario: Scenario) -> Iterator[tuple[str, str]]:
@@ -1107,6 +1124,7 @@ def _validate_drawn_size(scenario: Scenario) -> Iterator[tuple[str, str]]:
     listed += [node for byzantine in scenario.byzantine for node in byzantine.nodes]
     if max(listed, default=0) >= scenario.table_size:
         yield "$.swarm.table_sizes", _describe_missing_node(max(listed), scenario.table_size)
+    yield from _validate_players(scenario)
     yield from _validate_tier(scenario)
     yield from _validate_faults(scenario)
 

@@ -111,6 +111,7 @@ class PlayerDriver:
 
     def _submit_scripted(self, operation: s.ScriptedOperation) -> None:
         if operation.node in self._faulty or not self._is_responsive(operation.node):
+            self._network.trace.count("operations_skipped")
             return
         self._network.trace.note(
             self._network.now_ms, operation.node, "operation", operation.command

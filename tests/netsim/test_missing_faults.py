@@ -7,9 +7,10 @@ import pytest
 from click.testing import CliRunner
 
 from netsim.__main__ import cli
+from netsim.runner import shrink
 from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
-from tests.netsim.tiers.test_faults import IDLE, fault, scenario_of
+from tests.netsim.tiers.test_faults import IDLE, NODE_1, fault, scenario_of
 
 
 @pytest.mark.process
@@ -59,3 +60,57 @@ def test_fault_of_a_node_that_is_down_happens_only_if_the_node_returns(
     assert (during.verdict, list(during.missing)) == ("unknown", [f"fault 2 ({kind})"])
     beyond = simulate(scenario_of(outage + fault(kind, duration="1500ms"), tier), 1)[0]
     assert beyond.verdict == "ok"
+
+
+def sit(node: int) -> str:
+    return f'[[operation]]\nat = "2500ms"\nnode = {node}\ncommand = "sit"\n'
+
+
+@pytest.mark.simulation
+@pytest.mark.parametrize(
+    "obstacle",
+    [
+        fault("crash", NODE_1, at="1s", duration="2s"),
+        fault("pause", NODE_1, at="1s", duration="2s"),
+        '[[byzantine]]\nstrategy = "silent"\nnodes = [1]\n',
+    ],
+    ids=["down", "paused", "faulty"],
+)
+def test_skipped_operation_makes_the_run_inconclusive(obstacle: str) -> None:
+    outcome, _ = simulate(scenario_of(IDLE + obstacle + sit(0) + sit(1)), 1)
+    text = "1 of the scripted operations (a node was down, paused or faulty)"
+    assert (outcome.verdict, outcome.missing) == ("unknown", (text,))
+
+
+@pytest.mark.simulation
+def test_swarm_only_counts_a_skipped_operation() -> None:
+    outage = fault("crash", NODE_1, at="1s", duration="2s")
+    outcome, _ = simulate(scenario_of(f"{IDLE}{outage}{sit(1)}[swarm]\nomit_fault = 0.001"), 1)
+    assert (outcome.verdict, outcome.counters["operations_skipped"]) == ("ok", 1)
+
+
+@pytest.mark.parametrize(
+    ("key", "entry"),
+    [("omit_fault", fault("crash")), ("omit_byzantine", '[[byzantine]]\nstrategy = "silent"\n')],
+    ids=["faults", "attackers"],
+)
+def test_swarm_that_always_omits_an_entry_is_refused(key: str, entry: str) -> None:
+    scenario_of(f"{entry}[swarm]\n{key} = 0.9")
+    with pytest.raises(s.ScenarioError, match="every seed would omit"):
+        scenario_of(f"{entry}[swarm]\n{key} = 1.0")
+
+
+def test_behavior_that_no_player_gets_is_refused() -> None:
+    workload = f"[workload]\nplayers = {['random'] * 4 + ['spectator']}\n"
+    for fifth in ("[nodes]\ncount = 5", "[nodes]\nnewcomers = 1", "[table]\nguests = [0]"):
+        scenario_of(workload + fifth)
+    for only_four in ("", "[nodes]\ncount = 5\n[swarm]\ntable_sizes = [4, 5]"):
+        with pytest.raises(s.ScenarioError, match="none of the 4 players would be 'spectator'"):
+            scenario_of(workload + only_four)
+
+
+def test_shrinker_can_remove_the_only_player_with_a_behavior() -> None:
+    workload = f"[workload]\nplayers = {['random'] * 4 + ['spectator']}\n"
+    scenario = scenario_of(workload + "[table]\nguests = [0]")
+    for smaller in (*shrink._fewer_nodes(scenario), *shrink._fewer_guests(scenario)):
+        assert s.parse_scenario(s.format_scenario(smaller)).workload.players == ("random",) * 4

@@ -89,6 +89,8 @@ class TableMachine(RuleBasedStateMachine):
             s.ScriptedOperation(at=Duration((500 + node) * 1_000), node=node, command="sit")
             for node in range(n)
         ]
+        # A Byzantine node has no player, and a skipped operation makes a run inconclusive.
+        operations = [each for each in operations if not byzantine or each.node != byzantine[1]]
         scenario = s.Scenario(
             name="stateful",
             seed=seed,
@@ -125,7 +127,9 @@ class TableMachine(RuleBasedStateMachine):
             self.table.advance(min(until_ms, END_MS - STEPS))
 
     def submit_operation(self, operation: s.ScriptedOperation) -> None:
-        """Add an operation to the scenario and submit it."""
+        """Add an operation to the scenario and submit it, unless its node is faulty."""
+        if operation.node in self.table.faulty:
+            return
         self.scenario = replace(self.scenario, operation=(*self.scenario.operation, operation))
         self.table.schedule_operation(operation)
         self.advance_to(operation.at.ms)
