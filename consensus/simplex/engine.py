@@ -693,7 +693,11 @@ class Engine:
         return executed
 
     def _try_propose(self) -> bool:
-        """R1: as leader, propose a block on the highest parent that this node can justify."""
+        """R1: as leader, propose a block on the highest parent that this node can justify.
+
+        If the block is too early for the application, it stays the view's candidate and is not
+        sent yet. `_try_notarize` then waits for it as for any other leader's block.
+        """
         self._update_timers()
         view = self._views.view
         view_state = self._views.get(view)
@@ -706,7 +710,7 @@ class Engine:
             or not (self._has_work or self._views.open)
             or (
                 view_state is not None
-                and (view_state.nullify is not None or view_state.notarize is not None)
+                and (view_state.nullify is not None or view_state.proposal is not None)
             )
         ):
             return False
@@ -726,8 +730,8 @@ class Engine:
         view_state = self._views.get_or_create(view)
         view_state.proposal, view_state.justified = block, True
         self._records.append(block.to_record())
-        self.timing.on_proposed(self._now)
-        self._vote(NOTARIZE, view_state, block.hash)
+        if self._chain.early_ms(block) <= 0:
+            self._vote(NOTARIZE, view_state, block.hash)
         return True
 
     def _build(
@@ -883,6 +887,7 @@ class Engine:
             assert block is not None, "a leader votes for its own block"
             proposal = Proposal(block.header_bytes, block.body_bytes, envelope)
             data = view_state.proposal_frame = frame(FrameType.PROPOSAL, proposal)
+            self.timing.on_proposed(self._now)
         if len(self._dissemination.peers) > 1:
             self._effects.append(Send(None, data))
         self._views.count_own(kind, view, block_digest, vote_envelope)

@@ -107,7 +107,7 @@ class EffectObserver:
                     block = self._next_block
                     self.post_block(result, block.header, block.body)
                     state = self._cluster.replicas[host].final
-                    self._check_betting_window(state, result, block.header)
+                    self._check_betting_window(state, result, block.header.epoch)
                 self._check_balances(host, height)
             case _:
                 pass
@@ -196,13 +196,12 @@ class EffectObserver:
         if self._faulty_votes.setdefault(key, vote.digest) != vote.digest:
             self._trace.count("equivocations")
 
-    def _check_betting_window(self, state: ChainState, result: BlockResult, header: Header) -> None:
+    def _check_betting_window(self, state: ChainState, result: BlockResult, epoch: int) -> None:
         """Check by the simulator's clock that betting did not close early.
 
         A close before the minimum time by the block timestamps is skipped here, because the rules
         allow it when all players are ready. So is a window that a whole quorum did not have to
-        measure, because each of its validators is faulty, has restarted since, or built the block
-        (PROTOCOL 12.5).
+        measure, because each of its validators is faulty or has restarted since (PROTOCOL 12.5).
         """
         now_ms, minimum_ms = self._network.now_ms, self._cluster.params.betting_min_ms
         for slot in result.closed if state.height == result.height else ():
@@ -211,10 +210,8 @@ class EffectObserver:
                 continue
             opened_ms = self._stored_ms_by_block_time[session.since_ms]
             exempt = [
-                index == header.proposer
-                or host in self._faulty
-                or self._network.hosts[host].booted_ms > opened_ms
-                for index, (host, _) in enumerate(self._cluster.invariants.keys_at(header.epoch))
+                host in self._faulty or self._network.hosts[host].booted_ms > opened_ms
+                for host, _ in self._cluster.invariants.keys_at(epoch)
             ]
             open_ms = now_ms - opened_ms
             # Half leaves a margin: a validator's clock drifts, and starts when it executes a block.

@@ -30,7 +30,9 @@ def order_effects(
         effects: The other effects of this processing step, in order.
     """
     match urgent:
-        case [BlockLogged() as block, VoteLogged() as vote] if len(block.body) <= DRAFT_BYTES_MAX:
+        case [BlockLogged() as block, VoteLogged() as vote] if (
+            block.hash == vote.digest and len(block.body) <= DRAFT_BYTES_MAX
+        ):
             for index, effect in enumerate(effects):
                 # Only a new proposal is broadcast. Retransmissions go to individual peers.
                 if type(effect) is Send and effect.to is None and effect.frame[0] == _PROPOSAL:

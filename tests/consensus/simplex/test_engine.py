@@ -442,6 +442,18 @@ def test_vote_on_proposal_that_is_not_valid_yet_is_postponed_without_a_peer_faul
     assert harness.peer_faults() == []
 
 
+def test_leader_holds_back_its_own_block_while_it_is_too_early() -> None:
+    harness = EngineHarness(leads_view=1)
+    valid_at_ms = harness.now_ms + 100
+    harness.app.early_ms = lambda _block: valid_at_ms - harness.now_ms  # type: ignore[method-assign, assignment]
+    harness.add_action()
+    harness.advance(99)
+    assert (harness.sent_proposals(), harness.sent_votes()) == ([], [])
+    harness.advance(1)
+    ((header, _),) = harness.sent_proposals()
+    assert header.view == 1
+
+
 def test_proposal_with_far_future_timestamp_is_nullified_only_on_timeout() -> None:
     harness = EngineHarness()
     harness.receive_proposal(harness.make_block(1, time_ms=WALL_MS + harness.now_ms + 3_600_000))

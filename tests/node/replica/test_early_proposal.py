@@ -2,13 +2,14 @@
 
 import pytest
 
-from consensus.protocol.effects import ActionLogged, Persist, Send
-from consensus.protocol.messages import FrameType
+from consensus.protocol.effects import ActionLogged, BlockLogged, Persist, Send, VoteLogged
+from consensus.protocol.messages import FrameType, VoteKind
 from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.operations import CreateSession, Sit
-from node.replica.effects import Submission, partition_effects
+from node.replica.early_proposal import order_effects
+from node.replica.effects import PeerId, Submission, partition_effects
 
 pytestmark = pytest.mark.simulation
 
@@ -97,3 +98,16 @@ def test_operation_latency_is_two_consecutive_disk_writes_when_disks_are_slow() 
     while not table.answers[leader]:
         network.run(network.now_ms + 1)
     assert (network.now_ms - started_ms) // write_ms == 2
+
+
+@pytest.mark.parametrize(("stored_hash", "has_draft"), [(b"own", True), (b"fetched", False)])
+def test_only_the_block_that_the_leader_votes_for_is_sent_as_a_draft(
+    stored_hash: bytes, has_draft: bool
+) -> None:
+    """A leader that has held its block back may store another block in the step of its vote."""
+    block = BlockLogged(hash=stored_hash, height=1, view=1, header=b"", body=b"")
+    vote = VoteLogged(kind=VoteKind.NOTARIZE, epoch=0, view=1, digest=b"own", envelope=b"")
+    proposal = Send[PeerId](None, bytes((FrameType.PROPOSAL,)))
+    effects = order_effects(Persist((block, vote)), (block, vote), [proposal])
+    kinds = [effect.frame[0] for effect in effects if isinstance(effect, Send)]
+    assert kinds == ([FrameType.DRAFT, FrameType.VOTE] if has_draft else [FrameType.PROPOSAL])
