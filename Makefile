@@ -79,13 +79,13 @@ coverage: $(VENV)/.dev
 
 RELEASE = $(BIN)/python -m tests.release $(if $(SECONDS),--seconds $(SECONDS)) $(if $(DIR),--directory $(DIR))
 
-# All long suites on one commit, for several hours. The next run resumes. See docs/testing.md.
+# All suites, for several hours. The next run resumes. See docs/testing.md.
 release-check: $(VENV)/.dev
 	$(RELEASE) $(if $(ONLY),--only $(ONLY))
 
 # The simulations of the release check and the `long` tests, also for uncommitted code.
 sweep: $(VENV)/.dev
-	$(RELEASE) --no-report --only planted-bugs,stopping,long,seeds
+	$(RELEASE) --no-report --only planted-bugs,groups,stopping,long,omission,mixed-faults,scenarios
 
 # 15 minutes of node processes under injected faults, then flood tests. `SEED` selects other faults.
 soak: $(VENV)/.dev
@@ -135,9 +135,10 @@ mutants: $(VENV)/.dev
 fuzz: $(VENV)/.dev
 	nice $(BIN)/python -m tests.fuzz --seconds $(or $(SECONDS),1800) $(TARGETS)
 
-# Screenshots of the main states of the web UI during a demo game, for manual review.
+# The main states of the web UI during a demo game, for manual review, and the README's pictures.
 screenshots: programs
 	$(BIN)/python -m tests.node.web.screenshots $(or $(DIR),runs/screenshots)
+	$(BIN)/python -m tests.docs.pictures $(or $(DIR),runs/screenshots)
 
 # The documentation as a static site, with references generated from the code. Warnings are errors.
 docs: $(VENV)/.dev

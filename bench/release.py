@@ -1,8 +1,8 @@
 """Check that commit throughput and latency are no worse than those of a reference commit.
 
-Run `python -m bench.release` on an idle machine. It takes about a quarter of an hour.
+Run `python -m bench.release CLIENTS` on an idle machine. It takes about five minutes.
 
-For each load, `bench.commit` alternates between this code and the reference. The command exits with
+`bench.commit` alternates between this code and the reference. The command exits with
 1 if the throughput or the median latency is more than 5% worse than the reference's.
 """
 
@@ -13,7 +13,8 @@ from typing import Any
 
 from bench.commit import format_results, measure, parse_arguments
 
-REFERENCE = "3590b3f"
+REFERENCE = "36391fce"
+"""The commit of version 0.1.0."""
 RUNS_BY_CLIENTS = {1: 21, 256: 15, 2048: 15}
 """Many short runs, because the speed of a shared machine changes within seconds."""
 RUN_SECONDS = 2
@@ -43,18 +44,14 @@ def measure_load(clients: int, runs: int) -> dict[str, Any]:
 
 
 def main() -> None:
-    """Print a table for each load, and the ratios on the last line."""
-    argparse.ArgumentParser(prog="python -m bench.release", description=__doc__).parse_args()
-    results = {}
-    for clients, runs in RUNS_BY_CLIENTS.items():
-        results[clients] = measure_load(clients, runs)
-        print(format_results(results[clients]), end="\n\n", flush=True)
-    parts = (
-        "{:,} in flight: {:.2f} and {:.2f}".format(clients, *ratios(result))
-        for clients, result in results.items()
-    )
-    print(f"throughput and median latency relative to {REFERENCE}; {'; '.join(parts)}")
-    sys.exit(0 if all(map(is_within_tolerance, results.values())) else 1)
+    """Print the figures, and the two ratios on the last line."""
+    parser = argparse.ArgumentParser(prog="python -m bench.release", description=__doc__)
+    parser.add_argument("clients", type=int, choices=RUNS_BY_CLIENTS, help="operations in flight")
+    clients = parser.parse_args().clients
+    result = measure_load(clients, RUNS_BY_CLIENTS[clients])
+    print(format_results(result), end="\n\n")
+    print("{:,} in flight: {:.2f} and {:.2f}".format(clients, *ratios(result)))
+    sys.exit(0 if is_within_tolerance(result) else 1)
 
 
 if __name__ == "__main__":

@@ -131,7 +131,8 @@ def decode_as(data: bytes, schema: type[T], *, is_trusted: bool = False) -> T:
 def _is_complete(value: object, record: object) -> bool:
     """Return True if the decoded `value` spells out every field of `record`.
 
-    Every action is checked, so this compares MessagePack, which is much faster to write than CBOR.
+    The check compares the two values' MessagePack encodings. It runs for every action, and
+    MessagePack is much faster to write than CBOR.
     """
     try:
         return msgspec.msgpack.encode(value) == msgspec.msgpack.encode(record)

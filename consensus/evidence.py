@@ -146,7 +146,7 @@ def build_false_share(
 
 
 def is_evidence(item: bytes) -> bool:
-    """Return True if a block entry is tagged as evidence. The item is not validated."""
+    """Return True if a block's system item is tagged as evidence. The item is not validated."""
     return item[1:2] == bytes((ITEM_EVIDENCE,))
 
 

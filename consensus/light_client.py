@@ -44,8 +44,9 @@ class FinalHeader(Record, frozen=True):
     """A block header with a proof that it is final.
 
     `path` lists the headers of its descendants in order, and `certificate` finalizes the last of
-    them. `path` is empty if the certificate finalizes the header itself. Of the tail blocks after a
-    seal, it lists only the finalized one, which names the seal.
+    them. `path` is empty if the certificate finalizes the header itself. An epoch's last block (its
+    seal) may be followed by empty tail blocks. Of those, `path` lists only the finalized one,
+    because its header names the seal.
     """
 
     header: HeaderBytes

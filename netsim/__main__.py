@@ -34,11 +34,10 @@ from netsim.runner.sweep import Sweep, local_engine, parse_seeds, run_sweep, sav
 from netsim.runner.sweep_report import format_sweep
 from netsim.scenario.counters import never_reached
 from netsim.scenario.plugin_file import read_plugin
-from netsim.scenario.replay_token import Token, TokenError, parse_token
+from netsim.scenario.replay_token import Token, parse_token
 from netsim.scenario.schema import (
     SEED_MAX,
     Scenario,
-    ScenarioError,
     format_scenario,
     list_builtin_scenarios,
     read_builtin_scenario,
@@ -86,20 +85,22 @@ def _usage_errors(*types: type[Exception]) -> Iterator[None]:
         raise _UsageError(str(error)) from None
 
 
-def _load(name: str, plugins: Sequence[Path]) -> Scenario:
-    with _usage_errors(ScenarioError):
-        return load_scenario(name, plugins)
+class _Commands(BrokenPipeGroup):
+    """Reports an `OperatorError` in any command as a mistake in the command line."""
+
+    def invoke(self, ctx: click.Context) -> object:  # type: ignore[explicit-override]  # typing.override is 3.12
+        with _usage_errors(OperatorError):
+            return super().invoke(ctx)
 
 
 def _load_token(text: str, plugins: Sequence[Path]) -> Token:
     files = [read_plugin(path) for path in plugins]
-    with _usage_errors(TokenError, ScenarioError):
-        token = parse_token(text)
-        token.check_plugins(files)
-        return replace(token, scenario=attach_plugins(token.scenario, files))
+    token = parse_token(text)
+    token.check_plugins(files)
+    return replace(token, scenario=attach_plugins(token.scenario, files))
 
 
-@click.group(cls=BrokenPipeGroup, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
 def cli() -> None:
     """Simulate BitCraps tables under injected faults, and check safety and liveness."""
 
@@ -135,8 +136,7 @@ def show(name: str) -> None:
 
     To edit and run it, save it first: netsim show party > mine.toml
     """
-    with _usage_errors(ScenarioError):
-        click.echo(read_builtin_scenario(name), nl=False)
+    click.echo(read_builtin_scenario(name), nl=False)
 
 
 @cli.command()
@@ -159,7 +159,7 @@ def run(  # noqa: PLR0917  (one parameter per option)
     plugins: Sequence[Path],
 ) -> None:
     """Run SCENARIO, a built-in name or a TOML file, with one seed."""
-    parsed = _load(scenario, plugins)
+    parsed = load_scenario(scenario, plugins)
     if not no_save:
         _prepare_directory(runs, "--runs")
     if seed is None:
@@ -310,7 +310,7 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
 
     One seed in twenty is repeated in a second process to check that runs are deterministic.
     """
-    parsed = _load(scenario, plugins)
+    parsed = load_scenario(scenario, plugins)
     with _usage_errors(ValueError):
         seed_range = parse_seeds(seeds)
     if engine == "dask" and not re.fullmatch(r"(\w+://)?\S+:\d+", scheduler or ""):
@@ -364,10 +364,9 @@ def report(path: Path) -> None:
 
     PATH is a directory that `netsim run` or `netsim sweep` saved, or the JSON result of a sweep.
     """
-    from netsim.runner.report import ReportError, report_on
+    from netsim.runner.report import report_on
 
-    with _usage_errors(ReportError):
-        click.echo(report_on(path))
+    click.echo(report_on(path))
 
 
 @cli.command("shrink")
@@ -425,9 +424,8 @@ def convert_recording(paths: tuple[Path, ...], out: Path) -> None:
     """
     from netsim.scenario.from_recording import scenario_from_recordings
 
-    with _usage_errors(OperatorError, ScenarioError):
-        scenario = scenario_from_recordings(out.stem, find_sources(paths))
-        write_file(out, format_scenario(scenario).encode(), replace=False)
+    scenario = scenario_from_recordings(out.stem, find_sources(paths))
+    write_file(out, format_scenario(scenario).encode(), replace=False)
     operations, faults = len(scenario.operation), len(scenario.fault)
     click.echo(
         f"{out}: {plural(operations, 'operation')} and {plural(faults, 'fault')}; "
@@ -462,7 +460,7 @@ def selftest(names: tuple[str, ...], as_json: bool) -> None:
                 status = "NOT FOUND" if finding.seed is None else f"WRONG RULE at {status}"
             click.echo(f"{bug.name:25} {bug.description:48} {status}")
     alarms = []
-    budgets = {} if names else planted.seed_budgets()
+    budgets = planted.seed_budgets(bugs)
     for scenario, seeds in budgets.items():
         false_alarm = planted.find_false_alarm(scenario, seeds)
         if false_alarm is not None:
@@ -616,9 +614,6 @@ def main() -> None:
         code = cli.main(standalone_mode=False)
     except click.ClickException as error:
         error.show()
-        code = EXIT_USAGE
-    except OperatorError as error:
-        click.echo(f"Error: {error}", err=True)
         code = EXIT_USAGE
     except OSError as error:
         # Some OSErrors carry a file name and a system message; others carry only their own text.

@@ -91,7 +91,10 @@ class DirectoryInUseError(OperatorError):
 
 @contextmanager
 def invalid_input() -> Iterator[None]:
-    """Give the code `INVALID` to the errors of a block that only checks a client's input."""
+    """Set the code of any `OperatorError` raised in a `with` block to `INVALID`.
+
+    Use it around code that only checks a client's input.
+    """
     try:
         yield
     except OperatorError as error:
@@ -109,7 +112,10 @@ def trying_to(action: str) -> Iterator[None]:
 
 
 def unwrap_operator_error(error: BaseException) -> BaseException:
-    """Return the first `OperatorError` in a group that has no other errors, or else `error`."""
+    """Return the first error of an exception group that contains only `OperatorError`s.
+
+    Any other exception or group is returned unchanged.
+    """
     if not isinstance(error, BaseExceptionGroup) or error.split(OperatorError)[1] is not None:
         return error
     return unwrap_operator_error(error.exceptions[0])

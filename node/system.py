@@ -31,13 +31,19 @@ else:
 IS_WINDOWS = sys.platform == "win32"
 IS_LINUX = sys.platform == "linux"
 OWN_PROCESS_GROUP: dict[str, Any] = {"creationflags": 0x200} if IS_WINDOWS else {"process_group": 0}
-"""`Popen` arguments that keep Ctrl-C from a child. 0x200 is CREATE_NEW_PROCESS_GROUP."""
+"""`Popen` arguments that start a child in its own process group, which Ctrl-C does not reach.
+
+0x200 is CREATE_NEW_PROCESS_GROUP.
+"""
 STOP_SIGNAL_NAMES = ("SIGINT", "SIGTERM", "SIGBREAK") if IS_WINDOWS else ("SIGINT", "SIGTERM")
 """The signals that ask a process to stop. Ctrl-Break sends SIGBREAK."""
 PYTHON_COMMAND = "py" if IS_WINDOWS else "python3"
 """What a user types to start Python. On Windows, `python3` may only offer the Microsoft Store."""
 OWN_COMMAND = (sys.executable, "-P", "-m", "node")
-"""Starts this program. Without -P, Python would run a `node.py` in the current directory."""
+"""The command line that starts this program.
+
+Without -P, Python would run a `node.py` in the current directory.
+"""
 BUSY_RETRIES, BUSY_RETRY_SECONDS = 200, 0.01
 """How long Windows may refuse to replace or remove a file because another program has it open.
 Two seconds are enough for a reader or a virus scanner to finish with one of our small files.
@@ -90,9 +96,10 @@ def make_private_directory(path: Path) -> None:
 
 
 def restrict_directory(path: Path) -> None:
-    """Make an existing directory private, and on Windows also the files that inherit its list.
+    """Make an existing directory private.
 
-    A copy loses its permissions if it is made on Windows, or comes from there.
+    On Windows, this also applies to the files that inherit its access control list. A copy of a
+    directory loses its permissions if it is made on Windows, or comes from there.
     """
     if not privacy_problem(path):
         return
@@ -123,9 +130,10 @@ def privacy_problem(path: Path) -> str:
 
 
 def disk_keeps_private(probe: Path, *, by_chmod: bool) -> bool:
-    """Return True if a file that `create_private` has just made is private. FAT has no such files.
+    """Return True if the file system supports private files, which FAT does not.
 
-    With `by_chmod`, the disk must also obey the `chmod` that `privacy_problem` advises.
+    `probe` is a file that `create_private` has just made there. With `by_chmod`, the file system
+    must also obey the `chmod` that `privacy_problem` advises.
     """
     if IS_WINDOWS or not by_chmod:
         return not privacy_problem(probe)
@@ -235,7 +243,10 @@ def _retry_while_busy(operation: Callable[[], object]) -> None:
 
 
 def remove_locked(stream: IO[bytes], path: Path) -> None:
-    """Close and remove a file that this process has locked, but never under a later holder."""
+    """Close and remove a lock file that this process holds.
+
+    The file is never removed after another process has acquired the lock.
+    """
     if IS_WINDOWS:  # An open file cannot be removed, which also protects the next holder's file.
         stream.close()
         with suppress(PermissionError):
@@ -346,7 +357,11 @@ if sys.platform == "win32":
     _JOB_EXTENDED_LIMITS, _JOB_LIMIT_PROCESS_MEMORY = 9, 0x100
     _SECURITY_BYTES_MAX = 1 << 17
     _CANNOT_FLUSH_ERRORS = {1, 5, 32, 50, 87}
-    """Invalid function, access denied, sharing violation, not supported and invalid parameter."""
+    """The Windows error codes with which a directory refuses to be synced. They are ignored.
+
+    They mean invalid function, access denied, sharing violation, not supported and invalid
+    parameter.
+    """
     _TRUSTED_ACCOUNTS = ("SY", "BA", "LA", "OW", "CO", "S-1-3-4")
     """The system, the administrators and the file's owner, in the notation of SDDL."""
 
@@ -383,7 +398,10 @@ if sys.platform == "win32":
         return wintypes.HANDLE(handle)
 
     def _returned_text(function: Callable[..., Any], *before: object, after: int = 0) -> str:
-        """Call a function that allocates a string, with `after` null arguments behind it."""
+        """Call a Windows function that allocates a string, and return that string.
+
+        The arguments are `before`, then the output pointer, then `after` null arguments.
+        """
         text = wintypes.LPWSTR()
         _check(function(*before, ctypes.byref(text), *[None] * after))
         value = text.value or ""

@@ -33,12 +33,23 @@ IDENTIFIER = re.compile(
     r"|[a-z]\w*\.\w+"  # an attribute of a module
 )
 CITATION = re.compile(r"PROTOCOL (\d+(?:\.\d+)?)(?:, (\d+(?:\.\d+)?))?(?:(?: and| to) (\d+))?")
+PYTHON_IN_TEXT = re.compile(
+    r"\b(?:[Pp]ython|\w+\.py|[A-Z]\w+(?:Error|Exception)|__\w+__)\b"
+    r"|\b(?:casefold|unicodedata|ipaddress|msgspec|cbor2|trio|dataclass|tuple|dict)s?\b"
+    r"| (?://|<<|>>|\*\*) |\[-?\d*:-?\d*\]"  # operators and slices
+)
+PYTHON_IN_CODE = re.compile(
+    r"\b(?:None|True|False)\b|\b(?:len|sorted|range|int|str|bytes|hex|repr)\(|\.\w+\("
+    r"|^[A-Z][a-z]+(?:[A-Z][a-z]+)+\b"  # a class
+)
 NODE_SOURCES = sorted(
     path
     for package in ("consensus", "node", "transport")
     for path in (ROOT / package).rglob("*.py")
 )
 SOURCES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+SCRIPTS = sorted(path for package in ("node", "tests") for path in (ROOT / package).rglob("*.js"))
+SPECIFICATION = sorted((ROOT / "docs/protocol").glob("*.md"))
 
 
 def read_text(name: str | Path) -> str:
@@ -257,21 +268,43 @@ def test_data_directory_reference_lists_every_file_that_a_node_writes() -> None:
 
 
 def test_protocol_citations_refer_to_existing_sections_and_rules() -> None:
-    protocol = read_text("docs/protocol.md")
+    protocol = "\n".join(map(read_text, SPECIFICATION))
     sections = section_numbers(protocol)
-    for path in [*SOURCES, *DOCUMENTS, *(ROOT / "docs").glob("*.cddl")]:
+    for path in [*SOURCES, *SCRIPTS, *DOCUMENTS, *(ROOT / "docs").glob("*.cddl")]:
         text = path.read_text(encoding="utf-8")
         for match in CITATION.finditer(text):
             for number in filter(None, match.groups()):
                 assert number in sections, f"{relative_name(path)}: {match.group()}"
         for rule in re.findall(r"PROTOCOL 7 (R\d)", text):
             assert f"**{rule} " in protocol, f"{relative_name(path)}: {rule}"
-    for number in re.findall(r"section (\d+(?:\.\d+)?)", read_prose(ROOT / "docs/protocol.md")):
-        assert number in sections or number in {"4.2.1", "4.2", "2.1"}, number
+    own_citations = re.sub(r"RFC \d+, section", "", protocol)
+    for numbers in re.findall(r"[Ss]ections?((?:(?:,|\s+and|\s+to)?\s+\d[\d.]*)+)", own_citations):
+        assert set(re.findall(r"\d+(?:\.\d+)*", numbers)) <= sections, numbers
+
+
+def test_protocol_index_links_each_section_number_to_its_file() -> None:
+    index = read_text("docs/protocol/README.md")
+    rows = re.findall(r"^\| (\d+) \|.*\]\((.*)#.*\) \|$", index, re.MULTILINE)
+    assert sorted((number, name or "README.md") for number, name in rows) == sorted(
+        {
+            (number.partition(".")[0], path.name)
+            for path in SPECIFICATION
+            for number in section_numbers(read_text(path))
+        }
+    )
+
+
+@pytest.mark.parametrize("path", [*SPECIFICATION, ROOT / "docs/bitcraps.cddl"], ids=relative_name)
+def test_protocol_needs_no_knowledge_of_python(path: Path) -> None:
+    text = read_text(path)
+    code = [*CODE_SPAN.findall(text), *re.findall(r"^    .*", text, re.MULTILINE)]
+    assert PYTHON_IN_TEXT.findall(text) == []
+    assert [line for line in code if PYTHON_IN_CODE.search(line)] == []
 
 
 def test_documented_quorum_sizes_and_fault_limits_match_the_code() -> None:
-    rows = re.findall(r"^\| ([nfq]) \| ([\d |]+) \|$", read_text("docs/protocol.md"), re.MULTILINE)
+    protocol = read_text("docs/protocol/consensus.md")
+    rows = re.findall(r"^\| ([nfq]) \| ([\d |]+) \|$", protocol, re.MULTILINE)
     table = {name: [int(cell) for cell in cells.split("|")] for name, cells in rows}
     assert table["f"] == [faults_tolerated(n) for n in table["n"]]
     assert table["q"] == [quorum(n) for n in table["n"]]
@@ -283,7 +316,7 @@ def test_documented_quorum_sizes_and_fault_limits_match_the_code() -> None:
 
 def test_protocol_lists_every_operation_with_its_wire_tag() -> None:
     rows = re.findall(r"^\| ([\d, ]+) \| ([a-z-]+(?:, [a-z-]+)*) \|.*\| 1\d\.\d \|$",
-                      read_text("docs/protocol.md"), re.MULTILINE)  # fmt: skip
+                      read_text("docs/protocol/dice.md"), re.MULTILINE)  # fmt: skip
     documented = {
         int(number): name
         for numbers, names in rows
@@ -304,8 +337,28 @@ def test_every_receipt_code_has_a_unique_number() -> None:
     assert sum(isinstance(statement, ast.Assign) for statement in codes.body) == len(ReceiptCode)
 
 
+def last_cells(section: str) -> list[str]:
+    """Return the last cell of each table row, except headers, in a section of the testing guide."""
+    text = read_text("docs/testing.md").split(f"\n## {section}\n")[1].partition("\n## ")[0]
+    return re.findall(r"^\|.*\| ([^|]*) \|$(?!\n\|---)", text, re.MULTILINE)
+
+
+def test_each_guarantee_names_existing_tests_or_planted_bugs_with_their_invariant() -> None:
+    rules = {bug.name: bug.rule for bug in BUGS}
+    cells = last_cells("Guarantees and their tests")
+    assert cells
+    for evidence in (part for cell in cells for part in cell.split("; ")):
+        if test := re.fullmatch(r"`([\w/]+\.py)::(test_\w+)`", evidence):
+            assert f"def {test[2]}(" in read_text(f"tests/{test[1]}"), evidence
+        elif " finds " in evidence:
+            invariant, *bugs = CODE_SPAN.findall(evidence)
+            assert {rules.get(bug) for bug in bugs} == {invariant}, evidence
+        else:
+            assert evidence == "the [safety proof](#the-safety-proof)"
+
+
 def test_testing_guide_names_only_existing_tests_and_lists_every_attack_test() -> None:
-    rows = re.findall(r"^\|.*\| ([^|]*) \|$", read_text("docs/testing.md"), re.MULTILINE)
+    rows = last_cells("Known bugs and attacks")
     planted_bugs, documented_tests = set[str](), set[str]()
     for row in rows:
         planted_bugs.update(re.findall(r"plant `([^`]+)`", row))

@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
+import trio
+
 RECORD_BYTES_MAX = 65_535
 """Maximum size of a carrier frame, which holds one Noise message (Noise spec, section 3)."""
 HOST_CHARS_MAX = 64
@@ -91,16 +93,8 @@ class PathInfo(NamedTuple):
     starts_over_bluetooth: bool = False
 
 
-class Carrier(Protocol):
-    """Ordered, unencrypted channel for frames of up to `RECORD_BYTES_MAX` bytes."""
-
-    bytes_received: int
-    """The bytes received so far, including those of an incomplete frame."""
-
-    @property
-    def remote(self) -> str:
-        """The peer's address, for log lines."""
-        ...
+class MonitoredPath(Protocol):
+    """A connection that reports on its network path. By default it cannot detect a lost peer."""
 
     @property
     def path(self) -> PathInfo:
@@ -109,21 +103,27 @@ class Carrier(Protocol):
 
     @property
     def idle_seconds(self) -> float:
-        """Seconds since the last packet from the peer, or 0 if the carrier does not track this."""
-        ...
+        """Seconds since the last packet from the peer, or 0 if that is not tracked."""
+        return 0.0
 
     async def wait_unresponsive(self) -> None:
-        """Wait until the peer stops responding.
-
-        Never returns if the carrier cannot detect an unresponsive peer.
-        """
-        ...
+        """Wait until the peer stops responding, or forever if that cannot be detected."""
+        await trio.sleep_forever()
 
     def send_probe(self) -> None:
-        """Probe the peer immediately, as a last check before it is declared unreachable.
+        """Probe the peer now if that is possible, as a last check before it counts as lost."""
+        return
 
-        Does nothing if the carrier cannot detect an unresponsive peer.
-        """
+
+class Carrier(MonitoredPath, Protocol):
+    """Ordered, unencrypted channel for frames of up to `RECORD_BYTES_MAX` bytes."""
+
+    bytes_received: int
+    """The bytes received so far, including those of an incomplete frame."""
+
+    @property
+    def remote(self) -> str:
+        """The peer's address, for log lines."""
         ...
 
     async def send_frames(self, frames: Sequence[bytes]) -> None:
@@ -241,7 +241,7 @@ def parse_address(text: str) -> Address:
         ValueError: `text` has neither form. The message quotes its first 80 characters.
     """
     host, colon, port = text.rpartition(":")
-    if not colon or not (port.isascii() and port.isdigit() and int(port[:9]) <= 65_535):
+    if not (colon and port.isascii() and port.isdigit() and len(port) <= 5 and int(port) < 65_536):
         raise ValueError(f"{text[:80]!r} is not host:port with a port of 0 to 65535")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]

@@ -42,7 +42,9 @@ NEXT_ADDRESS_SECONDS = 0.5
 """Delay before a peer's next address is dialed too. It is enough for a handshake on a LAN."""
 UNVERIFIED_TIMEOUT_SECONDS = 3
 UNVERIFIED_HELLOS = 2
-"""Limits for dialing an unverified address, which then receives at most 3 HELLOs and 3 TCP SYNs."""
+"""Limits for dialing an address at which the peer has never answered. That address then receives at
+most 3 UDP HELLOs and 3 TCP SYNs.
+"""
 HEAD_START_SECONDS = 0.25
 """Delay before a dial also tries TCP. The first transport to connect is used."""
 UDP_GRACE_SECONDS = 1
@@ -69,7 +71,9 @@ The limit allows all nodes of a table to dial from one machine at the same time.
 BLUETOOTH_NETWORK = "bluetooth"
 """Pseudo source network under which all incoming Bluetooth connections are counted."""
 BROKER_NETWORK = "broker"
-"""Pseudo source network of all non-members that call through a broker. Each member has its own."""
+"""Pseudo source network under which handshakes through a broker are counted. All non-members share
+it, and each member gets a separate one.
+"""
 
 
 async def dial(
@@ -432,7 +436,8 @@ class LinkListener:
 
     async def _handshake(self, carrier: StreamCarrier, host: str) -> Link | None:
         """Run the responder's handshake. Return None if a newer connection evicted this one."""
-        network = host if host in self._member_hosts.values() else network_prefix(host)
+        is_pseudo = host.startswith((BLUETOOTH_NETWORK, BROKER_NETWORK))
+        network = host if is_pseudo or host in self._member_hosts.values() else network_prefix(host)
         self._evict_half_open(network)
         with trio.CancelScope() as scope:
             self._half_open[carrier] = _HalfOpen(carrier, network, scope)
@@ -498,8 +503,6 @@ class LinkListener:
 
 def network_prefix(host: str) -> str:
     """Return the /24 or /64 prefix of `host`, since one attacker may control a whole prefix."""
-    if host.startswith((BLUETOOTH_NETWORK, BROKER_NETWORK)):
-        return host
     address = ipaddress.ip_address(host.partition("%")[0])
     return str(
         ipaddress.ip_network(f"{address}/{24 if address.version == 4 else 64}", strict=False)

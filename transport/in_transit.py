@@ -11,7 +11,9 @@ from collections.abc import Sequence
 from transport.framing import LENGTH_PREFIX_BYTES
 
 SENT_BYTES_MAX = 2 << 20
-"""Limit on the sent frames that are remembered. A peer that acknowledges nothing gets repeats."""
+"""Maximum total size of the sent, unacknowledged frames that are tracked. Beyond it, the oldest are
+forgotten, so duplicates of them are no longer suppressed.
+"""
 FRAME_COST_BYTES = 128
 """Overhead counted for each remembered frame."""
 
@@ -37,7 +39,11 @@ class InTransit:
         self._frames.add(frame)
 
     def on_sent(self, frames: Sequence[bytes], records_before: int, record_bytes: int) -> None:
-        """Note where each frame ends, when `frames` are split into records of `record_bytes`."""
+        """Record which encrypted record completes each of `frames`, which are being sent.
+
+        The link has sent `records_before` records so far, and splits the frames into further
+        records of `record_bytes` each.
+        """
         end = 0
         for frame in frames:
             end += LENGTH_PREFIX_BYTES + len(frame)
@@ -48,7 +54,7 @@ class InTransit:
             self._forget_oldest()
 
     def on_acknowledged(self, records: int) -> None:
-        """Forget the frames that ended within the first `records` records."""
+        """Forget the sent frames that lie wholly in the link's first `records` Noise messages."""
         while self._sent and self._sent[0][0] <= records:
             self._forget_oldest()
 

@@ -50,13 +50,16 @@ A peer that was only busy reconnects immediately.
 WRITE_TIMEOUT_SECONDS = 45
 """A link closes when writing one record blocks for this long, because the peer is not reading.
 
-The deadline of a frame thus grows with its size, and a link needs only 365 bytes per second.
+The limit applies to each record of up to 16 KiB, and not to a whole frame. A frame of any size
+therefore gets through a link that carries 365 bytes per second.
 """
 TIMEOUT_POLL_SECONDS = 1
 """Interval between checks of the idle and write timeouts, which may fire this much late."""
 REKEY_RECORDS = 1 << 20
 COUNT_BYTES = 4
-"""Each record starts with the number of records that its sender has received, in this size."""
+"""Size of the acknowledgment at the start of each record, which is the number of records that its
+sender has received.
+"""
 _COUNT_MODULUS = 1 << 8 * COUNT_BYTES
 NO_CHAIN = bytes(32)
 """The chain id in the handshake of a link that belongs to no table, such as a link to a lobby."""
@@ -81,7 +84,9 @@ class Credentials:
     version: tuple[int, ...]
     """The node's software version as four 16-bit numbers. The link only passes it to the peer."""
     chain_id: bytes = NO_CHAIN
-    """The 32-byte id of the table that the node runs or wants to join. It is passed on likewise."""
+    """The 32-byte id of the table that the node runs or wants to join. The link sends it to the
+    peer in the handshake, and does not interpret it.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,7 +233,10 @@ class _IdleTimer:
         self._count, self._since = count, trio.current_time()
 
     def seconds(self, count: int, now: float) -> float:
-        """Return the idle time. It may be too low by up to the interval between two calls."""
+        """Return the seconds since the counter, whose value is now `count`, last changed.
+
+        The result may be too low by up to the interval between two calls.
+        """
         if self._count != count:
             self._count, self._since = count, now
         return now - self._since
@@ -261,9 +269,13 @@ class Link:
         self.peer_version = peer_version
         """The software version that the peer stated in the handshake."""
         self.peer_static = peer_static
-        """The peer's Noise static key. It tells apart the programs that have one identity key."""
+        """The peer's Noise static key. It is new at each start of a program, so it distinguishes
+        two programs that use the same identity key.
+        """
         self.started_at = started_at
-        """When the handshake began, on trio's clock. The peer signed it after that time."""
+        """When the handshake began, on trio's clock. The peer's handshake signature proves that the
+        peer was running at some time after this.
+        """
         self.has_received = False
         """True once a frame other than a ping has been received."""
         self.in_transit = InTransit()
@@ -444,7 +456,7 @@ class Link:
                 self._pings += 1
 
     def _on_acknowledgement(self, count: int) -> None:
-        """Expand the low 32 bits of the number of records that the peer has received."""
+        """Process the peer's acknowledgment that it has received `count` records, modulo 2**32."""
         sent = self._sending.nonce
         self.in_transit.on_acknowledged(sent - (sent - count) % _COUNT_MODULUS)
 
@@ -470,7 +482,10 @@ class Link:
                 self._writing_since = None
 
     def _encrypt_records(self, frames: Sequence[bytes]) -> Iterator[bytes]:
-        """Yield the records that carry `frames`, each with the acknowledgement of that moment."""
+        """Yield the encrypted records that carry `frames`.
+
+        Each record also acknowledges the records that have been received when it is encrypted.
+        """
         self.in_transit.on_sent(frames, self._sending.nonce, RECORD_DATA_BYTES_MAX)
         stream = join_frames(frames)
         self._counters.writes += 1

@@ -139,7 +139,7 @@ class Handshake:
 
     @property
     def is_reflected(self) -> bool:
-        """True if the peer has sent this party's own static key."""
+        """True if the peer's static key equals this party's own, as when a node reaches itself."""
         return self._remote_static == self._static.public_key()
 
     @property
@@ -151,7 +151,7 @@ class Handshake:
     def split(self) -> tuple[CipherState, CipherState]:
         """Return the sending and receiving cipher states of the completed handshake."""
         assert self._step == 3, f"handshake is incomplete after {self._step} of 3 messages"
-        first, second = (CipherState(key) for key in _hkdf(self._chaining_key, b""))
+        first, second = (CipherState(key) for key in hkdf(self._chaining_key, b"")[:2])
         return (first, second) if self._initiator else (second, first)
 
     def _mix_hash(self, data: bytes) -> None:
@@ -163,7 +163,7 @@ class Handshake:
             shared_secret = local.exchange(remote)
         except ValueError:
             raise NoiseError("peer's public key has small order") from None
-        self._chaining_key, key = _hkdf(self._chaining_key, shared_secret)
+        self._chaining_key, key, _ = hkdf(self._chaining_key, shared_secret)
         self._cipher = CipherState(key)
 
     def _encrypt(self, plaintext: bytes) -> bytes:
@@ -187,7 +187,9 @@ def _parse_public_key(data: bytes) -> X25519PublicKey:
     return X25519PublicKey.from_public_bytes(data)
 
 
-def _hkdf(chaining_key: bytes, key_material: bytes) -> tuple[bytes, bytes]:
+def hkdf(chaining_key: bytes, key_material: bytes) -> tuple[bytes, bytes, bytes]:
+    """Return the three outputs of HKDF (Noise spec, section 4.3). Most steps use two."""
     secret = hmac.digest(chaining_key, key_material, "sha256")
     first = hmac.digest(secret, b"\x01", "sha256")
-    return first, hmac.digest(secret, first + b"\x02", "sha256")
+    second = hmac.digest(secret, first + b"\x02", "sha256")
+    return first, second, hmac.digest(secret, second + b"\x03", "sha256")

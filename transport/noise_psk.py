@@ -6,14 +6,13 @@ a payload may be computed from the handshake hash, so that it can contain a sign
 """
 
 import hashlib
-import hmac
 from collections.abc import Callable
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from transport.noise import KEY_BYTES, NoiseError
+from transport.noise import KEY_BYTES, NoiseError, hkdf
 
 PROTOCOL = b"Noise_NNpsk0_25519_AESGCM_SHA256"
 _NONCE_BYTES = 12
@@ -39,14 +38,14 @@ class AesCipher:
 
 
 class PskResponder:
-    """One handshake. Call `read`, then `write`, then `split`."""
+    """The responder's state in one Noise NNpsk0 handshake. Call `read`, `write`, then `split`."""
 
     def __init__(self, psk: bytes, prologue: bytes) -> None:
         """Start a handshake with the 32-byte pre-shared key."""
         self._chaining_key = self.hash = PROTOCOL  # Exactly 32 bytes, so it is not hashed.
         self._remote_ephemeral = b""
         self._mix_hash(prologue)
-        self._chaining_key, extra_hash, _ = _hkdf(self._chaining_key, psk)
+        self._chaining_key, extra_hash, _ = hkdf(self._chaining_key, psk)
         self._mix_hash(extra_hash)
 
     def read(self, message: bytes) -> tuple[bytes, bytes]:
@@ -88,19 +87,12 @@ class PskResponder:
 
     def split(self) -> tuple[AesCipher, AesCipher]:
         """Return the ciphers for sending and for receiving."""
-        receiving, sending, _ = _hkdf(self._chaining_key, b"")
+        receiving, sending, _ = hkdf(self._chaining_key, b"")
         return AesCipher(sending), AesCipher(receiving)
 
     def _mix_hash(self, data: bytes) -> None:
         self.hash = hashlib.sha256(self.hash + data).digest()
 
     def _mix_key(self, key_material: bytes) -> AesCipher:
-        self._chaining_key, key, _ = _hkdf(self._chaining_key, key_material)
+        self._chaining_key, key, _ = hkdf(self._chaining_key, key_material)
         return AesCipher(key)
-
-
-def _hkdf(chaining_key: bytes, key_material: bytes) -> tuple[bytes, bytes, bytes]:
-    secret = hmac.digest(chaining_key, key_material, "sha256")
-    first = hmac.digest(secret, b"\x01", "sha256")
-    second = hmac.digest(secret, first + b"\x02", "sha256")
-    return first, second, hmac.digest(secret, second + b"\x03", "sha256")

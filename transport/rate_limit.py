@@ -8,7 +8,8 @@ _MILLI = 1_000
 class TokenBucket:
     """Rate limiter that refills at `per_second` tokens per second and holds up to `burst`.
 
-    `take` refuses a caller that is over the limit, and `pace` delays it. A bucket uses only one.
+    `take` refuses a caller that is over the limit, and `pace` delays it. Use only one of the two
+    methods on any one bucket.
     """
 
     __slots__ = ("_burst", "_level", "_per_second", "_updated_ms")
@@ -35,9 +36,9 @@ class TokenBucket:
         return 0
 
     async def pace(self, count: float = 1) -> None:
-        """Take any number of tokens, and sleep until they are refilled if the bucket lacked them.
+        """Take `count` tokens, and sleep for as long as the bucket needs to refill any shortfall.
 
-        Otherwise, this does not yield to other tasks.
+        `count` may exceed `burst`. If there are enough tokens, this does not yield to other tasks.
         """
         self._refill(round(trio.current_time() * 1_000))
         self._level -= round(count * _MILLI)

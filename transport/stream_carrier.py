@@ -9,7 +9,7 @@ from typing import Protocol
 
 import trio
 
-from transport.base import RECORD_BYTES_MAX, LinkClosed, LinkFault, PathInfo
+from transport.base import RECORD_BYTES_MAX, LinkClosed, LinkFault, MonitoredPath, PathInfo
 from transport.features import HAS_EPOLL, TCP_INFO
 from transport.framing import FrameReader, join_frames
 from transport.wakeup import Wakeup
@@ -30,29 +30,11 @@ TCP_POLL_SECONDS = 0.2
 """Minimum TCP retransmission timeout, so polling `tcp_info` more often gains nothing."""
 
 
-class UserspaceStream(Protocol):
+class UserspaceStream(MonitoredPath, Protocol):
     """Byte stream implemented in this package (UDP or Bluetooth) and not by the kernel.
 
     Unlike a trio stream, it reports its path quality and can send without blocking.
     """
-
-    @property
-    def path(self) -> PathInfo:
-        """The transport name, round-trip time and loss rate of this stream."""
-        ...
-
-    @property
-    def idle_seconds(self) -> float:
-        """Seconds since the last packet from the peer, or 0 if the stream does not track this."""
-        ...
-
-    async def wait_unresponsive(self) -> None:
-        """Wait until the peer stops responding, or forever if the stream cannot detect this."""
-        ...
-
-    def send_probe(self) -> None:
-        """Probe the peer immediately to check that it is still reachable."""
-        ...
 
     async def receive_some(self) -> bytes:
         """Wait for data and return it, or return empty bytes at the end of the stream."""

@@ -13,7 +13,8 @@ from typing import Any
 import trio
 
 TIMER_POSTPONE_SECONDS = 0.02
-"""An unneeded timer is postponed only if it would fire within this time.
+"""If the shared timer is set earlier than the current deadline, it is rescheduled only if it would
+fire within this time.
 
 A timer further in the future is left alone, because a later `wait` call may still need it.
 """

@@ -98,7 +98,7 @@ class Opening(Record, frozen=True):
 
 
 class Settle(Record, frozen=True):
-    """The block item that settles a roll: one opening per secret, in the roll's order."""
+    """The system item that settles a roll, with a proof of each of the roll's secrets in order."""
 
     kind: Annotated[int, msgspec.Meta(ge=SETTLE_KIND, le=SETTLE_KIND)]
     roll: Uint
@@ -212,14 +212,14 @@ class BeaconContext:
     also forge a certificate.
     """
     published_max: int = field(init=False)
-    """Maximum number of holders whose shares may be published. Together with f Byzantine holders,
-    they are still one share short of t.
+    """Maximum number of validators whose shares a deal certificate may publish. Those shares and
+    the shares of f Byzantine validators are together still one short of t.
     """
     _certificates: dict[Digest, VerifiedDealCertificate | str] = field(init=False, repr=False)
     _secrets: dict[tuple[bytes, int], KnownSecret] = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
-        """Derive the reconstruction threshold and the limit on holders with published shares."""
+        """Derive how many shares reconstruct a secret, and how many of them may be published."""
         object.__setattr__(self, "t", self.validators.q)
         object.__setattr__(self, "published_max", self.validators.q - self.validators.f - 1)
         object.__setattr__(self, "_certificates", {})
@@ -410,5 +410,5 @@ def recover_root(
 
 
 def encode_settle(roll: int, openings: Sequence[Opening]) -> bytes:
-    """Return the encoded block entry that settles `roll` by proving its secrets."""
+    """Return the encoded system item that settles `roll` by proving its secrets."""
     return encode(Settle(SETTLE_KIND, roll, tuple(openings)))

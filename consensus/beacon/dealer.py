@@ -30,12 +30,15 @@ REFILL_SECRETS = BATCH // 2
 next one is certified.
 """
 QUIET_ROLLS = 2
-"""Until this many rolls of an epoch are settled, a dealer deals only if it has no secret left.
+"""Until this many rolls of an epoch are settled, a dealer starts a new batch only if it has no
+secret left.
 
-A full dealing would delay the first roll, also at a node that settles it later than the others.
+Sending a full batch would delay the first roll. Waiting for a second roll also protects nodes that
+settle the first one later than this node does.
 """
 PUBLISH_SECRETS = FIRST_BATCH // 2
-"""A dealer publishes the shares of missing holders only when at most this many secrets remain.
+"""A dealer publishes the shares of holders that have not acknowledged them only when it has at most
+this many unused secrets left.
 
 Until then a slow or absent holder can still acknowledge them. Published shares make a certificate
 many times larger, and a smaller coalition can reconstruct their secrets.
@@ -67,10 +70,10 @@ class Backoff:
         self._interval_ms = min(self._interval_ms * 8 // 5 + 1, RETRY_MS_MAX)
 
     def restart(self, now: Now, delta_ms: int) -> None:
-        """Return to the first interval, because a new link may have ended an outage.
+        """Reset the retransmission backoff, because a new link may have ended an outage.
 
-        The next retransmission is never delayed. Nor is it moved to less than one interval from
-        now, so a peer that keeps reconnecting cannot raise the rate beyond the initial one.
+        The next retransmission moves to one initial interval from now, unless it is due earlier. A
+        peer that keeps reconnecting therefore cannot raise the rate beyond the initial one.
         """
         self._interval_ms = RETRY_DELTAS * delta_ms
         self.due_ms = min(self.due_ms, now.mono_ms + self._interval_ms)
@@ -124,8 +127,9 @@ class Dealer:
     def on_finalized(self, state: BeaconState, now: Now, delta_ms: int, *, needed: bool) -> None:
         """Handle a finalized state: drop a certified batch of secrets, and deal the next if due.
 
-        A new dealing is due if `needed` is True and either few secrets remain or a remaining batch
-        has published shares. At the start of an epoch, see `QUIET_ROLLS`.
+        A new batch is due if `needed` is True, and either few of this dealer's secrets remain or
+        some shares of them have been made public. During the first `QUIET_ROLLS` rolls of an epoch,
+        it is due only if no secret remains.
         """
         batch = state.next_batch(self._me)
         if self._pending is not None and self._pending.dealing.header.batch < batch:
@@ -241,16 +245,19 @@ class Dealer:
                 sends.append(Send(holder, frame(FrameType.DEAL, message)))
 
     def recreate(self, state: BeaconState) -> list[tuple[OwnDealing, bytes]]:
-        """Return this node's dealings in `state` with their signed headers, deriving each once.
+        """Derive this node's certified dealings in `state` again from its key.
 
-        Even a node that must not deal may do this, because it publishes no shares (PROTOCOL 11.2).
+        Return each dealing with its signed header. The results are cached.
+
+        This is safe even for a node that must not deal after losing data, because it publishes no
+        shares (PROTOCOL 11.2).
         """
         batches = [dealing.batch for dealing in state.dealings(self._me)]
         self._dealt = {batch: self._dealt.get(batch) or self._deal(batch) for batch in batches}
         return list(self._dealt.values())
 
     def resend(self, state: BeaconState, holder: ValidatorIndex, sends: list[Effect]) -> None:
-        """Send a holder that has lost its shares those of this node's dealings in `state`."""
+        """Send `holder` its shares of all this node's dealings in `state` again."""
         for dealing, envelope in self.recreate(state):
             if message := dealing.encrypt_for(holder, self._box_keys[holder], envelope):
                 sends.append(Send(holder, frame(FrameType.DEAL, message)))

@@ -60,19 +60,23 @@ from consensus.vss.keys import DiceKey
 from consensus.vss.reveal import RevealPayload
 
 REVEAL_REQUEST_DELTAS = 8
-"""Delay, in Δ̂, between finalizing a close and requesting missing reveals. Peers may finalize the
-block later than this node.
+"""Delay between finalizing the block that closes betting and requesting missing shares, in
+multiples of the delay estimate Δ̂. Peers may finalize the block later than this node.
 """
 EARLY_ROLLS_MAX = 8
-"""Number of upcoming rolls for which reveals are buffered until their close is final locally."""
+"""Number of upcoming rolls for which early reveals are buffered. A reveal is early if this node has
+not yet finalized the block that closes betting for its roll.
+"""
 ITEMS_BYTES_MAX = 384 << 10
 """Maximum size of the beacon's items in one block. The largest single item, with 128 validators,
 has 256 KiB.
 """
 CERTIFICATES_BYTES = 16 << 10
-"""Room for deal certificates in a block, unless one from each dealer needs more for its signatures.
+"""Space for deal certificates in one block. A large validator set gets more, so that the signatures
+of one certificate from each dealer always fit.
 
-Published shares thus go into several blocks, each of which a slow link can carry within one view.
+Certificates that publish shares are large. The limit spreads them over several blocks, each of
+which a slow link can carry within one view.
 """
 
 
@@ -84,7 +88,11 @@ class _Held:
 
 @dataclass(frozen=True, slots=True)
 class RollWaiting:
-    """A roll that was closed at `height` and awaits shares, and the holders that gave theirs."""
+    """Status of a roll whose secrets this node cannot reconstruct yet.
+
+    `height` is that of the block that closed betting. `holders` are the validators that have
+    revealed all their shares.
+    """
 
     roll: int
     height: int
@@ -174,7 +182,10 @@ class Beacon:
         return self._held.get(key)
 
     def _verification_args(self, header: DealHeader) -> tuple[bytes, DealHeader, int, int]:
-        """Return the arguments with which `DiceKey` verifies this node's shares of a batch."""
+        """Return the chain id, `header`, this validator's index and the number of validators.
+
+        `DiceKey` needs these to verify this node's shares of the batch that `header` describes.
+        """
         context = self._context
         return context.chain_id, header, self._me, context.validators.n
 
@@ -304,13 +315,14 @@ class Beacon:
         return None if in_progress is None else in_progress.roll.seed()
 
     def known_shares(self) -> tuple[KnownShares, ...]:
-        """Return what this node knows of each roll whose close is final and that is not settled."""
+        """Return the shares that this node has of each unsettled roll in the final state."""
         return tuple(in_progress.roll.known_shares() for in_progress in self._rolls.values())
 
     def items(self, state: BeaconState) -> tuple[bytes, ...]:
         """Return the deal certificates, then the roll settlements, for a block on `state`.
 
-        A roll that was closed in the block of `state` is included if that block is final locally.
+        If the block that produced `state` closed betting for a roll, that roll's settlement is
+        included only if this node has finalized the block.
         """
         if not (state.pending or self._certificates):
             return ()
@@ -412,7 +424,11 @@ class Beacon:
         return sender == header.dealer
 
     def _record_deal(self, deal: bytes) -> bool:
-        """Record a batch of secrets' verified header. Return True if an earlier one conflicts."""
+        """Record a dealer's verified header for a batch of secrets. Return True on a conflict.
+
+        A conflict means that the dealer signed two different headers for one batch. The two are
+        stored as evidence.
+        """
         signed = parse_envelope(deal)
         header = decode_as(signed.payload, DealHeader)
         key = (header.dealer, header.batch)
@@ -568,7 +584,7 @@ class Beacon:
     # Stored dealings.
 
     def _store_own_shares(self, now: Now) -> None:
-        """Store and acknowledge this node's shares of the secrets that it deals itself, once."""
+        """Store and acknowledge this node's own shares of its current batch, if not yet done."""
         current = self._dealer.current
         if current is None or not self._dealer.needs_ack(self._me):
             return
@@ -669,7 +685,7 @@ class Beacon:
                 self._effects.append(Send(holder, request))
 
     def _resend_lost_shares(self, roll: RollReconstruction, holder: ValidatorIndex) -> None:
-        """Deal to a holder again if its reveal lacks its share of this node's secret."""
+        """Resend the shares that this node dealt to `holder`, if it revealed a roll without one."""
         if self._state is not None and roll.lacks_share(holder, self._me):
             self._dealer.resend(self._state, holder, self._effects)
 

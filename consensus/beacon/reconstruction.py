@@ -40,7 +40,10 @@ Path = tuple[bytes, ...]
 
 
 class ProvenShare(Record, frozen=True):
-    """A holder's share of a roll's `secret`-th secret, with its concatenated Merkle path."""
+    """One validator's share of a secret, with the share's Merkle path as concatenated hashes.
+
+    `secret` is the position of that secret in the roll's list of secrets.
+    """
 
     secret: Uint
     holder: Holder
@@ -143,7 +146,9 @@ class _Secret:
     def needs_paths(self) -> bool:
         """True if reconstruction may need shares that have Merkle paths.
 
-        A holder that gets lost shares back can add them only in that form.
+        That is so if a share was false, the secret's Merkle root is unknown, or a holder revealed
+        an empty share. The last case matters because only a holder's first reveal without paths
+        counts. If the holder recovers the share later, it must send the share with a path.
         """
         is_in_doubt = self.has_invalid_share or self.root is None or bool(self.lacking)
         return self.opening is None and is_in_doubt
@@ -201,7 +206,11 @@ class _Secret:
 
 @dataclass(frozen=True, slots=True)
 class InvalidReveal:
-    """A reveal with a false share at `position`, and the proof of the leaf that was dealt."""
+    """Evidence that a holder revealed a false secret share at `position`.
+
+    `leaf` is the hash of the share that it was really dealt, and `path` is that leaf's Merkle
+    proof.
+    """
 
     holder: int
     reveal: Envelope
@@ -211,7 +220,10 @@ class InvalidReveal:
 
 
 class RollReconstruction:
-    """Collects shares for a roll whose close is final, until every secret is reconstructed."""
+    """Collects the revealed shares of one roll until all of its secrets are reconstructed.
+
+    The block that closed betting for the roll must be final.
+    """
 
     def __init__(
         self,
@@ -231,7 +243,9 @@ class RollReconstruction:
         self.revealed: dict[int, None] = {}
         """The holders whose reveal has been received."""
         self.revealed_with_paths: dict[int, None] = {}
-        """The holders whose reveal with Merkle paths was complete or false, and so is final."""
+        """The holders that need not be asked again for shares with Merkle paths, because they have
+        sent all of them or a false one.
+        """
         self._unchecked_reveals: dict[tuple[int, bool], tuple[RevealPayload, Envelope]] = {}
         self.secrets = tuple(
             SecretId(position.dealer, position.batch, position.index, dealing.root)
@@ -266,11 +280,14 @@ class RollReconstruction:
 
     @property
     def needs_paths(self) -> bool:
-        """True if some secret may need shares with Merkle paths."""
+        """True if some secret of the roll may need shares that are proven by Merkle paths."""
         return any(secret.needs_paths for secret in self._secrets)
 
     def lacks_share(self, holder: int, dealer: int | None = None) -> bool:
-        """Return True if `holder` revealed an empty, unpublished share of `dealer`, or of any."""
+        """Return True if `holder` revealed an empty share, and that share is not otherwise known.
+
+        If `dealer` is given, only the share of that dealer's secret is considered.
+        """
         secrets = (each for each in self._secrets if dealer in {None, each.position.dealer})
         return any(holder in secret.lacking for secret in secrets)
 
@@ -376,7 +393,7 @@ class RollReconstruction:
         return None if isinstance(settled, str) else settled.seed
 
     def known_shares(self) -> KnownShares:
-        """Return all that this node knows of the roll. Signatures of reveals are not verified."""
+        """Return the shares collected for this roll. The reveals' signatures are not verified."""
         if self.item is not None:
             return KnownShares(self.roll.close_hash, self.item, (), ())
         proven = tuple(

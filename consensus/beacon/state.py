@@ -28,21 +28,21 @@ from consensus.vss.dealing import BATCH
 UNUSED_BATCHES_MAX = 2
 """Maximum number of a dealer's batches that have unused secrets: one in use and one in reserve."""
 PENDING_ROLLS_MAX = 64
-"""Maximum number of closed rolls that await their settle item.
+"""Maximum number of rolls for which betting has closed, but which no block has settled.
 
-A block closes at most one roll, and the settle normally follows within a few blocks. At the limit,
-no further roll closes until shares arrive.
+A block closes at most one roll, and the settlement normally follows within a few blocks. At the
+limit, no further roll closes until shares arrive.
 """
 EVERY_DEALER_MAX = 31
 """With up to this many validators, every usable dealer contributes a secret to every roll.
 
-Each honest dealer is then protected by its own secret. Larger sets rotate through t dealers,
-because a roll would otherwise cost n * n shares.
+An honest dealer then knows that nobody can predict a roll without its own secret. Larger sets
+rotate through t dealers, because a roll would otherwise cost n * n shares.
 """
 
 
 class PendingRoll(Record, frozen=True):
-    """A closed roll that awaits its settle item.
+    """A roll for which betting has closed, and which no block has settled yet.
 
     `close_hash` is the hash of the block that closed it. It is empty until the next block.
     """
@@ -75,7 +75,7 @@ class _DealerLeaf(Record, frozen=True):
 
 
 class _DealingCursor(Record, frozen=True):
-    """A dealing as stored in the rolls leaf: its root and the index of its next unused secret."""
+    """A dealing's batch number and root, and the index of its next unused secret."""
 
     batch: Uint
     root: Bytes32
@@ -95,7 +95,11 @@ class RollsLeaf(Record, frozen=True):
     def open_newest(
         self, context: BeaconContext, close_hash: bytes, settle: Settle
     ) -> "SettledRoll | str":
-        """Verify the settlement of the roll closed in this leaf's block, or return an error."""
+        """Verify the settlement of the newest pending roll. Return its result or an error message.
+
+        Call this on the beacon state just after the block that closed betting for that roll.
+        `close_hash` must be that block's hash.
+        """
         roll = self.pending[-1] if self.pending else None
         if roll is None or roll.close_hash or roll.roll != settle.roll:
             return f"roll {settle.roll} was not closed in that block"
@@ -129,7 +133,10 @@ class SettledRoll:
 
 @dataclass(frozen=True, slots=True)
 class DealerInventory:
-    """A dealer's unused batches and secrets, and whether any such batch has published shares."""
+    """The numbers of a dealer's unused batches and secrets.
+
+    `published` is True if some holder's shares of one of those batches have been made public.
+    """
 
     batches: int
     secrets: int
@@ -160,7 +167,7 @@ class BeaconState:
     def __init__(
         self, context: BeaconContext, slots: tuple[_DealerState, ...], rolls: RollsLeaf
     ) -> None:
-        """Do not call this directly; use `genesis`, `from_leaves` or `fork`."""
+        """Build a state from its parts. Callers use `genesis`, `from_leaves` or `fork` instead."""
         self._context = context
         self._slots = slots
         self._cursors = tuple(
@@ -168,7 +175,7 @@ class BeaconState:
         )
         self._next_roll = rolls.next_roll
         self.pending: tuple[PendingRoll, ...] = rolls.pending
-        """The rolls that are closed but not settled, oldest first."""
+        """The rolls for which betting has closed but which are not settled yet, oldest first."""
         self._tree: MerkleTree | None = None
         self._root = EMPTY_ROOT
         self._stale: tuple[int, ...] = ()

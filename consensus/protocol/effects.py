@@ -36,8 +36,8 @@ class VoteLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class FloorLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Journal record of a signing floor: this node must not vote in views up to `view`.
 
-    It may have voted in those views and lost the records. View 0 records that the floor is
-    unknown, until a record with a higher view replaces it.
+    The node may have voted in those views and lost the records. A `view` of 0 means that the floor
+    is unknown, until a record with a higher view replaces it.
     """
 
     epoch: int
@@ -87,9 +87,10 @@ class SharesLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class DealCertificateLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Journal record of this node's deal certificate, if the certificate publishes shares.
+    """Journal record of the certificate for a batch of secrets that this node has dealt.
 
-    The node never sends a different certificate for the same dealing.
+    It is written only if the certificate makes some holders' shares public. The node never sends a
+    different certificate for the same batch, because that could disclose more shares.
     """
 
     epoch: int

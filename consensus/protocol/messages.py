@@ -42,7 +42,8 @@ MESSAGE_BYTES_MAX = 1 << 20
 BODY_BYTES_MAX = 512 << 10
 """Maximum total size of the system items and actions in one block.
 
-The justification does not count. If it did, a busy table could not recover from a long outage.
+The certificates of the parent and of skipped views do not count. If they did, a busy table could
+not recover from a long outage.
 """
 SKIPS_MAX = 32
 """Maximum number of nullifications in one block. With 128 validators, they take 264 KiB.
@@ -146,7 +147,7 @@ class Header(Record, frozen=True):
 class Body(Record, frozen=True):
     """A block body: justification (PROTOCOL 7 R1), system items and signed actions.
 
-    `parent_cert` is empty if the parent is the first block of the epoch. `skips` holds one
+    `parent_cert` is empty in the first block of an epoch. `skips` holds one
     nullification for each view between the parent's view and this block's, lowest first, or for the
     last `SKIPS_MAX` of them. Items are encoded records, stored as received.
     """
@@ -185,7 +186,9 @@ class Draft(Record, frozen=True):
 
 
 ASK_WITH_VOTES = 2
-"""The `ask` of a node that also needs its own recent votes, to check its journal (PROTOCOL 9.2)."""
+"""Value of `Status.ask` that requests the sender's own recent votes along with the response. The
+sender uses them to check that its journal is complete (PROTOCOL 9.2).
+"""
 
 
 class Status(Record, frozen=True):
@@ -292,7 +295,8 @@ class Anchor(Record, frozen=True):
     if the sender serves no state. `final` proves that the block is final. It is empty if the block
     is the seal of the last epoch change in `steps`.
 
-    An anchor for epoch 0 without content also answers a `GetState` that the sender cannot serve.
+    A node also sends an empty `Anchor` for epoch 0 in response to a `GetState` that it cannot
+    serve.
     """
 
     epoch: Uint

@@ -17,7 +17,8 @@ TIMER_MS_MAX = 60_000
 BYTES_PER_SECOND_MIN = 2_000
 """The lowest supported rate of a node, sent plus received over all of its links (PROTOCOL 8)."""
 ROUND_TRIP_BYTES = 1_000
-"""Typical traffic with each validator during one round trip. It sets a minimum for slow links.
+"""Typical traffic with each validator during one round trip. A round trip on a slow link is assumed
+to take at least as long as transferring this much for every validator.
 
 A round trip that is measured on an idle slow link is far shorter than one during play. Timers based
 on it would expire as soon as play begins, and their retransmissions would keep the link full.
@@ -29,11 +30,12 @@ STATUS_REQUESTS_MAX = 2 * VALIDATORS_MAX
 CLOCK_STEP_MS_MAX = 1_000
 """Maximum drift between the wall clock and the monotonic clock for which offsets stay valid.
 
-A larger drift means that the clock was set or the node was suspended, so it measures them again.
+A larger drift means that the clock was set or the node was suspended. The node then measures the
+offsets of its peers' clocks again.
 """
 STALE_ESTIMATE_MS = 1_000
-"""A round trip that is this much shorter than the estimate, and less than half of it, replaces the
-estimate. The earlier samples then measured an outage that has ended.
+"""A measured round trip replaces the smoothed estimate outright if it is this much shorter than the
+estimate and less than half of it. The earlier samples then measured an outage that has ended.
 """
 
 _SMOOTHING = 4
@@ -119,7 +121,11 @@ class Timing:
         return True
 
     def _discard_offsets(self) -> None:
-        """Assume the current correction for each peer. It is still right after a suspension."""
+        """Discard the measured clock offsets, and assume the table clock's offset for each peer.
+
+        The table clock's offset from this computer's clock is still right if the computer was only
+        suspended, and its clock was not changed.
+        """
         self._offsets = [
             0 if peer == self._me else self._offset_ms for peer in range(len(self._offsets))
         ]
@@ -127,7 +133,7 @@ class Timing:
         self._spread_ms = 0
 
     def raise_floor(self, time_ms: int, now: Now) -> None:
-        """Keep the table clock at or above `time_ms` plus the monotonic time since `now`."""
+        """Set a lower bound for the table clock, which is `time_ms` at `now` and then advances."""
         floor_ms = time_ms - now.mono_ms
         if self._floor_ms is None or floor_ms > self._floor_ms:
             self._floor_ms = floor_ms
@@ -168,7 +174,7 @@ class Timing:
         return True
 
     def on_view_entered(self) -> None:
-        """Stop timing the votes on this node's proposal."""
+        """Stop timing the peers' votes on this node's proposal, because its view is over."""
         self._awaited_mask = 0
 
     def on_proposed(self, now: Now) -> None:
@@ -204,7 +210,8 @@ class Timing:
     def proposal_transfer_ms(self, leader: ValidatorIndex) -> int:
         """Return the extra time for a leader on a slow link to send its block to everyone.
 
-        A cheater can make its own link seem slow, so more than f links must be.
+        The result is 0 unless more than f links are slow, because a Byzantine validator can make
+        its own link seem slow.
         """
         is_slow = leader == self._me or self.is_slow(leader)
         if not is_slow or self.slow_mask.bit_count() <= self._f:
@@ -212,7 +219,7 @@ class Timing:
         return transfer_ms(self.expected_bytes * (len(self._round_trips) - 1))
 
     def on_link_lost(self, peer: ValidatorIndex) -> None:
-        """Leave a validator out of the estimate, because a quorum must now form without it."""
+        """Leave a disconnected validator out of the delay estimate, as it cannot join a quorum."""
         self._unlinked_mask |= 1 << peer
         self.slow_mask &= ~(1 << peer)
         self.delta_ms = self._estimate()
@@ -232,7 +239,11 @@ class Timing:
         return tuple(None if trip is None else trip // _SMOOTHING for trip in self._round_trips)
 
     def table_clock(self, now: Now) -> int:
-        """Return the table time in ms: the wall clock plus the agreed offset, or the floor."""
+        """Return this node's estimate of the validators' common wall-clock time, in ms.
+
+        It is the local wall clock plus an offset derived from the peers' clocks, but not less than
+        the bound set by `raise_floor`.
+        """
         floor_ms = 0 if self._floor_ms is None else now.mono_ms + self._floor_ms
         return max(0, floor_ms, now.wall_ms + self._offset_ms)
 
@@ -243,8 +254,9 @@ class Timing:
     def _honest_range(self) -> tuple[int, int]:
         """Return the lowest and highest clock offset after discarding f at each end.
 
-        Cheaters can move either value within the honest clocks, differently at each node. But no
-        node's lowest value exceeds another's highest. With f = 0, both are the lower median.
+        Byzantine validators can shift either value within the range of the honest clocks, and
+        differently at each node. But no honest node's lowest value exceeds another's highest. With
+        f = 0, both are the lower median.
 
         Once a quorum (including this node) has responded, only those offsets count. Counting
         unresponsive peers as offset 0 would keep a node with a wrong clock from correcting it.

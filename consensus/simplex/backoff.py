@@ -10,19 +10,25 @@ from consensus.protocol.timing import backed_off
 from consensus.simplex.views import Views
 
 OPEN_BLOCKS_UNPAUSED_MAX = 16
-"""Non-final blocks in a row above which each view starts with a pause. Usually there are two."""
+"""Number of notarized blocks that may await finalization before each view starts with a pause.
+Usually there are two.
+"""
 FIRST_PAUSE_MS = 100
-"""The pause grows from this by half with each further block. It does not depend on the delay
-estimate, so that all nodes pause equally long.
+"""Base of the pause at the start of a view. It is multiplied by 1.5 for each non-final block beyond
+`OPEN_BLOCKS_UNPAUSED_MAX`. It does not depend on the delay estimate, so that all nodes pause
+equally long.
 """
 OPEN_VIEWS_UNPAUSED_MAX, OPEN_VIEWS_PAUSE_MS = 256, 1_000
-"""Views since the final block above which each view pauses at least this long. At a table of two
-or three, one validator can nullify views as fast as the network allows.
+"""If more than `OPEN_VIEWS_UNPAUSED_MAX` views have passed since the final block, each view starts
+with a pause of at least `OPEN_VIEWS_PAUSE_MS`. At a table of two or three, one validator could
+otherwise nullify views as fast as the network allows.
 """
 
 
 def pause_ms(open_blocks: int, open_views: int) -> int:
-    """Return for how long after entering a view a node neither proposes, notarizes nor nullifies.
+    """Return how long a node pauses after entering a view, so that finalization can catch up.
+
+    During the pause, the node neither proposes, notarizes nor nullifies.
 
     Args:
         open_blocks: The height of the highest notarized block minus that of the final block.
@@ -50,15 +56,17 @@ class ViewBackoff:
         self._failed_below_final = 0
         self._final_leaders: dict[int, None] = {}
         self.empty_blocks = 0
-        """The number of empty blocks at the end of the final chain. It backs off the wait for
-        finalize votes: if that wait is too short, each empty block causes another one.
+        """The number of empty blocks at the end of the final chain. Each one lengthens the time for
+        which a leader waits for finalize votes before it proposes another empty block. If that time
+        stayed too short, an idle table would produce empty blocks forever.
         """
 
     def steps(self) -> int:
-        """Return the number of backoff steps for the current view.
+        """Return how many times the timeouts of the current view are lengthened by backoff.
 
-        The first f failures below the final block do not count, because faulty leaders can cause
-        that many even if the timeouts are long enough.
+        Each failed view adds one step. Of the failed views before the newest final block, the first
+        f do not count, because faulty leaders can cause that many even if the timeouts are long
+        enough.
         """
         start = max(self._views.final.view, self._ignored_view)
         failed = self._views.view - 1 - start

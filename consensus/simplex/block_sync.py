@@ -40,13 +40,14 @@ FETCH_TIMEOUT_DELTAS = 4
 TIMEOUT_DOUBLINGS_MAX = 6
 """The request timeout doubles after each consecutive timeout, at most this many times."""
 REQUESTS_PER_TURN_MAX = 32
-"""Requests after which the next peer is asked. A peer that answers each request just before the
-timeout thus delays only its own share of a long fetch.
+"""Maximum number of consecutive block requests to one peer, after which the next peer is asked. A
+peer that answers each request just before the timeout thus delays only its own share of a long
+fetch.
 """
 
 
 class Fetch:
-    """The state of one fetch.
+    """The download of one certified block, the target, and of its missing ancestors.
 
     If `final` is True, the target is finalized, so its ancestors can be applied as they arrive.
     """
@@ -199,8 +200,9 @@ class Fetcher:
     ) -> None:
         """Set the block to fetch, or cancel fetching if `target` is None.
 
-        The first request goes to `leader` at once or, if `start_ms` is given, to the next peer at
-        that time. A running fetch of a finalized block is completed before another fetch starts.
+        The first request goes to `leader` at once. If `start_ms` is given, it instead goes at that
+        time to the peer after `leader`. A running fetch of a finalized block is completed before
+        another fetch starts.
         """
         fetch = self._fetch
         if target is None or (final and fetch is not None and not fetch.final):
@@ -216,17 +218,20 @@ class Fetcher:
             self.deadline_ms = start_ms
 
     def _ask(self, peer: ValidatorIndex) -> None:
-        """Start the turn of `peer`, with a request that is due now."""
+        """Direct the following block requests to `peer`, and make the first one due now."""
         self._peer, self._turn_requests, self.deadline_ms = peer, 0, 0
 
     def on_link_changed(self, peer: ValidatorIndex) -> None:
-        """Ask the next peer at once if the pending request was lost or had no link to travel on."""
+        """Handle a link that has opened or closed, by switching to the next peer if necessary.
+
+        That is necessary if the pending request was sent to `peer`, or to a peer without a link.
+        """
         is_lost = peer == self._peer or not self._peers[self._peer].is_linked
         if self._fetch is not None and is_lost:
             self._ask(self._peers.after(self._peer))
 
     def on_finalized(self) -> None:
-        """Handle a new finalized block: restart a fetch that has not reached the local chain."""
+        """Handle a new final block: restart a download that has not reached the local chain."""
         self._dead_ends.clear()
         if self._fetch is not None and not self._fetch.is_connected:
             self._fetch = self.deadline_ms = None

@@ -46,7 +46,7 @@ class Application(Protocol):
         ...
 
     def adopt(self, block: BlockHash) -> None:
-        """Keep the state from the last proposal built by `build` as the state of `block`."""
+        """Store the state that the last `build` call computed, under the new block's hash."""
         ...
 
     def execute(self, block: BlockHash, header: Header, body: Body) -> str | None:

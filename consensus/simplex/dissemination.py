@@ -57,7 +57,10 @@ The responses show that a quiet peer is still present, and replace any that were
 
 
 class Dissemination:
-    """Sends all of an engine's messages other than the first transmission of its votes."""
+    """Sends a consensus engine's messages, such as certificates, requests and retransmissions.
+
+    The only exception is the first transmission of a vote, which the engine sends itself.
+    """
 
     def __init__(
         self,
@@ -128,7 +131,7 @@ class Dissemination:
         self.fetcher.on_link_changed(peer)
 
     def restart_retransmission(self, now: Now) -> None:
-        """Return to the shortest retransmission interval, because an outage has ended."""
+        """Return to the shortest retransmission interval, because a network outage has ended."""
         self._retries = self._request_ms = 0
         self._retry_ms = min(self._retry_ms, now.mono_ms + self.timing.delta_ms)
 
@@ -144,21 +147,22 @@ class Dissemination:
     def _echo_votes(self, peer: ValidatorIndex) -> None:
         """Send a peer its own recent votes, so it can detect lost votes or a duplicated key.
 
-        These precede the `Status` response, after which the peer may vote.
+        The votes must be sent before the `Status` response, because the peer may start voting once
+        it has that response.
         """
         for vote in self._views.votes_of(peer, ECHOED_VOTES_MAX):
             self.sends.append(Send(peer, frame(FrameType.VOTE, vote)))
 
     def on_view_entered(self, now: Now) -> None:
-        """Reset retransmission for a new view, and schedule certificate forwarding."""
+        """Reset the retransmission backoff for a new view, and schedule certificate forwarding."""
         self._retries = self._request_ms = 0
         self.schedule_forwarding(now)
 
     def schedule_forwarding(self, now: Now) -> None:
         """Schedule the forwarding of certificates to the peers that will still lack them by then.
 
-        Two nodes serve each peer first. The other nodes follow at staggered times, and only if the
-        peer is still behind.
+        To avoid duplicates, only two nodes forward to a given peer at first. The other nodes do so
+        later, at staggered times, and only if that peer is still behind.
         """
         n, timing = self._validators.n, self.timing
         if self._forward_ms is None:
@@ -310,7 +314,7 @@ class Dissemination:
         )
 
     def timers(self, *, active: bool, needs_certificate: bool) -> dict[str, int | None]:
-        """Return the times of which `deadline_ms` is the earliest, by name."""
+        """Return the monotonic time at which each timer expires, by name; None if it is off."""
         if len(self.peers) == 1:
             return {}
         return {
@@ -364,9 +368,9 @@ class Dissemination:
     def _request_certificates(self, view: int, now: Now) -> None:
         """Request the certificate of `view`, unless an earlier request may still be answered.
 
-        The first request goes to a leader that must hold the certificate. If the peer answers but
-        an older view is still unsettled, it is asked for many views at once. After a timeout, the
-        next peer is asked.
+        The first request goes to a leader that needed the certificate for its proposal. If that
+        peer answers but an older view still lacks a certificate, the peer is asked for many views
+        at once. After a timeout, the next peer is asked.
         """
         views = [view]
         if self._request_ms == 0:

@@ -23,8 +23,9 @@ from consensus.protocol.validators import Validators, faults_tolerated
 from consensus.simplex.peers import VoteReport
 
 ABSTAIN_VIEWS = 16
-"""Number of views for which a node with an unknown signing floor abstains, to detect another device
-that votes with its key. It stops abstaining earlier if the table is stuck without its vote.
+"""Number of extra views for which a node that may have lost votes does not vote, so that it can
+detect another device that votes with its key. It resumes earlier if the table is stuck without its
+vote.
 """
 
 
@@ -101,8 +102,10 @@ class DoubleSignGuard:
     def floor_for_next_epoch(self, seal_view: int) -> SigningFloor:
         """Return the signing floor for the next epoch, given the view of this epoch's seal.
 
-        If the seal may have been final before this node lost its votes, the node may also have
-        voted in later epochs. Their validators can be others, so it must check again.
+        The floor is the view up to which this node must not vote, because it may have voted there
+        and lost the record. The seal is the epoch's last block. If the seal may have been final
+        before the loss, the lost votes may include some in later epochs. Those epochs can have
+        other validators, so the floor is then unknown, and the node must ask its peers again.
         """
         if not self._is_validator or self._epoch < self._initial_floor.epoch:
             return self._initial_floor
@@ -172,7 +175,11 @@ class DoubleSignGuard:
         return could_vote != [self.may_vote(view, kind) for kind in VoteKind]
 
     def _bound_lost_votes(self, reports: Sequence[VoteReport]) -> None:
-        """Compute the bounds of the recovery check from the lowest reports that suffice."""
+        """Bound the views in which this node may have cast votes that it has since lost.
+
+        Each peer reports how far it has voted. Only the lowest `recovery_reports_needed` reports
+        are used, so that a peer cannot raise the bound with a report that is too high.
+        """
         needed = recovery_reports_needed(self._validators.n)
         if len(reports) >= needed:
             # A peer that has lost votes itself reports their bound as its `notarize_view`.
@@ -181,9 +188,13 @@ class DoubleSignGuard:
             self._last_notarized_view = sorted(reports)[needed - 1].notarize_view
 
     def _check_unknown_votes(self, unknown_votes: Sequence[tuple[VoteKind, int]]) -> None:
-        """Start the recovery check if votes may be lost, and stop voting if they cannot be.
+        """React to votes that are signed with this node's key but are not in its journal.
 
-        A peer can replay a lost vote at any time, so only its view shows that it is not one.
+        If a vote is above the last view in which this node can have voted and lost the record, it
+        must come from another device, so the node stops voting. Any other vote above the signing
+        floor may be one that this node lost, so the node asks its peers for a new floor. Only a
+        vote's view matters, not its time of arrival, because a peer can replay a lost vote at any
+        time.
         """
         for kind, view in unknown_votes:
             self._unknown_views[kind] = max(view, self._unknown_views[kind])
@@ -197,10 +208,12 @@ class DoubleSignGuard:
                 self.floor = None
 
     def _stop_abstaining(self, floor: int) -> None:
-        """Allow every vote that is safe, because the table cannot pass the floor without them.
+        """Allow voting in as many views as is safe, because the table is stuck without this node.
 
-        A nullify vote conflicts only with a finalize vote. With f = 0, the peers are trusted to
-        have sent back any such vote. Otherwise only the recovery check can rule it out.
+        This lowers the signing floor, the last view in which the node must not vote. Below the
+        floor, it also allows nullify votes in views in which this node cannot have voted to
+        finalize. With f = 0, the peers are trusted to have sent back any such finalize vote.
+        Otherwise only the peers' reports of how far they have voted can rule one out.
         """
         self.floor = min(floor, self._last_lost_view)
         finalize_view = self._unknown_views[VoteKind.FINALIZE]
@@ -209,10 +222,11 @@ class DoubleSignGuard:
 
 
 def recovery_reports_needed(validator_count: int) -> int:
-    """Return how many other validators must respond to the recovery check.
+    """Return how many other validators must report their views to a node that lost votes.
 
-    With f = 0 all of them must, so that one cheater of three cannot hide a view. A sole validator
-    has nobody to ask, and never completes the check.
+    That is 2f + 1. With f = 0 all of them must report, so that one cheater at a table of three
+    cannot hide a view in which the node voted. A sole validator has nobody to ask, and so never
+    gets enough reports.
     """
     f = faults_tolerated(validator_count)
     return 2 * f + 1 if f else max(validator_count - 1, 1)

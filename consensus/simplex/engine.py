@@ -67,16 +67,20 @@ __all__ = ["Application", "BuiltBlock", "Engine", "Tip", "genesis"]
 PROPOSAL_TIMEOUT_DELTAS, NOTARIZATION_TIMEOUT_DELTAS = 3, 5
 """Timeouts for a proposal and for a notarization, in multiples of the delay estimate Δ̂.
 
-View entry skew, the proposal and the votes take one Δ̂ each (PROTOCOL 7.2 L2).
+Nodes may enter a view up to one Δ̂ apart, and the proposal and the votes take one Δ̂ each (PROTOCOL
+7.2 L2).
 """
 OPEN_TIP_DELTAS = 8
-"""Time for which a notarized tip waits for finalize votes before an empty block extends it, in
-multiples of Δ̂. It applies only if there is no other work.
+"""Time for which the newest notarized block may await finalize votes before the leader proposes an
+empty block on top of it, in multiples of the delay estimate Δ̂. It applies only if there is no
+other work.
 """
 RETRY_OPEN_TIP_DELTAS = 2
 """Shorter retransmission interval, in Δ̂, used when only finalize votes are outstanding."""
 CLOCK_LEAD_MS_MAX = 3_000
-"""A node delays its vote while a block's time is more than this ahead of every table clock."""
+"""A node delays its vote while a block's timestamp is more than this far ahead of the latest time
+that an honest validator's table clock can show.
+"""
 
 _VOTE = FrameType.VOTE  # most messages are votes, and Enum attribute access is slow
 
@@ -424,9 +428,9 @@ class Engine:
         )
 
     def _recheck_signing_floor(self) -> bool:
-        """Update which views are unsafe to vote in while the journal may lack votes.
+        """Update the views in which this node must not vote because its journal may lack votes.
 
-        See PROTOCOL 9.2.
+        Return True if that has changed which votes it may cast in the current view (PROTOCOL 9.2).
         """
         guard, unknown_votes = self.sign_guard, self._views.unknown_own_votes
         if guard.journal_is_complete and not unknown_votes:
@@ -512,7 +516,8 @@ class Engine:
     def _execute(self, block: Block) -> str:
         """Execute a block and log it if it is valid. Return an error message or "".
 
-        Every executed block is thus in the journal, however many of them memory has dropped.
+        Every executed block is thus in the journal, and can be loaded again if it is evicted from
+        memory.
         """
         problem = self._chain.execute(block)
         if not problem and not block.logged:
@@ -640,9 +645,9 @@ class Engine:
     def _validate_block(self, block: Block) -> str | None:
         """R2: execute a proposal. Return "" if valid, an error message, or None to defer.
 
-        A proposal is deferred if its parent is missing; the parent is certified, so R5 fetches it.
-        It is also deferred until this node holds the nullifications for which the block has no
-        room, and while it is too early by the table clock or for the application. A deferred
+        A proposal is deferred in three cases. Its parent is missing, and R5 fetches that. Or it
+        skips more views than it can carry nullifications for, and this node lacks one of the
+        others. Or it is too early, by the table clock or by `Application.early_ms`. A deferred
         proposal is not a fault, and the view timers keep running.
         """
         self._unsettled = self._views.find_missing_nullification(block.header)
@@ -653,7 +658,8 @@ class Engine:
         if time_ms <= parent.time_ms:
             return f"time {time_ms} is not after its parent's {parent.time_ms}"
         early_ms = time_ms - self.timing.latest_clock(self._now) - CLOCK_LEAD_MS_MAX
-        if early_ms > 0:
+        # The earliest possible time is never early, or a parent from the future would stop voting.
+        if early_ms > 0 and time_ms > parent.time_ms + 1:
             self._early_ms = self._now.mono_ms + early_ms
             return None
         if problem := self._execute(block):
@@ -695,8 +701,8 @@ class Engine:
     def _try_propose(self) -> bool:
         """R1: as leader, propose a block on the highest parent that this node can justify.
 
-        If the block is too early for the application, it stays the view's candidate and is not
-        sent yet. `_try_notarize` then waits for it as for any other leader's block.
+        If `Application.early_ms` requires a wait, the block is stored as the view's proposal but
+        not sent yet. `_try_notarize` votes for it, and thereby sends it, when the wait is over.
         """
         self._update_timers()
         view = self._views.view
@@ -779,7 +785,8 @@ class Engine:
         """Start, delay or stop the view timers.
 
         They start at once if there is something to agree on, after a delay if only a notarized
-        block awaits finalization, and stop otherwise. They never start during a pause.
+        block awaits finalization, and stop otherwise. They never start before the end of the view's
+        backoff pause (see `pause_ms`).
         """
         if self._has_work or self._is_view_open():
             start_ms, deltas = self._now.mono_ms, RETRY_DELTAS
@@ -798,7 +805,10 @@ class Engine:
         self._timers_start_ms = max(min(start_ms, self._timers_start_ms), self._pause_end_ms())
 
     def _pause_end_ms(self) -> int:
-        """Return the time before which this node only casts finalize votes in the current view."""
+        """Return the time until which this node must not propose, notarize or nullify in this view.
+
+        A node pauses on entering a view if too many blocks or views are not yet final.
+        """
         final = self._chain.final
         open_blocks, open_views = self.tip.height - final.height, self._views.view - final.view
         return self._entered_ms + pause_ms(open_blocks, open_views)
@@ -809,14 +819,19 @@ class Engine:
     def _can_extend_tip(self) -> bool:
         """Return True if this node is the leader and has executed the newest notarized block.
 
-        Only such a node may start its timers early. Early timers elsewhere would nullify the
-        leader's view.
+        Only such a node may start its view timers without waiting for finalize votes. Any other
+        node would time out and nullify the view before the leader proposes.
         """
         is_leader = self._validators.leader(self.view) == self.me
         return is_leader and self.tip.view == self._views.open[-1].view
 
     def _is_view_open(self) -> bool:
-        """Return True if the current view is in progress and this node should keep sending."""
+        """Return True if other nodes are active in the current view, so this one must be too.
+
+        Others count as active if the view has a proposal or more than f nullify votes. Even then,
+        the result is False once this node has no nullify vote left to cast and has used up its
+        retransmissions.
+        """
         view = self._views.view
         view_state = self._views.get(view)
         if view_state is None or not (

@@ -10,7 +10,9 @@ from consensus.protocol.messages import VoteKind
 from consensus.protocol.validators import ValidatorIndex
 
 SILENT_ROUNDS_MAX = 3
-"""Rounds without a message after which a follower is absent. It sends a `Status` in every round."""
+"""Number of status intervals (`STATUS_IDLE_MS`) without a message after which a follower counts as
+absent. A running follower sends a `Status` in each interval.
+"""
 _FINALIZE = VoteKind.FINALIZE
 
 
@@ -118,9 +120,10 @@ class Peers(list[Peer]):
     def after(self, index: int) -> ValidatorIndex:
         """Return the peer to ask after `index`.
 
-        Each round has all validators and then one follower. A follower may lack a block that some
-        honest validator must have, and each such request costs a timeout. Peers without a link are
-        passed over, unless no peer has one. If `others` is empty, any other peer is returned.
+        The order cycles through all validators and then one follower, a different one each time.
+        Followers are asked rarely because they may lack a block that some honest validator must
+        have, and each such request costs a timeout. Peers without a link are passed over, unless no
+        peer has one. If `others` is empty, any other peer is returned.
         """
         linked = [other for other, peer in self.others if peer.is_linked]
         candidates = linked or [other for other, _ in self.others]

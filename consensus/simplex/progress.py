@@ -30,7 +30,7 @@ class ViewProgress:
     finalize: tuple[ValidatorIndex, ...]
 
     def missing_validators(self, n: int) -> tuple[ValidatorIndex, ...]:
-        """Return the validators from which a vote is still needed to end this view.
+        """Return those of the `n` validators whose vote is still needed to end this view.
 
         Once a view is being nullified, every running validator also nullifies it (R6). Only nullify
         votes count from then on.

@@ -43,7 +43,9 @@ from consensus.simplex.votes import (
 VIEWS_KEPT = 16
 """Number of views below the finalized one whose votes are kept to detect late equivocation."""
 VOTE_VIEWS_MAX = 128
-"""Votes are accepted for this many views up to the current one. Older views need a certificate."""
+"""Number of most recent views for which single votes are accepted. For older views, only
+certificates are.
+"""
 
 
 class OwnVote(msgspec.Struct, frozen=True, gc=False):
@@ -150,7 +152,11 @@ class Views:
         self.faulty_mask |= 1 << validator
 
     def is_trusted(self, validator: ValidatorIndex) -> bool:
-        """Return True if a validator may lead: it is not marked faulty, or all validators are."""
+        """Return True if this node accepts a validator as leader.
+
+        It does unless the validator is marked as faulty. If all validators are, it accepts them
+        all.
+        """
         if not self.faulty_mask >> validator & 1:
             return True
         return self.faulty_mask == (1 << self._validators.n) - 1
@@ -255,7 +261,10 @@ class Views:
     def _record_unknown_own_vote(
         self, kind: VoteKind, view: int, payload: bytes, signature: bytes | None = None
     ) -> None:
-        """Record a vote by this node's key that the journal lacks, unless `signature` is bad."""
+        """Record a vote that bears this node's key but is missing from its journal.
+
+        The vote is ignored if `signature` is given and invalid.
+        """
         if signature is None or self._verifier.check(self._me, payload, signature):
             self.unknown_own_votes.append((kind, view))
             self.dirty = True
@@ -357,7 +366,11 @@ class Views:
         return statement is not None and statement.count > self._validators.f
 
     def is_tip_stuck(self) -> bool:
-        """Return True if nullify votes keep the newest notarized block from finalizing (I2)."""
+        """Return True if the newest notarized block can no longer get a quorum of finalize votes.
+
+        That is so if too many validators have voted to nullify its view, because no honest
+        validator casts both votes (invariant I2).
+        """
         statement = self.open[-1].tally.nullify if self.open else None
         return statement is not None and statement.count > self._validators.n - self._validators.q
 
@@ -580,10 +593,12 @@ class Views:
         return view_state is not None and view_state.nullification is not None
 
     def is_obsolete(self, header: Header) -> bool:
-        """Return True if a block bypasses the final block, but its leader may be honest.
+        """Return True if a proposal should be ignored as outdated, without blaming its leader.
 
-        A block that became final through a descendant can lie in a nullified view. An honest leader
-        may have skipped that view, and any peer can replay its proposal.
+        That is so if the proposal's parent is older than the newest final block, and that block is
+        final only through a descendant. Its view may then also have been nullified, which allowed
+        an honest leader to build on an older block. Such a proposal can still arrive now, because
+        any peer can replay it.
         """
         return header.parent_view < self.final.view and self.finalization is None
 

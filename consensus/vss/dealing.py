@@ -72,7 +72,10 @@ def batch_size(batch: int) -> int:
 
 
 def deal_tree(roots: Sequence[bytes]) -> MerkleTree:
-    """Return the outer tree of a dealing. Zero roots pad it, so that all paths are equally long."""
+    """Return the Merkle tree over the roots of a dealing's secrets.
+
+    The list is padded with zero hashes to `BATCH` leaves, so that all paths are equally long.
+    """
     return MerkleTree((*roots, *[bytes(DIGEST_BYTES)] * (BATCH - len(roots))))
 
 
@@ -95,7 +98,7 @@ class AckPayload(Record, frozen=True):
 
 
 class _BoxPlaintext(Record, frozen=True):
-    """The plaintext of a box: the secrets' roots, the holder's shares and their paths."""
+    """The content that a dealer encrypts for one holder: Merkle roots, shares and their paths."""
 
     roots: Annotated[bytes, msgspec.Meta(max_length=BATCH * DIGEST_BYTES)]
     shares: Annotated[bytes, msgspec.Meta(max_length=BATCH * ELEMENT_BYTES)]
@@ -177,7 +180,7 @@ class HeldShares:
         return tuple(Digest(row[index]) for row in self.siblings)
 
     def outer_path(self, index: int) -> tuple[Digest, ...]:
-        """Return the Merkle path from the root of secret `index` to the root of the whole batch."""
+        """Return the Merkle path from the subtree root of secret `index` to the batch's root."""
         return self._tree.proof(index)
 
     def path(self, index: int) -> tuple[Digest, ...]:
@@ -193,7 +196,7 @@ class HeldShares:
 def verify_plaintext(
     chain_id: bytes, header: DealHeader, holder: int, n: int, plaintext: bytes
 ) -> HeldShares | str:
-    """Parse a holder's decrypted shares and verify it against the root in `header`.
+    """Parse a holder's decrypted shares, and verify them against the root in `header`.
 
     Returns:
         The holder's shares, or an error message.
@@ -359,7 +362,11 @@ class Dealing:
 
 
 def _box_nonce(holder: int) -> bytes:
-    """Return a holder's nonce. A cheater can copy another holder's key, and so share a box key."""
+    """Return the nonce for encrypting the shares of `holder`.
+
+    It differs between holders, because a cheater that registers another holder's public key would
+    get the same encryption key.
+    """
     return holder.to_bytes(_NONCE_BYTES)
 
 

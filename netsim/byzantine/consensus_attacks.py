@@ -9,9 +9,10 @@ the adversary's own keys.
 # `typing.override` requires Python 3.12.
 
 import random
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Protocol
+from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -37,30 +38,22 @@ from consensus.protocol.messages import (
     parse_frame,
     vote_payload,
 )
-from netsim.cluster.counter_app import root_of
-from netsim.cluster.counter_cluster import CHAIN_ID, AdversaryContext
+from netsim.cluster.counter_app import CHAIN_ID, root_of
+from netsim.cluster.counter_cluster import AdversaryContext
 from node.replica.effects import PeerId
+from node.replica.replica import Replica
 
-
-class Strategy(Protocol):
-    """One kind of Byzantine behavior, defined by hooks on a node's incoming and outgoing frames."""
-
-    def on_receive(
-        self, adversary: "Adversary", sender: int, data: bytes
-    ) -> Iterable[Send[PeerId]]:
-        """Return the additional frames to send in response to a received frame."""
-        ...
-
-    def on_send(self, adversary: "Adversary", send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Return the frames to send instead of one that the honest node wants to send."""
-        ...
+Sends: TypeAlias = Iterable[Send[PeerId]]
 
 
 class Adversary:
     """A Byzantine node that runs an honest node and filters its traffic through a strategy."""
 
     def __init__(
-        self, context: AdversaryContext, strategy: Strategy, rng: random.Random | None = None
+        self,
+        context: AdversaryContext,
+        strategy: "HonestStrategy",
+        rng: random.Random | None = None,
     ) -> None:
         """Wrap the honest node in `context`. By default, `rng` is seeded from the network's."""
         self.context = context
@@ -73,6 +66,12 @@ class Adversary:
     def view(self) -> int:
         """The current view of the wrapped honest node."""
         return self.context.node.engine.view
+
+    @property
+    def replica(self) -> Replica:
+        """The wrapped honest node, for an attack that needs a table."""
+        assert isinstance(self.context.node, Replica), "this attack requires a craps replica"
+        return self.context.node
 
     @property
     def others(self) -> list[PeerId]:
@@ -144,6 +143,14 @@ class Adversary:
 
     # Helpers for strategies.
 
+    def sign(self, domain: Domain, payload: bytes) -> bytes:
+        """Return a signed envelope. An action is signed with the player key.
+
+        Every other domain is signed with the validator's consensus key.
+        """
+        key = self.context.player_key if domain is Domain.ACTION else self.context.key
+        return sign_envelope(key, domain, self.context.chain_id, payload)
+
     def vote(self, kind: VoteKind, view: int, voted_hash: bytes = NO_DIGEST) -> bytes:
         """Return a VOTE frame signed by this validator. Omit the block hash for a nullify vote.
 
@@ -153,8 +160,7 @@ class Adversary:
         if len(voted_hash) != len(NO_DIGEST):
             raise ValueError(f"a block hash has {len(NO_DIGEST)} bytes, not {len(voted_hash)}")
         payload = vote_payload(kind, self.context.epoch(), view, voted_hash)
-        envelope = sign_envelope(self.context.key, Domain.VOTE, self.context.chain_id, payload)
-        return frame(FrameType.VOTE, envelope)
+        return frame(FrameType.VOTE, self.sign(Domain.VOTE, payload))
 
     def proposal(self, header: Header, body: Body) -> bytes:
         """Return a PROPOSAL frame signed by this validator, without validating the block."""
@@ -205,33 +211,44 @@ def send_to_all(peers: Iterable[PeerId], *frames: bytes) -> list[Send[PeerId]]:
 class HonestStrategy:
     """A strategy that changes nothing. Other strategies inherit from it and override one hook."""
 
-    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Send no additional frames."""
-        del adversary, sender, data
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
+        """Return the additional frames to send in response to a received frame."""
         return ()
 
-    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Send the frame unchanged."""
-        del adversary
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
+        """Return the frames to send instead of one that the honest node wants to send."""
         return (send,)
+
+
+class LeaderStrategy(HonestStrategy, ABC):
+    """A strategy that changes only the proposals among the frames that it sends."""
+
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
+        """Pass a proposal to `lead`, and send any other frame unchanged."""
+        block = read_proposal(send.frame)
+        return (send,) if block is None else self.lead(adversary, send, *block)
+
+    @abstractmethod
+    def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
+        """Return the frames to send instead of `send`, which proposes this header and body."""
 
 
 class Silent(HonestStrategy):
     """A Byzantine validator that never sends a frame."""
 
-    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Drop the frame."""
         return ()
 
 
-class Equivocator:
+class Equivocator(LeaderStrategy):
     """Proposes different blocks to two halves of its peers, and echoes every vote it receives."""
 
     def __init__(self) -> None:
         """Start with no echoed votes."""
         self._echoed: dict[tuple[int, int, bytes, int], None] = {}
 
-    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Reply to a vote or proposal with matching votes, once per sender."""
         vote = read_vote(data)
         block = read_proposal(data)
@@ -246,25 +263,17 @@ class Equivocator:
             frames.append(adversary.vote(VoteKind.FINALIZE, vote.view, vote.digest))
         return send_to_all([PeerId(sender)], *frames)
 
-    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Send a proposal to one half of the peers, and a conflicting one to the other half."""
-        block = read_proposal(send.frame)
-        if block is None:
-            return [send]
-        header, body = block
         left, right = adversary.random_halves()
-        return [
-            *send_to_all(left, send.frame),
-            *send_to_all(
-                right, adversary.proposal(replace(header, time_ms=header.time_ms + 1), body)
-            ),
-        ]
+        other = adversary.proposal(replace(header, time_ms=header.time_ms + 1), body)
+        return [*send_to_all(left, send.frame), *send_to_all(right, other)]
 
 
-class DraftEquivocator:
+class DraftEquivocator(LeaderStrategy):
     """Equivocates with unsigned drafts, which leave no evidence, even in other leaders' views."""
 
-    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Answer a leader's block by broadcasting a conflicting unsigned one for its view."""
         block = read_proposal(data)
         # Its drafts have odd times, so two such adversaries do not answer each other forever.
@@ -272,13 +281,10 @@ class DraftEquivocator:
             return ()
         return send_to_all(adversary.others, self._draft(*block, later_ms=1))
 
-    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Replace a proposal with two conflicting unsigned ones, and withhold the leader's vote."""
-        block = read_proposal(send.frame)
-        if block is None:
-            return [send]
         return [
-            Send(peer, self._draft(*block, later_ms=later_ms))
+            Send(peer, self._draft(header, body, later_ms=later_ms))
             for later_ms, half in enumerate(adversary.random_halves())
             for peer in half
         ]
@@ -288,7 +294,7 @@ class DraftEquivocator:
         return frame(FrameType.DRAFT, Draft(encode(other), encode(body)))
 
 
-class ForkingLeader:
+class ForkingLeader(LeaderStrategy):
     """A leader that builds on the grandparent block, as if the parent's view were nullified.
 
     The block lacks valid nullifications for the skipped views. A node that does not verify them
@@ -299,19 +305,15 @@ class ForkingLeader:
         """Start with no recorded blocks."""
         self._blocks: dict[int, tuple[Header, bytes]] = {}
 
-    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Record the header and parent certificate of each received block."""
         block = read_proposal(data)
         if block is not None:
             self._blocks[block[0].view] = (block[0], block[1].parent_cert)
         return ()
 
-    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Replace a proposal with one that builds on the grandparent block."""
-        block = read_proposal(send.frame)
-        if block is None:
-            return [send]
-        header, body = block
         self._blocks[header.view] = (header, body.parent_cert)
         parent = self._blocks.get(header.parent_view)
         if parent is None or header.parent_view == 0:
@@ -320,28 +322,21 @@ class ForkingLeader:
         skips = (b"\x80",) * (header.view - parent_header.parent_view - 1)
         fork_body = Body(parent[1], skips, (), ())
         grandparent = self._blocks.get(parent_header.parent_view)
-        return [
-            Send(
-                None,
-                adversary.proposal(
-                    replace(
-                        header,
-                        height=parent_header.height,
-                        parent_view=parent_header.parent_view,
-                        parent_hash=parent_header.parent_hash,
-                        body_hash=body_hash(fork_body),
-                        state_root=grandparent[0].state_root if grandparent else root_of({}),
-                    ),
-                    fork_body,
-                ),
-            )
-        ]
+        fork_header = replace(
+            header,
+            height=parent_header.height,
+            parent_view=parent_header.parent_view,
+            parent_hash=parent_header.parent_hash,
+            body_hash=body_hash(fork_body),
+            state_root=grandparent[0].state_root if grandparent else root_of({}),
+        )
+        return [Send(None, adversary.proposal(fork_header, fork_body))]
 
 
 class SelectiveProposer(HonestStrategy):
     """Sends each proposal and vote to only q - f random peers: the quorum minus the fault limit."""
 
-    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Redirect each proposal or vote to a new random subset of the peers."""
         if send.frame[0] not in (FrameType.PROPOSAL, FrameType.VOTE):
             return [send]
@@ -353,7 +348,7 @@ class SelectiveProposer(HonestStrategy):
 class VoteWithholder(HonestStrategy):
     """Sends each vote to one peer, which may then be the only one to form a certificate."""
 
-    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Redirect each vote to one random peer, and drop all certificates."""
         match send.frame[0]:
             case FrameType.VOTE:
@@ -367,7 +362,7 @@ class VoteWithholder(HonestStrategy):
 class Delayer(HonestStrategy):
     """Delays every frame, so that it arrives at around the time when view timers expire."""
 
-    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Hold the frame back for up to 6 estimated message delays, at random for each peer."""
         network = adversary.context.network
         delta_ms = adversary.context.node.engine.delta_ms
@@ -380,15 +375,11 @@ class Delayer(HonestStrategy):
         return []
 
 
-class BlockCorrupter(HonestStrategy):
+class BlockCorrupter(LeaderStrategy):
     """A leader that makes each of its blocks invalid in a randomly chosen way."""
 
-    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Corrupt one part of a proposal, then sign and broadcast it."""
-        block = read_proposal(send.frame)
-        if block is None:
-            return [send]
-        header, body = block
         corrupted = body
         match adversary.rng.randrange(9):
             case 0:
@@ -424,14 +415,14 @@ def flip_bit(data: bytes, rng: random.Random) -> bytes:
     return data[:offset] + bytes((data[offset] ^ 1 << rng.randrange(8),)) + data[offset + 1 :]
 
 
-class RandomVoter:
+class RandomVoter(HonestStrategy):
     """Casts random conflicting votes, replays old frames, and forges other validators' votes."""
 
     def __init__(self) -> None:
         """Start with no frames to replay."""
         self._received: list[bytes] = []
 
-    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Randomly send an arbitrary vote, a replayed frame or a forged vote to random peers."""
         rng = adversary.rng
         self._received.append(data)
@@ -452,7 +443,7 @@ class RandomVoter:
             sends += send_to_all(rng.sample(adversary.others, 1), self._forge_vote(adversary))
         return sends
 
-    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Send most frames unchanged, but broadcast 10% of them with a flipped bit instead."""
         if adversary.rng.random() < 0.1:
             return send_to_all(adversary.others, flip_bit(send.frame, adversary.rng))
@@ -469,34 +460,21 @@ class RandomVoter:
         return frame(FrameType.VOTE, build_envelope(kid, payload, rng.randbytes(64)))
 
 
-class SyncLiar:
+class SyncLiar(HonestStrategy):
     """Votes correctly, but sends false blocks, certificates and status to nodes that catch up."""
 
-    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Answer a block request immediately with invalid blocks."""
         if data[0] != FrameType.GET_BLOCKS:
             return ()
         request = decode_as(data[1:], GetBlocks)
         rng = adversary.rng
-        header = Header(
-            1,
-            CHAIN_ID,
-            0,
-            5,
-            5,
-            5,
-            4,
-            bytes(32),
-            adversary.index,
-            0,
-            bytes(32),
-            bytes(32),
-            bytes(32),
-        )
+        zero = bytes(32)
+        header = Header(1, CHAIN_ID, 0, 5, 5, 5, 4, zero, adversary.index, 0, zero, zero, zero)
         junk = ((encode(header), b"\x80"),) * rng.randrange(1, 4)
         return [Send(PeerId(sender), frame(FrameType.BLOCKS, Blocks(request.hash, junk, ())))]
 
-    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Corrupt the outgoing BLOCKS, CERTIFICATE and STATUS frames."""
         rng = adversary.rng
         match send.frame[0]:

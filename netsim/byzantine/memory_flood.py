@@ -6,10 +6,9 @@ The attacker never signs two conflicting messages, so it cannot be convicted and
 # mypy: disable-error-code="explicit-override"
 # `typing.override` requires Python 3.12.
 
-from collections.abc import Callable, Iterable, Mapping
-from itertools import repeat
+from collections.abc import Callable, Mapping
 
-from consensus.crypto.signing import Domain, build_envelope, key_id, sign_envelope
+from consensus.crypto.signing import Domain, build_envelope, key_id
 from consensus.encoding import Record, digest, encode
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import (
@@ -40,8 +39,7 @@ from consensus.protocol.messages import (
 from consensus.protocol.validators import bitmap
 from consensus.vss.dealing import AckPayload, DealHeader
 from consensus.vss.reveal import RevealPayload
-from netsim.byzantine import consensus_attacks as a
-from netsim.byzantine.consensus_attacks import HonestStrategy
+from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, Sends
 from node.replica.effects import PeerId
 
 FRAMES_PER_RECEIVED = 4
@@ -64,22 +62,18 @@ _SUPPRESSED_TYPES = frozenset(
 class MemoryFlooder(HonestStrategy):
     """Tries to fill its peers' memory: it answers every frame with junk frames of random types."""
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Drop the honest node's signed messages, which could conflict with the generated ones."""
-        del adversary
         return () if send.frame[0] in _SUPPRESSED_TYPES else (send,)
 
-    def on_receive(
-        self, adversary: a.Adversary, sender: int, data: bytes
-    ) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Send junk frames back to the sender."""
-        del data
         return [
             Send(PeerId(sender), junk_frame(adversary, sender)) for _ in range(FRAMES_PER_RECEIVED)
         ]
 
 
-def junk_frame(adversary: a.Adversary, to: int, frame_type: FrameType | None = None) -> bytes:
+def junk_frame(adversary: Adversary, to: int, frame_type: FrameType | None = None) -> bytes:
     """Return a junk frame of the given type, or of a random type.
 
     A correct receiver discards it, or retains it only briefly.
@@ -88,49 +82,40 @@ def junk_frame(adversary: a.Adversary, to: int, frame_type: FrameType | None = N
     return frame(frame_type, JUNK_BUILDERS[frame_type](adversary, to))
 
 
-def _random_near(adversary: a.Adversary, center: int) -> int:
+def _random_near(adversary: Adversary, center: int) -> int:
     spread = adversary.rng.choice((3, SPREAD))
     return max(center + adversary.rng.randrange(-spread, spread), 0)
 
 
-def _forge(adversary: a.Adversary, payload: bytes) -> bytes:
+def _forge(adversary: Adversary, payload: bytes) -> bytes:
     """Return an envelope with the adversary's key id and a random signature."""
     kid = key_id(adversary.context.key.public_key)
     return build_envelope(kid, payload, adversary.rng.randbytes(64))
 
 
-def _sign(adversary: a.Adversary, domain: Domain, payload: bytes) -> bytes:
+def _sign(adversary: Adversary, domain: Domain, payload: bytes) -> bytes:
     """Return an envelope for `payload`. Half of the time, its signature is random bytes."""
     if adversary.rng.random() < 0.5:
         return _forge(adversary, payload)
-    return sign_envelope(adversary.context.key, domain, adversary.context.chain_id, payload)
+    return adversary.sign(domain, payload)
 
 
-def _vote(adversary: a.Adversary, _to: int) -> Record | bytes:
-    view = _random_near(adversary, adversary.view)
-    if adversary.rng.random() < 0.5:  # a vote for a random block, with an invalid signature
-        kind, voted_hash = (
-            adversary.rng.choice((VoteKind.NOTARIZE, VoteKind.FINALIZE)),
-            adversary.rng.randbytes(32),
-        )
-        payload = vote_payload(kind, adversary.context.epoch(), view, voted_hash)
+def _vote(adversary: Adversary, _to: int) -> Record | bytes:
+    view, rng = _random_near(adversary, adversary.view), adversary.rng
+    if rng.random() < 0.5:  # a vote for a random block, with an invalid signature
+        kind = rng.choice((VoteKind.NOTARIZE, VoteKind.FINALIZE))
+        payload = vote_payload(kind, adversary.context.epoch(), view, rng.randbytes(32))
         return _forge(adversary, payload)
     kind = VoteKind.NOTARIZE if view % 2 else VoteKind.FINALIZE
-    voted_hash = digest(_JUNK_TAG, encode((view,)))
-    payload = vote_payload(kind, adversary.context.epoch(), view, voted_hash)
-    return sign_envelope(adversary.context.key, Domain.VOTE, adversary.context.chain_id, payload)
+    return adversary.vote(kind, view, digest(_JUNK_TAG, encode((view,))))[1:]
 
 
-def _action(adversary: a.Adversary, _to: int) -> Record | bytes:
-    key = adversary.context.player_key
-    assert key is not None, "this attack requires a player key"
-    payload = encode(
-        (adversary.rng.randrange(2, SPREAD), ((4, 0, 16, 0, adversary.rng.randrange(1, 2**40), 0),))
-    )
-    return sign_envelope(key, Domain.ACTION, adversary.context.chain_id, payload)
+def _action(adversary: Adversary, _to: int) -> Record | bytes:
+    seq, chips = adversary.rng.randrange(2, SPREAD), adversary.rng.randrange(1, 2**40)
+    return adversary.sign(Domain.ACTION, encode((seq, ((4, 0, 16, 0, chips, 0),))))
 
 
-def _deal(adversary: a.Adversary, _to: int) -> Record | bytes:
+def _deal(adversary: Adversary, _to: int) -> Record | bytes:
     batch = adversary.rng.randrange(SPREAD)
     root = digest(_JUNK_TAG, encode((batch,)))
     header = encode(DealHeader(adversary.context.epoch(), adversary.index, batch, root))
@@ -139,7 +124,7 @@ def _deal(adversary: a.Adversary, _to: int) -> Record | bytes:
     )
 
 
-def _ack(adversary: a.Adversary, to: int) -> Record | bytes:
+def _ack(adversary: Adversary, to: int) -> Record | bytes:
     batch = adversary.rng.randrange(SPREAD)
     deal_hash = digest(_JUNK_TAG, encode((to, batch)))
     return _sign(
@@ -147,31 +132,21 @@ def _ack(adversary: a.Adversary, to: int) -> Record | bytes:
     )
 
 
-def _reveal_envelope(adversary: a.Adversary) -> bytes:
+def _reveal(adversary: Adversary, _to: int) -> bytes:
     shares = tuple(adversary.rng.randbytes(32) for _ in range(adversary.context.validators.n))
     roll, junk = adversary.rng.randrange(SPREAD), adversary.rng.randbytes(32)
-    return _sign(
-        adversary,
-        Domain.REVEAL,
-        encode(RevealPayload(adversary.context.epoch(), roll, junk, junk, shares)),
-    )
+    payload = RevealPayload(adversary.context.epoch(), roll, junk, junk, shares)
+    return _sign(adversary, Domain.REVEAL, encode(payload))
 
 
-def _reveal(adversary: a.Adversary, _to: int) -> Record | bytes:
-    return _reveal_envelope(adversary)
-
-
-def _reveal_paths(adversary: a.Adversary, _to: int) -> Record | bytes:
+def _reveal_paths(adversary: Adversary, to: int) -> Record | bytes:
     n = adversary.context.validators.n
-    return RevealPaths(_reveal_envelope(adversary), tuple(repeat((bytes(32),), n)))
+    return RevealPaths(_reveal(adversary, to), ((bytes(32),),) * n)
 
 
-def _proposal(adversary: a.Adversary, _to: int) -> Proposal:
-    epoch, view, body = (
-        adversary.context.epoch(),
-        _random_near(adversary, adversary.view),
-        Body(adversary.rng.randbytes(99), (), (), ()),
-    )
+def _proposal(adversary: Adversary, _to: int) -> Proposal:
+    epoch, view = adversary.context.epoch(), _random_near(adversary, adversary.view)
+    body = Body(adversary.rng.randbytes(99), (), (), ())
     junk = adversary.rng.randbytes(32)
     header = encode(
         Header(
@@ -191,16 +166,15 @@ def _proposal(adversary: a.Adversary, _to: int) -> Proposal:
         )
     )
     payload = vote_payload(VoteKind.NOTARIZE, epoch, view, block_hash(header))
-    envelope = _forge(adversary, payload)
-    return Proposal(header, encode(body), envelope)
+    return Proposal(header, encode(body), _forge(adversary, payload))
 
 
-def _draft(adversary: a.Adversary, to: int) -> Record | bytes:
+def _draft(adversary: Adversary, to: int) -> Record | bytes:
     proposal = _proposal(adversary, to)
     return Draft(proposal.header, proposal.body)
 
 
-def _certificate(adversary: a.Adversary, _to: int) -> Record | bytes:
+def _certificate(adversary: Adversary, _to: int) -> Record | bytes:
     validators = adversary.context.validators
     signatures = tuple(adversary.rng.randbytes(64) for _ in range(validators.q))
     voted_hash, view = adversary.rng.randbytes(32), _random_near(adversary, adversary.view)
@@ -210,7 +184,7 @@ def _certificate(adversary: a.Adversary, _to: int) -> Record | bytes:
     )
 
 
-def _status(adversary: a.Adversary, _to: int) -> Record | bytes:
+def _status(adversary: Adversary, _to: int) -> Record | bytes:
     view, rng = _random_near(adversary, adversary.view), adversary.rng
     return Status(
         ask=rng.randrange(2),
@@ -224,18 +198,18 @@ def _status(adversary: a.Adversary, _to: int) -> Record | bytes:
     )
 
 
-def _get_blocks(adversary: a.Adversary, _to: int) -> Record | bytes:
+def _get_blocks(adversary: Adversary, _to: int) -> Record | bytes:
     return GetBlocks(
         adversary.rng.randbytes(32), adversary.rng.randrange(1, 129), adversary.rng.randrange(2)
     )
 
 
-def _chunk(adversary: a.Adversary, _to: int) -> Record | bytes:
+def _chunk(adversary: Adversary, _to: int) -> Record | bytes:
     junk = adversary.rng.randbytes(32)
     return StateChunk(junk, (junk,) * 5, adversary.rng.randrange(9), 9, 0, (junk,), ((junk,),))
 
 
-JUNK_BUILDERS: Mapping[FrameType, Callable[[a.Adversary, int], Record | bytes]] = {
+JUNK_BUILDERS: Mapping[FrameType, Callable[[Adversary, int], Record | bytes]] = {
     FrameType.VOTE: _vote,
     FrameType.ACTION: _action,
     FrameType.DEAL: _deal,

@@ -7,18 +7,18 @@ evidence against other validators, which honest nodes must reject.
 # mypy: disable-error-code="explicit-override"
 # `typing.override` requires Python 3.12.
 
-from collections.abc import Iterable
-
 from msgspec.structs import replace
 
 from consensus.beacon.block_items import CERTIFICATE_KIND, DealCertificate
-from consensus.crypto.signing import Domain, build_envelope, parse_envelope, sign_envelope
+from consensus.crypto.signing import Domain, build_envelope, parse_envelope
 from consensus.encoding import decode_as, digest, encode
 from consensus.evidence import ITEM_EVIDENCE, Evidence, build_false_share
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import (
+    Body,
     DealMessage,
     FrameType,
+    Header,
     SystemItems,
     VoteKind,
     body_hash,
@@ -29,17 +29,11 @@ from consensus.protocol.validators import bitmap, quorum
 from consensus.vss.dealing import BATCH, DealHeader, Dealing, ack_payload
 from consensus.vss.reveal import RevealPayload, SecretId
 from netsim.byzantine import consensus_attacks as a
-from netsim.byzantine.consensus_attacks import HonestStrategy
+from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, LeaderStrategy, Sends
 from node.replica.effects import PeerId
-from node.replica.membership import Membership
 
 ENVELOPES_MAX = 60
 """The number of signed messages per domain that `FalseAccuser` keeps for fabricating evidence."""
-
-
-def _membership(adversary: a.Adversary) -> Membership:
-    membership: Membership = adversary.context.node.final.membership  # type: ignore[attr-defined]
-    return membership
 
 
 def _deal_of(send: Send[PeerId]) -> DealMessage | None:
@@ -49,10 +43,10 @@ def _deal_of(send: Send[PeerId]) -> DealMessage | None:
     return message if isinstance(message, DealMessage) else None
 
 
-def _second_dealing(message: DealMessage, adversary: a.Adversary) -> Dealing:
+def _second_dealing(message: DealMessage, adversary: Adversary) -> Dealing:
     """Return a conflicting set of secrets and shares for the same batch as `message`."""
     header = decode_as(parse_envelope(message.deal).payload, DealHeader)
-    n = len(_membership(adversary).validator_slots)
+    n = len(adversary.replica.final.membership.validator_slots)
     context = adversary.context
     batch, entropy = header.batch, digest("twice", message.deal)
     return Dealing(
@@ -61,31 +55,23 @@ def _second_dealing(message: DealMessage, adversary: a.Adversary) -> Dealing:
 
 
 def _replace_deal(
-    dealing: Dealing, send: Send[PeerId], adversary: a.Adversary
+    dealing: Dealing, send: Send[PeerId], adversary: Adversary
 ) -> tuple[Send[PeerId], ...]:
     """Replace `send` with the DEAL frame that gives its recipient the shares of `dealing`."""
-    membership = _membership(adversary)
+    membership = adversary.replica.final.membership
     if send.to not in membership.validator_slots:
         return (send,)
     holder = membership.validator_slots.index(send.to)
-    signed = _sign(adversary, Domain.DEAL, encode(dealing.header))
+    signed = adversary.sign(Domain.DEAL, encode(dealing.header))
     encrypted = dealing.encrypt_for(holder, membership.members[send.to].dealing_key, signed)
     return () if encrypted is None else (Send(send.to, frame(FrameType.DEAL, encrypted)),)
 
 
-def _sign(adversary: a.Adversary, domain: Domain, payload: bytes) -> bytes:
-    return sign_envelope(adversary.context.key, domain, adversary.context.chain_id, payload)
-
-
-class DoubleProposer(HonestStrategy):
+class DoubleProposer(LeaderStrategy):
     """A leader that sends two blocks for its view to every peer, but supports only the first."""
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """After each proposal, send a second one whose block time is 1 ms later."""
-        block = a.read_proposal(send.frame)
-        if block is None:
-            return (send,)
-        header, body = block
         other = adversary.proposal(replace(header, time_ms=header.time_ms + 1), body)
         return (send, Send(send.to, other))
 
@@ -93,7 +79,7 @@ class DoubleProposer(HonestStrategy):
 class DoubleVoter(HonestStrategy):
     """Votes honestly toward all peers but one, which receives a vote for a nonexistent block."""
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Send one peer a conflicting vote.
 
         That peer later finds the real vote in a certificate.
@@ -115,7 +101,7 @@ class DoubleDealer(HonestStrategy):
     A holder can receive both if a DEAL is retransmitted.
     """
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Replace half of the DEAL frames with shares of a second, conflicting batch of secrets."""
         message = _deal_of(send)
         if message is None or adversary.rng.random() < 0.5:
@@ -126,7 +112,7 @@ class DoubleDealer(HonestStrategy):
 class DoubleAcker(HonestStrategy):
     """Acknowledges each real dealing, and also a nonexistent one for the same batch."""
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Send a conflicting acknowledgement of secret shares before each real one."""
         if send.frame[0] != FrameType.ACK:
             return (send,)
@@ -134,7 +120,7 @@ class DoubleAcker(HonestStrategy):
             parse_envelope(send.frame[1:]).payload, tuple[int, int, int, bytes]
         )
         other = encode((epoch, dealer, batch, digest("other", send.frame)))
-        return (Send(send.to, frame(FrameType.ACK, _sign(adversary, Domain.ACK, other))), send)
+        return (Send(send.to, frame(FrameType.ACK, adversary.sign(Domain.ACK, other))), send)
 
 
 class FalseDealer(HonestStrategy):
@@ -144,11 +130,8 @@ class FalseDealer(HonestStrategy):
         """Start with no batches of inconsistent secret shares."""
         self._dealings: dict[bytes, tuple[Dealing, dict[int, bytes]]] = {}
 
-    def on_receive(
-        self, adversary: a.Adversary, sender: int, data: bytes
-    ) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Collect acks for the inconsistent shares and certify them, bypassing the wrapped node."""
-        del sender
         if data[0] != FrameType.ACK:
             return ()
         envelope = parse_envelope(data[1:])
@@ -160,16 +143,16 @@ class FalseDealer(HonestStrategy):
         return ()
 
     def _certify(
-        self, adversary: a.Adversary, dealing: Dealing, acks: dict[int, bytes]
+        self, adversary: Adversary, dealing: Dealing, acks: dict[int, bytes]
     ) -> list[Send[PeerId]]:
-        n, dealer = len(_membership(adversary).validator_slots), dealing.header.dealer
-        signed = parse_envelope(_sign(adversary, Domain.ACK, ack_payload(dealing.header)))
+        n, dealer = len(adversary.replica.final.membership.validator_slots), dealing.header.dealer
+        signed = parse_envelope(adversary.sign(Domain.ACK, ack_payload(dealing.header)))
         acks[dealer] = signed.signature
         if len(acks) < n:
             return []
         certificate = DealCertificate(
             CERTIFICATE_KIND,
-            _sign(adversary, Domain.DEAL, encode(dealing.header)),
+            adversary.sign(Domain.DEAL, encode(dealing.header)),
             bitmap(sorted(acks), n),
             tuple(acks[j] for j in sorted(acks)),
             bitmap((), n),
@@ -178,16 +161,13 @@ class FalseDealer(HonestStrategy):
         items = frame(FrameType.SYSTEM_ITEMS, SystemItems((encode(certificate),)))
         return a.send_to_all(adversary.others, items)
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Replace the shares that the node deals with inconsistent ones; drop its SYSTEM_ITEMS."""
         message = _deal_of(send)
         if message is None:
             return () if send.frame[0] == FrameType.SYSTEM_ITEMS else (send,)
         if message.deal not in self._dealings:
-            self._dealings[message.deal] = (
-                _corrupt_dealing(_second_dealing(message, adversary)),
-                {},
-            )
+            self._dealings[message.deal] = _corrupt_dealing(_second_dealing(message, adversary)), {}
         return _replace_deal(self._dealings[message.deal][0], send, adversary)
 
 
@@ -200,18 +180,15 @@ def _corrupt_dealing(dealing: Dealing) -> Dealing:
     return dealing
 
 
-class FalseAccuser(HonestStrategy):
+class FalseAccuser(LeaderStrategy):
     """Fabricates evidence from other validators' real signed messages that do not conflict."""
 
     def __init__(self) -> None:
         """Start with no collected messages."""
         self._envelopes: dict[Domain, list[bytes]] = {}
 
-    def on_receive(
-        self, adversary: a.Adversary, sender: int, data: bytes
-    ) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Collect signed messages, and occasionally send fabricated evidence to a random peer."""
-        del sender
         frame_type, rng = data[0], adversary.rng
         if frame_type in {FrameType.VOTE, FrameType.ACK, FrameType.REVEAL}:
             self._collect(Domain(frame_type), data[1:])
@@ -234,7 +211,7 @@ class FalseAccuser(HonestStrategy):
             envelopes.append(envelope)
             del envelopes[:-ENVELOPES_MAX]
 
-    def _fabricate_evidence(self, adversary: a.Adversary) -> bytes:
+    def _fabricate_evidence(self, adversary: Adversary) -> bytes:
         rng = adversary.rng
         domain = rng.choice(list(self._envelopes or (Domain.VOTE,)))
         envelopes = self._envelopes.get(domain, [])
@@ -255,33 +232,24 @@ class FalseAccuser(HonestStrategy):
             )
         return encode(Evidence(ITEM_EVIDENCE, domain, first, second))
 
-    def _fabricate_false_share(self, adversary: a.Adversary, reveal: bytes) -> bytes:
+    def _fabricate_false_share(self, adversary: Adversary, reveal: bytes) -> bytes:
         """Return evidence that a revealed share is false, based on an invented commitment."""
         envelope = parse_envelope(reveal)
         payload = decode_as(envelope.payload, RevealPayload)
         holder = adversary.context.validators.index_of_kid.get(envelope.kid, 0)
-        n = adversary.context.validators.n
-        dealing = Dealing(
-            adversary.context.chain_id,
-            payload.epoch,
-            0,
-            0,
-            t=quorum(n),
-            n=n,
-            entropy=payload.close_hash,
-        )
+        n, chain_id = adversary.context.validators.n, adversary.context.chain_id
+        entropy = payload.close_hash
+        dealing = Dealing(chain_id, payload.epoch, 0, 0, t=quorum(n), n=n, entropy=entropy)
         root = dealing.header.root
         secret_ids = [SecretId(0, 0, index % BATCH, root) for index in range(len(payload.shares))]
         path = dealing.shares_for(holder).path(0)
         return build_false_share(reveal, secret_ids, 0, dealing.leaves[holder][0], path)
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Insert fabricated evidence into half of this validator's proposals."""
-        block = a.read_proposal(send.frame)
-        proof = self._fabricate_evidence(adversary) if block is not None else b""
-        if block is None or not proof or adversary.rng.random() < 0.5:
+        proof = self._fabricate_evidence(adversary)
+        if not proof or adversary.rng.random() < 0.5:
             return (send,)
-        header, body = block
         body = replace(body, system=(proof, *body.system))
         header = replace(header, body_hash=body_hash(body))
         return a.send_to_all(adversary.others, adversary.proposal(header, body))

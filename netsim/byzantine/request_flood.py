@@ -7,8 +7,6 @@ frame type, followed by a phase of randomly mixed types.
 # mypy: disable-error-code="explicit-override"
 # `typing.override` requires Python 3.12.
 
-from collections.abc import Iterable
-
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import (
     HEADERS_PER_REQUEST_MAX,
@@ -19,7 +17,7 @@ from consensus.protocol.messages import (
     Status,
     frame,
 )
-from netsim.byzantine import consensus_attacks as a
+from netsim.byzantine.consensus_attacks import Adversary, Sends
 from netsim.byzantine.memory_flood import JUNK_BUILDERS, MemoryFlooder, junk_frame
 from node.replica.effects import PeerId
 
@@ -40,30 +38,24 @@ class RequestFlooder(MemoryFlooder):
         """Create the strategy. The flood starts with the node's first outgoing frame."""
         self._is_flooding = False
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Start the flood on the first call, and drop the honest node's signed messages."""
         if not self._is_flooding:
             self._is_flooding = True
             self._flood(adversary)
         return super().on_send(adversary, send)
 
-    def on_receive(
-        self, adversary: a.Adversary, sender: int, data: bytes
-    ) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Send no additional frames, because a timer drives the flood."""
-        del adversary, sender, data
         return ()
 
-    def _flood(self, adversary: a.Adversary) -> None:
+    def _flood(self, adversary: Adversary) -> None:
         network = adversary.context.network
         phase = network.now_ms // PHASE_MS % (len(FLOOD_TYPES) + 1)
+        is_mixed = phase == len(FLOOD_TYPES)
         for peer in adversary.others:
             for _ in range(PAIRS_PER_INTERVAL):
-                phase_type = (
-                    FLOOD_TYPES[phase]
-                    if phase < len(FLOOD_TYPES)
-                    else adversary.rng.choice(FLOOD_TYPES)
-                )
+                phase_type = adversary.rng.choice(FLOOD_TYPES) if is_mixed else FLOOD_TYPES[phase]
                 for frame_type in (FrameType.GET_BLOCKS, phase_type):
                     network.transmit(
                         adversary.index, peer, expensive_frame(adversary, peer, frame_type)
@@ -71,7 +63,7 @@ class RequestFlooder(MemoryFlooder):
         network.at(network.now_ms + INTERVAL_MS, lambda: self._flood(adversary))
 
 
-def expensive_frame(adversary: a.Adversary, to: PeerId, frame_type: FrameType) -> bytes:
+def expensive_frame(adversary: Adversary, to: PeerId, frame_type: FrameType) -> bytes:
     """Return a frame of the given type that is expensive to answer or to reject."""
     final, epoch = adversary.context.node.engine.final, adversary.context.epoch()
     match frame_type:

@@ -35,7 +35,10 @@ TICK_MS = 50
 STATUS_MS = 2_000
 """Interval at which a liar sends its status unasked, and submits a false claim."""
 RENEWAL_SHARE = 0.25
-"""The share of false claims that ask for a new epoch. Most faults need an epoch that lasts."""
+"""The fraction of a liar's false claims that ask for a new epoch; the rest report an absence.
+
+It is small, because most other faults have an effect only if an epoch lasts a while.
+"""
 
 _SILENCE = s.OmitFrames(at=Window(0, 0), direction="both")
 
@@ -48,7 +51,7 @@ class CheatDriver:
     """Applies the active cheats to all frames on the links of one table's `scripted` hosts."""
 
     def __init__(self, cluster: CrapsCluster, hosts: Sequence[int], rng: random.Random) -> None:
-        """Take control of the links of `hosts`, which behave until a cheat starts."""
+        """Intercept all frames to and from `hosts`. They act honestly until a cheat starts."""
         self.hosts = hosts
         self.is_suspended = False
         """While this is True, the cheaters behave like honest nodes."""
@@ -69,13 +72,16 @@ class CheatDriver:
         self._active.append(cheat)
 
     def stop(self, cheat: s.Cheat) -> bool:
-        """End a cheat and return True, unless the table has been healed."""
+        """End a scripted misbehavior. Return False if all faults have already been ended."""
         if not self._is_healed:
             self._active.remove(cheat)
         return not self._is_healed
 
     def heal(self, *, is_silent: bool) -> None:
-        """Keep the active cheats for the rest of the run, or replace them with silence."""
+        """Fix the cheaters' behavior for the rest of the run, once the table has been healed.
+
+        The active cheats no longer end. With `is_silent`, the cheaters drop all frames instead.
+        """
         self._is_healed = True
         if is_silent:
             self._active = [_SILENCE]
@@ -150,7 +156,7 @@ class CheatDriver:
         return True
 
     def _falsify(self, data: bytes) -> bytes:
-        """Return the frame with one of its unsigned numbers changed, if it has any."""
+        """Return the frame with one integer changed that no signature covers, if it has one."""
         frame_type, message = parse_frame(data)
         if not isinstance(message, Record) or frame_type is FrameType.CERTIFICATE:
             return data
@@ -174,9 +180,12 @@ class CheatDriver:
             self._act()
 
     def _lie_unasked(self, cheat: s.Lie) -> None:
-        """Send a status, and either report the cheat's peers as absent or ask for a new epoch.
+        """Make the Byzantine hosts send false messages that no peer has requested.
 
-        A cheater's replica withdraws the false report once it is final, so the lie is repeated.
+        Each sends its status to the peers that `cheat` targets. If `cheat` also selects action
+        frames, each Byzantine validator reports those peers as absent, or asks for a new epoch.
+        This must be repeated, because the host's own replica withdraws a false report once it is
+        final.
         """
         links = self._links(cheat)
         for link in links:
@@ -203,16 +212,18 @@ class CheatDriver:
                 network.link_down(cheater, peer)
                 network.link_down(peer, cheater)
         for cheater, peer in self._refused:
-            if (cheater, peer) not in refused and network.is_linked(cheater, peer):
-                network.link_up(cheater, peer)
-                network.link_up(peer, cheater)
+            if (cheater, peer) not in refused:
+                network.reconnect(cheater, peer)
         self._refused = refused
 
     def _act(self) -> None:
-        """While an honest player waits, give each cheater an action to fill its own blocks with."""
+        """Let each cheater submit a harmless action while an honest player has one pending.
+
+        A cheater then has something to put into its own blocks, even if it drops the honest
+        actions.
+        """
         cluster = self._cluster
-        running = filter(self._network.is_up, cluster.honest)
-        if any(cluster.replicas[host].pending for host in running):
+        if any(replica.pending for replica in cluster.running_honest().values()):
             for host in self.hosts:
                 if not cluster.replicas[host].pending:
                     cluster.submit(host, SetVote(1))
@@ -235,14 +246,21 @@ def _selects(cheat: s.FrameCheat, kind: str) -> bool:
 
 
 def _without_shares(data: bytes) -> bytes:
-    """Remove the unsigned shares from a DEAL frame, so that its sender is charged less for it."""
+    """Remove the encrypted shares from a DEAL frame, so that it costs less work budget to send.
+
+    The frame's signature stays valid, because it does not cover the shares.
+    """
     if data[0] != FrameType.DEAL:
         return data
     return frame(FrameType.DEAL, replace(decode_as(data[1:], DealMessage), box=b""))
 
 
 def _first_item(data: bytes) -> bytes:
-    """Cut a response down to its first block or leaf, which still counts as progress."""
+    """Cut a block or state response down to its first item. Return other frames unchanged.
+
+    A cheater uses this to slow down a node that is catching up: the node still sees progress, so it
+    keeps asking the cheater.
+    """
     frame_type, message = parse_frame(data)
     match message:
         case Blocks(blocks=blocks):

@@ -4,19 +4,19 @@
 # `typing.override` requires Python 3.12.
 
 import random
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
-from consensus import encoding
-from consensus.crypto.signing import Domain, build_envelope, key_id, parse_envelope, sign_envelope
+from consensus.crypto.signing import Domain, build_envelope, key_id, parse_envelope
 from consensus.encoding import DecodeError, decode_as, digest, encode
 from consensus.protocol.effects import Now, Persist, RequestEntropy, Send
-from consensus.protocol.messages import FrameType, Status, body_hash, frame
+from consensus.protocol.messages import Body, FrameType, Header, Status, body_hash, frame
 from consensus.simplex.engine import CLOCK_LEAD_MS_MAX
+from consensus.vss.reveal import RevealPayload
 from netsim.byzantine import consensus_attacks as a
-from netsim.byzantine.consensus_attacks import HonestStrategy
+from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, LeaderStrategy, Sends
 from netsim.byzantine.memory_flood import MemoryFlooder
 from netsim.byzantine.provable_attacks import (
     DoubleAcker,
@@ -33,9 +33,8 @@ from netsim.cluster.counter_cluster import AdversaryContext
 from netsim.model.host import SimulatedNode
 from netsim.scenario.schema import SCRIPTED
 from node.game.operations import PlaceBet, Roll, Sit, TakeDown
-from node.game.players import Account
 from node.replica.effects import PeerId
-from node.replica.mempool import ACTIONS_AHEAD_MAX, AnyOperation, sign_action
+from node.replica.mempool import ACTIONS_AHEAD_MAX, ActionBody, AnyOperation, sign_action
 from node.replica.replica import Replica
 
 FLOOD_FRAMES = 10
@@ -45,44 +44,39 @@ INVALID_BETS_PER_ACTION = 400
 """Invalid bets per action. Up to 2,800 would fit, but would only slow down the simulation."""
 _CENTER_STAKE, _NUMBER_STAKE = 1_000, 1_980
 """Large stakes that the default table limits allow. Six number bets exceed the default buy-in."""
-"""A player's initial stack."""
+_REVEALS = (FrameType.REVEAL, FrameType.REVEAL_PATHS)
+_WITHHELD_BY_COALITION = (FrameType.VOTE, FrameType.CERTIFICATE, *_REVEALS)
 _PASS, _PLACE, _FIELD, _ANY_SEVEN = 1, 9, 16, 18
-
-
-def _decode(data: bytes) -> Any:  # noqa: ANN401  (decodes without a schema)
-    return encoding.decode(data)
 
 
 class ShareWithholder(HonestStrategy):
     """Never reveals its shares of a roll, even on request."""
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Drop all REVEAL and REVEAL_PATHS frames."""
-        return () if send.frame[0] in {FrameType.REVEAL, FrameType.REVEAL_PATHS} else (send,)
+        return () if send.frame[0] in _REVEALS else (send,)
 
 
 class FalseSharer(HonestStrategy):
     """Signs reveals in which about half of the shares are false."""
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Replace random shares in a reveal, and sign it again."""
         if send.frame[0] != FrameType.REVEAL:
             return (send,)
-        *fields, shares = _decode(parse_envelope(send.frame[1:]).payload)
-        false_shares = [
+        reveal = decode_as(parse_envelope(send.frame[1:]).payload, RevealPayload)
+        false_shares = tuple(
             share if not share or adversary.rng.random() < 0.5 else digest("false", share)
-            for share in shares
-        ]
-        payload = encode((*fields, false_shares))
-        context = adversary.context
-        envelope = sign_envelope(context.key, Domain.REVEAL, context.chain_id, payload)
-        return (Send(send.to, frame(FrameType.REVEAL, envelope)),)
+            for share in reveal.shares
+        )
+        payload = encode(replace(reveal, shares=false_shares))
+        return (Send(send.to, frame(FrameType.REVEAL, adversary.sign(Domain.REVEAL, payload))),)
 
 
 class TimeLiar(HonestStrategy):
     """Reports a false wall-clock time in its status responses and block headers."""
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Shift the time in a STATUS response or proposal by a random amount."""
         shift_ms = adversary.rng.choice((-HOUR_MS, -5_000, 2_900, 5_000, HOUR_MS))
         if send.frame[0] == FrameType.STATUS:
@@ -107,9 +101,7 @@ class Flooder(HonestStrategy):
         """Start with no frames to replay."""
         self._received: list[bytes] = []
 
-    def on_receive(
-        self, adversary: a.Adversary, sender: int, data: bytes
-    ) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """After 20% of the received frames, send a burst of junk to one random peer."""
         rng = adversary.rng
         self._received.append(data)
@@ -128,15 +120,13 @@ class Flooder(HonestStrategy):
             yield Send(peer, junk)
 
 
-class Thief(HonestStrategy):
+class Thief(LeaderStrategy):
     """A leader that tampers with its blocks to steal chips, for example by forging actions."""
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Tamper with the actions, system items or state root of 60% of the proposals."""
-        block = a.read_proposal(send.frame)
-        if block is None or adversary.rng.random() < 0.4:
+        if adversary.rng.random() < 0.4:
             return (send,)
-        header, body = block
         match adversary.rng.randrange(5):
             case 0:
                 body = replace(body, actions=(*body.actions, self._forge_action(adversary)))
@@ -152,28 +142,22 @@ class Thief(HonestStrategy):
         header = replace(header, body_hash=body_hash(body))
         return a.send_to_all(adversary.others, adversary.proposal(header, body))
 
-    def _forge_action(self, adversary: a.Adversary) -> bytes:
+    def _forge_action(self, adversary: Adversary) -> bytes:
         victim = adversary.rng.choice(adversary.others)
-        operations = [encode(PlaceBet(0, 1, 0, 500)), encode(TakeDown(0, 9, 6))]
-        game = adversary.context.node.final.game  # type: ignore[attr-defined]
-        payload = encode(
-            (game.accounts[victim].seq + 1, [_decode(operation) for operation in operations])
-        )
-        identity = adversary.context.node.setup.members[victim].identity  # type: ignore[attr-defined]
+        seq = adversary.replica.final.game.accounts[victim].seq + 1
+        payload = encode(ActionBody(seq, (PlaceBet(0, 1, 0, 500), TakeDown(0, 9, 6))))
+        identity = adversary.replica.setup.members[victim].identity
         return build_envelope(key_id(identity), payload, adversary.rng.randbytes(64))
 
 
 class DoubleBettor(HonestStrategy):
     """Attempts a double spend: it sends two actions with one sequence number to different peers."""
 
-    def on_receive(
-        self, adversary: a.Adversary, sender: int, data: bytes
-    ) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Occasionally send each half of the peers a different large bet."""
-        del sender
         if data[0] not in a.BLOCK_FRAME_TYPES or adversary.rng.random() < 0.7:
             return ()
-        seq = _account(adversary).seq + 1
+        seq = _next_seq(adversary)
         left, right = (
             _action_frame(adversary, seq, [[2, 0], [4, 0, kind, 0, _CENTER_STAKE, 0]])
             for kind in (_FIELD, _ANY_SEVEN)
@@ -185,18 +169,15 @@ class DoubleBettor(HonestStrategy):
 class Overspender(HonestStrategy):
     """Bets more chips than it has, using both its next sequence number and later ones."""
 
-    def on_receive(
-        self, adversary: a.Adversary, sender: int, data: bytes
-    ) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Occasionally broadcast actions whose bets together exceed the initial stack."""
-        del sender
         if data[0] not in a.BLOCK_FRAME_TYPES or adversary.rng.random() < 0.7:
             return ()
-        seq = _account(adversary).seq
+        seq = _next_seq(adversary)
         stakes = [[4, 0, _PLACE, number, _NUMBER_STAKE, 0] for number in (4, 5, 6, 8, 9, 10)]
         stakes += [[4, 0, _FIELD, 0, _NUMBER_STAKE, 0], [4, 0, _ANY_SEVEN, 0, _CENTER_STAKE, 0]]
         bets = [[2, 0], *stakes, [4, 0, _FIELD, 0, 2**53 - 1, 0]]
-        seqs = seq + 1, seq + adversary.rng.randrange(2, 60)
+        seqs = seq, seq + adversary.rng.randrange(1, 59)
         return a.send_to_all(
             adversary.others, *(_action_frame(adversary, number, bets) for number in seqs)
         )
@@ -209,17 +190,10 @@ class InvalidBetSpammer(HonestStrategy):
         """Start with no signed actions."""
         self._seq = 0
 
-    def on_receive(
-        self, adversary: a.Adversary, sender: int, data: bytes
-    ) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Keep as many actions pending as a mempool accepts from one player."""
-        del sender, data
-        first = _account(adversary).seq + 1
-        self._seq, new_seqs = (
-            max(self._seq, first),
-            range(max(self._seq, first), first + ACTIONS_AHEAD_MAX),
-        )
-        for seq in new_seqs:
+        first = _next_seq(adversary)
+        for seq in range(max(self._seq, first), first + ACTIONS_AHEAD_MAX):
             self._seq = seq + 1
             yield from _submit_action(
                 adversary, seq, [PlaceBet(0, _FIELD, 0, 2**53 - 1)] * INVALID_BETS_PER_ACTION
@@ -233,63 +207,47 @@ class FastClockLeader(HonestStrategy):
         """Start with no signed actions."""
         self._seq = 0
 
-    def on_receive(
-        self, adversary: a.Adversary, sender: int, data: bytes
-    ) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Advance the table clock. After each received block, sit, bet and call the roll."""
-        del sender
         timing = adversary.context.node.engine.timing
         if "table_clock" not in vars(timing):  # each epoch has a new `timing` object
             true_clock = timing.table_clock
             ahead_ms = CLOCK_LEAD_MS_MAX - 50
             timing.table_clock = lambda now: true_clock(now) + ahead_ms  # type: ignore[method-assign]
-        seq = _account(adversary).seq + 1
+        seq = _next_seq(adversary)
         if data[0] not in a.BLOCK_FRAME_TYPES or seq <= self._seq:
             return ()
         self._seq = seq
         return _submit_action(adversary, seq, [Sit(0), PlaceBet(0, _PASS, 0, 10), Roll(0)])
 
 
-def _submit_action(
-    adversary: a.Adversary, seq: int, operations: Sequence[AnyOperation]
-) -> Iterable[Send[PeerId]]:
+def _submit_action(adversary: Adversary, seq: int, operations: Sequence[AnyOperation]) -> Sends:
     """Sign an action, add it to the adversary's own mempool, and return its broadcast."""
-    key, node = adversary.context.player_key, adversary.context.node
-    assert key is not None, "this attack requires a player key"
-    assert isinstance(node, Replica), "this attack requires a craps replica"
-    action = sign_action(key, adversary.context.chain_id, adversary.index, seq, operations)
-    node._mempool.add(action)  # noqa: SLF001  (the adversary's own node)
+    context = adversary.context
+    action = sign_action(context.player_key, context.chain_id, adversary.index, seq, operations)
+    adversary.replica._mempool.add(action)  # noqa: SLF001  (the adversary's own node)
     return a.send_to_all(adversary.others, frame(FrameType.ACTION, action.envelope))
 
 
-def _account(adversary: a.Adversary) -> Account:
-    """Return the adversary's player account in the newest finalized state."""
-    account: Account = adversary.context.node.final.game.accounts[adversary.index]  # type: ignore[attr-defined]
-    return account
+def _next_seq(adversary: Adversary) -> int:
+    """Return the number of the adversary's next action in the newest finalized state."""
+    return adversary.replica.final.game.accounts[adversary.index].seq + 1
 
 
-def _action_frame(adversary: a.Adversary, seq: int, operations: object) -> bytes:
+def _action_frame(adversary: Adversary, seq: int, operations: object) -> bytes:
     """Return an ACTION frame with arbitrary operations, signed by the adversary's player key."""
-    key = adversary.context.player_key
-    assert key is not None, "this attack requires a player key"
-    envelope = sign_envelope(
-        key, Domain.ACTION, adversary.context.chain_id, encode((seq, operations))
-    )
-    return frame(FrameType.ACTION, envelope)
+    return frame(FrameType.ACTION, adversary.sign(Domain.ACTION, encode((seq, operations))))
 
 
-class Coalition:
+class Coalition(HonestStrategy):
     """Equivocates together with the other `coalition` nodes, and withholds its dice shares."""
 
     def __init__(self, members: Sequence[int]) -> None:
         """Create the strategy. `members` are the hosts of all colluding validators."""
         self._members = members
         self._equivocator = a.Equivocator()
-        self._withholder = ShareWithholder()
 
-    def on_receive(
-        self, adversary: a.Adversary, sender: int, data: bytes
-    ) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Forward honest proposals to the coalition, and echo every vote to its sender."""
         if data[0] in a.BLOCK_FRAME_TYPES and sender not in self._members:
             for member in self._members:
@@ -297,7 +255,7 @@ class Coalition:
                     yield Send(PeerId(member), data)
         yield from self._equivocator.on_receive(adversary, sender, data)
 
-    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Propose conflicting blocks, and withhold the node's own votes, certificates and shares.
 
         All members split the honest nodes into the same halves, so f + 1 members can get both
@@ -305,17 +263,14 @@ class Coalition:
         """
         block = a.read_proposal(send.frame)
         if block is None:
-            withheld_types = {FrameType.VOTE, FrameType.CERTIFICATE}
-            return (
-                () if send.frame[0] in withheld_types else self._withholder.on_send(adversary, send)
-            )
+            return () if send.frame[0] in _WITHHELD_BY_COALITION else (send,)
         header, body = block
         other = adversary.proposal(replace(header, time_ms=header.time_ms + 1), body)
         honest = [peer for peer in adversary.others if peer not in self._members]
         return [*a.send_to_all(honest[::2], send.frame), *a.send_to_all(honest[1::2], other)]
 
 
-class Twins(NodePair):
+class Twins(NodePair[Replica]):
     """A Byzantine node made of two independent replicas that share one key.
 
     In each view, the peers are randomly split between the two twins. A frame that refers to a view
@@ -326,11 +281,8 @@ class Twins(NodePair):
     def __init__(self, context: AdversaryContext, rng: random.Random) -> None:
         """Use the replica in `context` as the first twin, and create the second."""
         assert isinstance(context.node, Replica), "this attack requires a craps replica"
-        second = Replica(context.node.setup)
-        self.nodes: Sequence[Replica] = (context.node, second)
-        self._others = [i for i in range(context.validators.n) if i != context.index]
-        self._rng, self._context = rng, context
-        self._split_seed = rng.random()
+        super().__init__(context, context.node, Replica(context.node.setup))
+        self._rng, self._split_seed = rng, rng.random()
         self._sides: dict[int, int] = {}  # view -> bit mask with each peer's twin
 
     def _is_connected(self, twin: int, peer: int, data: bytes) -> bool:
@@ -346,33 +298,11 @@ class Twins(NodePair):
             self._sides[view] = side
         return side >> peer & 1 == twin
 
-    def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[object]:
-        """Deliver each frame to the twin on the sender's side of the split."""
-        effects: list[object] = []
-        for twin, replica in enumerate(self.nodes):
-            frames = [(peer, data) for peer, data in batch if self._is_connected(twin, peer, data)]
-            if frames:
-                effects += self._route_effects(twin, replica.receive(frames, now), now)
-        return effects
-
-    def _route_effects(self, twin: int, effects: Sequence[object], now: Now) -> list[object]:
-        routed: list[object] = []
-        for effect in effects:
-            match effect:
-                case Send(to, data):
-                    peers = self._others if to is None else [to]
-                    recipients = [peer for peer in peers if self._is_connected(twin, peer, data)]
-                    routed += a.send_to_all(map(PeerId, recipients), data)
-                    if twin and recipients:
-                        self._context.note_attack()
-                case Persist() if twin == 0:
-                    routed.append(effect)
-                case RequestEntropy(size):
-                    entropy = self._rng.randbytes(size)
-                    routed += self._route_effects(twin, self.nodes[twin].entropy(entropy, now), now)
-                case _:
-                    pass
-        return routed
+    def _perform(self, twin: int, effect: object, now: Now) -> Sequence[object]:
+        if isinstance(effect, RequestEntropy):
+            entropy = self._rng.randbytes(effect.size)
+            return self._route_effects(twin, self.nodes[twin].entropy(entropy, now), now)
+        return (effect,) if isinstance(effect, Persist) and twin == 0 else ()
 
 
 STRATEGIES: Mapping[str, type[Any]] = {
@@ -424,4 +354,4 @@ def adversary_factory(
     if kind is Twins:
         return lambda context: Twins(context, rng)
     arguments = (coalition,) if kind is Coalition else ()
-    return lambda context: a.Adversary(context, kind(*arguments), rng)
+    return lambda context: Adversary(context, kind(*arguments), rng)

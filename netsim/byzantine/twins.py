@@ -9,11 +9,15 @@ The test enumerates every split in every view, for every position of the twins i
 The twins are interchangeable, so scenarios that differ only by swapping them are run once.
 """
 
+# mypy: disable-error-code="explicit-override"
+# `typing.override` requires Python 3.12.
+
 import itertools
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import Generic, TypeVar
 
 from consensus.crypto.signing import Envelope
 from consensus.encoding import decode_as
@@ -26,10 +30,8 @@ from consensus.protocol.messages import (
     VotePayload,
     parse_frame,
 )
-from consensus.protocol.validators import ValidatorIndex
-from consensus.simplex.engine import Engine, genesis
-from netsim.cluster.counter_app import Counter, CounterNode
-from netsim.cluster.counter_cluster import CHAIN_ID, AdversaryContext, CounterCluster
+from netsim.cluster.counter_app import CounterNode
+from netsim.cluster.counter_cluster import AdversaryContext, CounterCluster
 from netsim.model.host import Disk, SimulatedNode
 from node.replica.effects import PeerId
 
@@ -43,10 +45,10 @@ Side = int
 
 @dataclass(frozen=True, slots=True)
 class TwinsScenario:
-    """One Twins test case with `n` validators.
+    """One test case of the Twins method, in which one of `n` validators runs on two machines.
 
-    Machines 0 to n - 1 are the validators in leader order from view 1, and machine n is the second
-    twin. `twins` is the machine that is duplicated. `sides` has one split for each view.
+    Machines 0 to n - 1 are the validators in leader order from view 1. Machine n runs with the same
+    key as machine `twins`. `sides` gives, for each view, how the network is split in two.
     """
 
     n: int
@@ -79,10 +81,15 @@ def sample(n: int, count: int, seed: int, views: int = VIEWS) -> Iterator[TwinsS
         yield TwinsScenario(n, rng.randrange(n), sides)
 
 
-class NodePair(ABC):
+_Twin = TypeVar("_Twin", bound=SimulatedNode)
+
+
+class NodePair(ABC, Generic[_Twin]):
     """Two nodes with one identity. A subclass decides which frames each of them exchanges."""
 
-    nodes: Sequence[SimulatedNode]
+    def __init__(self, context: AdversaryContext, first: _Twin, second: _Twin) -> None:
+        """Run both nodes on the host of `context`."""
+        self.nodes, self._context = (first, second), context
 
     @property
     def deadline_ms(self) -> int | None:
@@ -106,6 +113,15 @@ class NodePair(ABC):
         """Fire the expired timers of both twins."""
         return self._run_both(now, lambda node: node.handle_deadline(now))
 
+    def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[object]:
+        """Deliver each frame to the twins that are connected to its sender."""
+        effects: list[object] = []
+        for twin, node in enumerate(self.nodes):
+            frames = [(peer, data) for peer, data in batch if self._is_connected(twin, peer, data)]
+            if frames:
+                effects += self._route_effects(twin, node.receive(frames, now), now)
+        return effects
+
     def entropy(self, data: bytes, now: Now) -> list[object]:
         """Raise `NotImplementedError`, because no request for entropy reaches the network."""
         raise NotImplementedError
@@ -116,84 +132,67 @@ class NodePair(ABC):
         first, second = self.nodes
         return self._route_effects(0, call(first), now) + self._route_effects(1, call(second), now)
 
-    @abstractmethod
     def _route_effects(self, twin: int, effects: Sequence[object], now: Now) -> list[object]:
-        """Return those effects of twin 0 or 1 that the network should perform."""
+        """Address the frames of twin 0 or 1 to the peers that it is connected to."""
+        context, routed = self._context, list[object]()
+        others = [peer for peer in range(context.validators.n) if peer != context.index]
+        for effect in effects:
+            if not isinstance(effect, Send):
+                routed += self._perform(twin, effect, now)
+                continue
+            for peer in others if effect.to is None else [effect.to]:
+                if self._is_connected(twin, peer, effect.frame):
+                    routed.append(Send(PeerId(peer), effect.frame))
+                    if twin:
+                        context.note_attack()
+        return routed
+
+    @abstractmethod
+    def _is_connected(self, twin: int, peer: int, data: bytes) -> bool:
+        """Return True if the frame `data` may pass between a twin and a peer."""
+
+    @abstractmethod
+    def _perform(self, twin: int, effect: object, now: Now) -> Sequence[object]:
+        """Return what the network should perform for a twin's effect other than a `Send`."""
 
 
-class TwinPair(NodePair):
-    """A Byzantine host that runs two independent counter nodes with the same key."""
+class TwinPair(NodePair[CounterNode]):
+    """A Byzantine host that runs two independent counter nodes with the same key, and no disk."""
 
-    def __init__(
-        self, context: AdversaryContext, second: CounterNode, partitions: "PartitionSchedule"
-    ) -> None:
-        """Use the node in `context` as the first twin, and `second` as the other."""
+    def __init__(self, context: AdversaryContext, partitions: "PartitionSchedule") -> None:
+        """Use the node in `context` as the first twin, and create the second."""
         assert isinstance(context.node, CounterNode), "the Twins test requires counter nodes"
-        self.nodes: Sequence[CounterNode] = (context.node, second)
-        self._index = context.index
-        self._n = context.validators.n
+        second = CounterNode(context.validators, context.index, context.key, context.verify, Disk())
+        super().__init__(context, context.node, second)
         self._partitions = partitions
-
-    def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[object]:
-        """Deliver to each twin the frames that the partition allows it to receive."""
-        effects: list[object] = []
-        for twin, node in enumerate(self.nodes):
-            frames = [
-                (sender, data)
-                for sender, data in batch
-                if self._partitions.allows(
-                    self._partitions.machine(sender), self._machine(twin), data
-                )
-            ]
-            if frames:
-                effects += self._route_effects(twin, node.receive(frames, now), now)
-        return effects
+        self._machines = partitions.machines[context.index], context.validators.n
 
     def increment(self, name: bytes, twin: int, now: Now) -> list[object]:
-        """Give an increment to one twin only, so that the twins propose different blocks."""
+        """Submit a counter increment to only one of two nodes that share a key (the twins).
+
+        The twins then propose different blocks.
+        """
         self.nodes[twin].app.add(name)
         return self._route_effects(twin, self.nodes[twin].handle_deadline(now), now)
 
-    def _machine(self, twin: int) -> int:
-        return self._partitions.machine(self._index) if twin == 0 else self._n
+    def _is_connected(self, twin: int, peer: int, data: bytes) -> bool:
+        return self._partitions.allows(self._machines[twin], self._partitions.machines[peer], data)
 
-    def _route_effects(self, twin: int, effects: Sequence[object], now: Now) -> list[object]:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Address a twin's frames to the peers that it can reach, and drop its disk writes."""
-        routed: list[object] = []
-        for effect in effects:
-            match effect:
-                case Send(to, data):
-                    peers = range(self._n) if to is None else (to,)
-                    routed += [
-                        Send(ValidatorIndex(peer), data)
-                        for peer in peers
-                        if peer != self._index
-                        and self._partitions.allows(
-                            self._machine(twin), self._partitions.machine(peer), data
-                        )
-                    ]
-                case Persist():
-                    pass
-                case _:
-                    routed.append(effect)
-        return routed
+    def _perform(self, twin: int, effect: object, now: Now) -> Sequence[object]:
+        return () if isinstance(effect, Persist) else (effect,)
 
 
 class PartitionSchedule:
-    """The partition of the machines in each of the first views.
+    """Splits the network in two in each of the first views of a Twins test.
 
-    Until the network heals, frames that refer to no view are dropped, except for actions.
+    Until the network heals, frames that belong to no view are dropped, except for players' actions.
     """
 
     def __init__(self, sides: Sequence[Side], machines: Sequence[int]) -> None:
-        """Create the schedule. `machines` maps each validator index to its machine number."""
+        """Create the partition schedule. `machines` maps validator indices to machine numbers."""
         self._sides = sides
-        self._machines = machines
+        self.machines = machines
         self.healed = False
-
-    def machine(self, index: int) -> int:
-        """Return the machine number of a validator index."""
-        return self._machines[index]
 
     def allows(self, sender: int, receiver: int, data: bytes) -> bool:
         """Return True if the frame `data` may pass from machine `sender` to machine `receiver`."""
@@ -236,7 +235,7 @@ def run_scenario(scenario: TwinsScenario) -> CounterCluster:
     pairs: list[TwinPair] = []
 
     def make_twins(context: AdversaryContext) -> TwinPair:
-        pairs.append(TwinPair(context, _make_second_twin(context), partitions))
+        pairs.append(TwinPair(context, partitions))
         return pairs[-1]
 
     cluster = CounterCluster(n, 1, adversaries={byzantine: make_twins})
@@ -267,23 +266,3 @@ def leaders(n: int) -> list[int]:
     """Return the validator indices of an `n`-node cluster in leader order, starting at view 1."""
     validators = CounterCluster(n, 0).validators
     return [validators.leader(view) for view in range(1, n + 1)]
-
-
-def _make_second_twin(context: AdversaryContext) -> CounterNode:
-    disk = Disk()
-
-    def make_engine(app: Counter) -> Engine:
-        return Engine(
-            chain_id=CHAIN_ID,
-            epoch=0,
-            validators=context.validators,
-            me=ValidatorIndex(context.index),
-            signer=context.key,
-            verify=context.verify,
-            app=app,
-            load_block=disk.block,
-        )
-
-    return CounterNode(
-        context.validators.kids[context.index], genesis(CHAIN_ID).hash, (), make_engine
-    )

@@ -45,7 +45,7 @@ class AccountabilityChecker:
         self._expected: dict[tuple[int, int, int], ExpectedConviction] = {}
 
     def require(self, expected: ExpectedConviction) -> None:
-        """Expect an offender to be convicted, because a node that received the proof stayed up."""
+        """Require the conviction of an offender. Call this if the witness has not crashed."""
         self._expected.setdefault((expected.witness, expected.offender, expected.epoch), expected)
 
     def check(

@@ -13,6 +13,7 @@ from typing import Any
 
 from consensus import encoding
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
+from consensus.protocol.messages import Body
 from netsim.checkers import house_edge
 from netsim.checkers.craps_reference import CrapsReference
 from netsim.checkers.game_reference import GameReference, Resolution
@@ -22,7 +23,7 @@ from netsim.checkers.pauses import PauseChecker
 from netsim.checkers.sicbo_reference import SicboReference
 from node.game.craps.params import CrapsParams
 from node.game.params import GameParams
-from node.game.receipts import BlockResult, ReturnedBet, RollResult
+from node.game.receipts import BlockResult, Receipt, ReturnedBet, RollResult
 from node.game.registry import valid_rules
 from node.game.sicbo.params import SicboParams
 from node.replica.names import name_key
@@ -34,14 +35,18 @@ PLACE_BETS, REBUY = 15, 16
 SET_PAUSED = 26
 DONE, TOO_LATE = 0, 57
 SHORT_WINDOW_MS = 3_000
-"""The time to bet if all who are not ready sit out or stay ready (PROTOCOL 12.4)."""
+"""The shortened betting time, counted from the last operation of a player who is not ready.
+
+It applies if every player who is not ready either sits out or has chosen to stay ready (PROTOCOL
+12.4).
+"""
 CLOCK_STEP_MS = 30_000
-"""The most time of play that one block adds."""
+"""The most by which one block advances the game clock of a timed game."""
 FIRST_DEALING_SECRETS, LATER_DEALING_SECRETS = 8, 64
 OPERATION_COST_MS, BURST_ALLOWANCE_MS = 10, 1_000
 """The rate limit's cost per operation that moves no chips, and its allowance (PROTOCOL 11.9)."""
 LATE_TICK_MS = 30_000
-"""A tick that comes more than this after a timer expired restarts the timers instead."""
+"""A timer that expired more than this long before a tick is restarted instead of fired."""
 
 Key = tuple[int, int]
 
@@ -91,11 +96,11 @@ class _Session:
 
 @dataclass(slots=True)
 class PlayCounts:
-    """Counts of game activity, which show whether a run exercised the game."""
+    """Counts of game activity, which show whether a run exercised the game. See `COUNTERS`."""
 
     guest_bets: int = 0
     guest_rolls: int = 0
-    settled: int = 0
+    bets_settled: int = 0
     rolls: int = 0
     points_made: int = 0
     seven_outs: int = 0
@@ -105,10 +110,6 @@ class PlayCounts:
     table_pauses: int = 0
     locks: int = 0
     provisional_stacks: int = 0
-    outcome_counts: list[int] = field(default_factory=lambda: [0] * 36)
-    """The frequency of each outcome of the first two dice, in order from 1-1 to 6-6."""
-    bet_sums: dict[str, list[int]] = field(default_factory=dict)
-    """The running sums for each bet that `netsim.checkers.house_edge` tracks."""
 
 
 class AccountingChecker:
@@ -139,6 +140,10 @@ class AccountingChecker:
         self._rate_clocks_ms: dict[int, int] = {}
         self.bank = params.bank
         self.tally = PlayCounts()
+        self.outcome_counts = [0] * 36
+        """The frequency of each outcome of the first two dice, in order from 1-1 to 6-6."""
+        self.bet_sums: dict[str, list[int]] = {}
+        """The running sums for each bet that `netsim.checkers.house_edge` tracks."""
         self.lifecycle = LifecycleChecker(len(identities))
         self._pauses = PauseChecker()
         self._resumed_ms = self._played_ms = 0
@@ -149,30 +154,15 @@ class AccountingChecker:
         self._sessions: dict[int, _Session] = {}
         self._closes: dict[int, bytes] = {}  # height -> block hash
         self._proofs: dict[tuple[int, int], bytes] = {}
-        self._secrets_left: dict[
-            tuple[int, int], int
-        ] = {}  # (dealer, batch) -> number of secrets used
+        self._secrets_left: dict[tuple[int, int], int] = {}  # by dealer and batch
         self._used_secret_ids: dict[tuple[int, int, int, int], None] = {}
         # closing height -> the dealers whose secrets the roll must use
         self._dealers_at: dict[int, tuple[int, ...]] = {}
 
     # Blocks.
 
-    def apply_block(
-        self,
-        block_hash: bytes,
-        time_ms: int,
-        body: Sequence[Any],
-        result: BlockResult,
-    ) -> None:
-        """Apply and check the next finalized block.
-
-        Args:
-            block_hash: The hash of the block.
-            time_ms: The block time.
-            body: The block body, decoded without a schema.
-            result: The result that a replica reported for the block.
-        """
+    def apply_block(self, block_hash: bytes, time_ms: int, body: Body, result: BlockResult) -> None:
+        """Apply the next finalized block, and check the result that a replica reported for it."""
         self.height += 1
         self._run_clock(time_ms)
         self._time_ms = time_ms
@@ -182,9 +172,8 @@ class AccountingChecker:
                 f"ledger: block {height} at time {time_ms} is reported as block "
                 f"{result.height} at time {result.time_ms}"
             )
-        _, _, system, actions = body
-        rolls = iter(result.rolls)
-        for item in system:
+        rolls, actions = iter(result.rolls), body.actions
+        for item in body.system:
             self._apply_system_item(item, rolls)
         if (extra_roll := next(rolls, None)) is not None:
             raise InvariantViolationError(
@@ -223,7 +212,7 @@ class AccountingChecker:
                 + chipless_operations * OPERATION_COST_MS
             )
             for operation, receipt in zip(operations, receipts, strict=True):
-                self._apply(player, operation, receipt.code, receipt.values, index, time_ms)
+                self._apply(player, operation, receipt, index)
                 index += 1
         for slot in result.closed:
             self._sessions[slot].closed_at = height
@@ -235,7 +224,11 @@ class AccountingChecker:
         self._check_conservation()
 
     def _run_clock(self, time_ms: int) -> None:
-        """Follow the game clock to a new block (PROTOCOL 12.4), without the limit on overtime."""
+        """Advance the clock of a timed game to the time of a new block (PROTOCOL 12.4).
+
+        Once the time is up, this tracks the sessions that still play their last hand. The limit on
+        how long those hands may take is not modeled.
+        """
         params, sessions = self._params, self._sessions
         with_bets = [slot for slot, session in sessions.items() if any(session.seats.values())]
         if not params.minutes or self._pauses.is_paused() or not (self._played_ms or with_bets):
@@ -254,7 +247,12 @@ class AccountingChecker:
 
         `caller` is the shooter, or None for an automatic roll.
         """
-        self._pauses.on_roll(is_automatic=caller is None)
+        is_oldest = all(
+            other.since_ms >= session.since_ms
+            for other in self._sessions.values()
+            if any(other.seats.values()) and not other.is_called
+        )
+        self._pauses.on_roll(is_counted=caller is None and is_oldest)
         waiting = [
             player
             for player in session.seats
@@ -282,7 +280,10 @@ class AccountingChecker:
         self._resumed_ms = self._time_ms
 
     def _check_next_shooter(self, session: _Session, roll: RollResult, *, seven_out: bool) -> None:
-        """Update who sits out and the last hands, and check that the dice skip those players."""
+        """Check after a roll that the next shooter is not sitting out while others are active.
+
+        This first updates which players sit out, and which sessions still play their last hand.
+        """
         for player in [p for p in session.idle if p not in roll.shooter]:
             if session.stays_ready.get(player):
                 del session.idle[player]
@@ -416,24 +417,17 @@ class AccountingChecker:
 
     # Operations.
 
-    def _apply(  # noqa: PLR0917  (an operation, its receipt and its position)
-        self,
-        player: int,
-        operation: Sequence[Any],
-        code: int,
-        values: Sequence[int],
-        index: int,
-        time_ms: int,
-    ) -> None:
+    def _apply(self, player: int, operation: Sequence[Any], receipt: Receipt, index: int) -> None:
+        code, values = receipt.code, receipt.values
         if code != DONE:
             self.tally.refusals += 1
             if code == TOO_LATE and player in (late := self._sessions[operation[1]]).seats:
-                self._record_activity(player, late, ROLL, time_ms)  # Like a roll, it keeps `ready`.
+                self._record_activity(player, late, ROLL)  # Like a roll, it keeps `ready`.
             if code == TOO_LATE and self._pauses.on_player_operation():
                 self._restart_timers(was_manual=False)
             return
         tag, *rest = operation
-        removed = self.lifecycle.on_operation(player, operation, time_ms)
+        removed = self.lifecycle.on_operation(player, operation, self._time_ms)
         if tag >= ADMIT and tag != SET_PAUSED:
             self._apply_membership(player, operation, removed)
             return
@@ -452,36 +446,33 @@ class AccountingChecker:
         session = self._sessions.get(rest[0]) if rest else None
         if session is None or (tag > TICK and tag != PLACE_BETS):
             return
-        self._record_activity(player, session, tag, time_ms)
+        self._record_activity(player, session, tag)
         if session.closed_at and tag in {LEAVE, PLACE_BET, PLACE_BETS, REDUCE, TAKE_DOWN, WORKING}:
             raise InvariantViolationError(
                 f"late-bet: player {player} changed a bet after betting closed"
             )
-        match tag:
-            case k if k == SIT:
-                session.seats.setdefault(player, {})
-                session.departed.pop(player, None)
-            case k if k == PLACE_BET:
-                self._place_bet(player, session, (rest[1], rest[2]), rest[3], time_ms)
-            case k if k == PLACE_BETS:
-                for kind, number, amount in rest[1]:
-                    self._place_bet(player, session, (kind, number), amount, time_ms)
-            case k if k in {TAKE_DOWN, REDUCE}:
-                amount = rest[3] if tag == REDUCE else None
-                self._take_down(player, session, (rest[1], rest[2]), amount)
-            case k if k == WORKING:
-                session.seats[player][rest[1], rest[2]].working = rest[3]
-            case k if k == READY and rest[1:2] not in ([], [0]):
-                session.stays_ready[player] = rest[1] == 1
-                del session.ready[player]
-            case k if k == LEAVE:
-                self._leave(player, session)
-            case k if k == ROLL:
-                self._call_roll(session, player)
-            case k if k == TICK:
-                self._tick(session, values[0], is_closing=rest[0] in self._closing)
-            case _:
-                pass
+        if tag == SIT:
+            session.seats.setdefault(player, {})
+            session.departed.pop(player, None)
+        elif tag == PLACE_BET:
+            self._place_bet(player, session, (rest[1], rest[2]), rest[3])
+        elif tag == PLACE_BETS:
+            for kind, number, amount in rest[1]:
+                self._place_bet(player, session, (kind, number), amount)
+        elif tag in {TAKE_DOWN, REDUCE}:
+            amount = rest[3] if tag == REDUCE else None
+            self._take_down(player, session, (rest[1], rest[2]), amount)
+        elif tag == WORKING:
+            session.seats[player][rest[1], rest[2]].working = rest[3]
+        elif tag == READY and rest[1:2] not in ([], [0]):
+            session.stays_ready[player] = rest[1] == 1
+            del session.ready[player]
+        elif tag == LEAVE:
+            self._leave(player, session)
+        elif tag == ROLL:
+            self._call_roll(session, player)
+        elif tag == TICK:
+            self._tick(session, values[0], is_closing=rest[0] in self._closing)
 
     def _follow_pauses(self, player: int, tag: int, fields: Sequence[Any]) -> None:
         if tag == SET_PAUSED:
@@ -514,10 +505,10 @@ class AccountingChecker:
             while session.removed and not session.closed_at:
                 self._leave(session.removed.pop(), session)
 
-    def _record_activity(self, player: int, session: _Session, tag: int, time_ms: int) -> None:
+    def _record_activity(self, player: int, session: _Session, tag: int) -> None:
         if tag == TICK:
             return
-        session.last_ms[player] = time_ms
+        session.last_ms[player] = self._time_ms
         session.sitting_out.pop(player, None)
         session.idle.pop(player, None)
         if tag == READY:
@@ -525,12 +516,10 @@ class AccountingChecker:
         elif tag not in {ROLL, PASS_DICE}:
             session.ready.pop(player, None)
 
-    def _place_bet(
-        self, player: int, session: _Session, key: Key, amount: int, time_ms: int
-    ) -> None:
+    def _place_bet(self, player: int, session: _Session, key: Key, amount: int) -> None:
         bets = session.seats[player]
         if not any(session.seats.values()):
-            session.active_ms = session.since_ms = time_ms
+            session.active_ms = session.since_ms = self._time_ms
             session.is_called = False
         bet = bets.setdefault(key, _Bet())
         flat = bets.get((self._game.flat_kinds.get(key[0], 0), key[1]))
@@ -632,7 +621,7 @@ class AccountingChecker:
         )
 
     def _earlier_rebuys(self, nickname: str) -> int:
-        """Return the rebuys that an account with this nickname starts with (PROTOCOL 12.8)."""
+        """Return how many rebuys this nickname has used at earlier tables (PROTOCOL 12.8)."""
         name_id = _hash(b"name", name_key(nickname).encode())[:8]
         return dict(self._params.rebuys_used).get(name_id, 0)
 
@@ -728,7 +717,7 @@ class AccountingChecker:
             )
         self._check_dice(session, roll)
         dice, point = roll.dice, session.point
-        self.tally.outcome_counts[6 * dice[0] + dice[1] - 7] += 1
+        self.outcome_counts[6 * dice[0] + dice[1] - 7] += 1
         if not self._params.rules:  # The expected gains are those of standard craps.
             self._update_edge_sums(session, dice)
         rows = {(row.player, row.kind, row.number): row for row in roll.bets}
@@ -745,18 +734,18 @@ class AccountingChecker:
                     )
                 if row is None:
                     continue
-                self.tally.settled += resolution.outcome != "moves"
-                profit = (
-                    bet.stake * resolution.win // resolution.per
-                    if resolution.outcome == "wins"
-                    else 0
-                )
+                is_win = resolution.outcome == "wins"
+                profit = bet.stake * resolution.win // resolution.per if is_win else 0
                 if row.profit != profit or (bet.stake * resolution.win) % resolution.per:
                     raise InvariantViolationError(
                         f"payout: {bet.stake} on {key} paid {row.profit} on {dice} with "
                         f"point {point}; the correct payout is {profit}"
                     )
-                self._move_chips(player, bets, key, bet, resolution, profit, moved)
+                if resolution.outcome == "moves":
+                    moved.append(((key[0], resolution.to), bets.pop(key)))
+                else:
+                    self.tally.bets_settled += 1
+                    self._move_chips(player, bets, key, resolution, profit)
             for key, bet in moved:
                 target = bets.setdefault(key, _Bet())
                 target.stake, target.vig = target.stake + bet.stake, target.vig + bet.vig
@@ -770,35 +759,30 @@ class AccountingChecker:
         self._check_next_shooter(session, roll, seven_out=seven_out)
         session.closed_at, session.is_called, session.ready = 0, False, {}
         session.since_ms = self._time_ms
-        self._count_roll(point, session.point, seven_out=seven_out)
+        self.tally.rolls += 1
+        self.tally.seven_outs += bool(point) and seven_out
+        self.tally.points_made += bool(point) and not session.point and not seven_out
 
     def _update_edge_sums(self, session: _Session, dice: Sequence[int]) -> None:
         """Add a roll to the house edge sums of the tracked bets."""
         for name, kind in house_edge.BETS.items():
             tracked = [bets.get((kind, 0)) for bets in session.seats.values()]
             if chips := sum(bet.stake for bet in tracked if bet is not None):
-                sums = self.tally.bet_sums.setdefault(name, [0] * 4)
+                sums = self.bet_sums.setdefault(name, [0] * 4)
                 increments = house_edge.roll_increments(name, session.point, dice, chips)
                 sums[:] = [a + b for a, b in zip(sums, increments, strict=True)]
 
-    def _move_chips(  # noqa: PLR0917  (a bet and its resolution)
-        self,
-        player: int,
-        bets: dict[Key, _Bet],
-        key: Key,
-        bet: _Bet,
-        resolution: Resolution,
-        profit: int,
-        moved: list[tuple[Key, _Bet]],
+    def _move_chips(
+        self, player: int, bets: dict[Key, _Bet], key: Key, resolution: Resolution, profit: int
     ) -> None:
+        """Settle a bet that a roll has decided."""
+        bet = bets[key]
         match resolution.outcome:
             case "loses":
                 self.bank += bet.stake + bet.vig
                 del bets[key]
             case "pushes":
                 self._refund(player, bets, key)
-            case "moves":
-                moved.append(((key[0], resolution.to), bets.pop(key)))
             case _:
                 vig = self._game.vig(*key, bet.stake)
                 # A bet that stays up keeps its stake and its vig, so the win pays the vig.
@@ -808,11 +792,6 @@ class AccountingChecker:
                 rake = min(profit, returned) * self._params.rake_bp // 10_000
                 self.bank -= profit - rake - vig
                 self.chips[player] += returned - rake
-
-    def _count_roll(self, before: int, after: int, *, seven_out: bool) -> None:
-        self.tally.rolls += 1
-        self.tally.seven_outs += bool(before) and seven_out
-        self.tally.points_made += bool(before) and not after and not seven_out
 
     def _check_dice(self, session: _Session, roll: RollResult) -> None:
         """Check a roll's proof against the block that closed betting, and recompute the dice."""

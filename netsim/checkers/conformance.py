@@ -94,7 +94,11 @@ class EpochState:
         return block
 
     def take(self, name: str, host: int, subject: Subject) -> None:
-        """Take a step, unless the host already holds its fact. Raises `StepError` if it may not."""
+        """Let `host` take the specification's step `name`, which adds a fact about `subject`.
+
+        Nothing happens if the host already holds that fact. Raises `StepError` if a condition of
+        the step is false.
+        """
         step = self.steps[name]
         held = self.facts[step.place, step.kind, host]
         if subject in held:
@@ -109,7 +113,7 @@ class EpochState:
         held.add(subject)
 
     def crash(self, host: int) -> None:
-        """Replace the facts in a host's memory with those on its disk."""
+        """Model a crash: a host keeps only the votes and final blocks that are on its disk."""
         for kind in (*VOTES, FINAL):
             self.facts[MEMORY, kind, host] = self.facts[DISK, kind, host].copy()
 
@@ -214,7 +218,7 @@ class Conformance:
                     block = block.parent
 
     def send(self, signers: Sequence[int], vote: Vote) -> None:
-        """Check that the vote of each of these hosts may leave it, alone or in a certificate."""
+        """Check that each honest signer may send this vote, alone or inside a certificate."""
         state, kind, subject = self._fact_of(vote)
         for host in signers:
             if host not in self._byzantine:
@@ -239,9 +243,10 @@ class Conformance:
     def replace_disk(self, host: int, records: Sequence[LogRecord]) -> None:
         """Record that the disk of a stopped host now holds only `records`.
 
-        The specification has no such step, so the proof does not cover it. The host stays bound by
-        the votes that it has sent, as if they were on its disk (PROTOCOL 9.2). Its other lost votes
-        count only toward certificates, because one of those may still be in transit.
+        The formal specification has no step that loses stored data, so the safety proof does not
+        cover this. The host must still not contradict the votes that it has sent (PROTOCOL 9.2). It
+        may contradict its other lost votes. Those still count toward certificates, because a
+        certificate that contains one may be in transit.
         """
         kept = {self._fact_of(record) for record in records if isinstance(record, VoteLogged)}
         for state in self._epochs.values():

@@ -130,7 +130,10 @@ class CrapsReference(GameReference):
         return (total if total in self._points else 0), False
 
     def limits(self, kind: int) -> StakeLimits:
-        """Return the limits of the bet's class. The flat bet limits odds further."""
+        """Return the smallest and largest stake for a kind of bet.
+
+        The limits for odds are very wide, because their real limit depends on the flat bet.
+        """
         rules = self._rules
         if kind in self.flat_kinds:
             return StakeLimits(1, 1_000 * rules.line.maximum)

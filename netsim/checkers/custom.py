@@ -63,7 +63,7 @@ class InvariantMonitor:
         self._invariants: list[Invariant] = []
 
     def start(self) -> None:
-        """Create the invariants. Call this where an exception becomes a violation."""
+        """Create the plug-ins' invariants. The caller must report an exception as a violation."""
         self._invariants = [kind() for kind in self._kinds.values()]
 
     def observe(self, node: int, effect: object) -> None:

@@ -23,7 +23,11 @@ class EarlyDiceChecker:
             self._rolls[slot, result.height] = None
 
     def on_revealed(self, host: int, early: DiceRevealed, stored_height: int) -> None:
-        """Check the early dice of an honest host that has stored finality up to `stored_height`."""
+        """Check dice that an honest host showed before the block that settles their roll.
+
+        The block that closed betting must be at or below `stored_height`, the highest that the host
+        has stored as final.
+        """
         if (early.session, early.height) not in self._rolls or early.height > stored_height:
             raise InvariantViolationError(
                 f"early-dice: host {host} showed roll {early.number} before the close of betting "

@@ -57,7 +57,10 @@ class GameReference(ABC):
     def resolve_bet(
         self, kind: int, number: int, working: int, point: int, dice: Sequence[int]
     ) -> Resolution:
-        """Return the effect of a roll on a bet that is called on (1), off (2) or neither (0)."""
+        """Return the effect of a roll on a bet.
+
+        `working` is 1 if the player has called the bet on, 2 if off, and 0 for the bet's default.
+        """
 
     @abstractmethod
     def limits(self, kind: int) -> StakeLimits:
@@ -69,26 +72,25 @@ class GameReference(ABC):
 
     def vig(self, kind: int, number: int, stake: int) -> int:
         """Return the commission on a bet, in chips."""
-        del kind, number, stake
         return 0
 
     def next_point(self, point: int, total: int) -> tuple[int, bool]:
         """Return the point after a roll, and True if the roll ends the shooter's hand."""
-        del point, total
         return 0, True
 
     def is_contract(self, kind: int, number: int, point: int) -> bool:
         """Return True if the bet is a contract bet, which stays even if its player leaves."""
-        del kind, number, point
         return False
 
     def fair_value(
         self, kind: int, number: int, point: int, stake: int, rake_bp: int = 0
     ) -> Fraction:
-        """Return the chips that a player can expect from a stake, by keeping it or taking it down.
+        """Return the expected value of a bet in chips, including its stake.
 
-        Only a don't bet with a point, or a bet that the house overpays, is worth more than its
-        refund. A bet without a point never is, so it may count as lost when it gets one.
+        A bet that may be taken down is worth at least its stake. Only a don't bet with a point, or
+        a bet that the house overpays, is worth more. For simplicity, a line or come bet without a
+        point counts as lost when it gets a point. That does not change the result, because such a
+        bet can be taken down, and so is worth exactly its stake.
         """
         if self.vig(kind, number, stake):
             return Fraction(stake)

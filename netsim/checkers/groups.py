@@ -1,6 +1,7 @@
 """The safety invariants of a group (PROTOCOL 15), checked against what each player saw and clicked.
 
-The record of a player is kept apart from the node's roster and lobby, which never read it.
+The checker keeps its own record of each player's screens and clicks, independent of the roster and
+lobby code that it checks.
 """
 
 from collections.abc import Callable, Collection
@@ -26,14 +27,14 @@ def require(condition: object, text: str) -> None:
 
 @dataclass(slots=True)
 class PlayerRecord:
-    """What one honest player has decided.
+    """What one honest player has agreed to in the UI, against which their node is checked.
 
     Attributes:
-        approved: The devices on which the player has clicked.
-        requests: The join requests on which the player has clicked, with their stacks and seats.
+        approved: The devices that the player has approved.
+        requests: The join requests that the player has approved, with their stacks and seats.
         removed: The identity keys that the player has removed.
-        click: The screen and the terms of the last click in a lobby, or None.
-        left_out: The identity keys that this click, or an earlier one in that lobby, went without.
+        click: The screen and the terms to which the player last agreed in a lobby, or None.
+        left_out: The identity keys that the player has chosen to start without, in that lobby.
     """
 
     approved: list[Entry] = field(default_factory=list)
@@ -43,7 +44,12 @@ class PlayerRecord:
     left_out: list[bytes] = field(default_factory=list)
 
     def press(self, screen: Screen, terms: Terms, without: Collection[bytes]) -> None:
-        """Record a click. To leave someone out of a draft is to refuse the draft."""
+        """Record that the player agreed to start a table, and so approved the devices on `screen`.
+
+        `without` holds the identity keys that the player leaves out. If the screen shows the host's
+        draft of the table, leaving someone out refuses that draft. The player then approves only
+        the screen that they had agreed to before.
+        """
         if self.click is not None and screen.shows_draft and without:
             screen = self.click[0]
         else:
@@ -60,7 +66,11 @@ class PlayerRecord:
         roster: Roster,
         stack_of: Callable[[Terms, str], int],
     ) -> None:
-        """Check a table that the node with the identity key `own` signs, or moves to by itself."""
+        """Check that a new table matches the lobby that the player saw when they last agreed to it.
+
+        Call this when the node with the identity key `own` signs the table's descriptor, or moves
+        to the table without asking its player again.
+        """
         assert self.click is not None, "a node does not sign or move without a click"
         screen, terms = self.click
         params, agreed = decode_params(descriptor.params), decode_params(terms.params)
@@ -88,9 +98,10 @@ class PlayerRecord:
         require(is_barred, "barred: the table would admit a key that its founder has removed")
 
     def check_approval(self, applicant: Member, stack: int, *, is_pending: bool) -> None:
-        """Check an approval that the node submits. `stack` is the one in its results.
+        """Check that the node approves `applicant` only with its player's consent.
 
-        `is_pending` is True if a validator has approved the same request before.
+        `stack` is the opening stack that the node expects for the applicant. `is_pending` is True
+        if a validator has approved the same request before.
         """
         rule = "phone-admission" if applicant.guest else "computer-admission"
         is_known = Entry.of(applicant) in self.approved or (applicant.guest and is_pending)

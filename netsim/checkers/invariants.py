@@ -59,6 +59,7 @@ from consensus.protocol.validators import Validators
 from consensus.vss.reveal import RevealPayload
 from netsim.checkers.conformance import Conformance, StepError
 from node.replica.inbound import Parse
+from node.replica.replica import Replica
 
 
 def quorum_of(n: int) -> int:
@@ -117,9 +118,8 @@ class Invariants:
         self.players: dict[bytes, int] = {}
         """Maps the key id of each player's identity key to its host."""
         self._seen_actions: dict[bytes, None] = {}  # actions that any host has stored or sent
-        self._unstored_action: dict[
-            int, bytes
-        ] = {}  # by host: its own action that it has sent but not yet stored
+        # by host: its own action that it has sent but not yet stored
+        self._unstored_action: dict[int, bytes] = {}
         self._root_of = root_of
         self._conformance = Conformance(self.byzantine)
         self._conformance.enter_epoch(0, self._hosts[0], quorum_of(validators.n))
@@ -140,14 +140,15 @@ class Invariants:
         self._stored: Counter[int] = Counter()  # stored final height, by host
         self._final_views: dict[int, EpochView] = {}
 
-    def enter_epoch(self, epoch: int, validators: Validators, hosts: Sequence[int]) -> None:
-        """Record that a node entered `epoch`, and check that all nodes agree on its validators."""
+    def enter_epoch(self, replica: Replica) -> None:
+        """Record the epoch that a node is in, and check that all nodes agree on its validators."""
+        epoch, validators = replica.final.membership.epoch, replica.validators
         recorded = self._validator_sets.setdefault(epoch, validators)
         if recorded.keys != validators.keys or recorded.leader(1) != validators.leader(1):
             raise InvariantViolationError(
                 f"G4 nodes have different validator sets in epoch {epoch}"
             )
-        self._hosts.setdefault(epoch, tuple(hosts))
+        self._hosts.setdefault(epoch, replica.final.membership.validator_slots)
         self._conformance.enter_epoch(epoch, self._hosts[epoch], quorum_of(validators.n))
 
     def host_of(self, epoch: int, kid: bytes) -> int | None:
@@ -334,7 +335,7 @@ class Invariants:
     def _check_stored_with_vote(self, host: int) -> None:
         """Check what a host must have on disk by the time it stores a vote (invariant I7).
 
-        It must have stored the last player action that it sent, and every block that it has
+        The host must have stored the last player action that it sent, and every block that it has
         reported as final.
         """
         if host in self._unstored_action:
@@ -403,10 +404,8 @@ class Invariants:
             self._sole_holders[data] = holder = None
         if is_new or is_shared:
             certificate = decode_as(data, Certificate)
-            mask, hosts = (
-                int.from_bytes(certificate.signers, "little"),
-                self._hosts[certificate.epoch],
-            )
+            mask = int.from_bytes(certificate.signers, "little")
+            hosts = self._hosts[certificate.epoch]
             signers = [other for i, other in enumerate(hosts) if mask >> i & 1 and other != holder]
             self._conformance.send(signers, certificate)
         return statement
@@ -438,10 +437,7 @@ class Invariants:
             raise InvariantViolationError(
                 f"G1 two different {kind.name} certificates exist for (epoch, view) {epoch_view}"
             )
-        if (epoch_view, _NULLIFY) in self._certified and (
-            epoch_view,
-            _FINALIZE,
-        ) in self._certified:
+        if all((epoch_view, each) in self._certified for each in (_NULLIFY, _FINALIZE)):
             raise InvariantViolationError(
                 f"G2 (epoch, view) {epoch_view} is both nullified and finalized"
             )
@@ -510,11 +506,7 @@ class Invariants:
         """Check a newly finalized block against the chain so far, and append it."""
         header_bytes, body_bytes = self._blocks[hash_]
         header, body = decode_as(header_bytes, Header), decode_as(body_bytes, Body)
-        if (block_hash(header_bytes), header.height, header.view) != (
-            hash_,
-            height,
-            view,
-        ):
+        if (block_hash(header_bytes), header.height, header.view) != (hash_, height, view):
             raise InvariantViolationError(
                 f"G4 the header at height {height} does not match the reported hash, height "
                 "and view"

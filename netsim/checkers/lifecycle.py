@@ -16,9 +16,10 @@ VALIDATORS_MIN = 2
 
 
 class LifecycleChecker:
-    """Follows the successful operations of a table, and decides its motions by itself.
+    """Reference model that counts the validators' approvals of admissions, removals and ending.
 
-    The methods raise `InvariantViolationError` for what the validators have not decided.
+    It is given the table's successful operations. Its methods raise `InvariantViolationError` if
+    the table makes a change that the validators have not approved.
     """
 
     def __init__(self, founders: int) -> None:

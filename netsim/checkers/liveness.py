@@ -16,8 +16,11 @@ from node.views.diagnosis import explain
 
 GRACE_MS = 15_000
 GRACE_ROTATIONS = 3
-"""A validator that returns may still lose its vote for `GRACE_MS`, and for this many blocks per
-validator. A true report of its absence can be in flight, and its answer needs an honest leader.
+"""Length of a validator's grace period in blocks, as a multiple of the number of validators.
+
+A validator that has reconnected may still lose its vote until both these blocks and `GRACE_MS` have
+passed. A true report of its absence can still be in flight, and the validator needs an honest
+leader to get its answer into a block.
 """
 RECOVERY_MS = 15_000
 """The recovery bound for a LAN without cheaters."""
@@ -33,13 +36,14 @@ Links: TypeAlias = Mapping[int, Collection[int]]
 class VoteChecker:
     """Checks that an honest validator keeps its vote while it is connected to the honest ones.
 
-    Connected means linked to more than half of the honest validators, counting itself. The others
-    and the cheaters are then fewer than a quorum. A validator set with more cheaters than it
-    tolerates protects nobody, except that a set of two or three must withstand one.
+    Connected means linked to more than half of the honest validators, counting itself. The
+    remaining honest validators and the cheaters are then too few for the quorum that could report
+    it as absent. Nothing is checked if there are more cheaters than the validator set tolerates,
+    except that a set of two or three must withstand one.
     """
 
     def __init__(self, byzantine: Collection[int]) -> None:
-        """Start with every host protected. The hosts in `byzantine` never are."""
+        """Start by requiring that every host keeps its vote, except those in `byzantine`."""
         self._byzantine = byzantine
         self._validators: Sequence[int] = ()
         self._resigned: dict[int, None] = {}  # validators that gave up their vote in this epoch
@@ -86,7 +90,10 @@ def check_may_sign(host: int, replica: Replica) -> None:
 
 
 def check_stall_is_reported(host: int, status: ReplicaStatus) -> None:
-    """Check that a node of a table that cannot go on says so, which makes it offer Continue."""
+    """Check that a node reports a stall. Call this when its table can make no more progress.
+
+    Only a node that reports a stall offers its player to continue at a new table.
+    """
     if (diagnosis := explain(status)).stall is None:
         raise InvariantViolationError(
             f"L the table cannot go on, but host {host} reports no stall: {diagnosis.developer}"
@@ -94,7 +101,11 @@ def check_stall_is_reported(host: int, status: ReplicaStatus) -> None:
 
 
 class MutingChecker:
-    """Checks that no honest validator pays for work that others caused, and is ignored for it."""
+    """Checks that honest nodes do not postpone the frames of an honest validator for long.
+
+    A node postpones the frames of a peer that has used up its work budget. An attacker must not be
+    able to silence a validator by having work charged to that validator's budget.
+    """
 
     def __init__(self) -> None:
         """Start with no postponed frames."""
@@ -102,7 +113,7 @@ class MutingChecker:
         self._oldest: dict[tuple[int, int], tuple[bytes, int]] = {}
 
     def check(self, replicas: Mapping[int, Replica], now_ms: int) -> None:
-        """Check the frames that these running honest replicas have postponed among themselves."""
+        """Check that no replica in `replicas` postpones an honest validator's frame too long."""
         earlier, self._oldest = self._oldest, {}
         for host, replica in replicas.items():
             for peer, queue in replica.budget.postponed.items():
@@ -132,12 +143,14 @@ class RecoveryChecker:
     def check(
         self, replicas: Mapping[int, Replica], links: Links, voters: Collection[int], now_ms: int
     ) -> list[int]:
-        """Check the waits, and return the hosts to which the bound applies now.
+        """Check that no host linked to a quorum waits too long for a block, a roll or an action.
+
+        Return the hosts to which that limit, `RECOVERY_MS`, applies now.
 
         Args:
             replicas: The replica of each host in `links`.
             links: The working links. Pass none while a fault slows down the network or a host.
-            voters: The hosts that a restore keeps neither from voting nor from settling a roll.
+            voters: The hosts that can vote and settle rolls. A restored backup can prevent either.
             now_ms: The virtual time.
         """
         earlier, self._since_ms = self._since_ms, {}
@@ -158,6 +171,13 @@ class RecoveryChecker:
                         f"although the hosts {list(group)} are linked and include a quorum"
                     )
         return bound
+
+
+def have_converged(replicas: Sequence[Replica]) -> bool:
+    """Return True if the replicas have the same final state, and no work is left for any."""
+    return all(replica.final.root == replicas[0].final.root for replica in replicas) and not any(
+        replica.engine.is_active or replica.pending or replica.final.closed for replica in replicas
+    )
 
 
 def final_actions(replica: Replica) -> int:

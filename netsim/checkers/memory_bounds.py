@@ -78,11 +78,8 @@ def _measure_replica(replica: Replica, host_count: int) -> Measurements:
 
 
 def _measure_engine(engine: Engine, validator_count: int, open_views: int) -> Measurements:
-    view_store, fetcher, final_view = (
-        engine._views,
-        engine._dissemination.fetcher,
-        engine.final.view,
-    )
+    view_store, fetcher = engine._views, engine._dissemination.fetcher
+    final_view = engine.final.view
     view_states = view_store._states
     highest, lowest = max(view_states, default=0), min(view_states, default=final_view)
     statements_by_view = [

@@ -28,7 +28,10 @@ class PauseChecker:
         self.is_manual, self._automatic_rolls = bool(paused), 0
 
     def on_player_operation(self) -> bool:
-        """Record another game operation than a tick. Return True if it ends an automatic pause."""
+        """Record a game operation other than a timer's tick. Return True if it resumes the table.
+
+        A table pauses by itself after `UNATTENDED_ROLLS` automatic rolls without such an operation.
+        """
         ends_pause = self._automatic_rolls >= UNATTENDED_ROLLS
         self._automatic_rolls = 0
         return ends_pause
@@ -38,11 +41,15 @@ class PauseChecker:
         if self.is_paused():
             raise InvariantViolationError("pause: a timer fired while the table was paused")
 
-    def on_roll(self, *, is_automatic: bool) -> None:
-        """Record the call of a roll."""
+    def on_roll(self, *, is_counted: bool) -> None:
+        """Record the call of a roll, and check that no player has paused the table.
+
+        `is_counted` is True if the roll counts toward an automatic pause: it is an automatic roll
+        in the session whose betting window has been open longest.
+        """
         if self.is_manual:
             raise InvariantViolationError("pause: a roll was called while the table was paused")
-        self._automatic_rolls += is_automatic
+        self._automatic_rolls += is_counted
 
     def on_close(self) -> None:
         """Record the end of a block that closed betting."""

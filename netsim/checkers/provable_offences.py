@@ -163,7 +163,8 @@ class OffenceTracker:
     def on_send(self, host: int, boot: int, data: bytes) -> list[ProvableOffence]:
         """Record a frame that an honest node sends, and return the offences that it must have seen.
 
-        A reveal identifies the secrets of a roll. A vote shows that the node has verified a block.
+        If the frame is the node's vote, the node has verified that block, and so has seen any
+        offence in it. If the frame reveals shares, this only records which secrets the roll uses.
         """
         frame_type, message = parse_frame(data)
         match message:
@@ -348,7 +349,7 @@ class OffenceTracker:
     ) -> None:
         """Record the first shares that a Byzantine holder reveals for a roll.
 
-        A reveal with Merkle paths is not tracked.
+        If those shares come with Merkle paths, they are not kept, and so are not checked later.
         """
         reveal = decode_as(envelope.payload, RevealPayload)
         _, host, is_signed = self._signer(window.epoch, Domain.REVEAL, envelope)

@@ -35,7 +35,6 @@ class SicboReference(GameReference):
         self, kind: int, number: int, working: int, point: int, dice: Sequence[int]
     ) -> Resolution:
         """Decide a bet. A triple loses the four bets that pay even money."""
-        del working, point
         rules, total, shown = self._rules, sum(dice), dice.count(number)
         is_triple = min(dice) == max(dice)
         if kind <= EVEN:
@@ -60,7 +59,6 @@ class SicboReference(GameReference):
 
     def is_legal(self, kind: int, number: int, stake: int, point: int, flat: int) -> bool:
         """Return True if the table offers the bet, and the stake is within its limits."""
-        del point, flat
         if kind in {ODD, EVEN} and not self._rules.odd_even:
             return False
         limits = self.limits(kind)

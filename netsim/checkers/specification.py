@@ -30,7 +30,7 @@ FINAL, REVEAL = "final", "reveal"
 
 
 class State(Protocol):
-    """The blocks and facts of one epoch, and the operators that make statements about them."""
+    """The state of one epoch in the formal specification, and operators for formulas about it."""
 
     @property
     def root(self) -> Block:
@@ -55,7 +55,7 @@ class State(Protocol):
         """State that a node is Byzantine."""
 
     def has(self, place: str, kind: str, node: Node, subject: Subject, /) -> Formula:
-        """State that a node holds a fact in `place`."""
+        """State that `node` holds a fact, such as a vote, in `place`: memory, disk or sent."""
 
     def all_of(self, *formulas: Formula) -> Formula:
         """Return the conjunction."""
@@ -102,7 +102,11 @@ class Condition:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A step of an honest node. If all conditions hold, it adds a fact of `kind` to `place`."""
+    """A step that an honest node may take if all `conditions` hold, such as signing a vote.
+
+    The step adds a fact of `kind`, such as a notarize vote, to `place`: the node's memory, its
+    disk, or the messages that it has sent.
+    """
 
     place: str
     kind: str
@@ -167,7 +171,11 @@ IS_VALID = (PARENT_IS_CERTIFIED, SKIPS_ARE_NULLIFIED, TAILS_FOLLOW_SEAL)
 
 
 def held_in(place: str, kind: str, rule: str = "I6") -> Condition:
-    """Return the condition that the node holds the step's fact of `kind` in `place`."""
+    """Return the precondition of a step that the node has its vote, or finality, in `place`.
+
+    `place` is the node's memory, its disk or its sent messages. `kind` is a kind of vote, or
+    `FINAL` for the knowledge that a block is final.
+    """
     text = f"its {place} holds the {'finality' if kind == FINAL else 'vote'}"
     return Condition(rule, text, lambda s, n, subject: s.has(place, kind, n, subject))
 
@@ -186,7 +194,10 @@ STEPS: Mapping[str, Step] = {
 
 
 def _no_conflict(s: State, conflict: Callable[[Block, Block], Formula]) -> Formula:
-    """State that no two blocks conflict that honest nodes have reported or revealed shares for."""
+    """State that `conflict` is false for every two blocks that honest nodes have acted on.
+
+    A node has acted on a block if it has reported it as final, or has revealed shares for it.
+    """
 
     def is_used(b: Block) -> Formula:
         return s.some_node(
@@ -208,5 +219,9 @@ def one_chain(s: State) -> Formula:
 
 
 def one_seal(s: State) -> Formula:
-    """Guarantee that at most one of those blocks is a seal, so that an epoch has one successor."""
+    """Guarantee that honest nodes act on at most one seal, so that an epoch has one successor.
+
+    A seal is an epoch's last block. A node acts on it by reporting it as final or by revealing
+    shares for it.
+    """
     return _no_conflict(s, lambda a, b: s.all_of(a != b, s.is_seal(a), s.is_seal(b)))

@@ -6,7 +6,6 @@ gives that worth. If stopping gains nothing, the mean of the gains is at most ze
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from statistics import fmean, stdev
 
 from netsim.checkers.house_edge import SIGMAS_MAX
@@ -15,30 +14,19 @@ TRIALS_MIN = 50
 """With fewer trials, the sample's standard deviation is too uncertain for a test."""
 
 
-@dataclass(frozen=True, slots=True)
-class GainEstimate:
-    """The mean gain in chips over some trials, and its standard error."""
-
-    trials: int
-    mean: float
-    error: float
-
-    @property
-    def is_profitable(self) -> bool:
-        """True if there are enough trials, and their mean is implausibly far above zero."""
-        return self.trials >= TRIALS_MIN and self.mean > SIGMAS_MAX * self.error
-
-    def describe(self) -> str:
-        """Format the estimate for a report."""
-        return f"{self.mean:+.1f} chips per trial (error {self.error:.1f}, {self.trials:,} trials)"
+def _estimate(gains: Sequence[float]) -> tuple[float, float]:
+    """Return the mean of at least two gains, and its standard error."""
+    return fmean(gains), stdev(gains) / len(gains) ** 0.5
 
 
-def estimate_gain(gains: Sequence[float]) -> GainEstimate:
-    """Summarize the gains of at least two trials."""
-    return GainEstimate(len(gains), fmean(gains), stdev(gains) / len(gains) ** 0.5)
+def describe_gains(gains: Sequence[float]) -> str:
+    """Summarize the gains of at least two trials, in chips."""
+    mean, error = _estimate(gains)
+    return f"{mean:+.1f} chips per trial (error {error:.1f}, {len(gains):,} trials)"
 
 
 def validate_gains(strategy: str, gains: Sequence[float]) -> str:
-    """Return a violation message if a stopping strategy is profitable, otherwise ""."""
-    estimate = estimate_gain(gains)
-    return f"stopping: {strategy} gains {estimate.describe()}" if estimate.is_profitable else ""
+    """Return a violation message if enough trials have a mean implausibly far above zero, or ""."""
+    mean, error = _estimate(gains)
+    is_profitable = len(gains) >= TRIALS_MIN and mean > SIGMAS_MAX * error
+    return f"stopping: {strategy} gains {describe_gains(gains)}" if is_profitable else ""

@@ -7,7 +7,8 @@ it counts the chips in each node's final state and runs `bitcraps verify` on eac
 import json
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -67,16 +68,8 @@ class StoreChecker:
         """
         if not (root / STORE_FILE).exists():
             return []
-        try:
-            store = Store(root)
-        except OperatorError as error:
-            raise InvariantViolationError(f"store: node {node}: {error}") from None
-        try:
+        with _reading(node), closing(Store(root)) as store:
             return self._read(node, store)
-        except OperatorError as error:
-            raise InvariantViolationError(f"store: node {node}: {error}") from None
-        finally:
-            store.close()
 
     def _read(self, node: int, store: Store) -> list[int]:
         newest = store.final_height()
@@ -124,16 +117,19 @@ class StoreChecker:
 
 def check_final_state(node: int, root: Path) -> None:
     """Read a node's final state from its table directory, and check it with `check_summary`."""
-    try:
+    with _reading(node):
         summary = read_node_summary(TableDir(root))
-        convicted = [
-            str(member["name"])
-            for member in read_members(TableDir(root))["members"]
-            if member["cheated"]
-        ]
+        members = read_members(TableDir(root))["members"]
+    check_summary(node, summary, [str(member["name"]) for member in members if member["cheated"]])
+
+
+@contextmanager
+def _reading(node: int) -> Iterator[None]:
+    """Report an unreadable store as a violation."""
+    try:
+        yield
     except OperatorError as error:
         raise InvariantViolationError(f"store: node {node}: {error}") from None
-    check_summary(node, summary, convicted)
 
 
 def check_summary(node: int, summary: NodeSummary, convicted: Sequence[str]) -> None:

@@ -4,24 +4,25 @@ Each increment has a unique name and is counted once. A node broadcasts the incr
 accepts, and retransmits all pending increments until they are final.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
-from consensus.crypto.signing import Envelope, build_envelope, parse_envelope
+from consensus.crypto.signing import Envelope, Signer, Verify, build_envelope, parse_envelope
 from consensus.encoding import DecodeError, Digest, digest, encode
 from consensus.protocol.effects import (
     ActionLogged,
     Effect,
-    LogRecord,
     Now,
     PeerFault,
     Persist,
     Send,
 )
 from consensus.protocol.messages import BlockHash, Body, FrameType, Header, frame, parse_frame
-from consensus.protocol.validators import ValidatorIndex
-from consensus.simplex.engine import BuiltBlock, Engine
+from consensus.protocol.validators import ValidatorIndex, Validators
+from consensus.simplex.engine import BuiltBlock, Engine, genesis
+from netsim.model.host import Disk
 from node.replica.effects import PeerId
 
+CHAIN_ID = digest("simulated", b"counter")
 RESEND_DELTAS = 8
 RESEND_DOUBLINGS_MAX = 5
 
@@ -54,7 +55,6 @@ class Counter:
 
     def build(self, parent: BlockHash, height: int, time_ms: int, view: int) -> BuiltBlock:
         """Build a block with all pending increments that the parent's chain lacks."""
-        del height, time_ms
         state = self._states[parent]
         names = tuple(name for name in self.pool if name not in state)
         self._built = (parent, {**state, **dict.fromkeys(names)})
@@ -83,7 +83,6 @@ class Counter:
 
     def early_ms(self, block: BlockHash) -> int:
         """Return 0, because counter blocks never have to wait."""
-        del block
         return 0
 
     def finalize(self, block: BlockHash) -> None:
@@ -114,24 +113,27 @@ class CounterNode:
     """A simulated node that runs the consensus engine on a `Counter`."""
 
     def __init__(
-        self,
-        kid: bytes,
-        genesis: BlockHash,
-        records: Sequence[LogRecord],
-        make_engine: Callable[[Counter], Engine],
+        self, validators: Validators, index: int, key: Signer, verify: Verify, disk: Disk
     ) -> None:
-        """Create the node, and restore its own increments from the stored `records`.
-
-        `make_engine` creates the consensus engine for the given counter.
-        """
-        self._kid = kid
-        self.app = Counter(genesis)
-        self.engine = make_engine(self.app)
+        """Create validator `index` from its disk, and restore its own increments."""
+        self._kid = validators.kids[index]
+        self.app = Counter(genesis(CHAIN_ID).hash)
+        self.engine = Engine(
+            chain_id=CHAIN_ID,
+            epoch=0,
+            validators=validators,
+            me=ValidatorIndex(index),
+            signer=key,
+            verify=verify,
+            app=self.app,
+            recovered=disk.load(),
+            load_block=disk.block,
+        )
         self._pending_effects: list[Effect] = []
         self._seq = 0
         self._resend_ms: int | None = None
         self._resends = 0
-        for record in records:
+        for record in disk.records:
             if isinstance(record, ActionLogged):
                 self._seq = record.seq
                 self.app.add(parse_envelope(record.envelope).payload)
@@ -192,7 +194,7 @@ class CounterNode:
         return self._step(now)
 
     def _envelope(self, name: bytes) -> bytes:
-        return build_envelope(self._kid, name, bytes(64))  # type: ignore[arg-type]
+        return build_envelope(self._kid, name, bytes(64))
 
     def _step(self, now: Now) -> list[Effect]:
         effects = self.engine.advance(now)

@@ -7,17 +7,16 @@ from typing import Protocol
 
 from consensus.crypto.signing import PublicKey, Signer, SigningKey, Verify
 from consensus.encoding import digest
-from consensus.protocol.validators import ValidatorIndex, Validators
-from consensus.simplex.engine import Engine, Tip, genesis
+from consensus.protocol.validators import Validators
+from consensus.simplex.engine import Engine, Tip
 from netsim.checkers.invariants import Invariants, InvariantViolationError
-from netsim.cluster.counter_app import Counter, CounterNode, root_of
+from netsim.cluster.counter_app import CHAIN_ID, CounterNode, root_of
 from netsim.cluster.event_loop import Network
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import Links
 
 SIGNATURE_CACHE_MAX = 4_096
 """Size of the cache of valid signatures. All nodes verify a signature at about the same time."""
-CHAIN_ID = digest("simulated", b"counter")
 LIVENESS_MS = 400_000
 """Time within which a healed cluster must make progress.
 
@@ -47,9 +46,7 @@ class FakeSignatureScheme:
     def __init__(self, keys: Sequence[FakeSigningKey]) -> None:
         """Create a scheme that can verify the signatures of `keys`."""
         self._keys = {key.public_key: key for key in keys}
-        self._valid_signatures: dict[
-            bytes, tuple[PublicKey, bytes]
-        ] = {}  # cache of valid signatures
+        self._valid_signatures: dict[bytes, tuple[PublicKey, bytes]] = {}
 
     def make(self, seed: bytes) -> FakeSigningKey:
         """Create a key from `seed`, and register it for verification."""
@@ -85,7 +82,7 @@ class AdversaryContext:
 
     index: int
     key: Signer
-    player_key: Signer | None = None
+    player_key: Signer
     validators: Validators
     verify: Verify
     node: ConsensusNode
@@ -134,22 +131,7 @@ class CounterCluster:
             self.network.boot(index)
 
     def _boot(self, index: int, disk: Disk) -> SimulatedNode:
-        def make_engine(app: Counter) -> Engine:
-            return Engine(
-                chain_id=CHAIN_ID,
-                epoch=0,
-                validators=self.validators,
-                me=ValidatorIndex(index),
-                signer=self.keys[index],
-                verify=self.verify,
-                app=app,
-                recovered=disk.load(),
-                load_block=disk.block,
-            )
-
-        node = CounterNode(
-            self.validators.kids[index], genesis(CHAIN_ID).hash, disk.records, make_engine
-        )
+        node = CounterNode(self.validators, index, self.keys[index], self.verify, disk)
         self.nodes[index : index + 1] = [node]
         self.invariants.check_restart(index, node.engine.final.height, node.app.root)
         adversary = self._adversaries.get(index)
@@ -159,6 +141,7 @@ class CounterCluster:
             AdversaryContext(
                 index=index,
                 key=self.keys[index],
+                player_key=self.keys[index],
                 validators=self.validators,
                 verify=self.verify,
                 node=node,
@@ -212,14 +195,7 @@ class CounterCluster:
                 or an honest node holds invalid evidence.
         """
         network = self.network
-        network.links = Links()
-        network.heal()
-        for index, host in enumerate(network.hosts):
-            host.crash_after = None
-            if index in offline:
-                host.node = None
-            elif host.node is None:
-                network.boot(index)
+        network.recover(len(network.hosts), offline)
         limit_ms = network.now_ms + LIVENESS_MS
         while network.now_ms < limit_ms and not self._has_converged():
             network.run(network.now_ms + 500)

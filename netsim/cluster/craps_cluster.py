@@ -26,6 +26,7 @@ from consensus.simplex.double_sign_guard import SigningFloor
 from consensus.vss.keys import BoxKey
 from netsim.checkers.early_dice import EarlyDiceChecker
 from netsim.checkers.invariants import Invariants, InvariantViolationError
+from netsim.checkers.liveness import have_converged
 from netsim.cluster.counter_cluster import LIVENESS_MS, AdversaryContext, FakeSignatureScheme
 from netsim.cluster.event_loop import Network
 from netsim.model.host import Disk, SimulatedNode
@@ -45,7 +46,7 @@ from node.replica.effects import (
 from node.replica.genesis import (
     Descriptor,
     Join,
-    MemberKeys as JoiningMember,
+    MemberKeys,
     build_descriptor,
     chain_id_of,
 )
@@ -80,26 +81,20 @@ MakeNetwork: TypeAlias = Callable[
 """Creates a network from the host count, a boot function and an effect observer."""
 
 
-def caching_verifier(check: Verify) -> Verify:
-    """Return a verifier that calls `check` once per signature. All nodes can share it."""
-    cache: dict[tuple[bytes, bytes, bytes], bool] = {}
-
-    def cached_verify(key: PublicKey, message: bytes, signature: bytes, /) -> bool:
-        cache_key = (key, message, signature)
-        is_valid = cache.get(cache_key)
-        if is_valid is None:
-            is_valid = cache[cache_key] = check(key, message, signature)
-        return is_valid
-
-    return cached_verify
-
-
 def _seed(chain_id: bytes, purpose: str, index: int) -> bytes:
     return digest(purpose, chain_id + bytes((index,)))
 
 
+def _keys_of(member: Member) -> MemberKeys:
+    return MemberKeys(member.identity, member.consensus_key, member.dealing_key, member.nickname)
+
+
 SCRIPTED_PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=60_000)
-"""Default timers of a cluster: a script can roll soon, and is rarely overtaken by the timer."""
+"""Default parameters of a cluster's table.
+
+Betting may close early, so that a test can roll soon. The automatic roll comes late, so that it
+rarely precedes the test's own.
+"""
 
 
 class CrapsCluster:
@@ -151,7 +146,7 @@ class CrapsCluster:
             scheme = FakeSignatureScheme([])
             self._make_signer, self.verify = scheme.make, scheme.verify
         elif signatures == "cached":
-            self.verify = caching_verifier(verify)
+            self.verify = functools.cache(verify)  # All nodes share the results.
         self._parse = functools.lru_cache(PARSE_CACHE_MAX)(parse_frame)
         self._adversaries = dict(adversaries or {})
         self.params = params or SCRIPTED_PARAMS
@@ -246,16 +241,9 @@ class CrapsCluster:
     def admission_of(self, index: int) -> Admit:
         """Return the operation that proposes a newcomer's signed join request for admission."""
         member = self.newcomers[index - len(self._members)]
-        request = Join(
-            JoiningMember(
-                member.identity, member.consensus_key, member.dealing_key, member.nickname
-            ),
-            member.guest,
-        )
-        key = self.key_of(index)
-        return Admit(
-            sign_envelope(key, Domain.JOIN, self.chain_id, encode(request)), self.params.buy_in, ()
-        )
+        request = encode(Join(_keys_of(member), member.guest))
+        signed = sign_envelope(self.key_of(index), Domain.JOIN, self.chain_id, request)
+        return Admit(signed, self.params.buy_in, ())
 
     def approval_of(self, index: int, host: int = 0) -> Admit:
         """Return the shortest operation with which a host approves a newcomer.
@@ -272,8 +260,7 @@ class CrapsCluster:
         A validator waits until its earlier operations are final. The newcomers are admitted in
         order, so that their slots equal their host indices.
         """
-        for host in filter(self.network.is_up, self.honest):
-            replica = self.replicas[host]
+        for host, replica in self.running_honest().items():
             membership = replica.final.membership
             if (
                 replica.pending
@@ -301,12 +288,7 @@ class CrapsCluster:
         return [i for i in range(len(self.replicas)) if i not in self.invariants.byzantine]
 
     def _build_table(self, n: int) -> Table:
-        members = [
-            JoiningMember(
-                member.identity, member.consensus_key, member.dealing_key, member.nickname
-            )
-            for member in self._members
-        ]
+        members = [_keys_of(member) for member in self._members]
         descriptor = build_descriptor("simulated", bytes(16), members, encode_params(self.params))
         chain_id = chain_id_of(descriptor)
         acceptance = encode(Accept(chain_id))
@@ -342,7 +324,7 @@ class CrapsCluster:
         else:
             replica = RecordedReplica(RecordingTape(partial(self.on_record, index)), *arguments)
         self.replicas[index : index + 1] = [replica]
-        self._register_epoch(replica)
+        self.invariants.enter_epoch(replica)
         self.invariants.check_restart(index, replica.engine.final.height, replica.final.root)
         if index not in self.invariants.byzantine:
             self._collect_replayed(replica, disk)
@@ -373,15 +355,9 @@ class CrapsCluster:
                 header, body = stored[:2]
                 self.on_replayed(result, decode_as(header, Header), decode_as(body, Body))
 
-    def _register_epoch(self, replica: Replica) -> None:
-        membership = replica.final.membership
-        self.invariants.enter_epoch(
-            membership.epoch, replica.validators, membership.validator_slots
-        )
-
     def _observe(self, host: int, effect: object) -> None:
         if isinstance(effect, Persist) and SealLogged in map(type, effect.records):
-            self._register_epoch(self.replicas[host])
+            self.invariants.enter_epoch(self.replicas[host])
         if self.on_record is not None and isinstance(effect, Persist):
             replica, write_us = self.replicas[host], self.network.hosts[host].write_us
             if isinstance(replica, RecordedReplica):
@@ -438,8 +414,15 @@ class CrapsCluster:
         hosts = zip(self.replicas, self.network.hosts, strict=True)
         return [replica for replica, host in hosts if host.node is not None]
 
+    def running_honest(self) -> dict[int, Replica]:
+        """Return the replicas of the honest hosts that are running, by host."""
+        return {host: self.replicas[host] for host in self.honest if self.network.is_up(host)}
+
     def submit(self, index: int, *operations: AnyOperation) -> None:
-        """Submit a player's operations, if the host is running. Tickets are argument positions."""
+        """Submit operations for the player at host `index`, if that host is running.
+
+        The ticket that identifies an operation in its receipt is its position in `operations`.
+        """
         if self.network.hosts[index].node is None:
             return
         batch = [Submission(ticket, operation) for ticket, operation in enumerate(operations)]
@@ -532,14 +515,10 @@ class CrapsCluster:
             InvariantViolationError: This takes longer than `LIVENESS_MS`, or chips are not
                 conserved.
         """
-        network = self.network
-        network.links = Links()
-        network.heal()
-        for index, host in enumerate(network.hosts[: len(self.replicas)]):
-            host.crash_after = None
-            if host.node is None:
-                network.boot(index)
-        self._wait(self._has_converged, 500, "the cluster has not converged after")
+        self.network.recover(len(self.replicas))
+        self._wait(
+            lambda: have_converged(self.replicas), 500, "the cluster has not converged after"
+        )
         game = self.replicas[0].final.game
         layout = sum(session.layout for session in game.sessions if session is not None)
         chips = sum(account.chips for account in game.accounts) + layout + game.bank
@@ -547,10 +526,3 @@ class CrapsCluster:
             raise InvariantViolationError(
                 f"G6 the ledger holds {chips} chips, but {game.minted} were minted"
             )
-
-    def _has_converged(self) -> bool:
-        finals = [replica.final for replica in self.replicas]
-        return all(state.root == finals[0].root for state in finals) and not any(
-            replica.engine.is_active or replica.pending or replica.final.closed
-            for replica in self.replicas
-        )

@@ -191,10 +191,20 @@ class Network:
         node = host.node = self._boot(index, host.disk)
         self.trace.input(self.now_ms, index, _START, 1)
         self.perform(index, node.start(self.clock(index)))
-        for other, peer in enumerate(self.hosts):
-            if other != index and peer.node is not None and self.is_linked(index, other):
-                self.link_up(other, index)
-                self.link_up(index, other)
+        for other in range(len(self.hosts)):
+            if other != index:
+                self.reconnect(other, index)
+
+    def recover(self, hosts: int, offline: Sequence[int] = ()) -> None:
+        """Heal all links, and run the first `hosts` hosts, except those that stay `offline`."""
+        self.links = Links()
+        self.heal()
+        for index, host in enumerate(self.hosts[:hosts]):
+            host.crash_after = None
+            if index in offline:
+                host.node = None
+            elif host.node is None:
+                self.boot(index)
 
     def is_up(self, index: int) -> bool:
         """Return True if a node is running on the host. A paused node counts as running."""
@@ -213,6 +223,12 @@ class Network:
             self.trace.input(self.now_ms, index, _PEER_UP, 1)
             is_slow = isinstance(self.model.topology, Room)
             self.perform(index, node.peer_up(PeerId(peer), self.clock(index), is_slow=is_slow))
+
+    def reconnect(self, index: int, peer: int) -> None:
+        """Notify both hosts of a new link between them, unless it is cut or one is down."""
+        if self.is_linked(index, peer):
+            self.link_up(index, peer)
+            self.link_up(peer, index)
 
     def link_down(self, index: int, peer: int) -> None:
         """Notify a host's node that its link to `peer` has closed, unless it has no such link."""
@@ -274,7 +290,7 @@ class Network:
 
         If `one_way` is True, only the links from earlier groups to later ones are cut.
         """
-        earlier_cuts = self._all_cuts()
+        earlier_cuts = self.model.cuts()
         self.cut_links(pairs_between(groups, one_way=one_way))
         self.heal_links(earlier_cuts)
 
@@ -285,16 +301,12 @@ class Network:
 
     def heal(self) -> None:
         """Undo every cut of every link, and notify the nodes that are reconnected."""
-        self.heal_links(self._all_cuts())
-
-    def _all_cuts(self) -> list[tuple[int, int]]:
-        """Return each blocked link as many times as it was cut."""
-        return [pair for pair, cuts in self.model.blocked.items() for _ in range(cuts)]
+        self.heal_links(self.model.cuts())
 
     def heal_links(self, pairs: Iterable[tuple[int, int]]) -> None:
         """Undo one cut of each given link, and notify both ends of those with no cuts left."""
         for a, b in self.model.unblock(pairs):
-            self._reconnect(a, b)
+            self.reconnect(a, b)
 
     @property
     def frames_in_flight(self) -> int:
@@ -449,7 +461,7 @@ class Network:
                         self._retry_later(index, peer, outbox)
                     else:  # Write timeout: drop the queued frames and reconnect.
                         del self._outboxes[index, peer]
-                        self._reconnect(index, peer)
+                        self.reconnect(index, peer)
                     return
                 outbox.since_ms = self.now_ms
                 outbox.bytes -= len(outbox.frames.popleft())
@@ -470,17 +482,12 @@ class Network:
             if integrity is not _INTACT:
                 # Authentication fails, so the link closes and reconnects.
                 self.trace.message(self.now_ms, index, peer, -1, data)
-                self.at(at_us // US_PER_MS, partial(self._reconnect, index, peer))
+                self.at(at_us // US_PER_MS, partial(self.reconnect, index, peer))
                 continue
             when_ms = -(-at_us // US_PER_MS)
             self.trace.message(self.now_ms, index, peer, when_ms, data)
             self._schedule_delivery(when_ms, peer, [(index, data)])  # type: ignore[list-item]  # avoids a NewType call
         return True
-
-    def _reconnect(self, index: int, peer: int) -> None:
-        if self.is_linked(index, peer):
-            self.link_up(index, peer)
-            self.link_up(peer, index)
 
     def _schedule_delivery(
         self, when_ms: int, peer: int, frames: list[tuple[PeerId, bytes]]

@@ -61,16 +61,16 @@ class GroupNode:
     """One computer. A restart keeps `roster`, `table` and `stacks`.
 
     Attributes:
-        stacks: The closing stacks in its results, by `name_key`.
+        stacks: Each person's closing stack according to this node's game results, by `name_key`.
         host: The host of the new table in whose lobby it is, or b"" while it is at `table`.
         asked: The computer that it asks for a seat, or b"".
-        heard: The latest presence on each open link.
-        lies: Presences that it sends instead of its own, by recipient.
+        heard: The latest status message (`Presence`) received on each open link.
+        lies: False status messages that it sends instead of its own, by recipient.
         player: What its player has decided. It is checked only if the node `is_honest`.
     """
 
     def __init__(self, cluster: "GroupCluster", keys: Keys, name: str) -> None:
-        """Start without a table, knowing nobody."""
+        """Create a simulated computer that is at no table and has approved no other device."""
         self.cluster, self.keys, self.name = cluster, keys, name
         self.own = Computer(member_of(keys, name))
         self.identity, self.roster, self.player = self.own.identity, Roster(), PlayerRecord()
@@ -83,7 +83,10 @@ class GroupNode:
         self.enter(None)
 
     def enter(self, table: Table | None, host: bytes = b"") -> None:
-        """Go to a table, or to the lobby of `host`. Clicks and requests are discarded."""
+        """Move this node to `table`, or to the lobby of `host`.
+
+        The node forgets its pending join requests, and any table that its player had agreed to.
+        """
         self.table, self.host, self.asked = table, host, host
         self.lobby, self.desk, self.agreement = Lobby(self.keys, GROUP), Desk(), Agreement()
         self.desk.guest_seats = 4
@@ -98,7 +101,12 @@ class GroupNode:
     def press(
         self, terms: Terms | None = None, without: Collection[str] = (), shown: str = ""
     ) -> None:
-        """Click on the screen `shown`, or the latest. `terms` default to the last click's."""
+        """Simulate the player's click that agrees to found a table.
+
+        `shown` identifies the lobby screen that the player saw; the default is the latest. `terms`
+        default to those of the previous click, or else of the screen. `without` names the players
+        to leave out. Nothing happens if there is no such screen, or there are no terms.
+        """
         click, screen = self.lobby.click, self.lobby.screen(shown)
         if screen is None or not (
             terms := terms or (click.consent.terms if click else screen.terms)
@@ -112,13 +120,13 @@ class GroupNode:
         self.lobby.press(screen, terms, nonce, without=keys, is_proposal=terms != screen.terms)
 
     def decide(self, request: Request) -> None:
-        """Click on a join request."""
+        """Simulate the player's click that approves a join request."""
         self.player.requests.append(request.applicant)
         self.approve([Entry.of(request.applicant)])
         self.desk.decide(request, approves=True)
 
     def approve(self, entries: Sequence[Entry]) -> None:
-        """Put devices on the roster, as earlier clicks would have."""
+        """Add devices to the player's list of approved devices, as if approved in earlier games."""
         self.player.approved += entries
         self.roster = self.roster.approve(entries)
 
@@ -129,7 +137,7 @@ class GroupNode:
         self.lobby.cancel()
 
     def let_back(self) -> None:
-        """Let every removed device ask again."""
+        """Undo this player's removals of devices, so that those devices may ask to join again."""
         self.player.removed.clear()
         for entry in self.roster.removed:
             self.roster = self.roster.let_back(entry.name)
@@ -180,7 +188,7 @@ class GroupNode:
         )
 
     def step(self) -> Presence:
-        """Serve the requests and the lobby, and return this node's presence."""
+        """Process the join requests and advance the lobby. Return the presence to send to peers."""
         now_ms, venue = self.cluster.now_ms, self.venue()
         if venue is not None:
             self._serve_requests(venue)
@@ -257,7 +265,11 @@ class GroupCluster:
     """
 
     def __init__(self, random: Random, names: Sequence[str], *, sorts_keys: bool = False) -> None:
-        """Link all nodes. With `sorts_keys`, earlier names get lower identity keys, and so host."""
+        """Create one node for each name, with links between all of them.
+
+        With `sorts_keys`, earlier names get lower identity keys, so they are preferred as the host
+        of a new table.
+        """
         keys = [Keys(random.randbytes(32)) for _ in names]
         if sorts_keys:
             keys.sort(key=lambda own: own.identity.public_key)
@@ -307,7 +319,10 @@ class GroupCluster:
                 membership.seal(self.now_ms)
 
     def close_links(self, node: GroupNode, others: Sequence[GroupNode]) -> None:
-        """Lose what is on these links. Unless `cut` prevents it, the next step opens new ones."""
+        """Close the links between `node` and `others`, and drop the presences in flight.
+
+        The next step opens new links, unless a partition separates the nodes.
+        """
         for other in others:
             for sender, recipient in ((node, other), (other, node)):
                 self._links.pop((sender.identity, recipient.identity), None)
@@ -321,7 +336,7 @@ class GroupCluster:
             self.close_links(node, [other for other in self.nodes if other not in cut])
 
     def step(self, node: GroupNode, delay_rate: float = 0.0) -> None:
-        """Let a node read its links, take a step, and send each presence that has changed."""
+        """Let a node read its links, run the lobby protocol once, and send peers its new status."""
         self.now_ms += STEP_MS
         for sender in self.nodes:
             link = self._links[sender.identity, node.identity]
@@ -337,7 +352,7 @@ class GroupCluster:
             self.send(node, other, node.lies.get(other.identity, told))
 
     def send(self, sender: GroupNode, recipient: GroupNode, presence: Presence) -> None:
-        """Queue a presence, unless the link has carried it already or is cut."""
+        """Queue a presence (status message) unless the link is cut or its last one was equal."""
         link = sender.identity, recipient.identity
         is_linked = sender is not recipient and (sender in self.cut) == (recipient in self.cut)
         if is_linked and self._sent.get(link) != presence:
@@ -346,7 +361,7 @@ class GroupCluster:
             self._links[link].append(presence_frame(presence))
 
     def settle(self, nodes: Sequence[GroupNode], wait_ms: int = GRACE_MS) -> None:
-        """Let these nodes take turns until they are silent, and again after `wait_ms`."""
+        """Step these nodes until they send nothing new. Then wait `wait_ms`, and do so again."""
         for pause_ms in (0, wait_ms):
             self.now_ms += pause_ms
             is_silent = False

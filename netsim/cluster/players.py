@@ -77,8 +77,10 @@ class Behavior:
 
     def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
         """Return the operations to submit now. `replica` is the player's node; only read it."""
-        del replica
         return ()
+
+    def _seat_in(self, session: GameSession) -> Seat | None:
+        return session.seats[session.seat_of[self.slot]] if self.slot in session.seat_of else None
 
 
 class Spectator(Behavior):
@@ -116,9 +118,7 @@ class RandomPlayer(Behavior):
         session = game.sessions[slot]
         if session is None or session.phase >= Phase.CLOSED:
             return ()
-        seat = None
-        if self.slot in session.seat_of:
-            seat = session.seats[session.seat_of[self.slot]]
+        seat = self._seat_in(session)
         if seat is None or seat.riding:
             return (Sit(slot),)
         if self._leave_probability and self.rng.random() < self._leave_probability:
@@ -163,7 +163,7 @@ class RandomPlayer(Behavior):
         return [*operations, *self._change_a_bet(slot, seat)]
 
     def _try_house_rules(self, slot: int, session: GameSession, seat: Seat) -> list[AnyOperation]:
-        """Draw bets from all that the reference model covers, some with stakes that it forbids."""
+        """Return random bets of any kind in the reference model, some with illegal stakes."""
         rng, point, game = self.rng, _point_of(session), reference_for(session.rules.options)
         # In craps, the shooter needs a line bet. In sic bo, the same kinds are small and big.
         kinds = [] if point or seat.bets.keys() & _LINE_BETS else [rng.choice((_PASS, _DONT_PASS))]
@@ -210,16 +210,11 @@ class BetsOnlyPlayer(Behavior):
         session = game.sessions[0]
         if session is None or session.phase >= Phase.CLOSED:
             return ()
-        if self.slot not in session.seat_of:
-            return (Sit(0),)
-        seat = session.seats[session.seat_of[self.slot]]
+        seat = self._seat_in(session)
         if seat is None or seat.riding:
             return (Sit(0),)
-        return (
-            (TakeDown(0, *_PLACE_SIX),)
-            if _PLACE_SIX in seat.bets
-            else (PlaceBet(0, *_PLACE_SIX, 6),)
-        )
+        has_bet = _PLACE_SIX in seat.bets
+        return (TakeDown(0, *_PLACE_SIX) if has_bet else PlaceBet(0, *_PLACE_SIX, 6),)
 
 
 class PacedPlayer(BetsOnlyPlayer):
@@ -231,10 +226,10 @@ class PacedPlayer(BetsOnlyPlayer):
         return bool(sessions) and sessions[0] is not None and self.slot in sessions[0].seat_of
 
     def bet(self, replica: Replica) -> Sequence[AnyOperation]:
-        """Return a pass line bet if one is due, and otherwise the next of `next_operations`."""
+        """Return a pass line bet if the player has none on the come-out, else `next_operations`."""
         session = replica.final.game.sessions[0] if self.is_seated(replica) else None
         if session is not None and not session.board[POINT]:
-            seat = session.seats[session.seat_of[self.slot]]
+            seat = self._seat_in(session)
             if seat is not None and (_PASS, 0) not in seat.bets:
                 return (PlaceBet(0, _PASS, 0, 10),)
         return self.next_operations(replica)

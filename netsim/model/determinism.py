@@ -21,8 +21,9 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Any
+from unittest.mock import patch
 
 PROJECT_PACKAGES = ("consensus", "node", "netsim", "transport")
 _GLOBAL_RANDOM_FUNCTIONS = tuple(
@@ -73,26 +74,19 @@ def determinism_guard(forbidden: ForbiddenCalls = FORBIDDEN_IN_CORE_TIER) -> Ite
     `datetime.now`, unseeded generators, and calls of `id` or `hash` from project code always raise.
     """
     thread = threading.get_ident()
-    originals: list[tuple[Any, str, Any]] = []
-
-    def patch(owner: Any, name: str, value: Any) -> None:  # noqa: ANN401  (patches any object)
-        originals.append((owner, name, vars(owner)[name]))
-        setattr(owner, name, value)
-
-    for owner, names in forbidden.items():
-        for name in names:
-            if name in vars(owner):
+    with ExitStack() as stack:
+        for owner, names in forbidden.items():
+            for name in [name for name in names if name in vars(owner)]:
                 full_name = f"{getattr(owner, '__name__', owner)}.{name}"
-                patch(owner, name, _guarded_function(full_name, getattr(owner, name), thread))
-    patch(dt, "datetime", _guarded_datetime(thread))
-    patch(random.Random, "seed", _guarded_seed(thread))
-    for name in ("id", "hash"):
-        patch(builtins, name, _guarded_builtin(name, thread))
-    try:
-        yield
-    finally:
-        for owner, name, value in reversed(originals):
-            setattr(owner, name, value)
+                guarded = _guarded_function(full_name, getattr(owner, name), thread)
+                stack.enter_context(patch.object(owner, name, guarded))
+        with (
+            patch.object(dt, "datetime", _guarded_datetime(thread)),
+            patch.object(random.Random, "seed", _guarded_seed(thread)),
+            patch.object(builtins, "id", _guarded_builtin("id", thread)),
+            patch.object(builtins, "hash", _guarded_builtin("hash", thread)),
+        ):
+            yield
 
 
 def _error(name: str) -> NondeterminismError:

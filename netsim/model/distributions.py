@@ -42,7 +42,19 @@ def format_duration(duration_us: int) -> str:
     return f"{duration_us}us" if duration_us else "0s"
 
 
-class Duration:
+class _Time:
+    """A time in scenario syntax. It is no dataclass, because msgspec must read it from a string."""
+
+    __slots__ = ()
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Time) and str(other) == str(self)
+
+    def __hash__(self) -> int:
+        return hash(str(self))
+
+
+class Duration(_Time):
     """A duration in microseconds. Scenarios reject negative values."""
 
     __slots__ = ("us",)
@@ -59,12 +71,6 @@ class Duration:
     def __str__(self) -> str:
         return format_duration(self.us)
 
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Duration) and other.us == self.us
-
-    def __hash__(self) -> int:
-        return hash(self.us)
-
 
 class ClockJump(Duration):
     """The size of a clock jump. A negative value sets the clock back."""
@@ -72,7 +78,7 @@ class ClockJump(Duration):
     __slots__ = ()
 
 
-class DurationDistribution:
+class DurationDistribution(_Time):
     """A random distribution of durations. `draw(rng)` returns a sample in microseconds."""
 
     __slots__ = ("draw", "mean_us", "text")
@@ -129,12 +135,6 @@ class DurationDistribution:
     def __str__(self) -> str:
         return self.text
 
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, DurationDistribution) and other.text == self.text
-
-    def __hash__(self) -> int:
-        return hash(self.text)
-
 
 class Offset(DurationDistribution):
     """A distribution of clock offsets from the true time. Offsets may be negative."""
@@ -142,7 +142,7 @@ class Offset(DurationDistribution):
     __slots__ = ()
 
 
-class Window:
+class Window(_Time):
     """A start time that is either fixed (`10s`) or drawn uniformly from a range (`5s..20s`)."""
 
     __slots__ = ("first_us", "last_us")
@@ -170,9 +170,3 @@ class Window:
         return (
             first if self.first_us == self.last_us else f"{first}..{format_duration(self.last_us)}"
         )
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Window) and str(other) == str(self)
-
-    def __hash__(self) -> int:
-        return hash(str(self))

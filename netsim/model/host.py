@@ -180,7 +180,12 @@ class Disk:
 
     @property
     def signing_floor(self) -> SigningFloor:
-        """The last view barred from voting, as this disk may lack votes (PROTOCOL 9.2)."""
+        """The view up to which the node must not vote, because this disk may have lost its votes.
+
+        The view is unknown if the disk is a copy. There is no such view if the newest stored vote
+        is within `RESERVED_VIEWS` of the watermark, a separately stored upper bound on the views in
+        which the node has voted (PROTOCOL 9.2).
+        """
         if self.is_copy:
             return SigningFloor(view=None)
         epoch, view = self.watermark
@@ -188,7 +193,7 @@ class Disk:
         return NO_SIGNING_FLOOR if has_recent_vote else SigningFloor(epoch, view)
 
     def _lose_misdirected_write(self) -> None:
-        """Discard the records of the misdirected write, and any record that it overwrote."""
+        """Discard the records written to the wrong place on disk, and any that they overwrote."""
         lost, rng = list(self._misdirected), self._misdirect_rng
         assert rng is not None, "only a disk that misdirects writes can have a misdirected group"
         self.cancel_misdirection()
@@ -208,7 +213,10 @@ class Disk:
         self.records = remaining
 
     def _erase(self, erased: EpochKeysErased) -> None:
-        """Delete the secrets of earlier epochs like the real store, unless writes are cached."""
+        """Delete the keys and dice shares of earlier epochs, as the real store does.
+
+        Nothing is deleted while the disk has writes that are only in its cache.
+        """
         if self._cached:
             return
 
@@ -256,7 +264,7 @@ class Disk:
         return backup
 
     def quarantine(self) -> int:
-        """Discard all records but keep the bound on views voted in. Return the record count."""
+        """Discard all records but keep the signing watermark. Return the number of records lost."""
         lost, watermark = self._expected_records, self.watermark
         self._cached.clear()
         self.is_corrupt = False
@@ -319,23 +327,22 @@ class HostClock:
         return at_ms
 
     def disturb(self, step_ms: int, now_ms: Callable[[], int]) -> Callable[[], None]:
-        """Shift the wall clock, or freeze it if `step_ms` is 0. Return what undoes that."""
+        """Shift the wall clock by `step_ms`, or freeze it if that is 0.
+
+        Returns a function that ends the fault.
+        """
         if step_ms:
             self.shift(step_ms)
             return lambda: self.shift(-step_ms)
-        self.freeze(now_ms())
-        return lambda: self.thaw(now_ms())
+        now = self.now(now_ms())
+        self.frozen_ms, self._frozen_at_ms = now.wall_ms, now.mono_ms
+        return lambda: self._thaw(now_ms())
 
     def shift(self, by_ms: int) -> None:
         """Set the wall clock forward, or back if `by_ms` is negative."""
         self.offset_ms += by_ms
 
-    def freeze(self, now_ms: int) -> None:
-        """Stop the wall clock at its current reading."""
-        now = self.now(now_ms)
-        self.frozen_ms, self._frozen_at_ms = now.wall_ms, now.mono_ms
-
-    def thaw(self, now_ms: int) -> None:
+    def _thaw(self, now_ms: int) -> None:
         """Resume the wall clock from its frozen reading, plus any jumps since it froze."""
         if self.frozen_ms is not None:
             self.frozen_ms = None

@@ -34,6 +34,13 @@ class Integrity(enum.IntEnum):
     CORRUPT = 1
     """A bit is flipped. An authenticated link detects this and drops the frame."""
 
+    def apply_to(self, data: bytes) -> bytes:
+        """Return `data` unchanged if it is intact or empty, and otherwise with one bit flipped."""
+        if self is Integrity.INTACT or not data:
+            return data
+        middle = len(data) // 2
+        return data[:middle] + bytes((data[middle] ^ 1,)) + data[middle + 1 :]
+
 
 _INTACT = Integrity.INTACT  # used for nearly every frame, and Enum attribute access is slow
 Delivery = tuple[int, Integrity]
@@ -85,7 +92,6 @@ class FullMesh:
 
     def route(self, now_us: int, a: int, b: int) -> tuple[int, int]:
         """Return a single hop without delay."""
-        del now_us, a, b
         return 0, 1
 
 
@@ -100,15 +106,11 @@ class Rates:
 
 @dataclass(slots=True)
 class NetworkCounters:
-    """Counts of the frames that the network model dropped, replayed, reordered or corrupted."""
+    """Counts of the frames that the network model rejected or corrupted."""
 
-    lost: int = 0
-    blocked: int = 0
     overflowed: int = 0
     mtu_drops: int = 0
     mtu_drops_by_link: Counter[tuple[int, int]] = field(default_factory=Counter)
-    replayed: int = 0
-    reordered: int = 0
     corrupted: int = 0
 
 
@@ -186,6 +188,10 @@ class NetworkModel:
         self._update_fast_path()
         return healed
 
+    def cuts(self) -> list[tuple[int, int]]:
+        """Return each blocked link as many times as it was cut."""
+        return [pair for pair, cuts in self.blocked.items() for _ in range(cuts)]
+
     def clog(self, pairs: Iterable[tuple[int, int]], until_us: int) -> None:
         """Delay all traffic on the given links until `until_us`."""
         for pair in pairs:
@@ -214,12 +220,8 @@ class NetworkModel:
 
     def prolong(self, now_us: int, by_us: int) -> None:
         """Postpone the end of every active clog, latency spike and MTU black hole."""
-        faults: tuple[dict[Any, int], ...] = (
-            self._clogs,
-            *self._spikes.values(),
-            *self._black_holes.values(),
-        )
-        for ends in faults:
+        faults: list[dict[Any, int]] = [*self._spikes.values(), *self._black_holes.values()]
+        for ends in (self._clogs, *faults):
             ends.update({key: end_us + by_us for key, end_us in ends.items() if end_us > now_us})
 
     def describe_faults(self, now_us: int) -> str:
@@ -281,7 +283,6 @@ class NetworkModel:
             return ((now_us + latency_us if latency_us > 0 else now_us, _INTACT),)
         pair = (a, b)
         if pair in self.blocked:
-            self.counters.blocked += 1
             return ()
         route_us, hops = self.topology.route(now_us, a, b)
         if not hops:
@@ -350,7 +351,6 @@ class NetworkModel:
         for _ in range(hops):
             at_us += max(links.latency.draw(rng), 0)
             if links.loss and rng.random() * 1000 < links.loss:
-                counters.lost += 1
                 if not links.stream:
                     return ()
                 wait_us = RETRANSMIT_US
@@ -368,13 +368,11 @@ class NetworkModel:
             self._last_arrival_us[pair] = at_us
             return ((at_us, integrity),)
         if links.reorder and rng.random() * 1000 < links.reorder:
-            counters.reordered += 1
             at_us += int(rng.expovariate(1 / REORDER_MEAN_US))
         deliveries = [(at_us, integrity)]
         if links.duplication and rng.random() * 1000 < links.duplication:
             deliveries.append((at_us + max(links.latency.draw(rng), 0), Integrity.INTACT))
         if links.replay and rng.random() * 1000 < links.replay:
-            counters.replayed += 1
             deliveries.append((at_us + int(rng.expovariate(1 / REPLAY_MEAN_US)), Integrity.INTACT))
         return deliveries
 

@@ -2,7 +2,6 @@
 
 import math
 import random
-from collections import deque
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
@@ -49,7 +48,6 @@ class Cities:
 
     def route(self, now_us: int, a: int, b: int) -> tuple[int, int]:
         """Return a single hop with the delay between the two nodes' cities."""
-        del now_us
         return self._delays_us[a][b], 1
 
 
@@ -108,11 +106,12 @@ class Room:
 
     def route(self, now_us: int, a: int, b: int) -> tuple[int, int]:
         """Return no delay and the current number of hops between two phones."""
-        if self._speed and now_us - self._moved_us >= MOVE_INTERVAL_US:
-            self._move(now_us)
+        self._move(now_us)
         return 0, self._hops[a][b]
 
     def _move(self, now_us: int) -> None:
+        if not self._speed or now_us - self._moved_us < MOVE_INTERVAL_US:
+            return
         seconds = (now_us - self._moved_us) / US_PER_S
         self._moved_us = now_us
         for node, (x, y) in enumerate(self.positions):
@@ -133,32 +132,20 @@ class Room:
 
     def pairs(self, now_us: int) -> list[tuple[int, int]]:
         """Return the pairs of phones that have become connected since the last call."""
-        if self._speed and now_us - self._moved_us >= MOVE_INTERVAL_US:
-            self._move(now_us)
+        self._move(now_us)
         pairs, self._new_pairs = self._new_pairs, []
         return pairs
 
     def _count_hops(self) -> list[list[int]]:
         """Return the shortest hop count between each pair of phones, with 0 for unreachable."""
-        nodes = range(len(self.positions))
-        neighbors = [
-            [
-                b
-                for b in nodes
-                if b != a and math.dist(self.positions[a], self.positions[b]) <= self._range
-            ]
-            for a in nodes
-        ]
-        hops = []
-        for start in nodes:
-            row = [0] * len(self.positions)
-            visited, queue = {start: None}, deque([start])
-            while queue:
-                current = queue.popleft()
-                for other in neighbors[current]:
-                    if other not in visited:
-                        visited[other] = None
+        places, hops = self.positions, []
+        for start in range(len(places)):
+            row, reached = [0] * len(places), [start]
+            for current in reached:  # breadth first
+                for other, place in enumerate(places):
+                    is_new = other != start and not row[other]
+                    if is_new and math.dist(places[current], place) <= self._range:
                         row[other] = row[current] + 1
-                        queue.append(other)
+                        reached.append(other)
             hops.append(row)
         return hops

@@ -23,8 +23,6 @@ from node.replica.replica import Replica
 from node.storage.files import open_regular
 
 DIGEST_BYTES = 16
-CHECKPOINT_EVENTS = 10_000
-"""The number of inputs between checkpoint hashes, which quickly locate where two runs diverge."""
 FILE_BYTES_MAX = 1 << 30
 """Limit for reading an events file. It has room for about 20 million events."""
 LINE_BYTES_MAX = 1 << 20
@@ -37,22 +35,6 @@ _EVENT_LINE = msgspec.json.Decoder(tuple[int, int, int, str, int, int, int, str,
 
 class Trace:
     """Hashes the events of a run, and retains them for reports in an `EventLog`."""
-
-    __slots__ = (
-        "_describe",
-        "_describer",
-        "_hash",
-        "_log",
-        "_next_checkpoint",
-        "_noted",
-        "_unhashed",
-        "attacks",
-        "checkpoints",
-        "counters",
-        "events",
-        "keep",
-        "on_note",
-    )
 
     def __init__(self, keep: int = 0) -> None:
         """Create a trace that retains up to `keep` messages and all other events; nothing if 0."""
@@ -67,10 +49,8 @@ class Trace:
         """The first and the last time at which each Byzantine host departed from the protocol."""
         self.on_note: Callable[[int, str], None] = lambda _host, _kind: None
         """Called with the host and the kind of each note."""
-        self.checkpoints: list[str] = []
         self._hash = blake2b(digest_size=DIGEST_BYTES)
         self._unhashed = bytearray()
-        self._next_checkpoint = CHECKPOINT_EVENTS  # value of `events` at the next checkpoint
         self._log = EventLog(keep)
         self._describer = Describer()
         self._describe = lru_cache(maxsize=1)(self._describer.message)  # once for each broadcast
@@ -91,9 +71,6 @@ class Trace:
         """Record that a node received `count` inputs of one kind."""
         self.events += count
         self._unhashed += _HEAD.pack(ms, host, kind, count)
-        if self.events >= self._next_checkpoint:
-            self._next_checkpoint += CHECKPOINT_EVENTS
-            self.checkpoints.append(self.digest)
 
     def sent(self, ms: int, host: int, data: bytes) -> None:
         """Hash the contents of a sent frame. Call this once, regardless of the recipient count."""
@@ -124,7 +101,10 @@ class Trace:
         self.on_note(host, kind)
 
     def note_attack(self, ms: int, host: int) -> None:
-        """Record that a Byzantine host has added, changed or withheld a frame. It is not hashed."""
+        """Record that a Byzantine host has added, changed or withheld a frame.
+
+        This does not affect the digest of the trace.
+        """
         self.attacks[host] = self.attacks.get(host, (ms,))[0], ms
 
     def note_records(
@@ -132,7 +112,8 @@ class Trace:
     ) -> None:
         """Retain the view changes and the evidence among the records that an honest node stores.
 
-        They follow from the frames, which are hashed, so they are not hashed themselves.
+        They are left out of the trace's digest, because they follow from the frames, which are in
+        it.
         """
         self._describer.replica = replica
         for record in records if self.keep else ():
@@ -147,7 +128,7 @@ class Trace:
                     pass
 
     def note_play(self, ms: int, body: Body, result: BlockResult) -> None:
-        """Retain the bets and rolls of a block that is newly finalized, without hashing them."""
+        """Add the bets and rolls of a newly finalized block to the trace, but not to its digest."""
         for kind, slot, text in self._describer.play(body, result) if self.keep else ():
             self._log.add(TraceEvent(ms, slot, kind, text=text, block=result.height))
 
@@ -159,7 +140,7 @@ class Trace:
                 self._retain_once(event, slot, member.offence)
 
     def _retain_once(self, event: TraceEvent, first: int, second: int) -> None:
-        """Retain an event unless one of its kind was retained with the same two numbers."""
+        """Retain an event unless it is a duplicate. Its kind, `first` and `second` identify it."""
         if (key := (event.kind, first, second)) not in self._noted:
             self._noted.add(key)
             self._log.add(event)
@@ -174,15 +155,12 @@ class Trace:
         return self._log.traffic
 
 
-def write_events(path: Path, tables: Mapping[int, Iterable[TraceEvent]]) -> int:
-    """Write events as JSON lines of the form `[table, *fields]`, and return the line count."""
-    count = 0
+def write_events(path: Path, tables: Mapping[int, Iterable[TraceEvent]]) -> None:
+    """Write events as JSON lines of the form `[table, *fields]`."""
     with path.open("w", encoding="utf-8", newline="\n") as file:
         for table, events in tables.items():
             for event in events:
                 file.write(json.dumps([table, *event], separators=(",", ":")) + "\n")
-                count += 1
-    return count
 
 
 def read_events(path: Path) -> Iterator[tuple[int, TraceEvent]]:

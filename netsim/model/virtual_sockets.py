@@ -21,7 +21,9 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
 from hashlib import blake2b
+from unittest.mock import patch
 
 import trio
 
@@ -89,7 +91,6 @@ class VirtualNetwork(trio.abc.SocketFactory):
 
     def socket(self, family: int = 0, type: int = 0, proto: int = 0) -> "VirtualSocket":  # noqa: A002
         """Create a TCP socket on the host of the current task."""
-        del family, type, proto
         return VirtualSocket(self, HOST.get())
 
     def at(self, when_us: int, callback: Callable[[], None]) -> None:
@@ -130,11 +131,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
             self.at(self.now_us + self.model.retry_us(), lambda: self._release(flow))
             return
         for at_us, integrity in deliveries:
-            arrived = data
-            if integrity is Integrity.CORRUPT and data:
-                middle = len(data) // 2
-                arrived = data[:middle] + bytes((data[middle] ^ 1,)) + data[middle + 1 :]
-            self.at(at_us, lambda arrived=arrived: arrive(arrived))  # type: ignore[misc]
+            self.at(at_us, partial(arrive, integrity.apply_to(data)))
 
     def send_datagram(self, datagram: bytes, source: SocketAddress, to: SocketAddress) -> None:
         """Send a datagram through the NATs and the network model, which may drop it."""
@@ -166,15 +163,12 @@ class VirtualNetwork(trio.abc.SocketFactory):
                 raise OSError(errno.ENETUNREACH, "this simulated network does not carry UDP")
             return VirtualUdpSocket(self, HOST.get(), local, remote)
 
-        originals = udp.UdpSocket, udp.local_address_for
-        has_reuseport, features.HAS_REUSEPORT = features.HAS_REUSEPORT, True  # as on Linux
-        udp.UdpSocket = open_socket  # type: ignore[assignment, misc]
-        udp.local_address_for = lambda _family, _to: address_of(HOST.get())  # type: ignore[assignment]
-        try:
+        with (
+            patch.object(udp, "UdpSocket", open_socket),
+            patch.object(udp, "local_address_for", lambda _family, _to: address_of(HOST.get())),
+            patch.object(features, "HAS_REUSEPORT", True),  # as on Linux
+        ):
             yield
-        finally:
-            udp.UdpSocket, udp.local_address_for = originals  # type: ignore[misc]
-            features.HAS_REUSEPORT = has_reuseport
 
     def heal_links(self, pairs: Sequence[tuple[int, int]]) -> None:
         """Undo one cut of each link, and send the waiting segments of the links that reopen."""
@@ -262,7 +256,6 @@ class VirtualSocket(trio.socket.SocketType):
 
     def listen(self, backlog: int = 0) -> None:
         """Register this socket as the host's listener."""
-        del backlog
         self._network.listeners[self.host] = self
 
     def getsockname(self) -> tuple[str, int]:
@@ -359,7 +352,6 @@ class VirtualSocket(trio.socket.SocketType):
 
     def shutdown(self, how: int) -> None:
         """Do nothing, because half-closed connections are not simulated."""
-        del how
 
     def reset(self) -> None:
         """Reset this end of the connection, which immediately wakes blocked readers and writers."""

@@ -4,7 +4,7 @@ import json
 import shlex
 import sqlite3
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -17,20 +17,20 @@ from node.system import IS_WINDOWS, is_link, remove
 
 SCENARIO_FILE, RESULT_FILE = "scenario.toml", "result.json"
 EVENTS_FILE, TRAFFIC_FILE, DATABASE_FILE = "events.jsonl", "traffic.json", "results.sqlite"
-_SCHEMA = (
-    "CREATE TABLE run (name TEXT, seed INTEGER, verdict TEXT, digest TEXT, token TEXT,"
-    " events INTEGER, sim_seconds REAL, wall_seconds REAL)",
-    "CREATE TABLE violation (rule TEXT, text TEXT, tbl INTEGER, at_ms INTEGER)",
-    "CREATE TABLE counter (name TEXT PRIMARY KEY, count INTEGER)",
-    "CREATE TABLE traffic (tbl INTEGER, host INTEGER, kind TEXT, frames INTEGER, bytes INTEGER)",
+COUNTER_COLUMNS = "name TEXT PRIMARY KEY, count INTEGER"
+_RUN_COLUMNS = (
+    "name TEXT, seed INTEGER, verdict TEXT, digest TEXT, token TEXT, events INTEGER,"
+    " sim_seconds REAL, wall_seconds REAL"
 )
+"""Each column holds the attribute of `Outcome` that has its name."""
 
 
 def start_results(directory: Path, scenario: Scenario, result: object) -> None:
-    """Write a scenario, its plug-ins and a JSON result, in place of any earlier results.
+    """Write a scenario, its plug-ins and a JSON result to `directory`, replacing earlier results.
 
-    The directory's name is predictable, so a link in it or in its place must not redirect the new
-    files. Raises `OSError`.
+    The directory's name is predictable, so someone could prepare a symbolic link that redirects the
+    new files. Links in the directory are therefore removed, and not followed. Raises `OSError`,
+    also if the directory itself is a link.
     """
     if is_link(directory):
         raise OSError(f"{directory} is a link, but must be a directory")
@@ -64,32 +64,28 @@ def save_run(root: Path, outcome: Outcome, run: Run) -> Path:
     start_results(directory, run.resolved, outcome.to_dict())
     write_events(directory / EVENTS_FILE, run.traces)
     (directory / TRAFFIC_FILE).write_bytes(msgspec.json.encode(run.traffic))
-    with closing(sqlite3.connect(directory / DATABASE_FILE)) as db, db:
-        _write_database(db, outcome, run)
+    totals = [getattr(outcome, column.split()[0]) for column in _RUN_COLUMNS.split(",")]
+    violations = [(v.rule, v.text, v.table, v.at_ms) for v in outcome.violations]
+    frames = sorted(
+        (table, host, kind, sent.count, sent.size)
+        for table, traffic in run.traffic.items()
+        for kind, senders in traffic.totals.items()
+        for host, sent in senders.items()
+    )
+    write_database(
+        directory,
+        ("run", _RUN_COLUMNS, [totals]),
+        ("violation", "rule TEXT, text TEXT, tbl INTEGER, at_ms INTEGER", violations),
+        ("counter", COUNTER_COLUMNS, outcome.counters.items()),
+        ("traffic", "tbl INTEGER, host INTEGER, kind TEXT, frames INTEGER, bytes INTEGER", frames),
+    )
     return directory
 
 
-def _write_database(db: sqlite3.Connection, outcome: Outcome, run: Run) -> None:
-    for statement in _SCHEMA:
-        db.execute(statement)
-    db.execute(
-        "INSERT INTO run VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
-        (
-            outcome.name, outcome.seed, outcome.verdict, outcome.digest, outcome.token,
-            outcome.events, outcome.sim_seconds, outcome.wall_seconds,
-        ),
-    )  # fmt: skip
-    db.executemany(
-        "INSERT INTO violation VALUES (?, ?, ?, ?)",
-        [(v.rule, v.text, v.table, v.at_ms) for v in outcome.violations],
-    )
-    db.executemany("INSERT INTO counter VALUES (?, ?)", sorted(outcome.counters.items()))
-    db.executemany(
-        "INSERT INTO traffic VALUES (?, ?, ?, ?, ?)",
-        sorted(
-            (table, host, kind, totals.count, totals.size)
-            for table, traffic in run.traffic.items()
-            for kind, senders in traffic.totals.items()
-            for host, totals in senders.items()
-        ),
-    )
+def write_database(directory: Path, *tables: tuple[str, str, Iterable[Sequence[object]]]) -> None:
+    """Create the SQLite summary from each table's name, column definitions and rows."""
+    with closing(sqlite3.connect(directory / DATABASE_FILE)) as db, db:
+        for name, columns, rows in tables:
+            db.execute(f"CREATE TABLE {name} ({columns})")
+            marks = ", ".join("?" for _ in columns.split(","))
+            db.executemany(f"INSERT INTO {name} VALUES ({marks})", rows)  # noqa: S608  (our own names)

@@ -10,13 +10,14 @@ import gc
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from queue import Empty, SimpleQueue
 
 import msgspec
 
 from netsim.model.determinism import determinism_guard
 from netsim.runner.plugins import activate_plugins, parse_with_sources
-from netsim.runner.workers import Responses, Worker, write_response
+from netsim.runner.workers import POLL_SECONDS, Responses, Worker, write_response
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario
 from netsim.tiers.core import CoreTierRun
@@ -99,70 +100,43 @@ def run_worker() -> None:
         respond(result.now_ms, result)
 
 
-class _TableWorker(Worker):
-    """A worker process and the index of the table that it is running, if any."""
+def run_in_workers(
+    tables: int, request: WorkerRequest, jobs: int, on_progress: OnProgress
+) -> tuple[list[TableResult], list[str]]:
+    """Run `tables` tables in up to `jobs` processes on this machine.
 
-    table: int | None = None
+    Returns:
+        The results in index order, and descriptions of the tables that have none because their
+        worker died. The other workers then run the remaining tables.
+    """
+    waiting, results, missing = deque(range(tables)), list[TableResult](), list[str]()
+    running: dict[Worker, int] = {}
+    responses: Responses = SimpleQueue()
 
+    def assign_table(worker: Worker) -> None:
+        if waiting:
+            running[worker] = waiting.popleft()
+            worker.send(b"%d" % running[worker])
 
-class ParallelRunner:
-    """Distributes the tables of a scenario over worker processes on this machine."""
-
-    def __init__(self, tables: int, request: WorkerRequest, jobs: int) -> None:
-        """Prepare to run `tables` tables in up to `jobs` processes."""
-        self.missing: list[str] = []
-        """Descriptions of the tables that have no result because workers died."""
-        self._request = msgspec.json.encode(request)
-        self._waiting = deque(range(tables))
-        self._jobs = min(jobs, tables)
-
-    def run(self, on_progress: OnProgress) -> list[TableResult]:
-        """Run all tables, and return their results in index order.
-
-        If a worker dies, its table is listed in `missing`, and the other workers run the remaining
-        tables.
-        """
-        results: dict[int, TableResult] = {}
-        workers: list[_TableWorker] = []
-        responses: Responses[_TableWorker] = Responses()
-        try:
-            for number in range(self._jobs):
-                workers.append(_TableWorker(_WORKER_CODE, number, self._request, responses))
-                self._assign_table(workers[-1])
-            while any(worker.table is not None for worker in workers):
-                for worker, line in responses.receive():
-                    self._handle_line(worker, line, results, on_progress)
-        finally:
-            for worker in workers:
-                worker.stop()
-        if self._waiting:
-            first, last = self._waiting[0], self._waiting[-1]
-            self.missing.append(f"results of tables {first} to {last}: no worker was left")
-        return [result for _, result in sorted(results.items())]
-
-    def _assign_table(self, worker: _TableWorker) -> None:
-        """Send the worker the next table to run, or mark it as idle if none is left."""
-        worker.table = self._waiting.popleft() if self._waiting else None
-        if worker.table is not None:
-            worker.send(b"%d" % worker.table)
-
-    def _handle_line(
-        self,
-        worker: _TableWorker,
-        line: bytes | None,
-        results: dict[int, TableResult],
-        on_progress: OnProgress,
-    ) -> None:
-        """Process one response of a worker, or its exit if `line` is None."""
-        if worker.table is None:
-            return
-        if line is None:
-            code = worker.stop()
-            self.missing.append(f"result of table {worker.table}: its worker died (exit {code})")
-            worker.table = None
-            return
-        response = msgspec.json.decode(line, type=WorkerResponse)
-        on_progress(worker.table, response.now_ms)
-        if response.result is not None:
-            results[worker.table] = response.result
-            self._assign_table(worker)
+    with ExitStack() as stack:
+        for number in range(min(jobs, tables)):
+            worker = Worker(_WORKER_CODE, number, msgspec.json.encode(request), responses)
+            stack.callback(worker.stop)
+            assign_table(worker)
+        while running:
+            try:
+                worker, line = responses.get(timeout=POLL_SECONDS)
+            except Empty:
+                continue
+            if line is not None:
+                response = msgspec.json.decode(line, type=WorkerResponse)
+                on_progress(running[worker], response.now_ms)
+                if response.result is not None:
+                    results.append(response.result)
+                    del running[worker]
+                    assign_table(worker)
+            elif (table := running.pop(worker, None)) is not None:
+                missing.append(f"result of table {table}: its worker died (exit {worker.stop()})")
+    if waiting:
+        missing.append(f"results of tables {waiting[0]} to {waiting[-1]}: no worker was left")
+    return sorted(results, key=lambda result: result.table), missing

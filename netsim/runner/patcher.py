@@ -11,8 +11,6 @@ from netsim.scenario.schema import LimitsSection
 from node.game.craps.rules import rules_for
 from node.replica import absence, membership, replica, state, state_sync
 
-Plant = Callable[["Patcher"], None]
-
 
 class Patcher:
     """Replaces attributes of modules and classes, and restores them later."""
@@ -52,6 +50,9 @@ class Patcher:
         rules_for.cache_clear()  # Cached rules may have been computed from the old value.
 
 
+Plant = Callable[[Patcher], None]
+
+
 @dataclass(frozen=True, slots=True)
 class Bug:
     """A planted bug, the scenario that exposes it, and the number of seeds allowed to find it."""
@@ -59,8 +60,28 @@ class Bug:
     name: str
     description: str
     plant: Plant
+    rule: str
+    """The first word of the finding, so that the bug does not count as found by accident.
+
+    Some bugs show only through another safeguard. For example, nodes whose states differ reject
+    each other's blocks, which violates `blame`. A bug with the rule `digests` shows only as
+    differing digests of processes with different hash seeds.
+    """
     scenario: str
     """The name of a scenario or of a stopping strategy, or "groups" for `netsim stress groups`."""
     seeds: int
-    needs_two_processes: bool = False
-    """True if the bug shows only as differing digests of processes with different hash seeds."""
+
+
+DECLARED_BUGS: list[Bug] = []
+"""The bugs that `bug` has declared so far. `planted_bugs.BUGS` is the complete list."""
+
+
+def bug(name: str, *, rule: str, scenario: str, seeds: int) -> Callable[[Plant], Plant]:
+    """Declare the bug that a function plants. The first line of its docstring describes the bug."""
+
+    def declare(plant: Plant) -> Plant:
+        description = (plant.__doc__ or "").partition("\n")[0]
+        DECLARED_BUGS.append(Bug(name, description, plant, rule, scenario, seeds))
+        return plant
+
+    return declare

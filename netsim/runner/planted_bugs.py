@@ -15,23 +15,23 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from types import ModuleType, SimpleNamespace
 from typing import Any
 from unittest.mock import ANY
 
 from msgspec import structs
 
 import consensus.beacon.participant
+import consensus.beacon.reconstruction
 import consensus.protocol.validators
 import consensus.simplex.recovery
-import netsim.checkers.accounting
-import node.game.craps.payouts
 import node.game.state
 import node.replica.epoch
 import node.replica.execution
 import node.replica.peer_budget
 import node.replica.replica
 from consensus.beacon.participant import Beacon
-from consensus.beacon.state import BeaconState
+from consensus.beacon.state import BeaconState, open_roll
 from consensus.evidence import OffenceKind
 from consensus.protocol.effects import (
     ActionLogged,
@@ -48,25 +48,29 @@ from consensus.simplex.dissemination import Dissemination
 from consensus.simplex.engine import Engine
 from consensus.simplex.views import Views
 from consensus.simplex.votes import Tally
+from netsim.checkers import accounting
 from netsim.checkers.dice_fairness import validate_dice
 from netsim.checkers.house_edge import ALL_TABLES, Sums, combine_sums, validate_edges
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.stopping_gains import validate_gains
-from netsim.runner.patcher import Bug, Patcher, Plant
-from netsim.runner.planted_early_dice_bugs import EARLY_DICE_BUGS
-from netsim.runner.planted_group_bugs import GROUP_BUGS, GROUP_SCENARIO, search_groups
-from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_BUGS, LIFECYCLE_SCENARIOS
-from netsim.runner.planted_liveness_bugs import LIVENESS_BUGS, LIVENESS_SCENARIOS
-from netsim.runner.planted_rules import EXPECTED_RULES
-from netsim.runner.planted_table_bugs import TABLE_BUGS, TABLE_SCENARIOS
+from netsim.runner.patcher import DECLARED_BUGS, Bug, Patcher, bug
+from netsim.runner.planted_group_bugs import GROUP_BUGS, GROUP_SCENARIO
+from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_SCENARIOS
+from netsim.runner.planted_liveness_bugs import LIVENESS_SCENARIOS
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
+from netsim.stress.groups import GroupRun
 from netsim.stress.stopping import STRATEGIES, StoppingRun
+from node.game import dice
+from node.game.craps import resolution
+from node.game.craps.bets import CrapsBet
 from node.game.craps.board import POINT
+from node.game.craps.rules import CrapsRules
 from node.game.players import Account
 from node.game.rules import Odds
-from node.game.session import GameSession, SessionEffect
+from node.game.session import GameSession
 from node.game.shared_state import SharedState
+from node.game.sicbo import rules as sicbo
 from node.game.state import GameState
 from node.game.treasury import TreasuryManager
 from node.network.mesh import Mesh
@@ -93,13 +97,15 @@ class Finding:
     @property
     def is_expected(self) -> bool:
         """True if the bug was found through the rule that it is meant to violate."""
-        return self.text.partition(" ")[0].rstrip(":") == EXPECTED_RULES.get(self.bug.name)
+        return self.text.partition(" ")[0].rstrip(":") == self.bug.rule
 
 
 # Consensus.
 
 
+@bug("small-quorum", rule="G1", scenario="no-faults", seeds=3)
 def _small_quorum(patcher: Patcher) -> None:
+    """Two of four votes form a certificate."""
     # The invariant checker computes the quorum independently, so it detects every short
     # certificate.
     patcher.patch(
@@ -107,11 +113,15 @@ def _small_quorum(patcher: Patcher) -> None:
     )
 
 
+@bug("votes-not-restored", rule="I1", scenario="unstable", seeds=40)
 def _votes_not_restored(patcher: Patcher) -> None:
+    """A restart does not restore stored votes."""
     patcher.patch(consensus.simplex.recovery, "_restore_vote", lambda *_args: None)
 
 
+@bug("vote-sent-early", rule="I6", scenario="no-faults", seeds=3)
 def _sent_before_durable(patcher: Patcher) -> None:
+    """A vote is sent before it is durable."""
     step = Replica._step
 
     def reordered(self: Replica, now: Any) -> Any:
@@ -124,7 +134,10 @@ def _sent_before_durable(patcher: Patcher) -> None:
     patcher.patch(Replica, "_step", reordered)
 
 
+@bug("draft-leaks-vote", rule="I6", scenario="unstable", seeds=40)
 def _draft_leaks_vote(patcher: Patcher) -> None:
+    """A leader sends its signed proposal, not an unsigned draft, before its vote is on disk."""
+
     def send_proposal_first(persist: Persist, urgent: Any, effects: Any) -> Any:
         blocks = [
             effect
@@ -138,23 +151,40 @@ def _draft_leaks_vote(patcher: Patcher) -> None:
     patcher.patch(node.replica.replica, "order_effects", send_proposal_first)
 
 
-def _never_stored(kind: type[LogRecord]) -> Plant:
-    def plant(patcher: Patcher) -> None:
-        rest = Replica.flush
+def _never_store(patcher: Patcher, kind: type[LogRecord]) -> None:
+    flush = Replica.flush
 
-        def flush_without_records(self: Replica) -> Any:
-            stored = [
-                tuple(record for record in persist.records if not isinstance(record, kind))
-                for persist in rest(self)
-            ]
-            return tuple(Persist(records) for records in stored if records)
+    def flush_without_records(self: Replica) -> Any:
+        stored = [
+            tuple(record for record in persist.records if not isinstance(record, kind))
+            for persist in flush(self)
+        ]
+        return tuple(Persist(records) for records in stored if records)
 
-        patcher.patch(Replica, "flush", flush_without_records)
-
-    return plant
+    patcher.patch(Replica, "flush", flush_without_records)
 
 
+@bug("action-not-stored", rule="I7", scenario="no-faults", seeds=3)
+def _action_not_stored(patcher: Patcher) -> None:
+    """A node never stores its own actions."""
+    _never_store(patcher, ActionLogged)
+
+
+@bug("final-not-stored", rule="I7", scenario="no-faults", seeds=3)
+def _final_not_stored(patcher: Patcher) -> None:
+    """Finalizations are never stored."""
+    _never_store(patcher, FinalLogged)
+
+
+@bug("certificate-not-stored", rule="I3", scenario="no-faults", seeds=3)
+def _certificate_not_stored(patcher: Patcher) -> None:
+    """Certificates are never stored."""
+    _never_store(patcher, CertificateLogged)
+
+
+@bug("finalize-nullified", rule="I2", scenario="unstable", seeds=30)
 def _finalize_nullified(patcher: Patcher) -> None:
+    """A node finalizes a view that it nullified."""
     vote = Engine._try_finalize
 
     def finalize_ignoring_nullify(self: Engine) -> bool:
@@ -169,18 +199,25 @@ def _finalize_nullified(patcher: Patcher) -> None:
     patcher.patch(Engine, "_try_finalize", finalize_ignoring_nullify)
 
 
+@bug("no-retransmission", rule="L", scenario="lossy", seeds=10)
 def _no_retransmission(patcher: Patcher) -> None:
+    """Lost messages are never retransmitted."""
+
     def postpone(self: Dissemination, now: Any) -> None:
         self._retry_ms = now.mono_ms + 1_000
 
     patcher.patch(Dissemination, "_retransmit", postpone)
 
 
+@bug("no-catch-up-help", rule="L", scenario="unstable", seeds=40)
 def _no_catch_up_help(patcher: Patcher) -> None:
+    """Idle nodes ignore a lagging peer."""
     patcher.patch(Dissemination, "_send_catch_up", lambda *_args: False)
 
 
+@bug("state-root-unchecked", rule="G6", scenario="thief", seeds=10)
 def _root_unchecked(patcher: Patcher) -> None:
+    """A proposal may carry any state root."""
     execute = Execution.execute
 
     def execute_unchecked(self: Execution, block: Any, header: Any, body: Any) -> Any:
@@ -192,7 +229,9 @@ def _root_unchecked(patcher: Patcher) -> None:
 # Dice.
 
 
+@bug("early-reveal", rule="reveal", scenario="no-faults", seeds=5)
 def _early_reveal(patcher: Patcher) -> None:
+    """Shares are revealed before the closing block is final."""
     advance = Epoch.advance
 
     def reveal_at_tip(self: Epoch, now: Any) -> Any:
@@ -205,14 +244,45 @@ def _early_reveal(patcher: Patcher) -> None:
     patcher.patch(Epoch, "advance", reveal_at_tip)
 
 
+@bug("dice-before-final", rule="early-dice", scenario="no-faults", seeds=5)
+def _dice_before_final(patcher: Patcher) -> None:
+    """A node shows dice before the closing block is final."""
+    advance = Replica._advance_components
+
+    def show_dice_at_tip(self: Replica, now: Any) -> Any:
+        deadline_ms = advance(self, now)
+        if self._tip is not self.final:
+            guessing_beacon: Any = SimpleNamespace(seed=lambda _roll: self._tip.root)
+            self._effects += self.early_dice.reveal(self._tip, guessing_beacon)
+        return deadline_ms
+
+    patcher.patch(Replica, "_advance_components", show_dice_at_tip)
+
+
+@bug("other-early-dice", rule="early-dice", scenario="no-faults", seeds=5)
+def _other_early_dice(patcher: Patcher) -> None:
+    """A node shows dice whose seed omits the closing block."""
+
+    # The final state lacks the hash of its own block, so a node must add it to the pending roll.
+    def open_without_close_hash(context: Any, roll: Any, *rest: Any) -> Any:
+        return open_roll(context, roll.with_close_hash(bytes(32)), *rest)
+
+    patcher.patch(consensus.beacon.reconstruction, "open_roll", open_without_close_hash)
+
+
+@bug("too-few-dealers", rule="dice", scenario="no-faults", seeds=5)
 def _too_few_dealers(patcher: Patcher) -> None:
+    """A roll uses fewer dealers than required."""
+
     def too_few_dealers(self: BeaconState, _roll: int) -> Any:
         return self._usable()[: self._context.t]
 
     patcher.patch(BeaconState, "_dealers", too_few_dealers)
 
 
+@bug("secret-reused", rule="dice", scenario="no-faults", seeds=5)
 def _secret_reused(patcher: Patcher) -> None:
+    """One secret is used for two rolls."""
     close = BeaconState.close
 
     def close_without_advancing(self: BeaconState, height: int) -> int:
@@ -224,16 +294,16 @@ def _secret_reused(patcher: Patcher) -> None:
     patcher.patch(BeaconState, "close", close_without_advancing)
 
 
+@bug("loaded-dice", rule="dice", scenario="no-faults", seeds=5)
 def _loaded_dice(patcher: Patcher) -> None:
-    from node.game import dice
-
+    """Dice sampling rejects half of all byte values."""
     patcher.patch(dice, "_UNBIASED_BYTE_LIMIT", 128)
 
 
+@bug("four-sided-dice", rule="unfair", scenario="no-faults", seeds=25)
 def _four_sided_dice(patcher: Patcher) -> None:
-    from node.game import dice
-
-    roll_dice, checker_roll = dice.roll_dice, netsim.checkers.accounting.dice_from_proof
+    """The dice have four sides."""
+    roll_dice, checker_roll = dice.roll_dice, accounting.dice_from_proof
 
     def four_sided(seed: bytes, count: int, tag: str) -> tuple[int, ...]:
         return tuple((side + 2) // 2 for side in roll_dice(seed, count, tag))
@@ -244,19 +314,19 @@ def _four_sided_dice(patcher: Patcher) -> None:
 
     patcher.patch(dice, "roll_dice", four_sided)
     # Patch the checker's dice too, so that only statistics can reveal the bug.
-    patcher.patch(netsim.checkers.accounting, "dice_from_proof", checker_four_sided)
+    patcher.patch(accounting, "dice_from_proof", checker_four_sided)
 
 
+@bug("pass-line-bias", rule="unfair", scenario="no-faults", seeds=60)
 def _pass_line_bias(patcher: Patcher) -> None:
-    """Bias the dice toward the pass line while keeping the outcome frequencies nearly uniform.
+    """The dice favor the pass line.
 
-    On a come-out roll, each pair becomes a seven. With a point on, each seven becomes a pair.
+    On a come-out roll, each pair becomes a seven. With a point on, each seven becomes a pair. The
+    overall frequencies of the outcomes thus stay nearly uniform.
     """
-    from node.game import dice
-
-    roll_dice, checker_roll = dice.roll_dice, netsim.checkers.accounting.dice_from_proof
+    roll_dice, checker_roll = dice.roll_dice, accounting.dice_from_proof
     roll_session = node.game.state._roll_dice
-    check = netsim.checkers.accounting.AccountingChecker._check_dice
+    check = accounting.AccountingChecker._check_dice
     point = [0]
 
     def bias(first: int, second: int) -> tuple[int, int]:
@@ -267,33 +337,59 @@ def _pass_line_bias(patcher: Patcher) -> None:
         point[0] = session.board[POINT]
         return roll_session(session, seed)
 
-    def check_with_point(
-        self: netsim.checkers.accounting.AccountingChecker, session: Any, roll: Any
-    ) -> None:
+    def check_with_point(self: accounting.AccountingChecker, session: Any, roll: Any) -> None:
         point[0] = session.point
         check(self, session, roll)
 
     patcher.patch(dice, "roll_dice", lambda seed, count, tag: bias(*roll_dice(seed, count, tag)))
-    patcher.patch(
-        netsim.checkers.accounting, "dice_from_proof", lambda *roll: bias(*checker_roll(*roll))
-    )
+    patcher.patch(accounting, "dice_from_proof", lambda *roll: bias(*checker_roll(*roll)))
     patcher.patch(node.game.state, "_roll_dice", roll_with_point)
-    patcher.patch(netsim.checkers.accounting.AccountingChecker, "_check_dice", check_with_point)
+    patcher.patch(accounting.AccountingChecker, "_check_dice", check_with_point)
 
 
 # Chips.
 
 
-def _wrong_payout(name: str, key: int, odds: Odds) -> Plant:
-    def plant(patcher: Patcher) -> None:
-        table = dict(getattr(node.game.craps.payouts, name))
-        table[key] = odds
-        patcher.patch(node.game.craps.payouts, name, table)
+def _ignore_rule(patcher: Patcher, module: ModuleType, function: str, **default: int) -> None:
+    """Make a function that takes the house rules see the default value of a rule."""
+    pay = getattr(module, function)
+    patcher.patch(
+        module, function, lambda rules, *rest: pay(structs.replace(rules, **default), *rest)
+    )
 
-    return plant
+
+@bug("wrong-sicbo-payout", rule="payout", scenario="guests", seeds=2)
+def _wrong_sicbo_payout(patcher: Patcher) -> None:
+    """A sic bo pair pays 5 to 1, not 6."""
+    _ignore_rule(patcher, sicbo, "_payout", pair_pay=5)
 
 
+@bug("field-rule-ignored", rule="payout", scenario="friendly", seeds=8)
+def _field_rule_ignored(patcher: Patcher) -> None:
+    """The field pays double on 12, not triple."""
+    _ignore_rule(patcher, resolution, "_field", field_12=2)
+
+
+def _change_odds(patcher: Patcher, kind: CrapsBet, number: int, odds: Odds) -> None:
+    tables = {**resolution._BY_NUMBER, kind: {**resolution._BY_NUMBER[kind], number: odds}}
+    patcher.patch(resolution, "_BY_NUMBER", tables)
+
+
+@bug("wrong-place-payout", rule="payout", scenario="no-faults", seeds=20)
+def _wrong_place_payout(patcher: Patcher) -> None:
+    """Place 6 pays 8 to 6."""
+    _change_odds(patcher, CrapsBet.PLACE, 6, Odds(8, 6))
+
+
+@bug("wrong-hardway-payout", rule="payout", scenario="no-faults", seeds=40)
+def _wrong_hardway_payout(patcher: Patcher) -> None:
+    """Hard 8 pays 10 to 1."""
+    _change_odds(patcher, CrapsBet.HARD, 8, Odds(10, 1))
+
+
+@bug("overpaid-win", rule="conservation", scenario="no-faults", seeds=5)
 def _overpaid_win(patcher: Patcher) -> None:
+    """Each win pays one chip too many."""
     pay = TreasuryManager.pay
 
     def overpay(self: TreasuryManager, account: Any, collected: int, stakes: int, won: int) -> None:
@@ -302,7 +398,9 @@ def _overpaid_win(patcher: Patcher) -> None:
     patcher.patch(TreasuryManager, "pay", overpay)
 
 
+@bug("late-bet", rule="late-bet", scenario="fast-players", seeds=20)
 def _bets_after_close(patcher: Patcher) -> None:
+    """Bets are accepted after betting has closed."""
     change = GameState._seat_for_change
 
     def allow_after_close(self: GameState, player: int, slot: int) -> Any:
@@ -317,7 +415,9 @@ def _bets_after_close(patcher: Patcher) -> None:
     patcher.patch(GameState, "_seat_for_change", allow_after_close)
 
 
+@bug("free-chip", rule="conservation", scenario="no-faults", seeds=5)
 def _free_chip(patcher: Patcher) -> None:
+    """A large bet costs one chip too few."""
     stake = TreasuryManager.stake
 
     def discount(self: TreasuryManager, account: Any, chips: int, prize: int) -> None:
@@ -329,7 +429,9 @@ def _free_chip(patcher: Patcher) -> None:
     patcher.patch(TreasuryManager, "stake", discount)
 
 
+@bug("bet-on-credit", rule="conservation", scenario="overspender", seeds=5)
 def _on_credit(patcher: Patcher) -> None:
+    """A bet may exceed the player's stack."""
     restake = GameState._change_stakes
 
     def bet_with_credit(self: GameState, player: int, operations: Any, first: int) -> Any:
@@ -341,19 +443,24 @@ def _on_credit(patcher: Patcher) -> None:
     patcher.patch(GameState, "_change_stakes", bet_with_credit)
 
 
+@bug("uncovered-bet", rule="cover", scenario="small-bank", seeds=20)
 def _bank_overdrawn(patcher: Patcher) -> None:
+    """The bank accepts bets that it could not pay."""
     patcher.patch(TreasuryManager, "covers", lambda *_args: True)
     patcher.patch(GameState, "_check_bank_share", lambda *_args: None)
     patcher.patch(SharedState, "is_solvent", lambda _self: True)
 
 
+@bug("contract-bet-removed", rule="validity", scenario="no-faults", seeds=20)
 def _contract_taken_down(patcher: Patcher) -> None:
-    from node.game.craps.rules import CrapsRules
-
+    """Contract bets can be taken down."""
     patcher.patch(CrapsRules, "is_contract", lambda *_args: False)
 
 
+@bug("shared-seat", rule="blame", scenario="unstable", seeds=20)
 def _shared_seat(patcher: Patcher) -> None:
+    """Forks of the state share a mutable seat."""
+
     def own_seat(self: GameSession, index: int) -> Any:
         self.touched[index] = None
         # Not a copy, so changing the seat also changes other forks of the state.
@@ -365,7 +472,9 @@ def _shared_seat(patcher: Patcher) -> None:
 # Actions.
 
 
+@bug("sequence-reused", rule="G8", scenario="no-faults", seeds=5)
 def _sequence_reused(patcher: Patcher) -> None:
+    """An action's sequence number is accepted twice."""
     next_seq = GameState.next_seq
 
     def repeating_next_seq(self: GameState, player: int) -> int:
@@ -377,11 +486,15 @@ def _sequence_reused(patcher: Patcher) -> None:
     patcher.patch(SharedState, "next_seq", repeating_next_seq)
 
 
+@bug("signature-unchecked", rule="validity", scenario="thief", seeds=20)
 def _signature_unchecked(patcher: Patcher) -> None:
+    """Action signatures are not verified."""
     patcher.patch(mempool.Mempool, "_is_signed", lambda *_args: True)
 
 
+@bug("set-order", rule="digests", scenario="fast-players", seeds=5)
 def _set_order(patcher: Patcher) -> None:
+    """Actions are ordered by iterating over a set."""
     rotation = mempool.rotation
 
     def by_hash(players: Iterable[int], height: int) -> Any:
@@ -393,7 +506,9 @@ def _set_order(patcher: Patcher) -> None:
     patcher.patch(node.replica.execution, "rotation", by_hash)
 
 
+@bug("impure-execution", rule="blame", scenario="no-faults", seeds=10)
 def _impure_execution(patcher: Patcher) -> None:
+    """The state depends on more than the block."""
     begin = GameState.begin_block
     count = [0]
 
@@ -404,27 +519,42 @@ def _impure_execution(patcher: Patcher) -> None:
     patcher.patch(GameState, "begin_block", impure)
 
 
+@bug("no-spam-delay", rule="rate-limit", scenario="invalid-bet-spammer", seeds=3)
 def _no_spam_delay(patcher: Patcher) -> None:
+    """Actions that move no chips are not delayed."""
     patcher.patch(Account, "free_ms", property(lambda _account: 0))
 
 
+@bug("absent-shooter", rule="dice", scenario="offline-player", seeds=4)
 def _absent_shooter(patcher: Patcher) -> None:
-    handlers = {**GameSession._EFFECT_HANDLERS, SessionEffect.SIT_OUT_IDLE: lambda *_args: None}
-    patcher.patch(GameSession, "_EFFECT_HANDLERS", handlers)
+    """An absent player keeps getting the dice."""
+    perform = GameSession.perform
+
+    def keep_idle_players(self: GameSession, transition: Any, context: Any) -> None:
+        effects = tuple(each for each in transition.effects if each is not GameSession.sit_out_idle)
+        perform(self, replace(transition, effects=effects), context)
+
+    patcher.patch(GameSession, "perform", keep_idle_players)
 
 
+@bug("short-window", rule="window", scenario="churn", seeds=4)
 def _short_window_after_pause(patcher: Patcher) -> None:
+    """The time to bet keeps running while the table is paused."""
     patcher.patch(GameSession, "restart_timers", lambda *_args, **_options: None)
 
 
+@bug("early-close", rule="window", scenario="fast-clock-leader", seeds=5)
 def _early_close(patcher: Patcher) -> None:
-    patcher.patch(Execution, "early_ms", lambda *_args: 0)
+    """The leader's clock alone can close betting."""
+    patcher.patch(Execution, "close_ms", lambda *_args: 0)
 
 
 # Recovery, resource bounds and evidence.
 
 
+@bug("final-not-restored", rule="G5", scenario="unstable", seeds=10)
 def _final_not_restored(patcher: Patcher) -> None:
+    """A restart loses the last finalized block."""
     init = Replica.__init__
 
     def init_without_last_final(
@@ -435,7 +565,9 @@ def _final_not_restored(patcher: Patcher) -> None:
     patcher.patch(Replica, "__init__", init_without_last_final)
 
 
+@bug("honest-signature-rejected", rule="blame", scenario="no-faults", seeds=5)
 def _honest_signature_rejected(patcher: Patcher) -> None:
+    """Some valid player signatures are rejected."""
     is_signed = mempool.Mempool._is_signed
 
     def reject_some(self: mempool.Mempool, parsed: Any, key: Any) -> bool:
@@ -444,15 +576,21 @@ def _honest_signature_rejected(patcher: Patcher) -> None:
     patcher.patch(mempool.Mempool, "_is_signed", reject_some)
 
 
+@bug("unbounded-actions", rule="bounded", scenario="overspender", seeds=5)
 def _unbounded_actions(patcher: Patcher) -> None:
+    """Actions with any sequence number are stored."""
     patcher.patch(mempool, "ACTIONS_AHEAD_MAX", 1_000_000)
 
 
+@bug("no-peer-budget", rule="L", scenario="request-flooder", seeds=2)
 def _no_peer_budget(patcher: Patcher) -> None:
+    """Peer requests are not rate-limited."""
     patcher.patch(node.replica.peer_budget, "COALITION_TIME_DIVISOR", 0)
 
 
+@bug("budget-per-member", rule="budget", scenario="follower-flood", seeds=1)
 def _budget_per_member(patcher: Patcher) -> None:
+    """Each non-validator has its own work budget."""
     set_validators = PeerBudget.set_validators
 
     def give_everyone_a_budget(self: Any, slots: Any) -> None:
@@ -463,7 +601,9 @@ def _budget_per_member(patcher: Patcher) -> None:
     patcher.patch(PeerBudget, "set_validators", give_everyone_a_budget)
 
 
+@bug("unsigned-votes-stored", rule="bounded", scenario="memory-flooder", seeds=3)
 def _unsigned_votes_stored(patcher: Patcher) -> None:
+    """Votes with invalid signatures stay in memory."""
     verify = Tally.verify_one
 
     def verify_and_retain(self: Tally, statement: Any, signer: Any) -> bool:
@@ -475,7 +615,9 @@ def _unsigned_votes_stored(patcher: Patcher) -> None:
     patcher.patch(Tally, "verify_one", verify_and_retain)
 
 
+@bug("unbounded-views", rule="bounded", scenario="memory-flooder", seeds=3)
 def _unbounded_views(patcher: Patcher) -> None:
+    """Votes for far future views are stored."""
     note = Views.add_vote
 
     def accept_future_views(self: Views, sender: Any, envelope: Any) -> Any:
@@ -488,23 +630,33 @@ def _unbounded_views(patcher: Patcher) -> None:
     patcher.patch(Views, "add_vote", accept_future_views)
 
 
+@bug("unbounded-batches", rule="bounded", scenario="memory-flooder", seeds=3)
 def _unbounded_batches(patcher: Patcher) -> None:
+    """Dealings for any batch are stored."""
     patcher.patch(Beacon, "_is_upcoming", lambda *_args: True)
 
 
+@bug("unbounded-reveals", rule="bounded", scenario="memory-flooder", seeds=3)
 def _unbounded_reveals(patcher: Patcher) -> None:
+    """Reveals for any future roll are stored."""
     patcher.patch(consensus.beacon.participant, "EARLY_ROLLS_MAX", 1_000_000)
 
 
+@bug("double-vote-ignored", rule="attribution", scenario="coalition-over-limit", seeds=5)
 def _double_vote_ignored(patcher: Patcher) -> None:
+    """Conflicting votes produce no evidence."""
     patcher.patch(Views, "_record_equivocation", lambda *_args: None)
 
 
+@bug("evidence-not-proposed", rule="attribution", scenario="equivocator", seeds=3)
 def _evidence_not_proposed(patcher: Patcher) -> None:
+    """Evidence is never included in a block."""
     patcher.patch(EvidencePool, "pending", lambda *_args: ())
 
 
+@bug("proposal-vote-ignored", rule="attribution", scenario="double-proposer", seeds=3)
 def _proposal_vote_ignored(patcher: Patcher) -> None:
+    """Votes inside proposals are not counted."""
     count = Views._count
 
     def count_direct_votes(self: Views, *args: Any, sender: Any) -> None:
@@ -515,28 +667,38 @@ def _proposal_vote_ignored(patcher: Patcher) -> None:
     patcher.patch(Views, "_count", count_direct_votes)
 
 
+@bug("certificate-not-compared", rule="attribution", scenario="double-voter", seeds=10)
 def _certificate_not_compared(patcher: Patcher) -> None:
+    """Votes in certificates produce no evidence."""
     patcher.patch(Views, "_collect_evidence", lambda *_args: None)
 
 
-def _evidence_discarded(kind: OffenceKind) -> Plant:
-    """Return a bug that makes the beacon discard all evidence of one kind of offence."""
+def _discard_evidence(patcher: Patcher, kind: OffenceKind) -> None:
+    """Make the beacon discard all evidence of one kind of offence."""
+    advance = Beacon.advance
 
-    def plant(patcher: Patcher) -> None:
-        advance = Beacon.advance
+    def advance_without_evidence(self: Beacon, now: Any) -> Any:
+        self._proofs = {key: proof for key, proof in self._proofs.items() if key[1] is not kind}
+        return advance(self, now)
 
-        def advance_without_evidence(self: Beacon, now: Any) -> Any:
-            self._proofs = {
-                key: evidence for key, evidence in self._proofs.items() if key[1] is not kind
-            }
-            return advance(self, now)
-
-        patcher.patch(Beacon, "advance", advance_without_evidence)
-
-    return plant
+    patcher.patch(Beacon, "advance", advance_without_evidence)
 
 
+@bug("double-dealing-ignored", rule="attribution", scenario="double-dealer", seeds=3)
+def _double_dealing_ignored(patcher: Patcher) -> None:
+    """Evidence of two dealings is discarded."""
+    _discard_evidence(patcher, OffenceKind.TWO_DEALINGS)
+
+
+@bug("false-share-ignored", rule="attribution", scenario="false-sharer", seeds=3)
+def _false_share_ignored(patcher: Patcher) -> None:
+    """Evidence of a false share is discarded."""
+    _discard_evidence(patcher, OffenceKind.FALSE_SHARE)
+
+
+@bug("false-dealing-ignored", rule="attribution", scenario="false-dealer", seeds=3)
 def _false_dealing_ignored(patcher: Patcher) -> None:
+    """A false dealing leads to no conviction."""
     convict = Membership.convict
 
     def skip_false_dealings(self: Membership, slot: int, kind: OffenceKind) -> Any:
@@ -545,7 +707,9 @@ def _false_dealing_ignored(patcher: Patcher) -> None:
     patcher.patch(Membership, "convict", skip_false_dealings)
 
 
+@bug("wrong-offender", rule="blame", scenario="equivocator", seeds=3)
 def _wrong_offender(patcher: Patcher) -> None:
+    """Evidence convicts the member in the next slot."""
     find = node.replica.execution.find_offender
 
     def find_next_slot(proof: bytes, membership: Any, *rest: Any) -> Any:
@@ -559,7 +723,10 @@ def _wrong_offender(patcher: Patcher) -> None:
 # NAT traversal.
 
 
+@bug("private-address", rule="L", scenario="behind-nat", seeds=1)
 def _private_address(patcher: Patcher) -> None:
+    """A node behind NAT advertises its private address."""
+
     async def find(self: NatTraversal) -> Any:
         mesh = self._mesh
         assert isinstance(mesh, Mesh), "only a mesh creates a NatTraversal"
@@ -568,310 +735,8 @@ def _private_address(patcher: Patcher) -> None:
     patcher.patch(NatTraversal, "discover_addresses", find)
 
 
-BUGS: tuple[Bug, ...] = (
-    Bug("small-quorum", "two of four votes form a certificate", _small_quorum, "no-faults", 3),
-    Bug(
-        "votes-not-restored",
-        "a restart does not restore stored votes",
-        _votes_not_restored,
-        "unstable",
-        40,
-    ),
-    Bug(
-        "vote-sent-early",
-        "a vote is sent before it is durable",
-        _sent_before_durable,
-        "no-faults",
-        3,
-    ),
-    Bug(
-        "draft-leaks-vote",
-        "a draft exposes a vote that is not durable",
-        _draft_leaks_vote,
-        "unstable",
-        40,
-    ),
-    Bug(
-        "action-not-stored",
-        "a node never stores its own actions",
-        _never_stored(ActionLogged),
-        "no-faults",
-        3,
-    ),
-    Bug(
-        "final-not-stored",
-        "finalizations are never stored",
-        _never_stored(FinalLogged),
-        "no-faults",
-        3,
-    ),
-    Bug(
-        "certificate-not-stored",
-        "certificates are never stored",
-        _never_stored(CertificateLogged),
-        "no-faults",
-        3,
-    ),
-    Bug(
-        "finalize-nullified",
-        "a node finalizes a view that it nullified",
-        _finalize_nullified,
-        "unstable",
-        30,
-    ),
-    Bug(
-        "no-retransmission",
-        "lost messages are never retransmitted",
-        _no_retransmission,
-        "lossy",
-        10,
-    ),
-    Bug("no-catch-up-help", "idle nodes ignore a lagging peer", _no_catch_up_help, "unstable", 40),
-    Bug(
-        "state-root-unchecked", "a proposal may carry any state root", _root_unchecked, "thief", 10
-    ),
-    Bug(
-        "early-reveal",
-        "shares are revealed before the close is final",
-        _early_reveal,
-        "no-faults",
-        5,
-    ),
-    *EARLY_DICE_BUGS,
-    Bug(
-        "too-few-dealers",
-        "a roll uses fewer dealers than required",
-        _too_few_dealers,
-        "no-faults",
-        5,
-    ),
-    Bug("secret-reused", "one secret is used for two rolls", _secret_reused, "no-faults", 5),
-    Bug(
-        "loaded-dice", "dice sampling rejects half of all byte values", _loaded_dice, "no-faults", 5
-    ),
-    Bug("four-sided-dice", "the dice have four sides", _four_sided_dice, "no-faults", 25),
-    Bug("pass-line-bias", "the dice favor the pass line", _pass_line_bias, "no-faults", 60),
-    Bug(
-        "final-not-restored",
-        "a restart loses the last finalized block",
-        _final_not_restored,
-        "unstable",
-        10,
-    ),
-    Bug(
-        "honest-signature-rejected",
-        "some valid player signatures are rejected",
-        _honest_signature_rejected,
-        "no-faults",
-        5,
-    ),
-    Bug(
-        "double-vote-ignored",
-        "conflicting votes produce no evidence",
-        _double_vote_ignored,
-        "coalition-over-limit",
-        5,
-    ),
-    Bug(
-        "evidence-not-proposed",
-        "evidence is never included in a block",
-        _evidence_not_proposed,
-        "equivocator",
-        3,
-    ),
-    Bug(
-        "proposal-vote-ignored",
-        "votes inside proposals are not counted",
-        _proposal_vote_ignored,
-        "double-proposer",
-        3,
-    ),
-    Bug(
-        "certificate-not-compared",
-        "votes in certificates produce no evidence",
-        _certificate_not_compared,
-        "double-voter",
-        10,
-    ),
-    Bug(
-        "double-dealing-ignored",
-        "evidence of two dealings is discarded",
-        _evidence_discarded(OffenceKind.TWO_DEALINGS),
-        "double-dealer",
-        3,
-    ),
-    Bug(
-        "false-share-ignored",
-        "evidence of a false share is discarded",
-        _evidence_discarded(OffenceKind.FALSE_SHARE),
-        "false-sharer",
-        3,
-    ),
-    Bug(
-        "false-dealing-ignored",
-        "a false dealing leads to no conviction",
-        _false_dealing_ignored,
-        "false-dealer",
-        3,
-    ),
-    Bug(
-        "wrong-offender",
-        "evidence convicts the member in the next slot",
-        _wrong_offender,
-        "equivocator",
-        3,
-    ),
-    Bug(
-        "unbounded-actions",
-        "actions with any sequence number are stored",
-        _unbounded_actions,
-        "overspender",
-        5,
-    ),
-    Bug(
-        "no-peer-budget",
-        "peer requests are not rate-limited",
-        _no_peer_budget,
-        "request-flooder",
-        2,
-    ),
-    Bug(
-        "budget-per-member",
-        "each non-validator has its own work budget",
-        _budget_per_member,
-        "follower-flood",
-        1,
-    ),
-    Bug(
-        "unsigned-votes-stored",
-        "votes with invalid signatures stay in memory",
-        _unsigned_votes_stored,
-        "memory-flooder",
-        3,
-    ),
-    Bug(
-        "unbounded-views",
-        "votes for far future views are stored",
-        _unbounded_views,
-        "memory-flooder",
-        3,
-    ),
-    Bug(
-        "unbounded-batches",
-        "dealings for any batch are stored",
-        _unbounded_batches,
-        "memory-flooder",
-        3,
-    ),
-    Bug(
-        "unbounded-reveals",
-        "reveals for any future roll are stored",
-        _unbounded_reveals,
-        "memory-flooder",
-        3,
-    ),
-    Bug(
-        "wrong-place-payout",
-        "place 6 pays 8 to 6",
-        _wrong_payout("PLACE", 6, Odds(8, 6)),
-        "no-faults",
-        20,
-    ),
-    Bug(
-        "wrong-hardway-payout",
-        "hard 8 pays 10 to 1",
-        _wrong_payout("HARD", 8, Odds(10, 1)),
-        "no-faults",
-        40,
-    ),
-    Bug("overpaid-win", "each win pays one chip too many", _overpaid_win, "no-faults", 5),
-    Bug(
-        "late-bet",
-        "bets are accepted after betting has closed",
-        _bets_after_close,
-        "fast-players",
-        20,
-    ),
-    Bug("free-chip", "a large bet costs one chip too few", _free_chip, "no-faults", 5),
-    Bug("bet-on-credit", "a bet may exceed the player's stack", _on_credit, "overspender", 5),
-    Bug(
-        "uncovered-bet",
-        "the bank accepts bets that it could not pay",
-        _bank_overdrawn,
-        "small-bank",
-        20,
-    ),
-    Bug(
-        "contract-bet-removed",
-        "contract bets can be taken down",
-        _contract_taken_down,
-        "no-faults",
-        20,
-    ),
-    Bug("shared-seat", "forks of the state share a mutable seat", _shared_seat, "unstable", 20),
-    Bug(
-        "sequence-reused",
-        "an action's sequence number is accepted twice",
-        _sequence_reused,
-        "no-faults",
-        5,
-    ),
-    Bug(
-        "signature-unchecked",
-        "action signatures are not verified",
-        _signature_unchecked,
-        "thief",
-        20,
-    ),
-    Bug(
-        "set-order",
-        "actions are ordered by iterating over a set",
-        _set_order,
-        "fast-players",
-        5,
-        True,
-    ),
-    Bug(
-        "no-spam-delay",
-        "actions that move no chips are not delayed",
-        _no_spam_delay,
-        "invalid-bet-spammer",
-        3,
-    ),
-    Bug(
-        "absent-shooter",
-        "an absent player keeps getting the dice",
-        _absent_shooter,
-        "offline-player",
-        4,
-    ),
-    Bug("short-window", "a pause uses up betting time", _short_window_after_pause, "churn", 4),
-    Bug(
-        "early-close",
-        "the leader's clock alone can close betting",
-        _early_close,
-        "fast-clock-leader",
-        5,
-    ),
-    Bug(
-        "impure-execution",
-        "the state depends on more than the block",
-        _impure_execution,
-        "no-faults",
-        10,
-    ),
-    Bug(
-        "private-address",
-        "a node behind NAT advertises its private address",
-        _private_address,
-        "behind-nat",
-        1,
-    ),
-    *LIFECYCLE_BUGS,
-    *TABLE_BUGS,
-    *LIVENESS_BUGS,
-    *GROUP_BUGS,
-)
+BUGS = sorted((*DECLARED_BUGS, *GROUP_BUGS), key=lambda bug: bug.name)
+"""The bugs of this module and of the `planted_` modules that it imports."""
 
 
 def _with_byzantine(strategy: str, duration: str = "15s") -> str:
@@ -905,7 +770,9 @@ _SCENARIO_TEXTS = {
     '[link]\nlatency = "uniform(20ms,60ms)"\n',
     "lossy": 'duration = "20s"\n[nodes]\ncount = 4\n[link]\nloss = 0.4\n'
     '[liveness]\nwithin = "120s"\n',
-    **TABLE_SCENARIOS,
+    "small-bank": 'duration = "20s"\n[nodes]\ncount = 4\n[table]\nrules = ["bank=300"]\n',
+    "friendly": 'duration = "30s"\n[nodes]\ncount = 1\n[table]\nrules = ["field_12=3"]\n'
+    '[workload]\nthink = "100ms"\n',
     "behind-nat": 'tier = "node"\nduration = "1s"\n[nodes]\ncount = 4\n[workload]\nkind = "idle"\n'
     '[link]\ntransport = "udp"\nnat = ["none", "cone", "cone", "symmetric"]\n'
     '[liveness]\nrolls = 0\nwithin = "20s"\n',
@@ -949,60 +816,55 @@ def planted(bug: Bug) -> Iterator[None]:
         patcher.undo()
 
 
-def search_for_bug(bug: Bug, seeds: int | None = None) -> Finding:
-    """Search for a planted bug, within its own budget of seeds unless `seeds` is given."""
-    budget = bug.seeds if seeds is None else seeds
-    if bug.needs_two_processes:
-        for seed in range(budget):
-            digests = [_digest_in_subprocess(bug, seed, hash_seed) for hash_seed in (1, 2)]
-            if digests[0] != digests[1]:
-                return Finding(
-                    bug, seed, f"digests differ between processes: {digests[0]}, {digests[1]}"
-                )
-        return Finding(bug, None, "")
-    with planted(bug):
-        return _search(bug, budget)
-
-
-def _search_for_gain(bug: Bug, seeds: int) -> Finding:
-    """Run a stopping strategy with more and more seeds, until it proves to be profitable."""
-    gains: list[float] = []
-    for seed in range(seeds):
-        try:
-            gains += StoppingRun(seed).run(bug.scenario)
-        except InvariantViolationError as error:
-            return Finding(bug, seed, str(error))
-        if alarm_text := validate_gains(bug.scenario, gains):
-            return Finding(bug, seed, alarm_text)
-    return Finding(bug, None, "")
-
-
-def _search(bug: Bug, seeds: int) -> Finding:
-    """Run seeds until one violates the expected rule, or until the accumulated dice show a bias.
+def search_for_bug(bug: Bug) -> Finding:
+    """Run a bug's seeds until one violates the expected rule.
 
     A bug can also violate other rules. If it violates only those, return the first violation.
     """
-    if bug.scenario in STRATEGIES:
-        return _search_for_gain(bug, seeds)
-    if bug.scenario == GROUP_SCENARIO:
-        return Finding(bug, *search_groups(bug, seeds))
-    scenario = load_selftest_scenario(bug.scenario)
-    dice: Sums = {}
     unexpected = None
-    for seed in range(seeds):
-        outcome, _ = simulate(scenario, seed)
-        if outcome.violations:
-            finding = Finding(bug, seed, outcome.violations[0].text)
+    with planted(bug):
+        for seed, text in _find_failures(bug):
+            finding = Finding(bug, seed, text)
             if finding.is_expected:
                 return finding
             unexpected = unexpected or finding
-            continue
-        dice = combine_sums((dice, outcome.dice))
-        if dice and (
-            alarm_text := validate_dice(dice[ALL_TABLES]["rolls"]) or validate_edges(dice)
-        ):
-            return Finding(bug, seed, alarm_text)
     return unexpected or Finding(bug, None, "")
+
+
+def _find_failures(bug: Bug) -> Iterator[tuple[int, str]]:
+    """Run a planted bug's seeds, and yield each one that fails, with the text of its failure.
+
+    Two statistical tests cover all seeds so far: that the dice are fair, and that an attacker gains
+    nothing by stopping the game. An alarm from either ends the search. So does any violation in a
+    run with such an attacker.
+    """
+    sums: Sums = {}
+    gains: list[float] = []
+    for seed in range(bug.seeds):
+        alarm_text = ""
+        try:
+            if bug.rule == "digests":
+                first, second = (_digest_in_subprocess(bug, seed, each) for each in (1, 2))
+                if first != second:
+                    alarm_text = f"digests differ between processes: {first}, {second}"
+            elif bug.scenario == GROUP_SCENARIO:
+                GroupRun(seed).run()
+            elif bug.scenario in STRATEGIES:
+                gains += StoppingRun(seed).run(bug.scenario)
+                alarm_text = validate_gains(bug.scenario, gains)
+            else:
+                outcome, _ = simulate(load_selftest_scenario(bug.scenario), seed)
+                if outcome.violations:
+                    yield seed, outcome.violations[0].text
+                elif sums := combine_sums((sums, outcome.dice)):
+                    alarm_text = validate_dice(sums[ALL_TABLES]["rolls"]) or validate_edges(sums)
+        except InvariantViolationError as error:
+            yield seed, str(error)
+            if bug.scenario in STRATEGIES:
+                return
+        if alarm_text:
+            yield seed, alarm_text
+            return
 
 
 def _digest_in_subprocess(bug: Bug, seed: int, hash_seed: int) -> str:
@@ -1030,14 +892,13 @@ def print_digest(name: str, seed: int) -> None:
 
 def find_false_alarm(name: str, seeds: int) -> Finding | None:
     """Run a scenario with no bug planted. Return the false alarm if there is one, else None."""
-    bug = Bug("none", "no bug is planted", lambda _patcher: None, name, seeds)
-    finding = _search(bug, seeds)
+    finding = search_for_bug(Bug("none", "No bug is planted.", lambda _: None, "", name, seeds))
     return None if finding.seed is None else finding
 
 
-def seed_budgets() -> dict[str, int]:
-    """Return, for each scenario, the largest seed budget of any bug that uses it."""
+def seed_budgets(bugs: Iterable[Bug]) -> dict[str, int]:
+    """Return, for each scenario, the largest seed budget of those `bugs` that use it."""
     largest: dict[str, int] = {}
-    for bug in BUGS:
-        largest[bug.scenario] = max(largest.get(bug.scenario, 0), bug.seeds)
+    for each in bugs:
+        largest[each.scenario] = max(largest.get(each.scenario, 0), each.seeds)
     return largest

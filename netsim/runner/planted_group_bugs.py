@@ -9,10 +9,7 @@ from typing import Any
 
 from msgspec import structs
 
-from netsim.checkers.invariants import InvariantViolationError
 from netsim.runner.patcher import Bug, Patcher
-from netsim.runner.planted_rules import EXPECTED_RULES
-from netsim.stress.groups import GroupRun
 from node.admission.desk import Desk
 from node.admission.lobby import Lobby, Screen
 from node.admission.roster import Entry, Roster
@@ -24,28 +21,18 @@ GROUP_SCENARIO = "groups"
 SEEDS = 60
 
 
-def search_groups(bug: Bug, seeds: int) -> tuple[int | None, str]:
-    """Return the first seed that violates the bug's rule, or else any rule, and the violation."""
-    other: tuple[int | None, str] = None, ""
-    for seed in range(seeds):
-        try:
-            GroupRun(seed).run()
-        except InvariantViolationError as error:
-            if str(error).partition(":")[0] == EXPECTED_RULES.get(bug.name):
-                return seed, str(error)
-            other = other if other[1] else (seed, str(error))
-    return other
+def _bug(name: str, rule: str, description: str, method: str, wrapper: Callable[..., Any]) -> Bug:
+    """Return a bug that replaces `method` with `wrapper`.
 
-
-def _bug(name: str, description: str, method: str, wrapper: Callable[..., Any]) -> Bug:
-    """Return a bug that replaces a method by `wrapper`, whose first argument is the original."""
+    `wrapper` receives the original method, followed by the arguments of the call.
+    """
     owner = next(cls for cls in (Lobby, Desk, Membership, Roster) if method in vars(cls))
     original = getattr(owner, method)
 
     def plant(patcher: Patcher) -> None:
         patcher.patch(owner, method, lambda *args, **named: wrapper(original, *args, **named))
 
-    return Bug(name, description, plant, GROUP_SCENARIO, SEEDS)
+    return Bug(name, description, plant, rule, GROUP_SCENARIO, SEEDS)
 
 
 def _overlook(words: str) -> Callable[..., Any]:
@@ -85,36 +72,43 @@ def _any_stack(approves: Any, self: Desk, venue: Any, request: Any) -> Any:
 
 
 GROUP_BUGS = (
-    _bug("approval-by-key", "an approval counts for another request of that key",
+    _bug("approval-by-key", "majority", "An approval counts for another request of that key.",
          "approve", _approve_by_key),
-    _bug("role-ignored", "a phone on the roster counts as a computer", "knows",
+    _bug("role-ignored", "computer-admission", "A phone on the roster counts as a computer.",
+         "knows",
          lambda knows, self, e: any(knows(self, structs.replace(e, guest=g)) for g in (0, 1))),
-    _bug("computer-seconded", "one approval of a computer convinces all", "approves_unasked",
+    _bug("computer-seconded", "computer-admission", "One approval of a computer convinces all.",
+         "approves_unasked",
          lambda approves, self, venue, r: approves(self, venue, r) or bool(r.approvers)),
-    _bug("any-stack-approved", "a known player is approved with any stack",
+    _bug("any-stack-approved", "computer-admission", "A known player is approved with any stack.",
          "approves_unasked", _any_stack),
-    _bug("stranger-founds", "a node signs for a founder that it does not know",
+    _bug("stranger-founds", "consent", "A node signs for a founder that it does not know.",
          "_differences", _overlook("plays too")),
-    _bug("friend-dropped", "a node signs although a friend is missing",
+    _bug("friend-dropped", "consent", "A node signs although a friend is missing.",
          "_differences", _overlook("left out")),
-    _bug("friend-barred", "a node signs although a friend is barred unseen",
+    _bug("friend-barred", "consent", "A node signs although a friend is barred unseen.",
          "_differences", _overlook("is barred")),
-    _bug("any-stack-signed", "a node signs for any opening stack",
+    _bug("any-stack-signed", "consent", "A node signs for any opening stack.",
          "_differences", _overlook("starts with")),
-    _bug("any-vote-signed", "a node signs although another's vote has changed",
+    _bug("any-vote-signed", "consent", "A node signs although another's vote has changed.",
          "_differences", _overlook("vote")),
-    _bug("any-terms-signed", "a node signs for other rules", "_acceptable_params", _any_terms),
-    _bug("barred-unchecked", "a node signs although a removed key may join", "_acceptable_params",
+    _bug("any-terms-signed", "consent", "A node signs for other rules.",
+         "_acceptable_params", _any_terms),
+    _bug("barred-unchecked", "barred", "A node signs although a removed key may join.",
+         "_acceptable_params",
          lambda check, self, d, s: check(self, d, replace(s, roster=Roster(s.roster.entries)))),
-    _bug("constant-nonce", "every click has the same nonce", "press",
+    _bug("constant-nonce", "new-table", "Every click has the same nonce.", "press",
          lambda press, self, s, terms, _, **named: press(self, s, terms, bytes(16), **named)),
-    _bug("move-unchecked", "a node moves to any table that it has signed", "step", _move_unchecked),
-    _bug("left-out-returns", "a computer that was left out is added again", "_may_add",
+    _bug("move-unchecked", "consent", "A node moves to any table that it has signed.",
+         "step", _move_unchecked),
+    _bug("left-out-returns", "consent", "A computer that was left out is added again.", "_may_add",
          lambda _, _self, key, name, situation: situation.roster.knows(Entry(key, name))),
-    _bug("list-never-grows", "a lobby has only the computers that were shown", "_list",
-         lambda make, self, s, *rest: make(self, replace(s, host=s.own.identity), *rest)),
-    _bug("slow-player-skipped", "a lobby waits only for those who have pressed", "_list",
+    _bug("list-never-grows", "one-table", "A lobby has only the computers that were shown.",
+         "_list", lambda make, self, s, *rest: make(self, replace(s, host=s.own.identity), *rest)),
+    _bug("slow-player-skipped", "one-table", "A lobby waits only for those who have pressed.",
+         "_list",
          lambda make, self, s, *rest: make(self, replace(s, present=Screen(computers=())), *rest)),
-    _bug("staller-unnamed", "a player who clicks and never signs is not named", "_waiting_for",
+    _bug("staller-unnamed", "stall", "A player who clicks and never signs is not named.",
+         "_waiting_for",
          lambda name, self, situation, **_: name(self, situation, is_late=False, differs=False)),
 )  # fmt: skip

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus.encoding import digest
-from netsim.runner.patcher import Bug, Patcher
+from netsim.runner.patcher import Patcher, bug
 from node.game import cash_out
 from node.game.operations import Rebuy
 from node.game.state import GameState
@@ -17,14 +17,19 @@ from node.replica import membership
 from node.replica.membership import Membership
 
 
+@bug("roll-refunded", rule="stopping", scenario="withhold-share", seeds=12)
 def _roll_refunded(patcher: Patcher) -> None:
+    """A pending roll's bets are refunded."""
+
     def value_before(rules: Any, rake_bp: int, board: Any, bets: Any, _outcome: int) -> int:
         return cash_out._value(rules, rake_bp, board, bets)
 
     patcher.patch(cash_out, "_value_after", value_before)
 
 
+@bug("roll-repeated", rule="stopping", scenario="withhold-share", seeds=24)
 def _roll_repeated(patcher: Patcher) -> None:
+    """A pending roll is rolled again."""
     settle_offline = evidence.settle_offline
 
     def roll_again(proved: evidence.ProvedState) -> Any:
@@ -38,11 +43,15 @@ def _roll_repeated(patcher: Patcher) -> None:
     patcher.patch(evidence, "settle_offline", roll_again)
 
 
+@bug("contract-refunded", rule="stopping", scenario="freeze", seeds=4)
 def _contract_refunded(patcher: Patcher) -> None:
+    """A stopped game refunds contract bets."""
     patcher.patch(cash_out, "bet_value", lambda *arguments: arguments[-1].stake + arguments[-1].vig)
 
 
+@bug("earlier-block-counts", rule="stopping", scenario="continue-earlier", seeds=12)
 def _earlier_block_counts(patcher: Patcher) -> None:
+    """A table's earliest result counts, not its latest."""
     merge_result = evidence.merge_result
 
     def keep_earlier(proved: evidence.ProvedState, stored: Any, *rest: Any) -> Any:
@@ -54,7 +63,9 @@ def _earlier_block_counts(patcher: Patcher) -> None:
     patcher.patch(standings, "progress", lambda summary: (-summary.height, True, 0))
 
 
+@bug("rebuy-miscounted", rule="conservation", scenario="short-lifecycle", seeds=3)
 def _rebuy_miscounted(patcher: Patcher) -> None:
+    """A rebuy counts as another player's buy-in."""
     rebuy = GameState._rebuy
 
     def charge_player_0(self: GameState, player: int, operation: Any, index: int) -> Any:
@@ -68,45 +79,18 @@ def _rebuy_miscounted(patcher: Patcher) -> None:
     patcher.patch(GameState, "_HANDLERS", {**GameState._HANDLERS, Rebuy: charge_player_0})
 
 
+@bug("lone-motion", rule="lifecycle", scenario="short-lifecycle", seeds=3)
 def _lone_motion(patcher: Patcher) -> None:
+    """One validator can remove a player."""
     patcher.patch(Membership, "approvals_needed", lambda *_args: 1)
 
 
+@bug("sole-validator", rule="lifecycle", scenario="one-of-two-leaves", seeds=3)
 def _sole_validator(patcher: Patcher) -> None:
+    """A table stays open with one validator."""
     patcher.patch(membership, "VALIDATORS_MIN", 1)
 
 
-LIFECYCLE_BUGS = (
-    Bug(
-        "roll-refunded", "a pending roll's bets are refunded", _roll_refunded, "withhold-share", 12
-    ),
-    Bug("roll-repeated", "a pending roll is rolled again", _roll_repeated, "withhold-share", 24),
-    Bug(
-        "contract-refunded", "a stopped game refunds contract bets", _contract_refunded, "freeze", 4
-    ),
-    Bug(
-        "earlier-block-counts",
-        "the earliest result of a table counts",
-        _earlier_block_counts,
-        "continue-earlier",
-        12,
-    ),
-    Bug(
-        "rebuy-miscounted",
-        "a rebuy counts as another player's buy-in",
-        _rebuy_miscounted,
-        "short-lifecycle",
-        3,
-    ),
-    Bug("lone-motion", "one validator can remove a player", _lone_motion, "short-lifecycle", 3),
-    Bug(
-        "sole-validator",
-        "a table stays open with one validator",
-        _sole_validator,
-        "one-of-two-leaves",
-        3,
-    ),
-)
 LIFECYCLE_SCENARIOS = {
     "short-lifecycle": 'duration = "15s"\n[nodes]\ncount = 4\n'
     "[workload]\nmanage_per_min = 40.0\npause_per_min = 5.0\n"

@@ -11,7 +11,7 @@ from consensus.beacon.participant import Beacon
 from consensus.simplex import engine
 from consensus.simplex.backoff import ViewBackoff
 from consensus.simplex.block_sync import Fetch
-from netsim.runner.patcher import Bug, Patcher
+from netsim.runner.patcher import Patcher, bug
 from node.game.params import PLAYERS_MAX
 from node.replica import absence
 from node.replica.execution import _Transition
@@ -20,15 +20,22 @@ from node.replica.peer_budget import PeerBudget
 from node.replica.state_sync import StateSync
 
 _MISSED_PERIODS_MAX = 4
-"""Periods of half the absence time. Missed turns in four of them span at least the whole time."""
+"""The number of periods with a missed turn after which `_skipped_leader_dropped` takes a vote.
+
+A period is half the absence time, so four of them span at least the whole absence time.
+"""
 _FETCHED_OPEN_BLOCKS_MAX = 48
 
 
+@bug("skipped-leader-dropped", rule="vote", scenario="omission", seeds=10)
 def _skipped_leader_dropped(patcher: Patcher) -> None:
-    """Make a validator inactive if its views are skipped for the absence time, without any report.
+    """Skipped views cost their leader its vote.
 
-    The count must survive forks, restarts and state sync, so it takes the place of the validator's
-    `reported_absent`: one entry for each period in which it missed a turn since its last block.
+    Make a validator inactive if its views are skipped for the absence time, without any report.
+
+    The count of missed turns must survive forks, restarts and state sync, so it is stored in the
+    validator's `reported_absent` field. That field gets one entry for each period in which the
+    validator missed a turn since its last block.
     """
     begin_block = _Transition.__init__
 
@@ -57,7 +64,10 @@ def _skipped_leader_dropped(patcher: Patcher) -> None:
     patcher.patch(absence.AbsenceWatch, "due_report", lambda *_args: None)
 
 
+@bug("long-fetch-abandoned", rule="L", scenario="omission", seeds=20)
 def _long_fetch_abandoned(patcher: Patcher) -> None:
+    """A long chain of non-final blocks is not fetched."""
+
     def is_dead_end(self: Fetch) -> bool:
         return not self.final and (self.is_fork or len(self._hashes) > _FETCHED_OPEN_BLOCKS_MAX)
 
@@ -66,7 +76,9 @@ def _long_fetch_abandoned(patcher: Patcher) -> None:
     patcher.patch(engine, "pause_ms", lambda *_args: 0)
 
 
+@bug("backoff-ends-early", rule="L", scenario="own-blocks-only", seeds=5)
 def _backoff_ends_early(patcher: Patcher) -> None:
+    """One final block ends the backoff of the view timeouts."""
     on_final = ViewBackoff.on_final
 
     def forget_failures(self: ViewBackoff, *block: Any) -> None:
@@ -76,11 +88,15 @@ def _backoff_ends_early(patcher: Patcher) -> None:
     patcher.patch(ViewBackoff, "on_final", forget_failures)
 
 
+@bug("old-snapshot-blamed", rule="blame", scenario="false-heights", seeds=3)
 def _old_snapshot_blamed(patcher: Patcher) -> None:
+    """A peer is blamed for an older snapshot."""
     patcher.patch(StateSync, "_is_outdated", lambda *_args: False)
 
 
+@bug("replay-charged-to-dealer", rule="budget", scenario="replayed-dealings", seeds=3)
 def _replay_charged_to_dealer(patcher: Patcher) -> None:
+    """Replayed dealings use up their dealer's work budget."""
     is_responding = PeerBudget._is_responding
 
     def charge_validators_always(self: PeerBudget, peer: int, now_ms: int) -> bool:
@@ -89,44 +105,6 @@ def _replay_charged_to_dealer(patcher: Patcher) -> None:
     patcher.patch(Beacon, "_is_from_dealer", lambda *_args: True)
     patcher.patch(PeerBudget, "_is_responding", charge_validators_always)
 
-
-LIVENESS_BUGS = (
-    Bug(
-        "skipped-leader-dropped",
-        "skipped views cost their leader its vote",
-        _skipped_leader_dropped,
-        "omission",
-        10,
-    ),
-    Bug(
-        "long-fetch-abandoned",
-        "a long chain of non-final blocks is not fetched",
-        _long_fetch_abandoned,
-        "omission",
-        20,
-    ),
-    Bug(
-        "backoff-ends-early",
-        "one final block ends the backoff of the view timeouts",
-        _backoff_ends_early,
-        "own-blocks-only",
-        5,
-    ),
-    Bug(
-        "old-snapshot-blamed",
-        "a peer is blamed for an older snapshot",
-        _old_snapshot_blamed,
-        "false-heights",
-        3,
-    ),
-    Bug(
-        "replay-charged-to-dealer",
-        "a dealer pays for the acks of replayed dealings",
-        _replay_charged_to_dealer,
-        "replayed-dealings",
-        3,
-    ),
-)
 
 _CHEATERS = '[[byzantine]]\nstrategy = "scripted"\ncount = "f"\n'
 LIVENESS_SCENARIOS = {

@@ -44,7 +44,7 @@ _COUNTER_LABELS = {
 }
 
 
-class ReportError(Exception):
+class ReportError(OperatorError):
     """The path is not a saved run or sweep."""
 
 
@@ -128,7 +128,10 @@ def _write_report(directory: Path) -> Path:
 
 
 def _read_report(directory: Path) -> Report:
-    """Read the first tables that have a violation, or else the first table."""
+    """Build the report of a saved run.
+
+    It shows the first tables that have a violation, or else the run's first table.
+    """
     # The run may be someone else's, so the type of every value is checked.
     outcome = msgspec.json.decode(_read_json(directory / RESULT_FILE), type=Outcome)
     if not TOKEN_PATTERN.fullmatch(outcome.token):  # The report offers it as a shell command.

@@ -5,7 +5,7 @@ changes the timing of all later events, so each candidate is tried with several 
 """
 
 import dataclasses
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
@@ -13,6 +13,7 @@ from netsim.model.distributions import Duration, DurationDistribution
 from netsim.runner.simulate import make_token, simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import (
+    AnyFault,
     Cheat,
     ExpectSection,
     LinkSection,
@@ -40,12 +41,14 @@ class ShrinkResult:
     runs: int
 
 
+@dataclasses.dataclass(slots=True)
 class _Shrinker:
-    def __init__(self, rule: str, runs_max: int, on_progress: Callable[[str], None]) -> None:
-        self.rule = rule
-        self.runs_left = runs_max
-        self.on_progress = on_progress
-        self.best: tuple[Scenario, int, Outcome] | None = None
+    """A search for runs that violate `rule`. `best` is the smallest one so far."""
+
+    rule: str
+    best: tuple[Scenario, int, Outcome]
+    runs_left: int
+    on_progress: Callable[[str], None]
 
     def try_candidate(self, scenario: Scenario, seed: int) -> bool:
         """Return True if the scenario violates the same rule with one of several seeds.
@@ -87,8 +90,7 @@ def shrink(
     outcome, _ = simulate(resolved, seed)
     if not outcome.violations:
         return None
-    search = _Shrinker(outcome.violations[0].rule, runs_max, on_progress)
-    search.best = (resolved, seed, outcome)
+    search = _Shrinker(outcome.violations[0].rule, (resolved, seed, outcome), runs_max, on_progress)
     # Nothing after the violation can have caused it.
     end_ms = outcome.violations[0].at_ms
     search.try_candidate(_truncate(resolved, end_ms), seed)
@@ -121,7 +123,6 @@ def _met_expectations(expect: ExpectSection, outcome: Outcome) -> ExpectSection:
 
 def _reduce(search: _Shrinker, section: str) -> None:
     """Remove as many entries of a scenario section as possible by delta debugging (ddmin)."""
-    assert search.best is not None, "the search starts from a failing run"
     parts = 2
     while search.runs_left > 0:
         scenario, seed, _ = search.best
@@ -140,21 +141,19 @@ def _reduce(search: _Shrinker, section: str) -> None:
             parts = min(parts * 2, len(entries))
 
 
-def _with_faults(scenario: Scenario, faults: Sequence[object]) -> Scenario:
-    return replace(scenario, fault=tuple(faults))
+def _with_fault(scenario: Scenario, index: int, fault: AnyFault) -> Scenario:
+    return replace(scenario, fault=(*scenario.fault[:index], fault, *scenario.fault[index + 1 :]))
 
 
 def _truncate(scenario: Scenario, end_ms: int) -> Scenario:
     """Return the scenario without any faults and operations after `end_ms`."""
-    faults = tuple(fault for fault in scenario.fault if fault.at.first_us <= end_ms * 1_000)
-    operations = tuple(operation for operation in scenario.operation if operation.at.ms <= end_ms)
-    scenario = replace(scenario, operation=operations)
-    if end_ms >= scenario.heals_at.ms:
-        return _with_faults(scenario, faults)
     end = Duration(end_ms * 1_000)
-    return replace(
-        scenario, fault=faults, duration=end, liveness=replace(scenario.liveness, at=None)
-    )
+    faults = tuple(fault for fault in scenario.fault if fault.at.first_us <= end.us)
+    operations = tuple(operation for operation in scenario.operation if operation.at.ms <= end_ms)
+    scenario = replace(scenario, fault=faults, operation=operations)
+    if end_ms >= scenario.heals_at.ms:
+        return scenario
+    return replace(scenario, duration=end, liveness=replace(scenario.liveness, at=None))
 
 
 def _fewer_byzantine_nodes(scenario: Scenario) -> Iterator[Scenario]:
@@ -208,10 +207,7 @@ def _narrower_cheats(scenario: Scenario) -> Iterator[Scenario]:
             items = getattr(fault, key, ())
             if isinstance(items, tuple) and (middle := len(items) // 2):
                 for half in (items[:middle], items[middle:]):
-                    narrower = replace(fault, **{key: half})
-                    yield _with_faults(
-                        scenario, (*scenario.fault[:index], narrower, *scenario.fault[index + 1 :])
-                    )
+                    yield _with_fault(scenario, index, replace(fault, **{key: half}))
 
 
 def _simpler_network(scenario: Scenario) -> Iterator[Scenario]:
@@ -236,16 +232,9 @@ def _shorter_durations(scenario: Scenario) -> Iterator[Scenario]:
         half_us = fault.duration.mean_us // 2 // 1_000 * 1_000
         if half_us >= 20_000:
             shorter = replace(fault, duration=DurationDistribution(str(Duration(half_us))))
-            yield _with_faults(
-                scenario, (*scenario.fault[:index], shorter, *scenario.fault[index + 1 :])
-            )
-    half = Duration(scenario.duration.us // 2 // 1_000 * 1_000)
-    if half.ms >= 1_000 and scenario.liveness.at is None:
-        faults = tuple(fault for fault in scenario.fault if fault.at.first_us <= half.us)
-        operations = tuple(
-            operation for operation in scenario.operation if operation.at.us <= half.us
-        )
-        yield replace(scenario, duration=half, fault=faults, operation=operations)
+            yield _with_fault(scenario, index, shorter)
+    if (half_ms := scenario.duration.ms // 2) >= 1_000 and scenario.liveness.at is None:
+        yield _truncate(scenario, half_ms)
 
 
 _SIMPLIFICATIONS = (

@@ -7,26 +7,27 @@ of real clocks, system randomness or threads during such a run raises an excepti
 import platform
 import subprocess
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from hashlib import blake2b
 from pathlib import Path
-from typing import assert_never
 
 from netsim.checkers.craps_reference import BONUS_RULES
-from netsim.checkers.house_edge import Sums, combine_sums
-from netsim.runner.parallel import (
-    ParallelRunner,
-    WorkerRequest,
-    run_table,
-)
+from netsim.checkers.house_edge import combine_sums
+from netsim.runner.parallel import WorkerRequest, run_in_workers, run_table
 from netsim.runner.plugins import activate_plugins, class_summaries, plugin_sources
 from netsim.scenario.replay_token import encode_scenario
 from netsim.scenario.resolve import Request, resolve_requests
 from netsim.scenario.schema import Scenario, format_scenario
-from netsim.tiers.outcome import FaultRecord, Outcome, Run, RunResult, TableResult, Violation
+from netsim.tiers.outcome import FaultRecord, Outcome, Run, TableResult
 from node.errors import OperatorError
 from node.system import IS_WINDOWS
+
+REPRODUCIBILITY_NOTE = (
+    "process tier: a seed repeats the same faults at the same times, but not the same "
+    "run; the digest covers only the faults"
+)
 
 
 def check_platform(scenario: Scenario) -> None:
@@ -68,41 +69,40 @@ def simulate(
         OperatorError: This operating system cannot run the scenario's tier.
     """
     check_platform(scenario)
-    started = time.perf_counter()
     resolved, requests = resolve_requests(scenario, seed)
-    run = Run(scenario, resolved, seed, directory)
+    run = Run(scenario, resolved, seed, directory, requests)
     match scenario.tier:
         case "core":
-            request = WorkerRequest(
-                format_scenario(scenario),
-                seed,
-                trace_limit,
-                traced_table,
-                until_ms,
-                plugin_sources(scenario),
-            )
-            result = _run_core_tier(run, request, jobs, progress)
+            text, plugins = format_scenario(scenario), plugin_sources(scenario)
+            request = WorkerRequest(text, seed, trace_limit, traced_table, until_ms, plugins)
+            return _run_core_tier(run, request, jobs, progress), run
         case "node":
-            from netsim.tiers.node import run_node_tier
+            from netsim.tiers.node import run_node_table
 
-            with activate_plugins(resolved) as registry:
-                result = run_node_tier(
-                    run, registry, trace_limit=trace_limit, until_ms=until_ms, progress=progress
-                )
+            def run_nodes(table: int) -> TableResult:
+                with activate_plugins(resolved) as registry:
+                    return run_node_table(
+                        run,
+                        table,
+                        registry,
+                        trace_limit=trace_limit,
+                        until_ms=until_ms,
+                        progress=progress,
+                    )
+
+            return merge_results(run, map(run_nodes, range(resolved.table_count))), run
         case "process":
             from netsim.tiers.process import run_process_tier
 
-            result = run_process_tier(
+            table = run_process_tier(
                 run, trace_limit=trace_limit, until_ms=until_ms, progress=progress
             )
-        case _:
-            assert_never(scenario.tier)
-    return _build_outcome(run, requests, result, time.perf_counter() - started), run
+            return merge_results(run, [table]), run
 
 
 def _run_core_tier(
     run: Run, request: WorkerRequest, jobs: int, progress: Callable[[int], None]
-) -> RunResult:
+) -> Outcome:
     """Run all tables of a replica-only scenario, in this process or in worker processes."""
     scenario = run.resolved
     elapsed_ms = [0] * scenario.table_count
@@ -119,50 +119,57 @@ def _run_core_tier(
         progress(sum_ms // len(elapsed_ms))
 
     if jobs > 1 and scenario.table_count > 1:
-        runner = ParallelRunner(scenario.table_count, request, jobs)
-        return merge_results(run, runner.run(on_progress), runner.missing)
+        return merge_results(run, *run_in_workers(scenario.table_count, request, jobs, on_progress))
     tables = range(scenario.table_count)
     return merge_results(run, (run_table(scenario, each, request, on_progress) for each in tables))
 
 
-def merge_results(
-    run: Run, tables: Iterable[TableResult], missing: Sequence[str] = ()
-) -> RunResult:
+def merge_results(run: Run, tables: Iterable[TableResult], lost: Sequence[str] = ()) -> Outcome:
     """Combine the results of a run's tables, and store their trace events in `run`.
 
-    `tables` must be in index order, which the digest depends on. `missing` describes the tables
-    that produced no result.
+    `tables` must be in index order, which the digest depends on. `lost` describes the tables that
+    produced no result.
     """
-    digest = blake2b(digest_size=16)
-    counters: dict[str, int] = {}
-    violations: list[Violation] = []
-    dice: list[Sums] = []
-    faults: list[FaultRecord] = []
-    events = last_ms = 0
-    done = True
-    for result in tables:
-        digest.update(bytes.fromhex(result.digest))
-        for name, count in result.counters.items():
-            counters[name] = counters.get(name, 0) + count
-        if result.violation is not None:
-            violations.append(result.violation)
-        dice.append(result.dice)
-        faults += result.faults
-        events += result.events
-        last_ms = max(last_ms, result.now_ms)
-        done = done and result.done
-        run.traces[result.table] = result.traces
-        run.traffic[result.table] = result.traffic
-    return RunResult(
-        violations=tuple(sorted(violations, key=lambda result: (result.at_ms, result.table))),
-        digest=digest.hexdigest(),
-        events=events,
-        sim_seconds=last_ms / 1000,
-        counters=counters,
-        faults=tuple(faults),
+    results, counters = list(tables), Counter[str]()
+    for result in results:
+        counters.update(result.counters)
+        run.traces[result.table], run.traffic[result.table] = result.traces, result.traffic
+    violations = [result.violation for result in results if result.violation is not None]
+    faults = [record for result in results for record in result.faults]
+    is_done, is_process = all(result.done for result in results), run.scenario.tier == "process"
+    hashed = "".join(result.digest for result in results)
+    digest = hashed if is_process else blake2b(bytes.fromhex(hashed), digest_size=16).hexdigest()
+
+    # A violation ends a run early, so the coverage that it lacks says nothing about the scenario.
+    missing = [] if violations else _find_missing_coverage(run.resolved, counters)
+    is_complete = is_done and not violations
+    due = [each for each in run.requests if is_complete and each.table in run.traces]
+    missing += _find_unmet((each for each in due if not each.is_optional), faults)
+    skips = counters["operations_skipped"]
+    if skips and is_complete and not run.scenario.swarm.omits_entries:
+        missing.append(f"{skips} of the scripted operations (a node was down, paused or faulty)")
+    missing += (text for result in results for text in result.missing)
+    missing += [*lost, *unchecked_rules(run.scenario)]
+    if not is_done:
+        missing.append("the end of the run")
+    summaries = class_summaries(run.scenario) if violations else {}
+    return Outcome(
+        name=run.resolved.name,
+        seed=run.seed,
+        verdict="violated" if violations else "unknown" if missing else "ok",
+        digest=digest,
+        token=make_token(run.scenario, run.seed, digest),
+        violations=tuple(sorted(violations, key=lambda each: (each.at_ms, each.table))),
+        explanations={v.rule: summaries[v.rule] for v in violations if v.rule in summaries},
+        events=sum(result.events for result in results),
+        sim_seconds=max((result.now_ms for result in results), default=0) / 1000,
+        wall_seconds=time.perf_counter() - run.started,
+        counters=dict(sorted(counters.items())),
         missing=tuple(missing),
-        done=done,
-        dice=combine_sums(dice),
+        skipped=tuple(_find_unmet((each for each in due if each.is_optional), faults)),
+        faults=tuple(sorted(faults, key=lambda record: record.start_ms)),
+        note=REPRODUCIBILITY_NOTE if is_process else "",
+        dice=combine_sums(result.dice for result in results),
     )
 
 
@@ -187,7 +194,10 @@ def _find_missing_coverage(scenario: Scenario, counters: Mapping[str, int]) -> l
 
 
 def _find_unmet(requests: Iterable[Request], records: Sequence[FaultRecord]) -> Iterator[str]:
-    """Describe each entry that never happened at some table, or not to a node that it must."""
+    """Describe each requested fault or attack that did not happen at one of its tables.
+
+    A request is also unmet if it did not happen to one of the nodes that it lists.
+    """
     happened: dict[tuple[int, int | None], list[int]] = {}
     for record in records:
         happened.setdefault((record.table, record.index), []).extend(record.nodes)
@@ -201,41 +211,6 @@ def _find_unmet(requests: Iterable[Request], records: Sequence[FaultRecord]) -> 
     for name, (first, *others) in tables.items():
         more = f" and {len(others)} more" if others else ""
         yield f"{name} at table {first}{more}" if first or others else name
-
-
-def _build_outcome(
-    run: Run, requests: Sequence[Request], result: RunResult, wall_seconds: float
-) -> Outcome:
-    # A violation ends a run early, so the coverage that it lacks says nothing about the scenario.
-    missing = [] if result.violations else _find_missing_coverage(run.resolved, result.counters)
-    is_complete = result.done and not result.violations
-    due = [each for each in requests if is_complete and each.table in run.traces]
-    missing += _find_unmet((each for each in due if not each.is_optional), result.faults)
-    skips = result.counters.get("operations_skipped")
-    if skips and is_complete and not run.scenario.swarm.omits_entries:
-        missing.append(f"{skips} of the scripted operations (a node was down, paused or faulty)")
-    missing += [*result.missing, *unchecked_rules(run.scenario)]
-    if not result.done:
-        missing.append("the end of the run")
-    summaries = class_summaries(run.scenario) if result.violations else {}
-    return Outcome(
-        name=run.resolved.name,
-        seed=run.seed,
-        verdict="violated" if result.violations else "unknown" if missing else "ok",
-        digest=result.digest,
-        token=make_token(run.scenario, run.seed, result.digest),
-        violations=result.violations,
-        explanations={v.rule: summaries[v.rule] for v in result.violations if v.rule in summaries},
-        events=result.events,
-        sim_seconds=result.sim_seconds,
-        wall_seconds=wall_seconds,
-        counters=result.counters,
-        missing=tuple(missing),
-        skipped=tuple(_find_unmet((each for each in due if each.is_optional), result.faults)),
-        faults=tuple(sorted(result.faults, key=lambda record: record.start_ms)),
-        note=result.note,
-        dice=result.dice,
-    )
 
 
 # Tokens.
@@ -263,6 +238,3 @@ def make_token(scenario: Scenario, seed: int, digest: str) -> str:
     python = ".".join(platform.python_version_tuple()[:2])
     token = f"netsim1:{encode_scenario(scenario)}:{seed}:{current_commit()}:{python}:{digest}"
     return token + "".join(f":{plugin.name}.{plugin.digest}" for plugin in scenario.plugins)
-
-
-__all__ = ["Outcome", "Run", "current_commit", "simulate"]

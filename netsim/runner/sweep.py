@@ -12,16 +12,17 @@ import itertools
 import json
 import platform
 import re
-import sqlite3
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, ThreadPoolExecutor, wait
-from contextlib import closing, contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
+from queue import Empty, SimpleQueue
 from typing import Any, ClassVar
 
 from netsim.checkers.dice_fairness import chi_square, validate_dice
@@ -33,7 +34,7 @@ from netsim.checkers.house_edge import (
     estimate_edge,
     validate_edges,
 )
-from netsim.runner.artifacts import DATABASE_FILE, start_results
+from netsim.runner.artifacts import COUNTER_COLUMNS, start_results, write_database
 from netsim.runner.fingerprint import fingerprint_code
 from netsim.runner.plugins import parse_with_sources, plugin_sources
 from netsim.runner.simulate import simulate, unchecked_rules
@@ -52,10 +53,9 @@ _VARYING = re.compile(r"^\d+| (?:at table|on node) \d.*")
 _KILLED = (-9, -15)
 """Exit codes after SIGKILL and SIGTERM, which come from outside, as when a machine shuts down."""
 _WORKER_CODE = "from netsim.runner.sweep import run_worker; run_worker()"
-_SCHEMA = (
-    "CREATE TABLE seed (seed INTEGER PRIMARY KEY, verdict TEXT, rule TEXT, text TEXT, digest TEXT,"
-    " token TEXT, events INTEGER, sim_seconds REAL, wall_seconds REAL, rerun_digest TEXT)",
-    "CREATE TABLE counter (name TEXT PRIMARY KEY, count INTEGER)",
+_SEED_COLUMNS = (
+    "seed INTEGER PRIMARY KEY, verdict TEXT, rule TEXT, text TEXT, digest TEXT, token TEXT,"
+    " events INTEGER, sim_seconds REAL, wall_seconds REAL, rerun_digest TEXT"
 )
 
 
@@ -128,10 +128,9 @@ class Sweep:
     @property
     def counters(self) -> dict[str, int]:
         """The coverage counters, summed over all seeds."""
-        counters: dict[str, int] = {}
+        counters = Counter[str]()
         for result in self.results.values():
-            for name, count in result["counters"].items():
-                counters[name] = counters.get(name, 0) + count
+            counters.update(result["counters"])
         return dict(sorted(counters.items()))
 
     @property
@@ -160,7 +159,11 @@ class Sweep:
 
     @property
     def unmet(self) -> list[str]:
-        """The expected counters that no seed has reached, and the rules that none could check."""
+        """The coverage that the sweep lacks.
+
+        This lists the expected counters that stayed zero in all seeds, and the house rules that the
+        reference model cannot check.
+        """
         counters, expect = self.counters, self.scenario.expect
         names = {*expect.counters, *(["bets_settled"] if expect.bets else [])}
         if self.scenario.table.guests:
@@ -182,7 +185,10 @@ class Sweep:
         return {"rules": rules, "failures": failures}
 
     def _group_seeds(self, key: str) -> list[dict[str, Any]]:
-        """Count the seeds that list each text under `key`, with one example; most common first."""
+        """Group the seeds by the messages that their results list under `key`, largest group first.
+
+        Each group has the number of its seeds, and one example.
+        """
         groups: dict[str, dict[str, Any]] = {}
         for seed, result in sorted(self.results.items()):
             # Texts that differ only in their counts, tables or nodes are one group.
@@ -259,7 +265,7 @@ def worker_failure_result(seed: int, rule: str, text: str) -> dict[str, Any]:
 
 
 class _SeedWorker(Worker):
-    """A worker process that runs either the first runs or the reruns of one sweep."""
+    """A sweep's worker process. It either runs new seeds, or repeats seeds to check determinism."""
 
     _numbers = itertools.count(step=2)
     _idle: ClassVar[list["_SeedWorker"]] = []
@@ -267,7 +273,7 @@ class _SeedWorker(Worker):
 
     def __init__(self, request: bytes, *, is_rerun: bool) -> None:
         self.request, self.is_rerun = request, is_rerun
-        self._responses: Responses[_SeedWorker] = Responses()
+        self._responses: Responses = SimpleQueue()
         self.is_verified = False
         # Only reruns get odd numbers, so the two runs of a seed never share a hash seed.
         super().__init__(_WORKER_CODE, next(self._numbers) + is_rerun, request, self._responses)
@@ -316,10 +322,10 @@ class _SeedWorker(Worker):
         for _ in range(round(timeout_s / POLL_SECONDS)):
             if is_cancelled():
                 raise CancelledError
-            if lines := [line for _, line in self._responses.receive()]:
-                if lines[-1] is None:
+            with suppress(Empty):
+                if (line := self._responses.get(timeout=POLL_SECONDS)[1]) is None:
                     raise EOFError
-                return json.loads(lines[-1])
+                return json.loads(line)
         raise TimeoutError
 
 
@@ -451,20 +457,11 @@ def save_sweep(root: Path, sweep: Sweep, seeds: Sequence[int]) -> Path:
     """Save a sweep's scenario and results in a directory under `root`, and return its path."""
     directory = root / f"sweep-{sweep.scenario.name}-{seeds[0]}-{seeds[-1]}"
     start_results(directory, sweep.scenario, sweep.to_dict())
-    with closing(sqlite3.connect(directory / DATABASE_FILE)) as db, db:
-        for statement in _SCHEMA:
-            db.execute(statement)
-        for seed, result in sorted(sweep.results.items()):
-            violation = (
-                result["violations"][0] if result["violations"] else {"rule": "", "text": ""}
-            )
-            db.execute(
-                "INSERT INTO seed VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-                (
-                    seed, result["verdict"], violation["rule"], violation["text"], result["digest"],
-                    result["token"], result["events"], result["sim_seconds"],
-                    result["wall_seconds"], sweep.rerun_digests.get(seed, ""),
-                ),
-            )  # fmt: skip
-        db.executemany("INSERT INTO counter VALUES (?, ?)", sweep.counters.items())
+    rows, columns = [], [column.split()[0] for column in _SEED_COLUMNS.split(",")]
+    for seed, result in sorted(sweep.results.items()):
+        violation = result["violations"][0] if result["violations"] else {"rule": "", "text": ""}
+        fields = {**result, **violation, "rerun_digest": sweep.rerun_digests.get(seed, "")}
+        rows.append([fields[name] for name in columns])
+    counters = sweep.counters.items()
+    write_database(directory, ("seed", _SEED_COLUMNS, rows), ("counter", COUNTER_COLUMNS, counters))
     return directory

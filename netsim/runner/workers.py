@@ -12,15 +12,13 @@ import sys
 import threading
 from contextlib import suppress
 from pathlib import Path
-from queue import Empty, SimpleQueue
-from typing import Generic, Self, TypeVar
+from queue import SimpleQueue
+from typing import TypeAlias
 
 from node.system import OWN_PROCESS_GROUP
 
 POLL_SECONDS = 1.0
 """Longest wait for a response. On Windows, Ctrl-C takes effect only when the wait ends."""
-
-_W = TypeVar("_W")
 
 
 def write_response(line: bytes) -> None:
@@ -32,31 +30,14 @@ def write_response(line: bytes) -> None:
         os._exit(1)  # This skips the final flush, which would fail too.
 
 
-class Responses(Generic[_W]):
-    """The output lines of several workers, in order of arrival."""
-
-    def __init__(self) -> None:
-        self._queue: SimpleQueue[tuple[_W, bytes | None]] = SimpleQueue()
-
-    def put(self, worker: _W, line: bytes | None) -> None:
-        """Add a worker's line, or None for the end of its output. Any thread may call this."""
-        self._queue.put((worker, line))
-
-    def receive(self) -> list[tuple[_W, bytes | None]]:
-        """Wait up to `POLL_SECONDS` for a line, and return all lines that have arrived."""
-        try:
-            first = self._queue.get(timeout=POLL_SECONDS)
-        except Empty:
-            return []
-        return [first, *(self._queue.get() for _ in range(self._queue.qsize()))]
+Responses: TypeAlias = "SimpleQueue[tuple[Worker, bytes | None]]"
+"""The output lines of workers, in order of arrival. None marks the end of a worker's output."""
 
 
 class Worker:
     """A Python subprocess that exchanges lines with this process over pipes."""
 
-    def __init__(
-        self, code: str, number: int, first_line: bytes, responses: Responses[Self]
-    ) -> None:
+    def __init__(self, code: str, number: int, first_line: bytes, responses: Responses) -> None:
         """Start a worker that runs the Python source `code`, and send it `first_line`.
 
         The worker's PYTHONHASHSEED is `number + 1`. Its output goes to `responses`.
@@ -76,13 +57,13 @@ class Worker:
         self._reader.start()
         self.send(first_line)
 
-    def _read_lines(self, responses: Responses[Self]) -> None:
+    def _read_lines(self, responses: Responses) -> None:
         assert self._process.stdout is not None, "opened as a pipe"
         with self._process.stdout as output:
             for line in output:
                 if line.endswith(b"\n"):  # A worker that dies can leave a partial line.
-                    responses.put(self, line)
-        responses.put(self, None)
+                    responses.put((self, line))
+        responses.put((self, None))
 
     def send(self, line: bytes) -> None:
         """Send one line to the worker. If it has exited, this does nothing."""

@@ -25,13 +25,14 @@ from netsim.scenario.schema import (
     parse_scenario,
     scenario_hash,
 )
+from node.errors import OperatorError
 
 PREFIX = "netsim1"
 TOKEN_PATTERN = re.compile(rf"{PREFIX}(?::[\w.-]*){{5,}}", re.ASCII)
 """Matches every token that `netsim` prints, and nothing that is special to a shell."""
 
 
-class TokenError(Exception):
+class TokenError(OperatorError):
     """The token is malformed, or its built-in scenario or a plug-in is missing or has changed."""
 
 

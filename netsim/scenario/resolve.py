@@ -51,8 +51,8 @@ class Request:
     Attributes:
         name: Names the entry to the tester, by its position in the file, counted from 1.
         table: The index of the table.
-        nodes: The nodes that it must happen to: those that a fault lists, or the attackers.
-        is_optional: True if the seed was free to leave it out, so that the verdict ignores it.
+        nodes: The nodes that the fault must affect, or the nodes that must attack.
+        is_optional: True if a seed may leave the entry out, so a run need not carry it out.
         indexes: The positions of its repetitions in the resolved scenario; None for an attack.
     """
 
@@ -73,7 +73,10 @@ def resolve(scenario: s.Scenario, seed: int) -> s.Scenario:
 
 
 def resolve_requests(written: s.Scenario, seed: int) -> tuple[s.Scenario, list[Request]]:
-    """Return the result of `resolve`, and what each entry that the seed has kept asks for."""
+    """Return the result of `resolve`, and a `Request` for each fault and attack at each table.
+
+    Entries that the `[swarm]` section omits for this seed have no request.
+    """
     scenario = _apply_swarm(written, seed)
     kept = {type(fault) for fault in scenario.fault}
     numbers = [number for number, fault in enumerate(written.fault, 1) if type(fault) in kept]

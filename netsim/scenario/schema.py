@@ -7,6 +7,7 @@ choices for a seed, and returns the resolved scenario that is stored, shrunk and
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
 from hashlib import blake2b
 from importlib import resources
 from pathlib import Path
@@ -40,7 +41,10 @@ TABLE_MAX = 64
 FAULTS_MAX = 20_000
 """Limit on faults in a resolved scenario. Later faults are dropped; they would add no coverage."""
 DRAWN_FAULTS_MAX = 10 * FAULTS_MAX
-"""Limit on the expected number of faults before that, because all of them are drawn first."""
+"""Limit on the expected number of faults, before the list is cut to `FAULTS_MAX`.
+
+All of them are drawn first, which takes time and memory.
+"""
 
 SCENARIO_CHARS_MAX = 4 << 20
 """Size limit of a scenario. It leaves room for the operations of a converted recording."""
@@ -82,7 +86,7 @@ FRAME_KINDS = tuple(
 """The kinds of frame that a cheat can select. A draft counts as a proposal."""
 
 
-class ScenarioError(Exception):
+class ScenarioError(OperatorError):
     """A scenario is invalid or unreadable. The message starts with the location of the problem."""
 
 
@@ -301,6 +305,12 @@ class Fault(_Section, tag_field="kind", frozen=True):
         return str(self.__struct_config__.tag)
 
 
+class NodeFault(Fault, frozen=True):
+    """Base class of the faults that affect one random node unless they select others."""
+
+    nodes: Nodes = "random"
+
+
 class DegradedLinks(Fault, tag="degraded-links", frozen=True):
     """The latency and the error rates of all links temporarily differ from those in `[link]`.
 
@@ -341,7 +351,7 @@ class Partition(Fault, tag="partition", frozen=True):
     nodes: tuple[Node, ...] | Role = ()
 
 
-class Clog(Fault, tag="clog", frozen=True):
+class Clog(NodeFault, tag="clog", frozen=True):
     """Incoming or outgoing traffic of some nodes is held back until the fault ends.
 
     Attributes:
@@ -350,12 +360,11 @@ class Clog(Fault, tag="clog", frozen=True):
             order.
     """
 
-    nodes: Nodes = "random"
     direction: Literal["in", "out", "both"] = "both"
     swizzle: bool = False
 
 
-class BlackHole(Fault, tag="black-hole", frozen=True):
+class BlackHole(NodeFault, tag="black-hole", frozen=True):
     """An MTU black hole: large frames are silently dropped, so the link still appears healthy.
 
     A stream retries a dropped segment until the fault ends or the link closes.
@@ -366,42 +375,37 @@ class BlackHole(Fault, tag="black-hole", frozen=True):
         mtu: The largest frame that passes, in bytes.
     """
 
-    nodes: Nodes = "random"
     peers: tuple[Node, ...] = ()
     direction: Literal["in", "out", "both"] = "out"
     mtu: Annotated[int, msgspec.Meta(ge=256, le=1 << 20)] = 1_280
 
 
-class Reset(Fault, tag="reset", frozen=True):
+class Reset(NodeFault, tag="reset", frozen=True):
     """All connections of some nodes are reset, and any data in flight on them is lost."""
 
-    nodes: Nodes = "random"
 
-
-class LatencySpike(Fault, tag="latency-spike", frozen=True):
+class LatencySpike(NodeFault, tag="latency-spike", frozen=True):
     """The latency of all links of some nodes increases.
 
     Attributes:
         delay: The additional one-way delay.
     """
 
-    nodes: Nodes = "random"
     delay: Duration = Duration(500_000)
 
 
-class Distance(Fault, tag="distance", frozen=True):
+class Distance(NodeFault, tag="distance", frozen=True):
     """Some nodes are far away for the rest of the run. Neither `for` nor healing ends this fault.
 
     Attributes:
         delay: The additional one-way delay of their links, drawn once.
     """
 
-    nodes: Nodes = "random"
     delay: DurationDistribution = DurationDistribution("150ms")
     spares_byzantine: ClassVar[bool] = True
 
 
-class Throttle(Fault, tag="throttle", frozen=True):
+class Throttle(NodeFault, tag="throttle", frozen=True):
     """The bandwidth of some nodes is limited.
 
     Attributes:
@@ -409,7 +413,6 @@ class Throttle(Fault, tag="throttle", frozen=True):
         down: Download bandwidth in bytes per second; 0 is unlimited.
     """
 
-    nodes: Nodes = "random"
     up: Count = 8_192
     down: Count = 8_192
 
@@ -459,7 +462,7 @@ class RelayDisconnect(RelayFault, tag="relay-disconnect", frozen=True):
     silent: bool = False
 
 
-class Crash(Fault, tag="crash", frozen=True):
+class Crash(NodeFault, tag="crash", frozen=True):
     """A host loses power, and restarts when the fault ends.
 
     Attributes:
@@ -469,17 +472,14 @@ class Crash(Fault, tag="crash", frozen=True):
             is otherwise drawn.
     """
 
-    nodes: Nodes = "random"
     effects: Annotated[int, msgspec.Meta(ge=-1, le=1_000)] = -1
 
 
-class Pause(Fault, tag="pause", frozen=True):
+class Pause(NodeFault, tag="pause", frozen=True):
     """A node's process is suspended. Incoming messages are queued until it resumes."""
 
-    nodes: Nodes = "random"
 
-
-class SlowHost(Fault, tag="slow-host", frozen=True):
+class SlowHost(NodeFault, tag="slow-host", frozen=True):
     """A host's processor and disk are slow.
 
     Attributes:
@@ -487,23 +487,21 @@ class SlowHost(Fault, tag="slow-host", frozen=True):
         write: Latency of each disk write.
     """
 
-    nodes: Nodes = "random"
     cpu: Duration = Duration(5_000)
     write: Duration = Duration(20_000)
 
 
-class ClockStep(Fault, tag="clock", frozen=True):
+class ClockStep(NodeFault, tag="clock", frozen=True):
     """A host's wall clock jumps, and jumps back when the fault ends.
 
     Attributes:
         step: How far the clock jumps ahead. Zero freezes the clock instead.
     """
 
-    nodes: Nodes = "random"
     step: ClockJump = ClockJump(0)
 
 
-class DiskFull(Fault, tag="full", frozen=True):
+class DiskFull(NodeFault, tag="full", frozen=True):
     """A host's disk is full.
 
     The node exits at the first failed write, and restarts when the fault ends.
@@ -512,11 +510,10 @@ class DiskFull(Fault, tag="full", frozen=True):
         sync: If true, syncs fail instead of writes.
     """
 
-    nodes: Nodes = "random"
     sync: bool = False
 
 
-class LyingDisk(Fault, tag="lying-disk", frozen=True):
+class LyingDisk(NodeFault, tag="lying-disk", frozen=True):
     """A disk acknowledges writes that are not durable. The fault ends with a power cut.
 
     Attributes:
@@ -524,19 +521,17 @@ class LyingDisk(Fault, tag="lying-disk", frozen=True):
             Otherwise all of them are lost.
     """
 
-    nodes: Nodes = "random"
     torn: bool = False
     counts_as_faulty: ClassVar[bool] = True
 
 
-class BitRot(Fault, tag="bit-rot", frozen=True):
+class BitRot(NodeFault, tag="bit-rot", frozen=True):
     """A stored sector is corrupted. The node refuses to start until its data is replaced."""
 
-    nodes: Nodes = "random"
     counts_as_faulty: ClassVar[bool] = True
 
 
-class MisdirectedWrite(Fault, tag="misdirected-write", frozen=True):
+class MisdirectedWrite(NodeFault, tag="misdirected-write", frozen=True):
     """A disk acknowledges a write but stores it over another record.
 
     The fault ends with a power cut, after which the node must refuse to start. Its store is then
@@ -546,19 +541,17 @@ class MisdirectedWrite(Fault, tag="misdirected-write", frozen=True):
         lost: If true, the write is stored nowhere.
     """
 
-    nodes: Nodes = "random"
     lost: bool = False
     counts_as_faulty: ClassVar[bool] = True
 
 
-class Wipe(Fault, tag="wipe", frozen=True):
+class Wipe(NodeFault, tag="wipe", frozen=True):
     """A host loses power and its data directory. The node restarts with only its keys."""
 
-    nodes: Nodes = "random"
     counts_as_faulty: ClassVar[bool] = True
 
 
-class Restore(Fault, tag="restore", frozen=True):
+class Restore(NodeFault, tag="restore", frozen=True):
     """A host loses power, and its data directory is replaced by a backup.
 
     Attributes:
@@ -567,13 +560,12 @@ class Restore(Fault, tag="restore", frozen=True):
             watermark, so the node cannot detect the rollback locally.
     """
 
-    nodes: Nodes = "random"
     age: Duration = Duration(3_000_000)
     snapshot: bool = False
     counts_as_faulty: ClassVar[bool] = True
 
 
-class HonestRestore(Fault, tag="honest-restore", frozen=True):
+class HonestRestore(NodeFault, tag="honest-restore", frozen=True):
     """A host is restored from a backup, but keeps its player and does not count as faulty.
 
     The node detects that its data directory is a copy, so any number of nodes may be restored.
@@ -582,12 +574,11 @@ class HonestRestore(Fault, tag="honest-restore", frozen=True):
         age: The age of the backup, drawn once.
     """
 
-    nodes: Nodes = "random"
     age: DurationDistribution = DurationDistribution("3s")
     spares_byzantine: ClassVar[bool] = True
 
 
-class VersionChange(Fault, tag="version", frozen=True):
+class VersionChange(NodeFault, tag="version", frozen=True):
     """Version skew: nodes run a simulated newer or older protocol version for a while.
 
     The nodes restart when the fault starts, and again when it ends.
@@ -598,13 +589,12 @@ class VersionChange(Fault, tag="version", frozen=True):
         adds: Fraction of messages that are accompanied by a frame of an unknown type.
     """
 
-    nodes: Nodes = "random"
     speaks: Literal["newer", "older"] = "newer"
     changes: Probability = 0.3
     adds: Probability = 0.3
 
 
-class FaultyLeader(Fault, tag="faulty-leader", frozen=True):
+class FaultyLeader(NodeFault, tag="faulty-leader", frozen=True):
     """Full nodes misbehave in the views that they lead, and vote as usual in all others.
 
     Attributes:
@@ -614,7 +604,6 @@ class FaultyLeader(Fault, tag="faulty-leader", frozen=True):
         delay: How long a `slow` leader holds back its block.
     """
 
-    nodes: Nodes = "random"
     behavior: Literal["silent", "slow", "invalid", "equivocating", "censoring"] = "silent"
     delay: Duration = Duration(1_000_000)
 
@@ -626,7 +615,7 @@ class NewMember(Fault, tag="join", frozen=True):
     """
 
 
-class Departure(Fault, tag="leave", frozen=True):
+class Departure(NodeFault, tag="leave", frozen=True):
     """A member gives up its seats and its vote. Its node keeps running.
 
     Attributes:
@@ -634,14 +623,11 @@ class Departure(Fault, tag="leave", frozen=True):
             for its vote again and plays on.
     """
 
-    nodes: Nodes = "random"
     returns: bool = False
 
 
-class Removal(Fault, tag="remove", frozen=True):
+class Removal(NodeFault, tag="remove", frozen=True):
     """The validators approve the removal of a member, one at a time."""
-
-    nodes: Nodes = "random"
 
 
 class GameEnd(Fault, tag="end-game", frozen=True):
@@ -708,8 +694,9 @@ class ReplayFrames(FrameCheat, tag="replay", frozen=True):
 class Lie(FrameCheat, tag="lie", frozen=True):
     """The `scripted` cheaters falsify one unsigned number per frame, such as a height or a clock.
 
-    They also keep sending their status unasked. If `frames` includes `action`, they report the
-    `peers` as absent, and ask for new epochs that they do not need.
+    These cheaters also keep sending STATUS messages that nobody requested. If the fault's `frames`
+    key includes `action`, they falsely report the nodes in its `peers` key as absent, and ask for
+    new epochs that they do not need.
     """
 
 
@@ -746,7 +733,8 @@ class ScriptedOperation(_Section, frozen=True):
     """An `[[operation]]` entry: one operation that a member submits, in the core tier.
 
     The operation is submitted even if the rules will reject it. It is skipped if the node is down,
-    paused or faulty. The verdict is then `unknown`, unless a swarm omits faults or attackers.
+    paused or faulty. A skipped operation makes the run's verdict `unknown`, unless the scenario's
+    `[swarm]` section leaves out faults or attackers at random.
 
     Attributes:
         at: When the operation is submitted.
@@ -1117,7 +1105,10 @@ def _validate_relays(scenario: Scenario) -> Iterator[tuple[str, str]]:
 
 
 def _validate_drawn_size(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    """Repeat the checks that depend on the table size. `resolve` limits the faulty hosts itself."""
+    """Repeat the checks that depend on the table size, for a size that `[swarm]` can draw.
+
+    The number of faulty hosts is not checked, because `resolve` limits it.
+    """
     if (count := scenario.nodes.count) > NODES_MAX:
         yield "$.nodes.count", f"{count:,} nodes exceed the limit of {NODES_MAX:,}"
     listed = [*scenario.table.guests, *(operation.node for operation in scenario.operation)]
@@ -1283,7 +1274,7 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
 
 
 def _changes_nothing(scenario: Scenario, fault: Fault) -> bool:
-    """Return True if a fault only sets values that hold without it."""
+    """Return True if a fault has no effect, because its settings equal those of the scenario."""
     link, swarm = scenario.link, scenario.swarm
     match fault:
         case DegradedLinks(latency=None):
@@ -1298,16 +1289,13 @@ def _changes_nothing(scenario: Scenario, fault: Fault) -> bool:
         case Throttle():
             return (fault.up, fault.down) == (link.up, link.down)
         case SlowHost():
-            return (fault.cpu.us, fault.write.us) == (
-                scenario.nodes.cpu.us,
-                scenario.nodes.write.us,
-            )
+            return (fault.cpu, fault.write) == (scenario.nodes.cpu, scenario.nodes.write)
         case _:
             return False
 
 
 def _validate_aim(scenario: Scenario, fault: Fault, path: str) -> Iterator[tuple[str, str]]:
-    """Yield an error if a fault cannot wait for its event, or cannot have its role as a target."""
+    """Yield an error for each invalid use of an event (`on`) or of a role in a fault."""
     role = role_of(fault)
     if not fault.on and (fault.nth > 1 or fault.after.mean_us):
         yield path, "nth and after need an event in `on`"
@@ -1413,7 +1401,7 @@ def listed_nodes(fault: Fault) -> tuple[int, ...]:
 
 
 def damaged_nodes(faults: Sequence[Fault]) -> list[int]:
-    """Return the listed nodes of the faults that count as faulty."""
+    """Return the nodes that are listed in those faults that can make a host lose signed votes."""
     return [node for fault in faults if fault.counts_as_faulty for node in listed_nodes(fault)]
 
 
@@ -1425,13 +1413,9 @@ def role_of(fault: Fault) -> Role | None:
 # Formatting.
 
 
-def _encode_hook(value: Any) -> Any:  # noqa: ANN401  (the library's signature)
-    return str(value)
-
-
 def to_dict(value: msgspec.Struct) -> dict[str, Any]:
     """Convert a scenario or one of its sections to a JSON-serializable dict."""
-    fields: dict[str, Any] = msgspec.to_builtins(value, enc_hook=_encode_hook)
+    fields: dict[str, Any] = msgspec.to_builtins(value, enc_hook=str)
     return fields
 
 
@@ -1443,49 +1427,31 @@ def scenario_hash(scenario: Scenario) -> str:
 
 def format_scenario(scenario: Scenario) -> str:
     """Format a scenario as TOML that parses to an equal scenario. Defaults are omitted."""
-    defaults = to_dict(Scenario(name="x"))
-    sections: list[str] = []
-    top_level: list[str] = []
-    for key, value in to_dict(scenario).items():
-        if isinstance(value, dict):
-            rows = [
-                f"{k} = {_format_value(v)}" for k, v in value.items() if v != defaults[key].get(k)
-            ]
-            if rows:
-                sections.append("\n".join((f"[{key}]", *rows)))
-        elif isinstance(value, list | tuple) and key != "plugins":
-            sections += ["\n".join((f"[[{key}]]", *_format_entry(key, entry))) for entry in value]
-        elif value != defaults[key] or key in {"format", "name"}:
-            top_level.append(f"{key} = {_format_value(value)}")
-    return "\n\n".join(("\n".join(top_level), *sections)) + "\n"
+    blocks, nested = [], []
+    for name, value in msgspec.structs.asdict(scenario).items():
+        if isinstance(value, _Section):
+            blocks += [f"[{name}]\n{keys}"] if (keys := _format_keys(value)) else []
+        elif isinstance(value, tuple) and name != "plugins":
+            blocks += [f"[[{name}]]\n{_format_keys(entry)}" for entry in value]
+        else:
+            continue
+        nested.append(name)
+    return "\n".join((_format_keys(scenario, nested), *blocks))
 
 
-def _format_entry(section: str, fields: Mapping[str, Any]) -> Iterator[str]:
-    defaults = _entry_defaults(section, fields)
-    for key, value in fields.items():
-        if value is not None and value != defaults.get(key, ...):
-            yield f"{key} = {_format_value(value)}"
+def _format_keys(section: _Section, skipped: Sequence[str] = ()) -> str:
+    """Return a line for each key that differs from its default, and for `format` and `at`."""
+    defaults = _defaults_of(type(section))
+    # These values are written alike in JSON and TOML, except that TOML needs DEL escaped.
+    return "".join(
+        f"{key} = {json.dumps(value, ensure_ascii=False)}\n".replace("\x7f", "\\u007f")
+        for key, value in to_dict(section).items()
+        if key not in skipped and (key in {"format", "at"} or value != defaults.get(key, ...))
+        if value is not None
+    )
 
 
-def _entry_defaults(section: str, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the default values of a list entry's keys; `...` marks a required key."""
-    match section:
-        case "byzantine":
-            return to_dict(Byzantine(strategy="silent", nodes=())) | {"strategy": ...}
-        case "operation":
-            defaults = to_dict(ScriptedOperation(at=Duration(0), node=0, command="sit"))
-            return defaults | {"at": ..., "node": ..., "command": ...}
-        case _:
-            minimal = {"kind": fields["kind"], "at": "0s"}
-            fault = msgspec.convert(minimal, AnyFault, dec_hook=_decode_hook)
-            return to_dict(fault) | {"at": ..., "kind": ...}
-
-
-def _format_value(value: Any) -> str:  # noqa: ANN401  (any TOML value)
-    if isinstance(value, bool):
-        return str(value).lower()
-    if isinstance(value, str):
-        return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
-    if isinstance(value, Sequence):
-        return "[" + ", ".join(map(_format_value, value)) + "]"
-    return str(value)
+@cache
+def _defaults_of(kind: type[_Section]) -> dict[str, Any]:
+    fields = [field for field in msgspec.structs.fields(kind) if not field.required]
+    return {field.encode_name: msgspec.to_builtins(field.default, enc_hook=str) for field in fields}

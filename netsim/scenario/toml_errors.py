@@ -1,7 +1,7 @@
 """Error messages for TOML files, with the line, the invalid value and the valid choices."""
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 
 import msgspec
 from msgspec import inspect
@@ -56,29 +56,16 @@ def explain_validation_error(
         if isinstance(value, list):
             value = value[int(step)]
         elif isinstance(value, dict):
-            fields = [
-                field
-                for candidate in _candidate_structs(kinds, value)
-                for field in _fields(candidate)
-            ]
-            kinds = [field.type for field in fields if field.encode_name == step]
+            kinds = [field.type for field in _fields(kinds, value) if field.encode_name == step]
             value = value.get(step)
     if match := _UNKNOWN_FIELD.fullmatch(reason):
-        keys = [
-            field.encode_name
-            for candidate in _candidate_structs(kinds, value)
-            for field in _fields(candidate)
-        ]
+        keys = [field.encode_name for field in _fields(kinds, value)]
         if _PLAIN_KEY.fullmatch(match[1]):
             path = f"{path}.{match[1]}"
         return path, f"unknown key {match[1][:80]!r}, not one of {_format_choices(keys)}"
     if reason.startswith(("Invalid value", "Invalid enum value")):
-        choices = [
-            w
-            for candidate in _leaf_types(kinds)
-            if isinstance(candidate, LiteralType)
-            for w in candidate.values
-        ]
+        literals = [kind for kind in _leaf_types(kinds) if isinstance(kind, LiteralType)]
+        choices = [choice for literal in literals for choice in literal.values]
         return path, f"{value!r} is not one of {_format_choices(choices)}"
     include_value = reason.startswith("Expected") and isinstance(value, (bool, int, float, str))
     return path, f"{reason}, not {value!r}" if include_value else reason
@@ -99,23 +86,15 @@ def _leaf_types(kinds: Iterable[Type]) -> Iterator[Type]:
             yield kind
 
 
-def _candidate_structs(kinds: Iterable[Type], value: object) -> list[StructType]:
-    """Return the struct types that a value may have, narrowed to one if the value has a tag."""
-    structs = [candidate for candidate in _leaf_types(kinds) if isinstance(candidate, StructType)]
-    tagged = [
-        candidate
-        for candidate in structs
-        if isinstance(value, dict) and _has_tag_of(value, candidate)
-    ]
-    return tagged or structs
+def _fields(kinds: Iterable[Type], value: object) -> Iterator[Field]:
+    """Yield the keys that the TOML table `value` may have, given that its type is one of `kinds`.
 
-
-def _has_tag_of(value: Mapping[str, object], struct: StructType) -> bool:
-    return struct.tag_field is not None and value.get(struct.tag_field) == struct.tag
-
-
-def _fields(struct: StructType) -> Iterator[Field]:
-    """Yield a struct's fields, including its tag field."""
-    yield from struct.fields
-    if struct.tag_field is not None and struct.tag is not None:
-        yield Field(struct.tag_field, struct.tag_field, LiteralType((struct.tag,)))
+    If the table's tag selects one struct, only the keys of that struct are yielded.
+    """
+    structs = [kind for kind in _leaf_types(kinds) if isinstance(kind, StructType)]
+    keys = value if isinstance(value, dict) else {}
+    tagged = [each for each in structs if each.tag_field and keys.get(each.tag_field) == each.tag]
+    for struct in tagged or structs:
+        yield from struct.fields
+        if struct.tag_field is not None and struct.tag is not None:
+            yield Field(struct.tag_field, struct.tag_field, LiteralType((struct.tag,)))

@@ -9,15 +9,17 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import asdict
+from itertools import islice
 from pathlib import Path
 
 import click
 
 from netsim.byzantine import twins
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.checkers.stopping_gains import estimate_gain, validate_gains
+from netsim.checkers.stopping_gains import describe_gains, validate_gains
 from netsim.stress.catch_up import BLOCKS, CatchUpRun
 from node.errors import OperatorError
 from node.system import IS_LINUX
@@ -83,7 +85,8 @@ def crash_points(only: str | None) -> None:
 
     The node is killed at each write, gets a full disk at each write, and gets an I/O error at each
     sync. It must recover every time without losing or contradicting anything that it stored. The
-    part `play` covers a node that starts and plays, and `continue` one that leaves a stalled table.
+    test has two parts. In `play`, the node starts and plays. In `continue`, it moves from a stalled
+    table to a new one.
     """
     _require_linux()
     import trio
@@ -123,25 +126,24 @@ def flood(seconds: float, datagrams: int, followers: int) -> None:
     The nodes must finalize blocks at no less than half of their rate without the flood.
     """
     _require_linux()
-    from netsim.stress.flood import (
-        FLOOD_MIB_MAX,
-        measure_datagram_flood,
-        measure_follower_flood,
-        measure_message_flood,
-    )
+    import trio
 
+    from netsim.stress.flood import FLOOD_MIB_MAX, FloodRun
+
+    directory = tempfile.TemporaryDirectory(prefix="netsim-")
+    run = FloodRun(Path(click.get_current_context().with_resource(directory)))
     if followers:
-        baseline, flooded, after = measure_follower_flood(seconds, followers)
+        baseline, flooded, after = trio.run(run.measure_follower_flood, seconds, followers)
         click.echo(f"{baseline:.2f} blocks/s before, {flooded:.2f} during and {after:.2f} after")
         sys.exit(int(not 0 < baseline <= 2 * flooded or after < 0.8 * baseline))
     if datagrams:
-        baseline, flooded, growth_mib = measure_datagram_flood(seconds, datagrams)
+        baseline, flooded, growth_mib = trio.run(run.measure_datagram_flood, seconds, datagrams)
         click.echo(
             f"{baseline:.2f} blocks/s without a flood, {flooded:.2f} while each node received "
             f"{datagrams:,} datagrams; memory grew by {growth_mib:.1f} MiB"
         )
         sys.exit(int(not 0 < baseline <= 2 * flooded or growth_mib > FLOOD_MIB_MAX))
-    baseline, flooded = measure_message_flood(seconds)
+    baseline, flooded = trio.run(run.measure_message_flood, seconds)
     click.echo(f"{baseline:.2f} blocks/s with a silent member, {flooded:.2f} during its flood")
     sys.exit(int(not 0 < baseline <= 2 * flooded))
 
@@ -157,11 +159,8 @@ def catch_up(blocks: int, seed: int) -> None:
     and once with block sync only, and prints one JSON line for each.
     """
     for state_sync in (True, False):
-        try:
+        with _exit_on_failure(f"state sync {'on' if state_sync else 'off'}", AssertionError):
             result = CatchUpRun(seed, state_sync=state_sync).run(blocks)
-        except AssertionError as error:
-            click.echo(f"state sync {'on' if state_sync else 'off'}: {error}")
-            sys.exit(1)
         click.echo(json.dumps({"state_sync": state_sync, **asdict(result)}))
 
 
@@ -179,13 +178,10 @@ def stopping(seeds: int) -> None:
     for strategy in STRATEGIES:
         gains: list[float] = []
         for seed in range(seeds):
-            try:
+            with _exit_on_failure(f"{strategy}, seed {seed}"):
                 gains += StoppingRun(seed).run(strategy)
-            except InvariantViolationError as error:
-                click.echo(f"{strategy}, seed {seed}: {error}")
-                sys.exit(1)
         alarm_text = validate_gains(strategy, gains)
-        click.echo(alarm_text or f"{strategy}: {estimate_gain(gains).describe()}")
+        click.echo(alarm_text or f"{strategy}: {describe_gains(gains)}")
         if alarm_text:
             sys.exit(1)
 
@@ -204,14 +200,8 @@ def groups(seeds: int, seed: int | None) -> None:
 
     totals: Counter[str] = Counter()
     for number in range(seeds) if seed is None else (seed,):
-        try:
+        with _exit_on_failure(f"seed {number}"):
             totals += GroupRun(number).run() + Counter(runs=1)
-        except InvariantViolationError as error:
-            click.echo(f"seed {number}: {error}")
-            sys.exit(1)
-        except Exception as error:
-            error.add_note(f"seed {number}")
-            raise
     click.echo(f"no violation: {_format_counts(totals)}")
 
 
@@ -222,24 +212,43 @@ def groups(seeds: int, seed: int | None) -> None:
               help="Number of views in which the network is partitioned.")  # fmt: skip
 @click.option("--sample", type=int, help="Run this many random scenarios instead of all.")
 @click.option("--seed", type=int, default=0, show_default=True, help="Seed of the random sample.")
-def run_twins(validators: int, views: int, sample: int | None, seed: int) -> None:
+@click.option("--part", type=click.IntRange(1), nargs=2, default=(1, 1), metavar="I N",
+              help="Divide the scenarios into N parts, and run only part I.")  # fmt: skip
+def run_twins(
+    validators: int, views: int, sample: int | None, seed: int, part: tuple[int, int]
+) -> None:
     """Run one validator as two nodes, under all partitions."""
+    number, parts = part
+    if number > parts:
+        raise click.BadParameter(f"there is no part {number} of {parts}", param_hint="--part")
     scenarios = (
         twins.scenarios(validators, views)
         if sample is None
         else twins.sample(validators, sample, seed, views)
     )
     started, count = time.perf_counter(), 0
-    for scenario in scenarios:
-        try:
+    for scenario in islice(scenarios, number - 1, None, parts):
+        with _exit_on_failure(str(scenario), AssertionError):
             twins.run_scenario(scenario)
-        except AssertionError as error:
-            click.echo(f"{scenario}: {error}")
-            sys.exit(1)
         count += 1
         if count % 1_000 == 0:
             click.echo(f"{count} scenarios passed")
     click.echo(f"{count} scenarios passed in {time.perf_counter() - started:.0f} s")
+
+
+@contextmanager
+def _exit_on_failure(
+    case: str, failure: type[Exception] = InvariantViolationError
+) -> Iterator[None]:
+    """Print a `failure` of one test case and exit. Any other error gets the case as a note."""
+    try:
+        yield
+    except failure as error:
+        click.echo(f"{case}: {error}")
+        sys.exit(1)
+    except Exception as error:
+        error.add_note(case)
+        raise
 
 
 def _require_linux() -> None:

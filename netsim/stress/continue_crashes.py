@@ -64,7 +64,9 @@ _TRACED_PATH = re.compile(r'[<"](/[^>"]*)')
 
 
 class Sweep(NamedTuple):
-    """A fault, and the system call that it hits at each of its occurrences in turn.
+    """A series of trials that inject one kind of fault into one system call.
+
+    The first trial hits the first call, the second trial the second call, and so on.
 
     Attributes:
         kind: The fault.
@@ -84,7 +86,10 @@ SWEEPS = (
     *(Sweep("disk-full", call) for call in ("/^mkdir", "write", "pwrite64")),
     *(Sweep("sync-error", call) for call in ("fsync", "fdatasync")),
 )
-"""A directory is synced after each rename, so the kills at `fsync` also cover the renames."""
+"""The combinations of fault and system call that are tested.
+
+Renames need no sweep. A directory is synced after each one, so the kills at `fsync` cover them.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,10 +126,10 @@ class _Node:
 
 
 class StalledTable:
-    """The two remaining nodes of a table of three, and a copy of their data directories."""
+    """A table of three that has lost one node for good, with a backup of the other two nodes."""
 
     def __init__(self, root: Path, servers: Sequence[ForkServer]) -> None:
-        """Create three data directories under `root`. Use `open_stalled_table` instead."""
+        """Create three data directories under `root`. Only `open_stalled_table` calls this."""
         self._root = root
         self._table, data_dirs = create_data_dirs([root / name for name in "abc"], PARAMS)
         *self._nodes, self._lost = map(_Node, data_dirs, servers)
@@ -148,7 +153,7 @@ class StalledTable:
         self._heights = self._check_chain(self._table)
 
     async def run_trial(self, sweep: Sweep, number: int) -> str:
-        """Continue the stalled table with a fault in the `number`th call of one node.
+        """Move a stalled game to a new table, with a fault in one node's `number`th system call.
 
         Returns:
             A label for the affected file, or "" if the node made fewer than `number` such calls.
@@ -202,7 +207,10 @@ class StalledTable:
             raise InvariantViolationError(f"exited: code {code}; see {node.stderr}")
 
     async def _are_linked(self, views: Sequence[TableView]) -> bool:
-        """Return True if both nodes are at the old table, and miss only the third computer."""
+        """Return True if both running nodes are at the stalled table and connected to each other.
+
+        Each then reports exactly one absent member: the third node, which is not running.
+        """
         return all(
             view.chain == self._table.chain_id.hex()
             and view.next_game.is_possible
@@ -211,7 +219,7 @@ class StalledTable:
         )
 
     async def _continue(self, nodes: Sequence[_Node]) -> None:
-        """Let the players consent in this order, and wait until both nodes have moved."""
+        """Let `nodes` agree to Continue, one by one, and wait until both are at a new table."""
         faulty = self._nodes[0]
 
         async def step(views: Sequence[TableView]) -> bool:
@@ -229,7 +237,7 @@ class StalledTable:
         await _poll(nodes, step)
 
     def _check_directories(self) -> None:
-        """Check that the old game is intact, and that its stacks opened exactly one new game."""
+        """Check that the old game is intact, and that exactly one new game took its stacks."""
         new = load_table(self._nodes[0].data_dir.require_current().table)
         descriptor = new.descriptor
         opening = dict(
@@ -309,7 +317,7 @@ async def _deadline(problem: str) -> AsyncIterator[None]:
 async def _poll(
     nodes: Sequence[_Node], step: Callable[[Sequence[TableView]], Awaitable[bool]]
 ) -> None:
-    """Call `step` with the nodes' views whenever all nodes respond, until it returns True."""
+    """Call `step` with each node's `TableView` whenever all respond, until it returns True."""
     while True:
         views = [view for node in nodes if (view := await node.view()) and view.me >= 0]
         if len(views) == len(nodes) and await step(views):
@@ -361,7 +369,7 @@ def _find_injected_path(trace: Path) -> str:
 
 @dataclass(slots=True)
 class _Progress:
-    """The state of a sweep that several tables share."""
+    """The progress of a sweep over crash points, shared by the tables that run it."""
 
     numbers: Iterator[int] = field(default_factory=lambda: itertools.count(1))
     counts: Counter[str] = field(default_factory=Counter)

@@ -71,7 +71,10 @@ SWEEPS: tuple[tuple[FaultKind, tuple[DiskCalls, ...]], ...] = (
     ),
     ("sync-error", (DiskCalls("fsync", (".",)),)),
 )
-"""For each test node, the fault kind and the calls to sweep, beginning with its first start."""
+"""One entry for each tested node: a kind of fault, and the sets of calls to inject it into.
+
+The sets are used in order. The first one applies to the node's very first start.
+"""
 
 OnSweep = Callable[[str, Mapping[str, int]], None]
 """Called after each sweep with its title and the number of injected faults per file."""
@@ -83,7 +86,7 @@ class CrashPointRun(CrashRecoveryRun):
     def __init__(
         self, kind: FaultKind, sweeps: tuple[DiskCalls, ...], root: Path, on_sweep: OnSweep
     ) -> None:
-        """Store the sets of disk calls to inject faults into, one set after the other.
+        """Create a run that injects faults into each set of disk calls in `sweeps`, in turn.
 
         The first set is used before the node's first complete start.
         """

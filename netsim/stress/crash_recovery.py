@@ -99,7 +99,7 @@ TAKEOVER_TIMEOUT_SECONDS = 3
 """Time without a running process after which a node's standby is assumed dead too."""
 STOP_TIMEOUT_SECONDS = 10
 COMMIT_SAMPLE_INTERVAL = 10
-"""After a simulated power cut, recovery is tested at every write of one commit in this many."""
+"""One in this many commits of a traced node is tested for recovery, at each of its writes."""
 FLIPS = 600
 BIT_FLIP_BLOCKS = 20
 """Minimum chain length for the bit-flip test. It is short, because each flip rereads all blocks."""
@@ -163,11 +163,9 @@ class CrashRecoveryRun(ProcessTierRun):
         super().__init__(scenario, seed, root, 0)
         self.fault_counts: Counter[str] = Counter()
         self.bets: list[tuple[int, PlaceBet]] = []
-        """Each accepted bet, after the height of its block."""
+        """A (block height, bet) pair for each accepted bet."""
         self.power_cuts: list[tuple[TracedDisk, Path]] = []
-        """For each power cut, the node's files before it started, and the path of its strace
-        log.
-        """
+        """A pair for each power cut: the node's files before its traced run, and the strace log."""
         self._votes: dict[tuple[int, int, int, int], bytes] = {}
         self._killed_pids: dict[int, int] = {}  # by node index: the process that was killed last
         self._fork_server: ForkServer
@@ -213,7 +211,10 @@ class CrashRecoveryRun(ProcessTierRun):
             self._check_bets(node, self.bets)
 
     async def _check_recovery(self) -> None:
-        """Check that all nodes respond, and then store every bet that has been accepted so far."""
+        """Check that all nodes recover: they respond, and store all bets accepted so far.
+
+        This also checks that no node has stored conflicting votes.
+        """
         bets = self.bets.copy()
         for node in self._nodes:
             await self._wait_for_recovery(node)
@@ -324,12 +325,8 @@ class CrashRecoveryRun(ProcessTierRun):
             *("-f", "-qq", "-y", "-s", "0", "-o", str(trace)),
             *(argument for name in calls.files for argument in ("-P", str(root / name))),
             *("-P", str(root / RING_DIR / f"{newest + 1:08}.rec")),
-            *(
-                "-e",
-                f"trace={calls.name}",
-                "-e",
-                f"inject={calls.name}:{STRACE_ACTIONS[kind]}:when={when}",
-            ),
+            *("-e", f"trace={calls.name}"),
+            *("-e", f"inject={calls.name}:{STRACE_ACTIONS[kind]}:when={when}"),
         )
         arguments = [argument for argument in node.process.arguments if argument != "--standby"]
         async with node.lock:
@@ -380,7 +377,7 @@ class CrashRecoveryRun(ProcessTierRun):
     async def _run_wrapped(
         self, node: ManagedNode, wrapper: tuple[str, ...], seconds: float
     ) -> None:
-        """Run a node under a wrapper command, and kill it `seconds` after it first responds.
+        """Run a node under a command such as strace, and kill it `seconds` after it first responds.
 
         The node runs without a standby process.
         """

@@ -9,7 +9,6 @@ unauthenticated UDP datagrams.
 
 import itertools
 import socket
-import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, closing, suppress
@@ -58,7 +57,7 @@ FLOOD_MIB_MAX = 64
 RECOVERY_SECONDS = 6
 """Time after a flood within which the table must be back at its normal block rate."""
 _FIRST_FRAME = frame(FrameType.GET_BLOCKS, GetBlocks(bytes(32), 1, 1))
-"""Opens a follower's link. Until a frame arrives, a node treats it as a link from a newcomer."""
+"""The first frame on a follower's link. Until a frame arrives, a node takes it for a newcomer."""
 _SEED = "siege"
 TIP_POLL_SECONDS = 0.25
 """Interval at which the attacker reads the current chain tip, to keep its messages relevant."""
@@ -78,7 +77,7 @@ class FloodRun:
         self._batches = self._generate_frames()
 
     async def measure_message_flood(
-        self, seconds: float, kinds: Sequence[FrameType]
+        self, seconds: float, kinds: Sequence[FrameType] = FLOOD_TYPES
     ) -> tuple[float, float]:
         """Return the block rate with a silent attacker, and while it floods with `kinds`.
 
@@ -193,10 +192,8 @@ class FloodRun:
 
     async def _attack(self, keys: Keys, address: Address) -> None:
         """Flood one node until cancelled, and reconnect whenever the link closes."""
-        group, credentials = (
-            self._table.descriptor.group,
-            credentials_of(keys, self._table.chain_id),
-        )
+        group = self._table.descriptor.group
+        credentials = credentials_of(keys, self._table.chain_id)
         while True:
             try:
                 link = await dial(address, credentials, group, lambda _: True, Counters())
@@ -229,10 +226,8 @@ class FloodRun:
         rng, adversary, refresh_at = Random(_SEED), self._build_adversary(), 0.0
         while True:
             if trio.current_time() > refresh_at:
-                adversary, refresh_at = (
-                    self._build_adversary(),
-                    trio.current_time() + TIP_POLL_SECONDS,
-                )
+                adversary = self._build_adversary()
+                refresh_at = trio.current_time() + TIP_POLL_SECONDS
             yield [
                 expensive_frame(adversary, PeerId(0), rng.choice(self._kinds.value))
                 for _ in range(FRAMES_PER_WRITE)
@@ -284,23 +279,3 @@ def send_junk_datagrams(
             ahead = number / datagrams * seconds - (time.monotonic() - started)
             if ahead > 0.005:
                 time.sleep(ahead)
-
-
-def measure_message_flood(
-    seconds: float, kinds: Sequence[FrameType] = FLOOD_TYPES
-) -> tuple[float, float]:
-    """Run `FloodRun.measure_message_flood` in a temporary directory and return its result."""
-    with tempfile.TemporaryDirectory(prefix="netsim-") as root:
-        return trio.run(FloodRun(Path(root)).measure_message_flood, seconds, kinds)
-
-
-def measure_follower_flood(seconds: float, count: int) -> tuple[float, ...]:
-    """Run `FloodRun.measure_follower_flood` in a temporary directory and return its result."""
-    with tempfile.TemporaryDirectory(prefix="netsim-") as root:
-        return trio.run(FloodRun(Path(root)).measure_follower_flood, seconds, count)
-
-
-def measure_datagram_flood(seconds: float, datagrams: int) -> tuple[float, float, float]:
-    """Run `FloodRun.measure_datagram_flood` in a temporary directory and return its result."""
-    with tempfile.TemporaryDirectory(prefix="netsim-") as root:
-        return trio.run(FloodRun(Path(root)).measure_datagram_flood, seconds, datagrams)

@@ -1,8 +1,9 @@
 """Random game nights of one group, which check the rules for founding and admission (PROTOCOL 15).
 
-Four honest players click at random while links close, nodes crash and backups are restored. Mal
-has three keys. His first runs a node, and each can send any presence and approve anyone. Then the
-faults end, and the honest players must reach one table three times.
+Four honest players press buttons at random while links close, nodes crash and backups are restored.
+The attacker, Mal, has three keys. The first runs a node, and each can send any status message and
+approve anyone. Then the faults end, and the honest players must all meet at one table, three times
+in a row.
 """
 
 from collections import Counter
@@ -48,7 +49,7 @@ class GroupRun:
     """One run, which depends only on its seed. With an odd seed, the players have met before."""
 
     def __init__(self, seed: int) -> None:
-        """Create the nodes."""
+        """Create the honest and the hostile nodes, and seat them at their first tables."""
         self._random = Random(seed)
         # In half of the runs, Mal has the lowest key, and thus hosts Play again.
         cluster = GroupCluster(self._random, (*HOSTILE, *HONEST), sorts_keys=seed % 4 < 2)
@@ -60,10 +61,8 @@ class GroupRun:
         self._drafts: list[Descriptor] = []
         self._accepts: dict[bytes, None] = {}  # Every acceptance that an honest node has published.
         for node in cluster.nodes:
-            node.is_honest, node.own = (
-                node in self._honest,
-                replace(node.own, votes=int(not self._chance(0.15))),
-            )
+            node.is_honest = node in self._honest
+            node.own = replace(node.own, votes=int(not self._chance(0.15)))
         for node in self._some(self._honest, 0.3):
             node.remove(Entry.of(self._hostile[-1].own.member))
         for party in [self._running] if seed % 2 else [self._running[:2], self._running[2:]]:
@@ -143,11 +142,8 @@ class GroupRun:
 
     def _fail(self, node: GroupNode) -> None:
         cluster = self._cluster
-        cluster.counts[
-            kind := self._random.choice(
-                ("losses", "partitions", "crashes", "backups", "other results")
-            )
-        ] += 1
+        kind = self._random.choice(("losses", "partitions", "crashes", "backups", "other results"))
+        cluster.counts[kind] += 1
         match kind:
             case "losses":
                 cluster.close_links(node, self._some(cluster.nodes, 0.5))
@@ -165,7 +161,10 @@ class GroupRun:
     # The attacker.
 
     def _attack(self, victim: GroupNode, names: Sequence[str] = HONEST[:1]) -> None:
-        """Replace what a hostile key tells one node. It may use one of `names` as its own."""
+        """Choose a random forged status message that one of the attacker's nodes sends to `victim`.
+
+        That node may pose under one of `names`. Sometimes it stops lying instead.
+        """
         random, venue, click = self._random, victim.venue(), victim.lobby.click
         liar = random.choice((*self._hostile, *self._hostile[:1] * 4))
         if self._chance(0.2):
@@ -210,7 +209,7 @@ class GroupRun:
         self._cluster.step(victim)
 
     def _forge_draft(self, victim: GroupNode, sender: Computer) -> Descriptor:
-        """Return what the victim would sign, with a few random changes."""
+        """Return a descriptor like the table that `victim` last agreed to, with random changes."""
         click, nodes = victim.lobby.click, self._cluster.nodes
         assert click is not None, "a draft is for a click"
         terms = OTHER_TERMS if self._chance(0.1) else click.consent.terms
@@ -237,7 +236,10 @@ class GroupRun:
         )  # fmt: skip
 
     def _signed_tables(self) -> list[Table]:
-        """Return the recent drafts for which the attacker has every acceptance, and old tables."""
+        """Return the fully signed tables that the attacker can build from proposed descriptors.
+
+        A recent descriptor qualifies if every honest founder in it has signed it.
+        """
         nodes, tables = {node.identity: node for node in self._cluster.nodes}, []
         for draft in self._drafts[-6:]:
             founders = [nodes[member.identity] for member in draft.members]
@@ -251,7 +253,10 @@ class GroupRun:
     # Liveness.
 
     def _found_despite_attacks(self, host: bytes) -> None:
-        """Stall a lobby, and let the players make only the clicks that their screens offer."""
+        """Check that the honest players can start a table although the attacker stalls their lobby.
+
+        A player agrees again only when the lobby's screen asks for it, at most `ROUNDS_MAX` times.
+        """
         cluster = self._cluster
         for node in cluster.nodes:
             node.let_back()
@@ -281,7 +286,11 @@ class GroupRun:
         self._require_one_table(old, "stall: no screen offers a click that starts the game")
 
     def _play_again_with_one_click(self) -> None:
-        """Let each player press once, at any time, on a screen from when some links were down."""
+        """Check that one click by each honest player leads all of them to the same next table.
+
+        The players click Play again in random order. Each sees an outdated list of players, from a
+        time when some links were down.
+        """
         cluster, old = self._cluster, self._honest[0].table
         cluster.partition(self._hostile)
         for node in self._honest:

@@ -1,9 +1,10 @@
 """Strategies that stop a game in order to keep wins and undo losses (PROTOCOL 16).
 
-The attacker is a validator at a table of two or three, which cannot go on without it. In each
-trial it bets and applies its strategy. The nodes then build, verify and merge their results as if
-the table never resumed from there. The attacker passes its own result on only if that helps it.
-Afterwards the same table resumes for the next trial, which saves dealing new secrets.
+The attacker is a validator at a table of two or three, which cannot go on without it. In each trial
+it bets and applies its strategy. The nodes then build, verify and merge their results as if the
+table never resumed from there. The attacker shares its own result only if that is to its advantage.
+The next trial reuses the same table, because a new one would first have to deal secrets for its
+dice.
 
 At the end of a run the attacker really disappears. The others must found the next table with their
 closing stacks, and roll there.
@@ -42,7 +43,7 @@ _VOTING_FRAMES = frozenset({FrameType.VOTE, FrameType.CERTIFICATE})
 
 
 class StoppingRun:
-    """One table at which host `ATTACKER` tries a stopping strategy again and again."""
+    """One table at which host `ATTACKER` keeps trying to undo losses by stopping the game."""
 
     def __init__(self, seed: int) -> None:
         """Seat the attacker and a victim, at a table of two or three depending on the seed."""
@@ -73,14 +74,20 @@ class StoppingRun:
     # Strategies. Each plays one roll, and returns its gain.
 
     def freeze(self) -> Fraction:
-        """Stop voting while contract bets are up, in the hope of a refund."""
+        """Return the attacker's gain from halting the table while it has contract bets.
+
+        The attacker hopes that those bets are refunded.
+        """
         fair_net = self._bet(craps_reference.COME)
         net = self._best_net(self._honest_results(), self._result_of(ATTACKER))
         self._roll()
         return net - fair_net
 
     def withhold_share(self) -> Fraction:
-        """Compute the dice from the others' shares, and keep the own share back after a loss."""
+        """Return the attacker's gain from withholding its share of a roll that it would lose.
+
+        The attacker learns the dice first, from the other validators' shares and its own.
+        """
         cluster, attacker = self._cluster, self._cluster.replicas[ATTACKER]
         fair_net = self._bet(craps_reference.FIELD)
         rolls = len(cluster.rolls)
@@ -118,7 +125,10 @@ class StoppingRun:
     # Playing.
 
     def _bet(self, kind: int) -> Fraction:
-        """Place the bets for one roll, and return what the attacker's net is then worth."""
+        """Place the bets for one roll, and return the attacker's expected net result in chips.
+
+        That is its stack plus the fair value of its bets, minus its buy-in.
+        """
         cluster = self._cluster
         session = cluster.replicas[ATTACKER].final.game.sessions[0]
         assert session is not None, "the players keep their seats"
@@ -180,7 +190,10 @@ class StoppingRun:
         return _checked(evidence.merge_result(proved, None, cluster.identity_of(host), disk.load))
 
     def _check_early_dice(self, own: Result) -> None:
-        """Check that the attacker's result settles its pending roll with the dice that it shows."""
+        """Check that the dice that the attacker's node shows before settlement are the real ones.
+
+        They must equal the dice that follow from the shares in `own`, that node's game result.
+        """
         cluster = self._cluster
         proved = evidence.read_evidence(own.evidence, cluster.verify, is_trusted=True)
         settled = [roll.dice for roll in evidence.settle_offline(proved)[1]]
@@ -194,7 +207,7 @@ class StoppingRun:
         return [self._result_of(host) for host in self._honest]
 
     def _merge(self, results: Sequence[Result]) -> Result:
-        """Let the victim verify and merge results, and check that their order does not matter."""
+        """Verify and merge results as the victim node does; check that order does not matter."""
         cluster = self._cluster
         identity, disk = cluster.identity_of(VICTIM), cluster.network.hosts[VICTIM].disk
         proved = [evidence.verify_result(result, cluster.verify) for result in results]
@@ -212,7 +225,10 @@ class StoppingRun:
         return merged[0]
 
     def _counted(self, results: Sequence[Result]) -> list[Summary]:
-        """Return the summaries that count, after adding `results` twice and in a random order."""
+        """Merge `results` as a node would, and return the summaries that enter the standings.
+
+        Each result is added twice and the order is random, because neither may affect the outcome.
+        """
         tables: dict[bytes, list[HeldResult]] = {}
         for result in self._rng.sample([*results, *results], 2 * len(results)):
             held = HeldResult(summary_id(result.summary), result, Source.OWN, Decision.NONE, b"")
@@ -223,7 +239,10 @@ class StoppingRun:
         ]
 
     def _best_net(self, honest: Sequence[Result], own: Result) -> int:
-        """Return the attacker's net, if it passes its result on only when that is better for it."""
+        """Return the attacker's net chips once the nodes' records of the game have been merged.
+
+        The attacker submits its `own` record along with the `honest` ones only if it gains by that.
+        """
         return max(
             self._net_in([self._merge(results).summary]) for results in (honest, [*honest, own])
         )
@@ -248,7 +267,10 @@ class StoppingRun:
         )
 
     def _continue_without_attacker(self) -> None:
-        """Check that the honest hosts roll at a next table, and that founding it changes no net."""
+        """Crash the attacker, and check that the honest hosts can play on at a new table.
+
+        They must start with their closing stacks and a net result of zero, and complete one roll.
+        """
         self._cluster.network.crash(ATTACKER)
         old = self._merge(self._honest_results()).summary
         descriptor = self._next_descriptor(old, self._honest)

@@ -1,12 +1,13 @@
 """The core tier: replicas without I/O, driven by a discrete-event simulation.
 
 `CoreTierRun` builds one table and decides when its run is over. It delegates the workload to
-`core_players`, fault injection to `core_faults`, per-effect checks to `core_observer`, the
-checks of progress to `core_liveness`, and reporting to `core_results`.
+`core_players`, fault injection to `core_faults`, per-effect checks to `core_observer`, and the
+checks of progress to `core_liveness`.
 """
 
 import random
 from collections.abc import Callable, Sequence
+from dataclasses import asdict
 from functools import partial
 
 from consensus.crypto.signing import PublicKey
@@ -18,24 +19,23 @@ from netsim.byzantine.scripted import CheatDriver
 from netsim.byzantine.strategies import adversary_factory
 from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.custom import TICK_MS, InvariantMonitor, TableView
+from netsim.checkers.house_edge import table_sums
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.event_loop import Network
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk, SimulatedNode
-from netsim.model.network_model import FullMesh, NetworkModel, Rates
-from netsim.model.topology import Cities, Room
+from netsim.model.topology import Room
 from netsim.model.trace import Trace
 from netsim.scenario import schema as s
 from netsim.tiers.core_faults import FaultInjector
 from netsim.tiers.core_liveness import LivenessMonitor
 from netsim.tiers.core_observer import EffectObserver
 from netsim.tiers.core_players import PlayerDriver
-from netsim.tiers.core_results import ResultReporter
 from netsim.tiers.evidence_monitor import EvidenceMonitor
 from netsim.tiers.faults import FaultLog, Injection
-from netsim.tiers.network_faults import links_of
-from netsim.tiers.outcome import TableResult, Violation, rule_of
+from netsim.tiers.network_faults import build_network_model
+from netsim.tiers.outcome import TableResult, Violation, note_violation, rule_of
 from netsim.tiers.registry import Registry
 from node.game.params import GameParams
 from node.recording.recorder import EntryValues
@@ -79,7 +79,7 @@ class CoreTierRun:
             trace_limit: Limit on retained messages; 0 retains no events.
             record: Called with the host and the entry for each entry of a replica's recording.
         """
-        self.scenario = scenario
+        self.scenario, self._table = scenario, table
         self.trace = Trace(trace_limit)
         self.violation: Violation | None = None
         self.is_done = False
@@ -130,8 +130,6 @@ class CoreTierRun:
         self._liveness = LivenessMonitor(
             scenario, cluster, self._injector, cheats, faulty=self.faulty, heal=self._heal
         )
-        strategy_names = sorted({str(entry.strategy) for entry in entries})
-        self._reporter = ResultReporter(table, cluster, self._ledger, strategy_names)
         cluster.on_replayed = self._observer.post_block
         cluster.on_record = record
         self._schedule_scenario()
@@ -153,9 +151,25 @@ class CoreTierRun:
 
     def result(self) -> TableResult:
         """Return the table's result at the current virtual time."""
-        self.trace.counters.update(self._registry.counts())
-        return self._reporter.build_result(
-            self.violation, tuple(self._log.records()), done=self.is_done
+        ledger, network = self._ledger, self.network
+        totals = {
+            "guests": sum(ledger.seqs[slot] > 0 for slot in ledger.guests),
+            "crashes": network.counts.crashes,
+            "mtu_drops": network.model.counters.mtu_drops,
+        }
+        strategies = sorted({*self._strategies.values()})
+        return TableResult(
+            table=self._table,
+            digest=self.trace.digest,
+            events=self.trace.events,
+            now_ms=network.now_ms,
+            counters=self.trace.counters | self._registry.counts() | asdict(ledger.tally) | totals,
+            violation=self.violation,
+            done=self.is_done,
+            dice=table_sums(strategies, ledger.outcome_counts, ledger.bet_sums),
+            traces=self.trace.retained_events(),
+            traffic=self.trace.traffic,
+            faults=tuple(self._log.records()),
         )
 
     # Setup.
@@ -201,15 +215,16 @@ class CoreTierRun:
         boot: Callable[[int, Disk], SimulatedNode],
         observe: Callable[[int, object], None],
     ) -> Network:
-        scenario, link = self.scenario, self.scenario.link
-        model = NetworkModel(
-            hosts,
-            self._make_rng("network"),
-            links=links_of(link, link, stream=link.stream),
-            topology=self._build_topology(hosts),
-            rates=Rates(link.up, link.down, link.queue),
-        )
-
+        scenario = self.scenario
+        if (topology := scenario.topology).kind == "room":
+            self._room = Room(
+                hosts,
+                self._make_rng("room"),
+                area_m=topology.area_m,
+                range_m=topology.range_m,
+                speed_mps=topology.speed_mps,
+            )
+        model = build_network_model(scenario, self._make_rng("network"), hosts, self._room)
         has_invariants, needs_effects = bool(self._registry.invariants), self._log.needs_effects
 
         def observe_all(host: int, effect: object) -> None:
@@ -237,23 +252,6 @@ class CoreTierRun:
             network.at(POLL_MS, self._link_hosts_in_range)
         return network
 
-    def _build_topology(self, hosts: int) -> FullMesh | Cities | Room:
-        topology = self.scenario.topology
-        match topology.kind:
-            case "lan":
-                return FullMesh()
-            case "cities":
-                return Cities(hosts, topology.cities)
-            case "room":
-                self._room = Room(
-                    hosts,
-                    self._make_rng("room"),
-                    area_m=topology.area_m,
-                    range_m=topology.range_m,
-                    speed_mps=topology.speed_mps,
-                )
-                return self._room
-
     def _schedule_scenario(self) -> None:
         for operation in self.scenario.operation:
             self.schedule_operation(operation)
@@ -275,8 +273,8 @@ class CoreTierRun:
         self.network.at(self.network.now_ms + TICK_MS, self._tick)
 
     def _nonfaulty_replicas(self) -> dict[int, Replica]:
-        hosts = (host for host in self._running_honest_hosts() if host not in self.faulty)
-        return {host: self.cluster.replicas[host] for host in hosts}
+        running = self.cluster.running_honest()
+        return {host: replica for host, replica in running.items() if host not in self.faulty}
 
     def _take_work_us(self, host: int) -> int:
         """Return the CPU time that a host has used since the last call; 0 for a faulty host."""
@@ -300,7 +298,11 @@ class CoreTierRun:
     # Healing and liveness.
 
     def _heal(self, first_down: Sequence[int] = ()) -> None:
-        """End all faults. The hosts that stay down are the first of `first_down`, if given."""
+        """End all faults, and crash as many honest hosts as `liveness.down` specifies.
+
+        Those hosts are taken from the start of `first_down` if it is given, and otherwise at
+        random.
+        """
         scenario, network = self.scenario, self.network
         self._healed_ms = network.now_ms
         self._rolls_at_heal = len(self.cluster.rolls)
@@ -345,11 +347,22 @@ class CoreTierRun:
                 problem = f"only {rolls} of {scenario.liveness.rolls} rolls"
             else:
                 problem = f"no action of the players {waiting} has become final"
-            status = f"{self._reporter.describe_nodes()}{self._faults_at_heal}"
+            status = "; ".join(map(self._describe_host, self.cluster.honest)) + self._faults_at_heal
             raise InvariantViolationError(f"L {problem} {deadline_ms} ms after the start: {status}")
 
-    def _running_honest_hosts(self) -> list[int]:
-        return [slot for slot in self.cluster.honest if self.network.is_up(slot)]
+    def _describe_host(self, slot: int) -> str:
+        if not self.network.is_up(slot):
+            return f"{slot}: down"
+        replica = self.cluster.replicas[slot]
+        final, engine = replica.final, replica.engine
+        notarized = engine.tip.height - final.height
+        return (
+            f"{slot}: height {final.height} epoch {final.membership.epoch} view {engine.view}"
+            f"{' active' if engine.is_active else ''}"
+            f"{f' {len(replica.pending)} pending' if replica.pending else ''}"
+            f"{f' {notarized} not final' if notarized else ''}"
+            f"{f' rolls {sorted(final.closed)} unsettled' if final.closed else ''}"
+        )
 
     def _has_ended(self) -> bool:
         return any(
@@ -358,11 +371,8 @@ class CoreTierRun:
 
     def _is_idle(self) -> bool:
         """Return True if all running honest replicas have the same state and no pending work."""
-        replicas = [
-            self.cluster.replicas[slot]
-            for slot in self._running_honest_hosts()
-            if slot not in self._injector.stay_down
-        ]
+        running = self.cluster.running_honest()
+        replicas = [running[slot] for slot in running if slot not in self._injector.stay_down]
         have_same_state = all(replica.final.root == replicas[0].final.root for replica in replicas)
         return have_same_state and not any(
             replica.engine.is_active
@@ -372,17 +382,14 @@ class CoreTierRun:
         )
 
     def _check_final_state(self) -> None:
-        running = self._running_honest_hosts()
-        for slot in running:
-            self.cluster.invariants.check_evidence(
-                slot, self.cluster.replicas[slot].engine.evidence
-            )
+        running = self.cluster.running_honest()
+        for slot, replica in running.items():
+            self.cluster.invariants.check_evidence(slot, replica.engine.evidence)
         if len(self.faulty) <= self.scenario.f:
             reference = next(slot for slot in running if slot not in self._injector.stay_down)
             since = self._height_at_heal if self._faults else 0
-            for name, count in self._evidence.check_convictions(
-                reference, running, since=since
-            ).items():
+            counts = self._evidence.check_convictions(reference, list(running), since=since)
+            for name, count in counts.items():
                 self.trace.count(name, count)
         self.trace.count("endings", self._has_ended())
         self._monitor.end()
@@ -401,7 +408,7 @@ class CoreTierRun:
             ):
                 self._end_after_consensus_failure(str(error))
                 return
-            self.violation = self._reporter.record_violation(error)
+            self.violation = note_violation(error, self._table, self.trace, self.network.now_ms)
             self.is_done = True
 
     @property

@@ -29,7 +29,10 @@ REBOOT_MS = 500
 _OUTAGES = (
     s.Crash, s.Partition, s.HonestRestore, s.NewMember, s.Departure, s.Removal, s.GameEnd,
 )  # fmt: skip
-"""The faults that leave every running host and every working link as fast as before."""
+"""The faults that do not count for `is_degraded`.
+
+They stop hosts, cut links or change the members, but slow down nothing that still works.
+"""
 
 
 class FaultInjector:
@@ -59,7 +62,7 @@ class FaultInjector:
             players: Gains a player when a member joins, and loses one when a member leaves.
             cheats: Carries out the faults that the `scripted` cheaters commit.
             make_rng: Returns the seeded random generator for a label.
-            log: Aims the faults, and records those that happen.
+            log: Chooses the nodes that each fault hits, and records the faults that happen.
         """
         self._scenario = scenario
         self._cluster = cluster
@@ -88,8 +91,8 @@ class FaultInjector:
     def is_degraded(self) -> bool:
         """True while a fault may slow down or disturb the running hosts and the working links.
 
-        Nothing tells a node that such a fault has ended, so its retries may stay backed off for as
-        long again. That time counts too.
+        A fault counts for twice its duration. A node cannot tell that it has ended, so the node's
+        retries may stay backed off for that long.
         """
         return bool(self.distant) or self._network.now_ms < self._degraded_until_ms
 
@@ -112,7 +115,7 @@ class FaultInjector:
         self._network.first_at(at_ms, partial(self._fire, at_ms, start))
 
     def at(self, when_ms: int, callback: Callable[[], None]) -> None:
-        """Add a callback to the schedule, which `hold` postpones and `cancel` drops."""
+        """Schedule `callback` for `when_ms`. Calling `hold` delays it, and `cancel` drops it."""
         self._network.at(when_ms, partial(self._fire, when_ms - self._held_ms, callback))
 
     def hold(self, duration_ms: int) -> None:
@@ -144,9 +147,7 @@ class FaultInjector:
         network = self._network
         self.stay_down = stay_down
         for a, b in network.model.heal():
-            if (a, b) not in network.model.blocked:
-                network.link_up(a, b)
-                network.link_up(b, a)
+            network.reconnect(a, b)
         network.version_skews.clear()
         self._due_crashes.clear()
         self._cheats.heal(is_silent=self._scenario.liveness.cheaters == "silent")
@@ -286,7 +287,7 @@ class FaultInjector:
                 stop_waiting()
 
     def _begin_outage(self, node: int) -> None:
-        """Keep a host that has just lost power down for the whole duration of its crash."""
+        """Schedule the restart of a host that has just crashed, one fault duration from now."""
         if (injection := self._due_crashes.pop(node, None)) is not None:
             self._log.start(injection, node, ends_at=("boot",))
             end_ms = self._network.now_ms + injection.fault.duration.mean_us // US_PER_MS
@@ -389,7 +390,10 @@ class FaultInjector:
     # Membership changes.
 
     def _complete_join(self, index: int, on_joined: Callable[[], None]) -> None:
-        """Have a new member admitted, boot its node, then make it a validator and a player."""
+        """Take the next step in adding a newcomer: admit it, boot it, then let it vote and play.
+
+        This reschedules itself until the last step, and then calls `on_joined`.
+        """
         cluster, network = self._cluster, self._network
         kid = key_id(cluster.identity_of(index))
         if len(cluster.replicas) == index:

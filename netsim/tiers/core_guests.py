@@ -30,9 +30,10 @@ class Guest:
         self._seq = self._sent_at_boot = 0
 
     def take_turn(self, behavior: Behavior | None) -> None:
-        """Ask for admission, sign the behavior's next operations, or repeat a lost action.
+        """Take a simulated guest's next step: ask to join, sign an action, or resend a lost one.
 
-        The host must be running. Without a behavior, the guest only completes its last action.
+        The node that serves the guest must be running. `behavior` chooses the operations. If it is
+        None, the guest only completes its last action.
         """
         cluster, network = self._cluster, self._cluster.network
         replica, boots = cluster.replicas[self.host], network.hosts[self.host].boots

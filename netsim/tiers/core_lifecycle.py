@@ -34,7 +34,7 @@ class LifecycleDriver:
         )
 
     def inject(self, injection: Injection) -> None:
-        """Start a fault. It has happened once the table has carried it out."""
+        """Start a fault. It is logged as having happened only once it has taken effect."""
         fault, now_ms = injection.fault, self._network.now_ms
         record = partial(self._log.record, injection, start_ms=now_ms)
         if isinstance(fault, s.GameEnd):
@@ -54,9 +54,8 @@ class LifecycleDriver:
             self._network.at(self._network.now_ms + RETRY_MS, partial(self._repeat, attempt))
 
     def _running(self) -> dict[int, Membership]:
-        cluster = self._cluster
-        running = filter(self._network.is_up, cluster.honest)
-        return {host: cluster.replicas[host].final.membership for host in running}
+        running = self._cluster.running_honest()
+        return {host: replica.final.membership for host, replica in running.items()}
 
     def _approve(self, motion: Motion, on_passed: Callable[[], None]) -> bool:
         """Let one more validator approve a motion. Return True if nothing is left to decide."""
@@ -77,7 +76,11 @@ class LifecycleDriver:
         return False
 
     def _leave(self, injection: Injection, node: int, away_ms: int | None) -> bool:
-        """Give up the seats and the vote. Return True once the table no longer needs the node."""
+        """Take the next step of a member's departure: leave its seat, then give up its vote.
+
+        Return True once the departure is complete. If `away_ms` is set, the node then stops for
+        that long.
+        """
         network, running = self._network, self._running()
         if node not in running:
             return False
@@ -106,7 +109,11 @@ class LifecycleDriver:
         return True
 
     def _return(self, node: int, height: int) -> None:
-        """Restart a member's node, and check that the table has blocks after `height`."""
+        """Restart the node of a member who has left, and let the member ask for its vote again.
+
+        `height` is the finalized height when the member left, or -1. At a healthy table that is
+        still playing, it is a liveness violation if no block has become final since then.
+        """
         has_ended = any(replica.final.membership.has_ended for replica in self._cluster.replicas)
         is_expected = self._is_healthy and self._players.is_playing and not has_ended
         if is_expected and self._cluster.invariants.height == height:

@@ -1,4 +1,7 @@
-"""Watch the progress of a core-tier table: run the liveness checkers, and hold harmful faults."""
+"""Watch the progress of a table in the core tier, which simulates replicas without I/O.
+
+This runs the liveness checkers, and prolongs the injected faults that harm the table's progress.
+"""
 
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
@@ -28,11 +31,14 @@ LAN_LATENCY_US_MAX = 20 * US_PER_MS
 HOLD_VIEWS_MAX = 120
 """Limit on the views of one hold, which bounds the cost of a run."""
 NO_QUORUM_MS = 30_000
-"""A healed table that lacks votes or shares for this long, by nobody's fault, needs Continue."""
+"""Time after which a healed table that lacks the votes or shares to go on has lost its quorum.
+
+This applies only if the protocol allows the loss. The players must then continue at a new table.
+"""
 
 
 class LivenessMonitor:
-    """Feeds the liveness checkers of one table, and adapts its faults to what it sees."""
+    """Samples one table for the liveness checkers, and prolongs the faults that do it harm."""
 
     def __init__(
         self,
@@ -52,8 +58,8 @@ class LivenessMonitor:
             injector: The table's faults.
             cheats: The table's `scripted` cheaters.
             faulty: Hosts that are Byzantine or have a faulty disk.
-            heal: Heals the table when a hold has reached its limit. It is called with the leaders
-                of the next views, whose absence delays the table most.
+            heal: Ends the faults once the monitor has prolonged them for as long as it may. It is
+                called with the leaders of the next views, whose absence delays the table most.
         """
         self._scenario, self._cluster, self._network = scenario, cluster, cluster.network
         self._injector, self._cheats, self._faulty, self._heal = injector, cheats, faulty, heal
@@ -73,7 +79,7 @@ class LivenessMonitor:
         self._network.at(SAMPLE_MS, self._sample)
 
     def on_block(self, host: int, height: int) -> None:
-        """Check the state of a host that has executed a block, if no other host had reached it."""
+        """Pass the members after a block to `VoteChecker`, if `host` is the first to execute it."""
         final = self._cluster.replicas[host].final
         if final.height == height > self._height and host not in self._faulty:
             self._height = height
@@ -90,35 +96,36 @@ class LivenessMonitor:
         """Return the honest players that have an action pending, and none final since healing."""
         return [
             host
-            for host, replica in self._running_replicas().items()
+            for host, replica in self._cluster.running_honest().items()
             if replica.pending
             and final_actions(replica) <= (self._actions_at_heal or {}).get(host, 0)
         ]
 
     @property
     def has_lost_quorum(self) -> bool:
-        """True if the healed table has stalled in a way that the protocol allows.
+        """True if the table is stalled after all faults have ended, and the protocol allows it.
 
-        That is so if restores have cost it votes or shares that it needs and cannot get back, or if
-        the validator set has shrunk and no longer tolerates the faulty hosts.
+        The protocol allows it if restores from backups have lost votes or dice shares that the
+        table needs and cannot get back, or if the validator set has shrunk and no longer tolerates
+        the faulty hosts.
         """
         return self._network.now_ms - self._progress_ms >= NO_QUORUM_MS
 
     def check_stall_is_reported(self) -> None:
-        """Check that every honest member's node offers Continue, once the quorum is lost."""
-        for host, replica in self._running_replicas().items():
+        """Check that every honest member's node reports a stall. Call this if `has_lost_quorum`."""
+        for host, replica in self._cluster.running_honest().items():
             is_member = replica.player is not None and not replica.final.membership.is_discharged(
                 host
             )
             if is_member and host not in self._faulty:
                 check_stall_is_reported(host, replica.status(partial(_is_linked, replica)))
 
-    def _running_replicas(self) -> dict[int, Replica]:
-        hosts = filter(self._network.is_up, self._cluster.honest)
-        return {host: self._cluster.replicas[host] for host in hosts}
-
     def _sample(self) -> None:
-        now_ms, replicas, links = self._network.now_ms, self._running_replicas(), self._links()
+        now_ms, replicas, links = (
+            self._network.now_ms,
+            self._cluster.running_honest(),
+            self._links(),
+        )
         self._network.at(now_ms + SAMPLE_MS, self._sample)
         restored = self._injector.restored
         for host, replica in replicas.items():
@@ -155,7 +162,7 @@ class LivenessMonitor:
         network = self._network
         hosts = [
             host
-            for host in self._running_replicas()
+            for host in self._cluster.running_honest()
             if network.hosts[host].frozen_until_ms < network.now_ms + SAMPLE_MS
         ]
         if not network.model.blocked:
@@ -165,7 +172,9 @@ class LivenessMonitor:
     def _check_quorum(self, validators: Sequence[int]) -> None:
         """Suspend all cheating while the honest nodes lack the votes or shares to play alone.
 
-        If the table lacks them even with the cheaters' help, the time of its stall keeps running.
+        This also restarts the timer after which `has_lost_quorum` excuses a stall. The timer keeps
+        running only if votes or shares are missing even with the cheaters' help, and for a reason
+        that the protocol allows, such as a restore from a backup.
         """
         quorum, stay_down = quorum_of(len(validators)), self._injector.stay_down
         honest = [host for host in self._cluster.honest if host not in stay_down]
@@ -179,7 +188,11 @@ class LivenessMonitor:
             self._progress_ms = self._network.now_ms
 
     def _hold_harmful_faults(self, newest: Replica, links: Links, voters: Sequence[int]) -> None:
-        """Pause the schedule while a connected validator's turns pass without a final block."""
+        """Prolong the current faults while a connected validator gets none of its blocks finalized.
+
+        This pauses the scenario's schedule of faults. Once a pause has lasted for `liveness.hold`
+        or for `HOLD_VIEWS_MAX` views, the rest of the schedule is dropped and all faults are ended.
+        """
         invariants, now_ms = self._cluster.invariants, self._network.now_ms
         membership, view = newest.final.membership, newest.engine.view
         n = len(membership.validator_slots)

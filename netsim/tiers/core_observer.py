@@ -115,7 +115,6 @@ class EffectObserver:
     def post_block(self, result: BlockResult, header: Header, body: Body) -> None:
         """Apply the next finalized block to the checker's own ledger, and trace it."""
         now_ms = self._network.now_ms
-        parts = (body.parent_cert, body.skips, body.system, body.actions)
         if header.parent_view == 0 and header.epoch:
             self._ledger.new_epoch()
             self._trace.count("epochs")
@@ -124,7 +123,7 @@ class EffectObserver:
             header.epoch, validators, closes_betting=bool(result.closed)
         )
         block_hash = self._cluster.invariants.hash_at(header.height)
-        self._ledger.apply_block(block_hash, header.time_ms, parts, result)
+        self._ledger.apply_block(block_hash, header.time_ms, body, result)
         stored_ms = self._stored_ms_by_hash.pop(block_hash, now_ms)
         self._stored_ms_by_block_time[result.time_ms] = stored_ms
         if any(item[1] == 3 for item in body.system):
@@ -143,10 +142,8 @@ class EffectObserver:
             raise InvariantViolationError(
                 f"bounded: {in_flight} frames are in flight; the limit is {IN_FLIGHT_FRAMES_MAX}"
             )
-        for slot in self._cluster.honest:
-            if network.is_up(slot) and (
-                excess := exceeded_bounds(self._cluster.replicas[slot], len(network.hosts))
-            ):
+        for slot, replica in self._cluster.running_honest().items():
+            if excess := exceeded_bounds(replica, len(network.hosts)):
                 raise InvariantViolationError(f"bounded: at host {slot} {excess}")
         self.schedule_bounds_check()
 
@@ -197,11 +194,11 @@ class EffectObserver:
             self._trace.count("equivocations")
 
     def _check_betting_window(self, state: ChainState, result: BlockResult, epoch: int) -> None:
-        """Check by the simulator's clock that betting did not close early.
+        """Check by the simulator's clock that betting was open for at least half the minimum time.
 
-        A close before the minimum time by the block timestamps is skipped here, because the rules
-        allow it when all players are ready. So is a window that a whole quorum did not have to
-        measure, because each of its validators is faulty or has restarted since (PROTOCOL 12.5).
+        Two cases are skipped. If the block timestamps also show an early close, all players may
+        have been ready, which the rules allow. And if a quorum of validators is faulty or has
+        restarted since betting opened, no honest validator had to measure the time (PROTOCOL 12.5).
         """
         now_ms, minimum_ms = self._network.now_ms, self._cluster.params.betting_min_ms
         for slot in result.closed if state.height == result.height else ():

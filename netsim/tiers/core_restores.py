@@ -1,7 +1,7 @@
-"""Find the votes and dice shares that restores have made unrecoverable (PROTOCOL 9.2).
+"""Find the votes and dice shares that nodes lost by restoring a backup (PROTOCOL 9.2).
 
-The liveness rules excuse these losses, and no other effect of a restore. A host's number is its
-member slot.
+The liveness checks excuse a stall that these losses cause, but no other effect of a restore. A
+host's number is its member slot.
 """
 
 from collections.abc import Collection
@@ -14,12 +14,19 @@ from node.replica.replica import Replica
 
 
 class RestoreLosses:
-    """The votes and shares that a group of hosts cannot get back without the other hosts."""
+    """Works out which votes and dice shares are lost when hosts are restored from backups.
+
+    It considers one connected group of hosts, which cannot get help from the others.
+    """
 
     def __init__(
         self, cluster: CrapsCluster, restored: Collection[int], group: Collection[int]
     ) -> None:
-        """Take the newest final state in `group`, whose hosts are linked and follow the rules."""
+        """Assess the losses of the hosts in `group`, as of the newest final state among them.
+
+        Those hosts must be linked to each other and follow the protocol. `restored` lists the hosts
+        that have been restored from a backup.
+        """
         self._cluster, self._restored = cluster, restored
         replicas = [cluster.replicas[host] for host in group if host < len(cluster.replicas)]
         self._final = max((replica.final for replica in replicas), key=lambda final: final.height)
@@ -32,9 +39,10 @@ class RestoreLosses:
         return [host for host in self._present if not self.bars(host)]
 
     def bars(self, host: int) -> bool:
-        """Return True if a restored validator in the group cannot vote until others come to help.
+        """Return True if `host` is a validator that was restored from a backup and cannot vote.
 
-        It has lost its key, or too few others can show that a vote in its view is safe.
+        Either it has lost its key, or too few of the assessed hosts can confirm that it is safe for
+        `host` to vote in its current view.
         """
         if host not in self._restored or host not in self._present or self._is_behind(host):
             return False
@@ -52,7 +60,10 @@ class RestoreLosses:
         return witnesses < (2 * f + 1 if f else max(n - 1, 1))
 
     def _is_witness(self, host: int, view: int, f: int) -> bool:
-        """Return True if a host's report lets a restored validator vote to nullify `view`."""
+        """Return True if a host's status lets a validator restored from backup nullify `view`.
+
+        The status must help to rule out that the validator voted to finalize `view` and forgot it.
+        """
         engine = self._cluster.replicas[host].engine
         if self._is_behind(host):
             return True
@@ -92,11 +103,17 @@ class RestoreLosses:
         return self._is_behind(host) or self._cluster.replicas[host].is_validator
 
     def _is_behind(self, host: int) -> bool:
-        """Return True if a host has yet to reach the epoch, so that nothing is lost so far."""
+        """Return True if a host is still in an earlier epoch than the newest final state.
+
+        Such a host cannot have lost any vote or share of the current epoch.
+        """
         return self._cluster.replicas[host].final.membership.epoch < self._final.membership.epoch
 
 
 def abstains(replica: Replica) -> bool:
-    """Return True if a node's signing floor is unknown, or bars it from its current view."""
+    """Return True if a node must not vote in its current view, because it may have lost votes.
+
+    That is so if its signing floor, the last view closed to it, is unknown or not yet passed.
+    """
     floor = replica.engine.sign_guard.floor
     return floor is None or floor >= replica.engine.view

@@ -103,7 +103,11 @@ class EvidenceMonitor:
                 pass
 
     def _require_conviction(self, host: int, epoch: int, offence: ProvableOffence) -> None:
-        """Require a conviction for an offence, unless the host crashes within a millisecond."""
+        """Require that an offence that `host` can prove leads to the offender's conviction.
+
+        The requirement is dropped if `host` crashes within a millisecond, because it may not have
+        stored the evidence yet.
+        """
         network = self._cluster.network
         boot, node = network.hosts[host].boots, network.hosts[host]
 

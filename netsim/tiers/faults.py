@@ -1,8 +1,9 @@
-"""Aim the faults of one table, and record which of them really happen. All tiers share this.
+"""Choose the nodes that each fault hits, and record which faults really happen at a table.
 
-A tier gets one `Injection` for each fault of the resolved scenario. Where it carries the fault out,
-it starts a `Span`. A fault without a span did not happen, and neither did one that needs an
-opportunity, such as a full disk, if its span has no evidence of an effect.
+All simulation tiers use this module. A tier gets one `Injection` for each fault of the scenario,
+and starts a `Span` on each node where it applies the fault. A fault without a span did not happen.
+Some faults need an opportunity: a full disk matters only if the node writes. Such a fault counts
+only if its span shows an effect.
 """
 
 from collections import Counter
@@ -48,7 +49,7 @@ class Span:
 
 
 class FaultLog:
-    """The faults of one table: the events that they wait for, their targets, and their spans."""
+    """Tracks one table's injected faults: their triggers, their nodes, and when they applied."""
 
     def __init__(
         self,
@@ -58,7 +59,10 @@ class FaultLog:
         now_ms: Callable[[], int],
         replicas: Callable[[], Mapping[int, Replica]] = dict,
     ) -> None:
-        """Follow `trace`. `replicas` returns those of the running nodes that are not faulty."""
+        """Create the log of table number `table`, and subscribe to the notes of `trace`.
+
+        `replicas` returns the replicas of the running nodes that are not faulty, by node.
+        """
         self.injections = [
             Injection(index, fault)
             for index, fault in enumerate(scenario.fault)
@@ -80,12 +84,15 @@ class FaultLog:
     # Aiming.
 
     def wait_for_event(self, fault: s.AnyFault, callback: Callable[[], None]) -> None:
-        """Call `callback` at the fault's `nth` event from now, in the midst of a node's effects."""
+        """Call `callback` when the event `fault.on` has happened `fault.nth` more times.
+
+        The call may come between two effects of a node.
+        """
         number = self._events[fault.on] + fault.nth
         self._waiting.setdefault((fault.on, number), []).append(callback)
 
     def on_event(self, name: str, count: int = 1) -> None:
-        """Count an event, and call those who waited for it."""
+        """Count `count` occurrences of an event, and run the callbacks that are now due."""
         before = self._events[name]
         self._events[name] += count
         for key in [key for key in self._waiting if key[0] == name and key[1] <= before + count]:
@@ -93,7 +100,10 @@ class FaultLog:
                 callback()
 
     def observe(self, effect: object) -> None:
-        """Find the `EVENTS` in an effect of a node that is not faulty. Each counts only once."""
+        """Count the `EVENTS` that an effect of a node shows. The node must not be faulty.
+
+        An event counts once, even if several nodes report it.
+        """
         match effect:
             case BlockExecuted(height, result) if self._is_new("height", height):
                 self.on_event("betting_closes", len(result.closed))
@@ -102,11 +112,9 @@ class FaultLog:
                 self.on_event("epochs")
             case Persist(records):
                 for record in records:
-                    match record:
-                        case CertificateLogged(kind=VoteKind.NULLIFY, epoch=epoch, view=view):
-                            self.on_event("view_changes", self._is_new("view", epoch, view))
-                        case _:
-                            pass
+                    if isinstance(record, CertificateLogged) and record.kind == VoteKind.NULLIFY:
+                        is_new = self._is_new("view", record.epoch, record.view)
+                        self.on_event("view_changes", is_new)
             case _:
                 pass
 
@@ -116,9 +124,11 @@ class FaultLog:
         return position > newest
 
     def aim(self, injection: Injection) -> bool:
-        """Replace a role with the node that has it now, and trace the start of the fault.
+        """Choose the target of a fault that starts now, and note its start in the trace.
 
-        Return False if the fault cannot start: nobody has the role, or its event came too late.
+        If the fault names a role, the target is the node that has this role now. Return False if
+        the fault cannot start: no node has the role, or the event that triggers the fault came
+        after the simulator had ended all faults.
         """
         fault = injection.fault
         if fault.on and self._is_healed:
@@ -137,7 +147,11 @@ class FaultLog:
         return True
 
     def _find_node(self, role: s.Role) -> int | None:
-        """Return the node that has a role, according to the replica that is furthest ahead."""
+        """Return the node that is now the shooter, the leader or the next leader, as `role` asks.
+
+        The answer comes from the replica that is furthest ahead. It is None if there is no such
+        node.
+        """
         replicas = self._replicas().values()
         if not replicas:
             return None
@@ -167,11 +181,13 @@ class FaultLog:
         Args:
             injection: The fault.
             node: The affected node.
-            ends_at: The notes in the trace that also end the span: the "boot" or the "crash" of the
+            ends_at: The trace events that also end the fault: the "boot" or the "crash" of the
                 node, or "heal".
-            evidence: Counts the effects of a fault that needs an opportunity. The fault happened
-                only if the count rises. Any other fault must crash the node, or last for some time.
-            replaces: If True, this ends the previous such span of the same kind and target.
+            evidence: Returns how often the fault has had an effect, for a fault that may have none.
+                The fault counts as having happened only if this number rises. Without `evidence`,
+                it counts if it crashes the node or lasts for some time.
+            replaces: If True, this ends the previous fault of the same kind and target that was
+                also started with `replaces`.
         """
         start_ms, before = self._now_ms(), evidence() if evidence else 0
 
@@ -191,12 +207,15 @@ class FaultLog:
         return span
 
     def start_all(self, injection: Injection) -> list[Span]:
-        """Start a span that lasts until healing on each node of a fault, or on the whole table."""
+        """Record that a fault is in force until healing, on its nodes or else the whole table."""
         nodes = s.listed_nodes(injection.fault) or (WHOLE_TABLE,)
         return [self.start(injection, node) for node in nodes]
 
     def stop(self, span: Span, undo: Callable[[], object] = lambda: None) -> None:
-        """End a span if it is open, and call `undo` unless a later fault has replaced it."""
+        """End a fault on one node, if it is still in force.
+
+        `undo` is called too, unless a later fault has replaced this one.
+        """
         if span in self._open:
             self._open.remove(span)
             if span.has_happened():
@@ -219,7 +238,10 @@ class FaultLog:
                 self.stop(span)
 
     def records(self) -> Iterator[FaultRecord]:
-        """Yield the faults and attacks that have happened. The open spans end now in the result."""
+        """Yield the faults and attacks that have happened.
+
+        A fault that is still in force gets the current time as its end.
+        """
         for (index, kind, start_ms, end_ms), hit in self._nodes.items():
             yield FaultRecord(self._table, index, kind, tuple(hit), start_ms, end_ms)
         for span in self._open:

@@ -6,8 +6,8 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from netsim.model.network_model import FullMesh, Links, NetworkModel, Rates, pairs_between, pairs_of
-from netsim.model.topology import Cities
+from netsim.model.network_model import Links, NetworkModel, Rates, pairs_between, pairs_of
+from netsim.model.topology import Cities, Room
 from netsim.scenario import schema as s
 from netsim.tiers.faults import FaultLog, Injection
 
@@ -17,7 +17,10 @@ ChangeLinks = Callable[[Sequence[tuple[int, int]]], None]
 def links_of(
     link: s.LinkSection, conditions: s.LinkSection | s.DegradedLinks, *, stream: bool
 ) -> Links:
-    """Return the link behavior under `conditions`. Over TCP, loss causes delay instead of gaps."""
+    """Return the link behavior with the error rates and the latency of `conditions`.
+
+    The latency defaults to that of `link`. With `stream`, lost data is retransmitted as in TCP.
+    """
     return Links(
         latency=conditions.latency or link.latency,
         loss=conditions.loss * 1000,
@@ -29,14 +32,18 @@ def links_of(
     )
 
 
-def build_network_model(scenario: s.Scenario, rng: random.Random) -> NetworkModel:
-    """Return the network model for one table of full nodes or of node processes."""
-    link, n = scenario.link, scenario.table_size
-    links = links_of(link, link, stream=link.transport == "tcp")
-    topology = scenario.topology
-    placement = Cities(n, topology.cities) if topology.kind == "cities" else FullMesh()
+def build_network_model(
+    scenario: s.Scenario, rng: random.Random, hosts: int, room: Room | None = None
+) -> NetworkModel:
+    """Return the network model for the `hosts` hosts of one table, which may move in a `room`."""
+    link, section = scenario.link, scenario.topology
+    is_stream = link.stream if scenario.tier == "core" else link.transport == "tcp"
     return NetworkModel(
-        n, rng, links=links, topology=placement, rates=Rates(link.up, link.down, link.queue)
+        hosts,
+        rng,
+        links=links_of(link, link, stream=is_stream),
+        topology=Cities(hosts, section.cities) if section.kind == "cities" else room,
+        rates=Rates(link.up, link.down, link.queue),
     )
 
 
@@ -62,7 +69,11 @@ class NetworkFaults:
         cut: ChangeLinks,
         heal: ChangeLinks,
     ) -> None:
-        """`cut` must cut the given links. `heal` must undo one cut, and send the waiting data."""
+        """Create the injector for the network `model`, whose normal behavior is `link`.
+
+        `cut` must cut the links that it is given. `heal` must undo one cut of each, and send the
+        data that was waiting on them.
+        """
         self._model, self._link, self._log, self._cut, self._heal = model, link, log, cut, heal
 
     def start(self, injection: Injection, end_us: int) -> Callable[[], None]:

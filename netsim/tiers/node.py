@@ -14,13 +14,14 @@ import secrets
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import trio
 import trio.testing
@@ -30,6 +31,7 @@ from consensus.protocol.effects import FinalLogged, LogRecord, Persist, SealLogg
 from netsim.byzantine.faulty_leader import LeaderAttack
 from netsim.checkers.custom import TICK_MS, InvariantMonitor, TableView
 from netsim.checkers.invariants import Invariants, InvariantViolationError
+from netsim.checkers.liveness import have_converged
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.cluster.players import PacedPlayer
 from netsim.cluster.version_skew import VersionSkew
@@ -44,7 +46,7 @@ from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, FaultLog
 from netsim.tiers.frame_capture import CapturingReplica, FrameCapture
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
 from netsim.tiers.node_runtime import ObservedJournal, SimulatedRuntime
-from netsim.tiers.outcome import FaultRecord, Run, RunResult, Violation, rule_of
+from netsim.tiers.outcome import Run, TableResult, Violation, note_violation
 from netsim.tiers.registry import Registry
 from netsim.tiers.relays import Relays
 from node.errors import OperatorError
@@ -97,27 +99,19 @@ def deterministic_environment(seed: int) -> Iterator[None]:
             return now_ns() + WALL_MS_START * 1_000_000
         return process.clock.now(now_ns() // 1_000_000).wall_ms * 1_000_000
 
-    patches: list[tuple[Any, str, Any]] = [
-        (run, "_ALLOW_DETERMINISTIC_SCHEDULING", True),
-        (trio, "current_time", process_time),
-        (os, "urandom", for_this_thread(rng.randbytes, os.urandom)),
-        (secrets, "randbelow", for_this_thread(rng.randrange, secrets.randbelow)),
-        (time, "perf_counter_ns", for_this_thread(now_ns, time.perf_counter_ns)),
-        (time, "time_ns", for_this_thread(wall_ns, time.time_ns)),
-    ]
-    originals = [(owner, name, getattr(owner, name)) for owner, name, _ in patches]
-    scheduler_state = run._r.getstate()  # noqa: SLF001  (no public API)
-    run._r.seed(seed)  # noqa: SLF001  (no public API)
     logging.disable(logging.CRITICAL)  # Log records read the wall clock.
     try:
-        for owner, name, value in patches:
-            setattr(owner, name, value)
-        with determinism_guard(FORBIDDEN_IN_NODE_TIER):
+        with (
+            patch.multiple(run, _ALLOW_DETERMINISTIC_SCHEDULING=True, _r=random.Random(seed)),
+            patch.object(trio, "current_time", process_time),
+            patch.object(os, "urandom", for_this_thread(rng.randbytes, os.urandom)),
+            patch.object(secrets, "randbelow", for_this_thread(rng.randrange, secrets.randbelow)),
+            patch.object(time, "perf_counter_ns", for_this_thread(now_ns, time.perf_counter_ns)),
+            patch.object(time, "time_ns", for_this_thread(wall_ns, time.time_ns)),
+            determinism_guard(FORBIDDEN_IN_NODE_TIER),
+        ):
             yield
     finally:
-        for owner, name, value in originals:
-            setattr(owner, name, value)
-        run._r.setstate(scheduler_state)  # noqa: SLF001  (no public API)
         logging.disable(logging.NOTSET)
 
 
@@ -182,7 +176,7 @@ class NodeTierRun:
             name="simulated",
             addresses=[(f"{address_of(i)}:{PORT}",) for i in range(n)],
         )
-        self._model = build_network_model(scenario, random.Random(f"wires {self._run_label}"))
+        self._model = build_network_model(scenario, random.Random(f"wires {self._run_label}"), n)
         link = scenario.link
         self.network = VirtualNetwork(
             self._model, datagrams=link.transport == "udp", routers=link.nat
@@ -255,16 +249,30 @@ class NodeTierRun:
                     self._monitor.end()
                     self.done = True
                 nursery.cancel_scope.cancel()
-        except* InvariantViolationError as group:
-            error: BaseException = group
-            while isinstance(error, BaseExceptionGroup):
-                error = error.exceptions[0]
-            self._record_violation(rule_of(error), str(error))
         except* Exception as group:  # noqa: BLE001  (any exception in a node is a bug)
-            self._record_violation("raised", f"raised {group.exceptions!r}"[:500])
+            self.violation = note_violation(group, self._table_index, self.trace, self._now_ms())
         if self._capture is not None:
             self._capture.flush()
         self._record_totals()
+
+    def result(self) -> TableResult:
+        """Return the table's result. Call this in trio, after `run`."""
+        published = self.relays.published()
+        relayed = (
+            f"{round(each.at * 1e6)} {each.host} ".encode() + each.payload for each in published
+        )
+        return TableResult(
+            table=self._table_index,
+            digest=b"".join((self.network.digest.digest(), *relayed)).hex(),
+            events=self.network.segments + len(published),
+            now_ms=round(trio.current_time() * 1_000),
+            counters=self.trace.counters,
+            violation=self.violation,
+            done=self.done or self.violation is not None,
+            traces=self.trace.retained_events(),
+            traffic=self.trace.traffic,
+            faults=tuple(self.log.records()),
+        )
 
     async def _run_network(self) -> None:
         try:
@@ -279,11 +287,6 @@ class NodeTierRun:
             await trio.sleep(TICK_MS / 1_000)
             self._monitor.tick()
             progress(self._now_ms())
-
-    def _record_violation(self, rule: str, text: str) -> None:
-        if self.violation is None:
-            self.violation = Violation(rule, text, self._table_index, self._now_ms())
-            self.trace.note(self._now_ms(), -1, "violation", text)
 
     # Nodes.
 
@@ -318,13 +321,13 @@ class NodeTierRun:
             if is_observed and node.index not in self._faulty:
                 replica.observe = partial(self._observe, node.index)
             final = replica.final
-            self._register_epoch(replica)
+            self.invariants.enter_epoch(replica)
             self.invariants.check_restart(node.index, replica.engine.final.height, final.root)
             self.invariants.set_reported_height(node.index, final.height)
 
             def on_durable(records: Sequence[LogRecord]) -> None:
                 if any(isinstance(record, SealLogged) for record in records):
-                    self._register_epoch(replica)
+                    self.invariants.enter_epoch(replica)
                 self.invariants.observe(node.index, Persist(tuple(records)))
                 self.trace.note_records(self._now_ms(), node.index, replica, records)
                 self.trace.note_convictions(self._now_ms(), replica.final.membership)
@@ -354,12 +357,6 @@ class NodeTierRun:
     def _observe(self, index: int, effect: object) -> None:
         self._monitor.observe(index, effect)
         self.log.observe(effect)
-
-    def _register_epoch(self, replica: Replica) -> None:
-        membership = replica.final.membership
-        self.invariants.enter_epoch(
-            membership.epoch, replica.validators, membership.validator_slots
-        )
 
     async def _play(self, index: int) -> None:
         PROCESS.set(self._nodes[index].process)
@@ -431,24 +428,16 @@ class NodeTierRun:
                 for node in running:
                     node.restart.set()
             case s.VersionChange():
-                skews = [self._create_skew(index, fault) for index in nodes]
-                spans = [
-                    log.start(
-                        injection,
-                        i,
-                        evidence=partial(getattr, skew, "skewed_frames"),
-                        replaces=True,
-                    )
-                    for i, skew in zip(nodes, skews, strict=True)
-                ]
-                await self._restart_as(nodes, skews)
+                skews = {index: self._create_skew(index, fault) for index in nodes}
+                spans = []
+                for index, skew in skews.items():
+                    evidence = partial(getattr, skew, "skewed_frames")
+                    spans.append(log.start(injection, index, evidence=evidence, replaces=True))
+                await self._restart_as(skews)
                 await trio.sleep(seconds)
                 for span in spans:
                     log.stop(span)
-                due = [
-                    i for i, skew in zip(nodes, skews, strict=True) if self._nodes[i].skew is skew
-                ]
-                await self._restart_as(due, [None] * len(due))
+                await self._restart_as({i: None for i in nodes if self._nodes[i].skew is skews[i]})
             case s.Reset():
                 connected = [endpoint.host for endpoint in self.network.open]
                 connected += (
@@ -511,13 +500,13 @@ class NodeTierRun:
         self._skews.append(skew)
         return skew
 
-    async def _restart_as(self, nodes: Sequence[int], skews: Sequence[VersionSkew | None]) -> None:
+    async def _restart_as(self, skews: Mapping[int, VersionSkew | None]) -> None:
         """Restart nodes as other protocol versions; None selects the current version."""
-        for index, skew in zip(nodes, skews, strict=True):
+        for index, skew in skews.items():
             self._crash(self._nodes[index])
             self._nodes[index].skew = skew
         await trio.sleep(VERSION_RESTART_MS / 1_000)
-        for index in nodes:
+        for index in skews:
             self._nodes[index].restart.set()
 
     def _crash(self, node: _Node) -> None:
@@ -538,9 +527,7 @@ class NodeTierRun:
         faults_at_heal = (
             f"; healed at {self._now_ms()} ms: {active_faults}" if active_faults else ""
         )
-        self.network.heal_links(
-            [pair for pair, cuts in self._model.blocked.items() for _ in range(cuts)]
-        )
+        self.network.heal_links(self._model.cuts())
         self._model.heal()
         self.relays.heal()
         self.trace.note(self._now_ms(), -1, "heal")
@@ -567,7 +554,7 @@ class NodeTierRun:
     def _record_totals(self) -> None:
         """Copy the totals into the coverage counters, also after a violation."""
         counters = self.trace.counters
-        counters.update(self.relays.counters())
+        counters.update(self.relays.counters() | self._registry.counts())
         counters["rolls"] = self._count_rolls()
         counters["skewed_messages"] = sum(skew.skewed_frames for skew in self._skews)
         counters["mtu_drops"] = self._model.counters.mtu_drops
@@ -575,30 +562,17 @@ class NodeTierRun:
         if replica := next((node.replica for node in self._nodes if node.replica), None):
             counters["bets_settled"] = sum(account.rolls for account in replica.final.game.accounts)
 
+    def _running_replicas(self) -> list[Replica]:
+        return [node.replica for node in self._nodes if node.replica is not None]
+
     def _count_rolls(self) -> int:
-        return max(
-            (
-                sum(
-                    session.rolls
-                    for session in node.replica.final.game.sessions
-                    if session is not None
-                )
-                for node in self._nodes
-                if node.replica is not None
-            ),
-            default=0,
-        )
+        games = (replica.final.game for replica in self._running_replicas())
+        return max((sum(each.rolls for each in game.sessions if each) for game in games), default=0)
 
     def _is_idle(self) -> bool:
-        replicas = [node.replica for node in self._nodes if node.replica is not None]
-        states = [replica.final for replica in replicas]
-        is_busy = any(
-            replica.engine.is_active or replica.pending or replica.final.closed
-            for replica in replicas
-        )
-        have_same_state = all(state.root == states[0].root for state in states)
+        replicas = self._running_replicas()
         is_complete = len(replicas) == len(self._nodes)
-        return is_complete and have_same_state and not is_busy and self._has_expected_nat_paths()
+        return is_complete and have_converged(replicas) and self._has_expected_nat_paths()
 
     def _link_paths(self) -> dict[tuple[int, int], str]:
         """Return the network path type of the link from each node to each other node."""
@@ -640,53 +614,23 @@ class NodeTierRun:
         return f"{status}; {paths}"
 
 
-def run_node_tier(
+def run_node_table(
     run: Run,
+    number: int,
     registry: Registry,
     *,
     trace_limit: int,
     until_ms: int | None,
     progress: Callable[[int], None],
-) -> RunResult:
-    """Simulate a scenario with complete nodes, one table at a time, each with its own clock."""
-    scenario, seed = run.resolved, run.seed
-    tables: list[NodeTierRun] = []
-    faults: list[FaultRecord] = []
-    digest = blake2b(digest_size=16)
-    seconds = 0.0
-    counters: dict[str, int] = {}
-    for number in range(scenario.table_count):
-        with tempfile.TemporaryDirectory(prefix="netsim-") as root, deterministic_environment(seed):
-            table = NodeTierRun(
-                scenario, seed, number, run.directory or Path(root), trace_limit, registry=registry
-            )
-            clock = trio.testing.MockClock(rate=0, autojump_threshold=0)
+) -> TableResult:
+    """Simulate one table of a run with complete nodes, on a clock of its own."""
+    with tempfile.TemporaryDirectory(prefix="netsim-") as temp, deterministic_environment(run.seed):
+        root = run.directory or Path(temp)
+        table = NodeTierRun(run.resolved, run.seed, number, root, trace_limit, registry=registry)
 
-            async def run_table(table: NodeTierRun = table) -> float:
-                started = trio.current_time()
-                with table.network.patch_udp():
-                    await table.run(until_ms, progress)
-                faults.extend(table.log.records())
-                return trio.current_time() - started
+        async def run_table() -> TableResult:
+            with table.network.patch_udp():
+                await table.run(until_ms, progress)
+            return table.result()
 
-            seconds = max(seconds, trio.run(run_table, clock=clock))
-        digest.update(table.network.digest.digest())
-        for message in table.relays.published():
-            digest.update(f"{round(message.at * 1e6)} {message.host} ".encode() + message.payload)
-        tables.append(table)
-        run.traces[number] = table.trace.retained_events()
-        run.traffic[number] = table.trace.traffic
-        for name, count in table.trace.counters.items():
-            counters[name] = counters.get(name, 0) + count
-    return RunResult(
-        violations=tuple(
-            table_run.violation for table_run in tables if table_run.violation is not None
-        ),
-        digest=digest.hexdigest(),
-        events=sum(table_run.network.segments for table_run in tables)
-        + counters.get("relay_messages", 0),
-        sim_seconds=round(seconds, 3),
-        counters=counters | registry.counts(),
-        faults=tuple(faults),
-        done=all(table_run.done or table_run.violation is not None for table_run in tables),
-    )
+        return trio.run(run_table, clock=trio.testing.MockClock(rate=0, autojump_threshold=0))

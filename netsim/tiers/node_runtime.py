@@ -5,6 +5,7 @@
 
 import math
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 import trio
 
@@ -12,6 +13,7 @@ from consensus.protocol.effects import LogRecord, Now
 from netsim.model.process import Process
 from netsim.tiers.relays import Relays
 from node.recording.recorder import RecordedReplica
+from node.replica.genesis import RULES_VERSION
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.journal import NodeJournal
 from node.storage.table_file import Table
@@ -19,6 +21,8 @@ from transport.link import Credentials
 
 LONG_WAIT_SECONDS = 1.0
 """A player notices a wait of this length for the result of an action or a roll."""
+HANDSHAKE_VERSION = (RULES_VERSION, 0, 1, 0)
+"""Simulated nodes state a fixed release, so that a digest does not depend on the installed one."""
 
 
 class ObservedJournal:
@@ -48,7 +52,11 @@ class ObservedJournal:
 
 
 class SimulatedRuntime(ProtocolRuntime):
-    """A runtime that records what a real node records, and omits long pauses from its clock."""
+    """The runtime of a node in a simulated process.
+
+    It writes a recording like a real node. As with `RunningClock`, its monotonic time leaves out
+    long suspensions of the process.
+    """
 
     def __init__(
         self,
@@ -65,6 +73,7 @@ class SimulatedRuntime(ProtocolRuntime):
 
         `on_long_wait` is called once for each wait of the player that reaches `LONG_WAIT_SECONDS`.
         """
+        credentials = replace(credentials, version=HANDSHAKE_VERSION)
         super().__init__(
             replica, journal, table, credentials, on_sync=replica.tape.record_sync,
             internet=relays.internet, connect_broker=relays.brokers.connect,

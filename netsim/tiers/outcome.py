@@ -1,11 +1,16 @@
 """State and result types of a simulation run, shared by all three tiers."""
 
+import time
+import traceback
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
 from netsim.checkers.house_edge import ALL_TABLES, Sums
+from netsim.checkers.invariants import InvariantViolationError
+from netsim.model.trace import Trace
+from netsim.scenario.resolve import Request
 from netsim.scenario.schema import Scenario, Verdict
 from node.analysis.event_log import MessageStatistics, TraceEvent
 
@@ -54,9 +59,31 @@ def rule_of(error: BaseException) -> str:
     return text.split(maxsplit=1)[0].rstrip(":") if text else "raised"
 
 
+def note_violation(error: BaseException, table: int, trace: Trace, now_ms: int) -> Violation:
+    """Add the exception that ended a table's run to its trace, and return it as a violation.
+
+    Any exception other than `InvariantViolationError` violates the rule `raised`. A group counts as
+    its first violation, or else as its first exception.
+    """
+    while isinstance(error, BaseExceptionGroup):
+        error = (error.subgroup(InvariantViolationError) or error).exceptions[0]
+    if isinstance(error, InvariantViolationError):
+        rule, text = rule_of(error), str(error)
+    else:
+        frame = traceback.extract_tb(error.__traceback__)[-1]
+        rule = "raised"
+        text = f"raised {type(error).__name__}: {error} ({frame.name}:{frame.lineno})"
+    trace.note(now_ms, -1, "violation", text)
+    return Violation(rule, text, table, now_ms)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TableResult:
-    """Result of one table in the core tier. `done` is False if the run was stopped early."""
+    """Result of one table, before it is compared with the scenario's expectations.
+
+    `digest` is this table's input to the hash of the whole run, in hexadecimal. `done` is False if
+    the run was stopped early. `missing` lists the checks that the simulator could not complete.
+    """
 
     table: int
     digest: str
@@ -65,8 +92,9 @@ class TableResult:
     counters: dict[str, int]
     violation: Violation | None
     done: bool
-    dice: Sums
     traces: list[TraceEvent]
+    dice: Sums = field(default_factory=dict)
+    missing: tuple[str, ...] = ()
     traffic: MessageStatistics = field(default_factory=MessageStatistics)
     faults: tuple[FaultRecord, ...] = ()
 
@@ -82,29 +110,11 @@ class Run:
     resolved: Scenario
     seed: int
     directory: Path | None = None
+    requests: Sequence[Request] = ()
+    started: float = field(default_factory=time.perf_counter)
     traces: dict[int, list[TraceEvent]] = field(default_factory=dict)
     traffic: dict[int, MessageStatistics] = field(default_factory=dict)
     """The statistics of all messages of each table, including those that were not retained."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RunResult:
-    """Raw result that a tier returns, before it is compared with the scenario's expectations.
-
-    `done` is False if the run was stopped early. `missing` lists checks that the tier could not
-    complete.
-    """
-
-    violations: tuple[Violation, ...]
-    digest: str
-    events: int
-    sim_seconds: float
-    counters: Mapping[str, int]
-    faults: tuple[FaultRecord, ...]
-    missing: tuple[str, ...] = ()
-    done: bool = True
-    note: str = ""
-    dice: Sums = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -161,22 +171,7 @@ class Outcome:
 
     def to_dict(self) -> dict[str, Any]:
         """Return the outcome as a JSON-serializable dict, as printed by `--json`."""
-        return {
-            "name": self.name,
-            "seed": self.seed,
-            "verdict": self.verdict,
-            "digest": self.digest,
-            "token": self.token,
-            "violations": [asdict(violation) for violation in self.violations],
-            "events": self.events,
-            "sim_seconds": self.sim_seconds,
+        return asdict(self) | {
             "wall_seconds": round(self.wall_seconds, 3),
             "events_per_s": round(self.events / max(self.wall_seconds, 1e-6)),
-            "counters": dict(sorted(self.counters.items())),
-            "missing": list(self.missing),
-            "skipped": list(self.skipped),
-            "faults": [asdict(record) for record in self.faults],
-            "note": self.note,
-            "dice": self.dice,
-            "explanations": dict(self.explanations),
         }

@@ -29,7 +29,7 @@ from netsim.scenario import schema as s
 from netsim.scenario.schema import scenario_hash
 from netsim.tiers.faults import FaultLog, Injection
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
-from netsim.tiers.outcome import FaultRecord, Run, RunResult, Violation, rule_of
+from netsim.tiers.outcome import FaultRecord, Run, TableResult, Violation, note_violation
 from netsim.tiers.proxies import LOOPBACK, Proxies
 from node.app.demo_table import NodeProcess
 from node.bots.strategies import STRATEGIES
@@ -71,10 +71,6 @@ two seconds.
 NODES_DIR = "nodes"
 KEPT_BY_WIPE = ("identity.key", "bitcraps.toml", "current.txt", "table.bin", "node.log")
 BOT_STRATEGIES = tuple(STRATEGIES[next(iter(NUMBERS.values()))])
-REPRODUCIBILITY_NOTE = (
-    "process tier: a seed repeats the same faults at the same times, but not the same "
-    "run; the digest covers only the faults"
-)
 
 
 @dataclass(slots=True)
@@ -184,7 +180,8 @@ class ProcessTierRun:
                     stack.enter_context(reserve_port(listen)).port
                     for _ in range(self.scenario.table_size)
                 ]
-            model = build_network_model(self.scenario, random.Random(f"wires {self._seed}"))
+            rng = random.Random(f"wires {self._seed}")
+            model = build_network_model(self.scenario, rng, len(ports))
             self._proxies = Proxies(model, self.trace, ports)
             self._proxies.on_undetected_corruption = self._on_undetected_corruption
             await self._proxies.listen()
@@ -197,11 +194,7 @@ class ProcessTierRun:
             if until_ms is None:
                 await self._verify_stores()
         except* InvariantViolationError as group:
-            error: BaseException = group
-            while isinstance(error, BaseExceptionGroup):
-                error = error.exceptions[0]
-            self.violation = Violation(rule_of(error), str(error), 0, self._proxies.now_ms)
-            self.trace.note(self._proxies.now_ms, -1, "violation", str(error))
+            self.violation = note_violation(group, 0, self.trace, self._proxies.now_ms)
         counters, network_counts = self.trace.counters, self._proxies.model.counters
         counters["rolls"] = len(self._checker.rolls)
         counters["resets"], counters["corruptions"] = self._proxies.resets, network_counts.corrupted
@@ -450,7 +443,7 @@ class ProcessTierRun:
 
 def run_process_tier(
     run: Run, *, trace_limit: int, until_ms: int | None, progress: Callable[[int], None]
-) -> RunResult:
+) -> TableResult:
     """Run a scenario with each node in its own operating system process, in real time.
 
     Raises:
@@ -465,18 +458,18 @@ def run_process_tier(
             root.mkdir(parents=True)
         table = ProcessTierRun(run.resolved, run.seed, root, trace_limit)
         seconds = trio.run(_run_until_signal, table, until_ms, progress)
-        run.traces[0] = table.trace.retained_events()
-        run.traffic[0] = table.trace.traffic
-    return RunResult(
-        violations=() if table.violation is None else (table.violation,),
+    return TableResult(
+        table=0,
         digest=scenario_hash(run.resolved),
         events=table.trace.events,
-        sim_seconds=round(seconds, 3),
+        now_ms=round(seconds * 1_000),
         counters=table.trace.counters,
+        violation=table.violation,
+        done=until_ms is None,
+        traces=table.trace.retained_events(),
+        traffic=table.trace.traffic,
         faults=table.faults,
         missing=tuple(table.missing),
-        done=until_ms is None,
-        note=REPRODUCIBILITY_NOTE,
     )
 
 

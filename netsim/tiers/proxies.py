@@ -13,6 +13,8 @@ import struct
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import permutations
 
 import trio
 
@@ -96,11 +98,8 @@ class Proxies:
 
     async def listen(self) -> None:
         """Open a listener for each ordered pair of nodes."""
-        for a in range(len(self._ports)):
-            for b in range(len(self._ports)):
-                if a != b:
-                    [listener] = await trio.open_tcp_listeners(0, host=LOOPBACK)
-                    self._listeners[a, b] = listener
+        for pair in permutations(range(len(self._ports)), 2):
+            [self._listeners[pair]] = await trio.open_tcp_listeners(0, host=LOOPBACK)
 
     def address(self, a: int, b: int) -> str:
         """Return the address at which node `a` reaches node `b`: a proxy, unless they are equal."""
@@ -111,13 +110,7 @@ class Proxies:
         """Accept and forward connections until cancelled."""
         async with trio.open_nursery() as nursery:
             for (a, b), listener in self._listeners.items():
-                nursery.start_soon(self._accept, a, b, listener)
-
-    async def _accept(self, a: int, b: int, listener: trio.SocketListener) -> None:
-        async def handle(stream: trio.SocketStream) -> None:
-            await self._connect(a, b, stream)
-
-        await trio.serve_listeners(handle, [listener])
+                nursery.start_soon(trio.serve_listeners, partial(self._connect, a, b), [listener])
 
     def unblock(self, pairs: Sequence[tuple[int, int]]) -> None:
         """Remove one cut from each of these links, and retry the segments that were waiting."""
@@ -175,10 +168,7 @@ class Proxies:
                 while data := await source.receive_some(await self._wait_for_queue(a, b)):
                     arrival, mutation = await self._schedule_segment(a, b, data)
                     flipped = mutation is Integrity.CORRUPT
-                    if flipped:
-                        middle = len(data) // 2
-                        data = data[:middle] + bytes((data[middle] ^ 1,)) + data[middle + 1 :]
-                    await send_channel.send((arrival, data, flipped))
+                    await send_channel.send((arrival, mutation.apply_to(data), flipped))
 
     async def _wait_for_queue(self, a: int, b: int) -> int:
         """Wait until a link's queue is short, and return the number of bytes to read next."""

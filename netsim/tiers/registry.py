@@ -15,9 +15,10 @@ from netsim.scenario.schema import EVENTS, Scenario, WorkloadSection
 
 @dataclass(frozen=True, slots=True)
 class Registry:
-    """The built-in entries, to which plug-ins add theirs.
+    """The strategies, behaviors, invariants and counters that a simulation can use, by name.
 
-    The built-in invariants and counters are part of each tier, so those two start empty.
+    Plug-ins add to all four. `invariants` and `counters` start empty, because the built-in ones are
+    part of each simulation tier.
     """
 
     strategies: dict[str, type[Any]] = field(default_factory=lambda: dict(STRATEGIES))

@@ -33,9 +33,15 @@ from node.replica.names import name_key, validate_name
 from node.views.lobby import JoinRequestView
 
 GUEST_SEATS_MAX = 64
-"""A guest who has gone home keeps their seat, so this is well above the size of one party."""
+"""The highest number of guest seats that a player can offer.
+
+A guest who has gone home keeps their seat, so this is well above the size of one party.
+"""
 SECONDED_MAX = 16
-"""The most phones that this node approves at one table only because one other validator did."""
+"""The most phones that this node approves only because another validator has proposed them.
+
+The limit applies to each proposing validator at each table.
+"""
 DECLINES_PER_SOURCE = 3
 """After this many declined requests, an IP address needs an invite. Keys and names cost nothing,
 so a stranger could otherwise refill the list as fast as the player clears it.
@@ -43,7 +49,10 @@ so a stranger could otherwise refill the list as fast as the player clears it.
 
 
 class Standing(enum.IntEnum):
-    """Why a node listens to an applicant. Requests are listed in this order."""
+    """How an applicant is related to this node. Join requests are listed in this order.
+
+    An applicant is on the player's roster, has presented an invite, or neither.
+    """
 
     KNOWN = 0
     INVITED = 1
@@ -51,11 +60,11 @@ class Standing(enum.IntEnum):
 
 
 WAITING_MAX = {Standing.KNOWN: 24, Standing.INVITED: MEMBERS_MAX, Standing.UNINVITED: 8}
-"""How many computers of each standing may wait, and how many phones."""
+"""The most join requests of each `Standing` that may wait, for computers and for phones each."""
 
 
 class Approves(enum.IntEnum):
-    """Whose requests an unattended node treats as if its player had clicked on them."""
+    """Whose join requests an unattended node approves without asking its player."""
 
     NOBODY = 0
     INVITED = 1
@@ -73,8 +82,8 @@ class Venue:
         params: The table's parameters.
         roster: The player's roster.
         closing_stacks: Each person's last closing stack in this node's results, by `name_key`.
-        keeps_stacks: Whether those are the opening stacks.
-        members: The presences of the table's other computers, by identity key.
+        keeps_stacks: Whether returning players start with their closing stack, not the buy-in.
+        members: The latest status messages of the table's other computers, by identity key.
         seats: In a lobby, the most computers including the host; 0 at a table.
     """
 
@@ -96,9 +105,10 @@ class Venue:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A join request together with an opening stack or a seat to replace, which are in `applicant`.
+    """A join request. `applicant` includes the opening stack, or the seat to be replaced.
 
-    `envelope` is empty if the request is known only from the chain.
+    `envelope` is the signed request, or empty if the request is known only from the chain.
+    `approvers` are the slots of the validators whose approvals are on the chain.
     """
 
     applicant: Member
@@ -108,11 +118,11 @@ class Request:
 
     @property
     def id(self) -> str:
-        """The text by which a player decides on exactly this request."""
+        """A hash of the applicant's record. A client passes it to decide on this very request."""
         return digest("decision", encode(self.applicant))[:16].hex()
 
     def standing(self, roster: Roster) -> Standing:
-        """Return why a node with this roster listens to the applicant."""
+        """Return whether the applicant is already approved (on `roster`), invited, or neither."""
         if roster.knows(Entry.of(self.applicant)):
             return Standing.KNOWN
         return Standing.INVITED if self.is_invited else Standing.UNINVITED
@@ -131,7 +141,7 @@ class Desk:
     """The requests that wait at one node, and its player's decisions on them.
 
     Attributes:
-        approves: Whose requests count as clicked.
+        approves: Whose requests are approved without asking the player.
         guest_seats: New phones are refused while the table has this many that were not removed.
     """
 
@@ -155,10 +165,11 @@ class Desk:
     def receive(
         self, venue: Venue, signed: SignedRequest, source: str, now_ms: int, lifetime_ms: int
     ) -> Answer | None:
-        """Handle a request or its repetition. Return None if the applicant is a member.
+        """Queue or renew a join request from the IP address `source`, and return the answer.
 
-        The request waits for `lifetime_ms`. In a lobby, an invited phone waits until its place is
-        needed, because it may sleep until the start.
+        Returns None if the applicant is already a member. The request waits for `lifetime_ms`. In a
+        lobby, the request of an invited phone stays until the queue is full, because the phone may
+        sleep until the game starts.
         """
         request = _request_of(signed, venue)
         if isinstance(request, str):
@@ -196,13 +207,11 @@ class Desk:
                 self.withdraw(identity)
         if self._declined or self._clicked:
             pending = self._all_requests(venue)
-            self._declined &= {
-                request_id(r.applicant) for r in pending if r.envelope or r.approvers
-            }
+            self._declined &= {request_id(request.applicant) for request in pending}
             self._clicked &= {request.id for request in pending}
 
     def _refusal(self, venue: Venue, waiting: _Waiting) -> str:
-        """Return why a request cannot wait, or "" if it can."""
+        """Return why a join request is refused instead of awaiting a decision, or ""."""
         request, roster = waiting.request, venue.roster
         applicant, standing = request.applicant, request.standing(roster)
         if refusal := _table_refusal(venue, applicant) or self._declined_text(venue, applicant):
@@ -216,6 +225,7 @@ class Desk:
             other.request
             for identity, other in self._waiting.items()
             if identity != applicant.identity
+            if request_id(other.request.applicant) not in self._declined
             if is_uninvited or other.request.standing(roster) != Standing.UNINVITED
         ]
         name = applicant.nickname
@@ -236,9 +246,10 @@ class Desk:
         return ""
 
     def _declined_text(self, venue: Venue, applicant: Member) -> str:
-        """Return the sentence for an applicant whose request is declined, otherwise "".
+        """Return the message for an applicant whose request has been declined, otherwise "".
 
-        That takes the local player's decline, or enough validators' to make a majority impossible.
+        A request is declined if the local player has declined it, or if so many validators have
+        that the others are not a majority.
         """
         declined, membership = request_id(applicant), venue.membership
         validators = [membership.members[slot] for slot in membership.validator_slots]
@@ -255,10 +266,12 @@ class Desk:
         return f"{names[0]} declined your request: ask them before you try again"
 
     def _make_room(self, venue: Venue, new: _Waiting, now_ms: int) -> str:
-        """Ensure that a request has a place in the queue and return "", or return the refusal.
+        """Make room in the queue for the request `new`. Return "", or the reason for refusing it.
 
-        If all places of its kind are taken, a sleeping phone gives up its place. Otherwise the
-        source with the most gives up its newest, unless it would then have fewer than the new one.
+        `WAITING_MAX` limits the requests of each kind. At the limit, an expired request is dropped,
+        such as that of a phone that has gone to sleep. If none has expired, the IP address with the
+        most requests loses its newest one. But if that address would then have fewer requests than
+        the address of `new`, `new` is refused instead.
         """
         applicant, standing = new.request.applicant, new.request.standing(venue.roster)
         others = [
@@ -302,7 +315,10 @@ class Desk:
         return [waiting.request for waiting in self._waiting.values()]
 
     def requests(self, venue: Venue) -> list[Request]:
-        """Return the requests that can be approved: those on the chain first, then by standing."""
+        """Return the join requests that the player can approve.
+
+        Those already on the chain come first, then known, invited and uninvited applicants.
+        """
         return [
             request
             for request in self._all_requests(venue)
@@ -329,7 +345,10 @@ class Desk:
         return list(requests.values())
 
     def decide(self, request: Request, *, approves: bool) -> None:
-        """Record a click. After an approval, the caller adds the applicant to the roster."""
+        """Record that the player has approved or declined a request.
+
+        After an approval, the caller adds the applicant to the roster.
+        """
         if approves:
             self._clicked.add(request.id)
             return
@@ -338,10 +357,11 @@ class Desk:
             self._declines_by_source[waiting.source] += 1
 
     def unattended(self, venue: Venue) -> list[Entry]:
-        """Return the entries that an unattended node adds to the roster, as a click would.
+        """Return roster entries for the applicants that are admitted without asking the player.
 
-        An entry that would replace that of another waiting applicant is skipped. Otherwise the two
-        would replace each other, and the roster would be written, at every step.
+        The setting `approves` selects them. An entry is skipped if it would replace the roster
+        entry of another waiting applicant. Otherwise the two entries would keep replacing each
+        other, and the roster would be rewritten each time.
         """
         if self.approves == Approves.NOBODY:
             return []
@@ -354,11 +374,11 @@ class Desk:
         return [entry for entry in entries if not any(map(entry.replaces, known))]
 
     def approves_unasked(self, venue: Venue, request: Request) -> bool:
-        """Return True if this node approves a request without a click. Nothing else does that.
+        """Return True if this node approves a join request without asking its player.
 
-        The player must have approved this key, name and role before. A phone is also approved
-        if another validator has proposed it. That validator must not be removed, and the phone must
-        not use the name of a known computer or of a removed key.
+        It does so if the player has approved this key, name and role before. It also approves a
+        phone that another validator has proposed, unless the player has removed that validator, or
+        the phone uses the name of a known computer or of a removed device.
         """
         applicant, roster = request.applicant, venue.roster
         if roster.is_removed(applicant.identity) or applicant.replaces:
@@ -379,7 +399,7 @@ class Desk:
         return request.id in self._clicked or self.approves_unasked(venue, request)
 
     def due_approvals(self, venue: Venue) -> list[Admit]:
-        """Return the approvals that this validator owes the table. The caller submits them."""
+        """Return the `Admit` operations for approved requests that this node has yet to submit."""
         membership, me = venue.membership, venue.me
         if me is None or membership.has_ended or not membership.may_approve(me):
             return []
@@ -426,7 +446,7 @@ class Desk:
 def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> str:
     """Return a warning if an unknown key has the name of a known person, otherwise "".
 
-    `names` are those in the group's standings, as `name_key` gives them.
+    `names` holds the `name_key` of each person in the group's standings.
     """
     if roster.knows(entry):
         return ""
@@ -445,7 +465,11 @@ def _own_name(venue: Venue) -> str:
 
 
 def _table_refusal(venue: Venue, applicant: Member) -> str:
-    """Return why no approval could admit an applicant, or "". An ended table lets it wait."""
+    """Return why an applicant cannot be admitted even with approvals, otherwise "".
+
+    At a table that has ended, only removed and barred keys are refused. Others may wait for the
+    next table.
+    """
     membership = venue.membership
     if venue.roster.is_removed(applicant.identity):
         return f"{_own_name(venue)} has removed you from this group: ask them to let you back in"
@@ -461,9 +485,9 @@ def _table_refusal(venue: Venue, applicant: Member) -> str:
 
 
 def _request_of(signed: SignedRequest, venue: Venue) -> Request | str:
-    """Return a verified request as this node would propose it, or the reason why it is invalid.
+    """Verify a join request, and return it as this node would propose it, or why it is invalid.
 
-    A phone that has the name of a guest at the table asks for that guest's seat.
+    If a phone uses the name of a guest at the table, it asks to take over that guest's seat.
     """
     applicant = verified_applicant(signed.envelope, venue.chain_id)
     if isinstance(applicant, str):

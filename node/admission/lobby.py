@@ -1,8 +1,10 @@
 """Found a table: the one protocol for New table, Play again and Continue (PROTOCOL 15.4).
 
-A *click* carries what its *screen* showed. One of the computers, the host, drafts the descriptor.
-A node signs a draft only if its player's click covers it, and the host signs last. A node moves by
-itself only to a fully signed descriptor that its click covers at that moment.
+A *screen* is the proposed table as a player sees it: its rules, players and stacks. A *click* is
+the player's agreement to one screen. One of the computers, the host, drafts the descriptor that
+defines the new table. A node signs a draft only if it matches what the node's player agreed to, and
+the host signs last. A node moves to the new table by itself only if all founders have signed the
+descriptor, and its player's agreement still holds.
 
 Clicks exist only in memory, so a node that restarts has agreed to nothing. This module does no I/O
 and reads no clock. Times are monotonic, in milliseconds.
@@ -46,25 +48,31 @@ from node.views.lobby import Agreement
 from node.views.wording import join_names
 
 GRACE_MS = 2_000
-"""How long a draft may go unsigned before that is shown. A node may be a block behind its host."""
+"""How long a draft descriptor may stay unsigned before the player is told what holds it up.
+
+The delay is needed because a node may be a block behind its host.
+"""
 SCREENS_KEPT = 32
-"""The number of recent screens on which a click still counts."""
+"""The number of recent `Screen`s that are kept, so that a player can still agree to one."""
 MINUTES_APART_MAX = 1
-"""How far a draft's minutes may differ from a node's own. One block can start another minute."""
+"""How far a draft's `minutes_played` may differ from the value that this node expects.
+
+A node may be a block behind its host, and one block can start another minute.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Screen:
-    """What a player sees before a click.
+    """The proposed table as it is shown to a player, who can click a button to agree to it.
 
     Attributes:
         terms: The terms that the host or another player offers, or None.
-        computers: The founders, sorted by identity key.
-        phones: The phones that the click approves.
-        barred: The entries of the roster that other founders have removed.
+        computers: The computers that would start the table, sorted by identity key.
+        phones: The phones that the player approves by agreeing.
+        barred: The devices that this player has approved, but other founders have removed.
         stacks: The opening stacks by identity key, if the host has named them.
-        rebuys: The host's `GameParams.rebuys_used`, if it has named them.
-        minutes_played: The host's `GameParams.minutes_played`, likewise.
+        rebuys: The rebuys that each player has already used, if the host has named them.
+        minutes_played: The minutes of the game already played, if the host has named them.
         offered_by: The identity key of the computer whose table the player can join instead.
     """
 
@@ -79,12 +87,12 @@ class Screen:
 
     @property
     def shows_draft(self) -> bool:
-        """True if the screen shows a draft that differs from the player's click."""
+        """True if the screen shows a host's draft that differs from what the player agreed to."""
         return self.rebuys is not None
 
     @property
     def id(self) -> str:
-        """The text by which a click names this screen."""
+        """A hash of the screen. A client passes it to agree to exactly what it has shown."""
         optional = self.terms, self.rebuys, self.minutes_played
         named = (() if value is None else (value,) for value in optional)
         fields = (self.computers, self.phones, self.barred, self.stacks, self.offered_by, *named)
@@ -93,19 +101,21 @@ class Screen:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Situation:
-    """What a node knows at one moment.
+    """The input of the lobby protocol: what a node knows of itself and its peers at one moment.
 
     Attributes:
         own: This computer.
         roster: Its player's roster.
-        peers: The presences of the linked computers, by identity key.
-        present: What the screen shows unless a draft differs: those in the lobby, or at the table.
+        peers: The latest status message of each linked computer, by identity key.
+        present: The players who are in the lobby or at the table. The screen shows them, unless the
+            host has drafted a table that differs from what the player agreed to.
         host: The identity key of a new table's host. If it is empty, the lowest key hosts.
         closing_stacks: Each person's last closing stack in this node's results, by `name_key`.
         rebuys: `GameParams.rebuys_used` for a table that continues the game.
         minutes_played: `GameParams.minutes_played` for such a table.
         people: Names in the order of their colors.
-        may_sign: False while the old table can still play, or a node alone looks for the others.
+        may_sign: Whether the node may sign a new table. False while the old table can still play,
+            and while a node that is alone is still looking for the other members.
     """
 
     own: Computer
@@ -120,7 +130,10 @@ class Situation:
     may_sign: bool = True
 
     def expected_stack(self, terms: Terms, name: str) -> int:
-        """Return the opening stack of a founder, according to this node's results."""
+        """Return the chips that `name` should start with at a new table with these `terms`.
+
+        That is the buy-in or, if stacks carry over, their last closing stack that this node knows.
+        """
         buy_in = decode_params(terms.params).buy_in
         is_kept = terms.keeps_stacks or terms.continues
         return self.closing_stacks.get(name_key(name), buy_in) if is_kept else buy_in
@@ -128,21 +141,26 @@ class Situation:
 
 @dataclass(frozen=True, slots=True)
 class Click:
-    """The player's latest click: the screen without those left out, and the consent to publish."""
+    """The player's latest agreement to found a table.
+
+    `screen` is what they agreed to, without the computers that they left out. `consent` is the
+    message that tells the peers.
+    """
 
     screen: Screen
     consent: Consent
 
 
 class Lobby:
-    """One node's part in founding a table. The driver calls `step` whenever anything has changed.
+    """One node's part in agreeing on a new table. Call `step` whenever anything has changed.
 
     Attributes:
-        click: The player's click, or None. The driver publishes its consent.
+        click: The player's agreement to start a table, or None. The caller sends the `Consent` in
+            it to the peers.
     """
 
     def __init__(self, keys: Keys, group: bytes) -> None:
-        """Start without a click."""
+        """Start in the state in which the player has not agreed to any table."""
         self.click: Click | None = None
         self._keys, self._group = keys, group
         self._identity: bytes = keys.identity.public_key
@@ -152,7 +170,10 @@ class Lobby:
         self._since_ms: int | None = None  # When everyone on the list had clicked.
 
     def screen(self, shown: str) -> Screen | None:
-        """Return a recent screen by its id, or the latest one for "". None if there is none."""
+        """Return a proposed table that was recently shown to the player, or None if unknown.
+
+        `shown` is the id of that `Screen`, or "" for the latest one.
+        """
         return self._screens.get(shown or next(reversed(self._screens), ""))
 
     def others_named(self, screen: Screen, name: str) -> list[bytes]:
@@ -172,10 +193,11 @@ class Lobby:
         without: Collection[bytes] = (),
         is_proposal: bool = False,
     ) -> None:
-        """Record a click on `screen`. The caller has checked the rules in `terms`.
+        """Record a click: the player's agreement to start the table that `screen` shows.
 
-        If the screen shows a draft, a click that leaves someone out refuses that draft. It agrees
-        only to what the previous click agreed to.
+        The caller has checked the rules in `terms`. If the screen shows the host's draft of the
+        table, a click that leaves someone out refuses that draft. The player then agrees only to
+        the screen of their previous click.
 
         Args:
             screen: What the player saw.
@@ -201,13 +223,17 @@ class Lobby:
         self._since_ms = None
 
     def cancel(self) -> None:
-        """Withdraw the click. What this node has signed can no longer make it move."""
+        """Withdraw the player's agreement to found a table.
+
+        The node will then not move to that table, even if it has already signed its descriptor.
+        """
         self.click, self._draft, self._since_ms, self._listed = None, None, None, {}
 
     def step(self, situation: Situation, now_ms: int) -> Table | None:
-        """Draft and sign as far as the click allows. Return the new table once all have signed.
+        """Draft and sign the next table's descriptor, as far as the player has agreed to it.
 
-        The driver then stores `roster_after`, stores the table, publishes it, and moves.
+        Return the new table once all founders have signed. The caller must then store the roster
+        from `roster_after`, store the table, send it to the peers, and move to it, in that order.
         """
         if self.click is not None and self._is_outdated(self.click, situation):
             self.cancel()
@@ -248,7 +274,11 @@ class Lobby:
         return None
 
     def roster_after(self, table: Table, roster: Roster) -> Roster:
-        """Return the roster with the founders and phones of the click, and without barred keys."""
+        """Return the roster as it is once `table` has been founded.
+
+        It gains the other founders and the phones that the player approved when agreeing to the
+        table. It loses the keys that the table bars.
+        """
         assert self.click is not None, "the table is the result of a click"
         founders = (m for m in table.descriptor.members if m.identity != self._identity)
         approved = roster.approve((*self.click.screen.phones, *map(Entry.of, founders)))
@@ -257,7 +287,11 @@ class Lobby:
     # Who founds the table.
 
     def _is_outdated(self, click: Click, situation: Situation) -> bool:
-        """Return True if a new table's terms have changed, or if its host has lost a founder."""
+        """Return True if the player's agreement to start a new table must be withdrawn.
+
+        The host withdraws it when a computer that the lobby showed at that moment has disconnected.
+        The other nodes withdraw it when the host has changed the terms.
+        """
         if situation.host == self._identity:  # Its player may not want to start without them.
             linked = {*situation.peers, self._identity}
             return any(computer.identity not in linked for computer in click.screen.computers)
@@ -266,9 +300,12 @@ class Lobby:
     def _list(
         self, situation: Situation, click: Click, consents: Mapping[bytes, Consent]
     ) -> dict[bytes, Computer]:
-        """Return the computers shown, and the known ones that are present or want the same.
+        """Return the computers that this node expects as founders, by identity key.
 
-        Each is listed as it describes itself now, unless it has changed its name.
+        They are the computers that the player saw when agreeing to the new table. After a game,
+        they also include approved computers that are at the old table or have agreed to the same
+        terms. Each entry comes from that computer's latest status message, unless the computer has
+        changed its name.
         """
         shown = (c for c in click.screen.computers if not situation.roster.is_removed(c.identity))
         listed = {computer.identity: computer for computer in shown}
@@ -292,13 +329,13 @@ class Lobby:
         return situation.host or min(self._listed)
 
     def _missing(self, situation: Situation) -> list[bytes]:
-        """Return the listed computers that have not clicked for the same terms."""
+        """Return the computers listed for the table whose players have not agreed to its terms."""
         assert self.click is not None, "only a click lists computers"
         consents = _consents(situation, self.click.consent.terms)
         return [key for key in self._listed if key != self._identity and key not in consents]
 
     def _unsigned(self, draft: Descriptor, situation: Situation) -> list[bytes]:
-        """Return the founders who owe the host their acceptance, apart from this node."""
+        """Return the founders who have not signed `draft`, except the host and this node."""
         assert self.click is not None, "only a click has a draft"
         consents = _consents(situation, self.click.consent.terms)
         return [
@@ -314,7 +351,7 @@ class Lobby:
     def _make_draft(
         self, situation: Situation, consents: Mapping[bytes, Consent]
     ) -> Descriptor | None:
-        """Return the descriptor of the listed computers, or None if they cannot share a table."""
+        """Return a new table's descriptor for the expected founders, or None if it is invalid."""
         assert self.click is not None, "only a click has a draft"
         terms = self.click.consent.terms
         peers = [situation.peers[key] for key in self._listed if key != self._identity]
@@ -335,12 +372,19 @@ class Lobby:
         return None if _validate_descriptor(draft) else draft
 
     def _covers(self, draft: Descriptor, situation: Situation) -> bool:
-        """The signing rule, which is also the rule for moving without a further click."""
+        """Return True if the proposed table `draft` is within what the player has agreed to.
+
+        Only then may this node sign it, or move to it once it is fully signed, without asking the
+        player again.
+        """
         params = self._acceptable_params(draft, situation)
         return params is not None and not self._differences(draft, params, situation)
 
     def _acceptable_params(self, draft: Descriptor, situation: Situation) -> GameParams | None:
-        """Return the parameters of a draft, or None if no click could make this node sign it."""
+        """Return the game parameters of a drafted table, or None if this node must not sign it.
+
+        This checks only the conditions that the player cannot waive by confirming the draft.
+        """
         assert self.click is not None, "only a click has a draft"
         consent, own = self.click.consent, situation.own
         terms = consent.terms
@@ -364,7 +408,10 @@ class Lobby:
     def _differences(
         self, draft: Descriptor, params: GameParams, situation: Situation
     ) -> list[str]:
-        """Return a sentence for each way in which an acceptable draft differs from the click."""
+        """Return a sentence for each way in which `draft` differs from what the player agreed to.
+
+        `draft` is the host's proposed table descriptor, and must be acceptable otherwise.
+        """
         assert self.click is not None, "only a click has a draft"
         screen, terms = self.click.screen, self.click.consent.terms
         shown = {computer.member: computer for computer in screen.computers}
@@ -396,9 +443,11 @@ class Lobby:
     # What the player sees.
 
     def offer(self, situation: Situation) -> tuple[Terms, list[bytes]] | None:
-        """Return the terms with the most consents at a stopped table, and their supporters.
+        """Return the terms for the next table that most players agree to, and those players' keys.
 
-        Terms that nobody proposes any longer are not offered, so that bots cannot keep them alive.
+        Returns None if there are none. Terms are skipped if their proposer has withdrawn, unless
+        this node has agreed to them. Otherwise bots, which agree to any terms, could keep them on
+        offer forever.
         """
         backers = defaultdict[Terms, list[tuple[bool, bytes]]](list)
         consents = {key: peer.consent for key, peer in situation.peers.items()}
@@ -418,7 +467,10 @@ class Lobby:
         return None
 
     def view(self, situation: Situation, now_ms: int) -> Agreement:
-        """Return the state of the agreement after a `step`, and remember its screen for a click."""
+        """Return what the lobby shows after a `step`: who would play, and who must still agree.
+
+        The screen is remembered by its id, so that the player can later agree to exactly that one.
+        """
         is_late = self._since_ms is not None and now_ms >= self._since_ms + GRACE_MS
         screen, differences = self._screen(situation, is_due=is_late or bool(situation.host))
         self._screens.pop(screen.id, None)
@@ -450,7 +502,11 @@ class Lobby:
         )
 
     def _screen(self, situation: Situation, *, is_due: bool) -> tuple[Screen, list[str]]:
-        """Return the screen, and how the draft on it differs from the click if it shows one."""
+        """Return the lobby screen to show, and sentences on what changed since the player agreed.
+
+        If `is_due`, and the host has drafted a table that differs from what the player agreed to,
+        the screen shows that draft. Otherwise the list of sentences is empty.
+        """
         present, roster, draft = situation.present, situation.roster, self._draft
         params = self._acceptable_params(draft, situation) if draft and is_due else None
         if draft and params and (differences := self._differences(draft, params, situation)):
@@ -479,7 +535,11 @@ class Lobby:
         return replace(present, computers=_sorted(kept), barred=tuple(barred)), []
 
     def _disputes(self, screen: Screen, situation: Situation) -> dict[tuple[bytes, bytes], str]:
-        """Return a sentence for each computer on the screen that another will not play with."""
+        """Return a sentence for each case in which one computer refuses to play with another.
+
+        Only refusals by the computers on `screen` count. The keys are the identity keys of the
+        refusing computer and of the refused one.
+        """
         names = {computer.identity: computer.member.nickname for computer in screen.computers}
         disputes = {}
         for by, peer in situation.peers.items():
@@ -493,7 +553,7 @@ class Lobby:
         return disputes
 
     def _waiting_for(self, situation: Situation, *, is_late: bool, differs: bool) -> list[bytes]:
-        """Return the computers that hold up the agreement, as far as this node can tell."""
+        """Return the computers that seem to delay the agreement to start the next table."""
         if self.click is None or not self._listed:
             return []
         host = self._host(situation)
@@ -514,7 +574,11 @@ class Lobby:
         return [key for key in idle if not (consents[key].draft or consents[key].accept)] or [host]
 
     def _notes(self, screen: Screen, situation: Situation) -> list[str]:
-        """Return what a click on the screen would approve, beyond what the player already has."""
+        """Return the notes that the player should read before agreeing to `screen`.
+
+        They name unknown computers, computers that do not vote, people whom another player has
+        removed, and unexpected stacks.
+        """
         roster, texts, strangers = situation.roster, [], []
         shown = self.click.screen.computers if self.click else ()
         for computer in screen.computers:
@@ -551,9 +615,10 @@ def hosting_situation(
     *,
     closing_stacks: Mapping[str, int],
 ) -> Situation:
-    """Return what the host of a new table knows. `applicants` are in order of arrival.
+    """Return the lobby protocol's input for the host of a new table.
 
-    A presence counts only if its sender has asked for a seat as a computer, under the same name.
+    `applicants` are in order of arrival. A peer's status message in `heard` counts only if that
+    peer has asked for a seat as a computer, under the same name.
     """
     asked = [Entry.of(applicant) for applicant in applicants]
     peers = {key: peer for key, peer in heard.items() if Entry.of(peer.sender.member) in asked}
@@ -570,7 +635,7 @@ def hosting_situation(
 
 
 def room_of(screen: Screen, situation: Situation, terms: Terms, seats: int) -> Room:
-    """Return what the host of a new table tells the computers on its screen."""
+    """Return the description of a new table's lobby that its host sends to the computers in it."""
     names = [computer.member.nickname for computer in screen.computers]
     people = {*names, *(phone.name for phone in screen.phones)}
     peers = (situation.peers.get(computer.identity) for computer in screen.computers)
@@ -591,7 +656,10 @@ def joining_situation(
     *,
     closing_stacks: Mapping[str, int],
 ) -> Situation:
-    """Return what a node knows in the lobby of `host`. The caller has validated the terms."""
+    """Return the lobby protocol's input for a node that is joining the lobby of `host`.
+
+    The caller must have validated the game settings that the host proposes.
+    """
     peers = {host: heard[host]} if host in heard else {}
     present = Screen(computers=(own,))
     for room in peers[host].room if peers else ():
@@ -607,7 +675,11 @@ def joining_situation(
 
 
 def with_valid_terms(presence: Presence, continuing: Terms) -> Presence:
-    """Drop a consent to terms that cannot follow the table that has these `continuing_terms`."""
+    """Return a peer's status message, without its consent to a next table on invalid terms.
+
+    The terms are valid if they equal `continuing`, which continues the current game, or if they
+    describe a valid new game with the same name.
+    """
     for terms in (consent.terms for consent in presence.consent):
         is_new_game = terms.name == continuing.name and validate_terms(terms) is None
         if not (is_new_game or terms == continuing):
@@ -616,7 +688,7 @@ def with_valid_terms(presence: Presence, continuing: Terms) -> Presence:
 
 
 def continuing_terms(descriptor: Descriptor, chain_id: bytes) -> Terms:
-    """Return the terms of Continue at a table: the same game, with its rules and its stacks."""
+    """Return the terms for continuing a table's game at a new table: same rules and stacks."""
     params = decode_params(descriptor.params)
     params = structs.replace(params, barred=(), rebuys_used=(), minutes_played=0)
     game = descriptor.continues or chain_id
@@ -624,7 +696,11 @@ def continuing_terms(descriptor: Descriptor, chain_id: bytes) -> Terms:
 
 
 def has_rules(descriptor: Descriptor, terms: Terms) -> bool:
-    """Return True if a table has the parameters of these terms, as founding completes them."""
+    """Return True if a table's parameters are the ones in `terms`.
+
+    Values that are filled in when the table is created may differ: the keys that may not join, the
+    rebuys and minutes already used, and the bank if it was reduced to fit the limit on chips.
+    """
     try:
         params = decode_params(descriptor.params)
     except DecodeError:
@@ -636,7 +712,10 @@ def has_rules(descriptor: Descriptor, terms: Terms) -> bool:
 def rebuys_after(
     descriptor: Descriptor, players: Iterable[PlayerResult]
 ) -> tuple[tuple[bytes, int], ...]:
-    """Return `rebuys_used` for the table that continues one with this result."""
+    """Return `GameParams.rebuys_used` for a table that continues the table of `descriptor`.
+
+    `players` are the results at the earlier table.
+    """
     params = decode_params(descriptor.params)
     counts = dict(params.rebuys_used)
     for player in players:
@@ -646,7 +725,10 @@ def rebuys_after(
 
 
 def people_after(descriptor: Descriptor, players: Iterable[PlayerResult]) -> list[str]:
-    """Return the names in the order of their colors, for the table after one with this result."""
+    """Return the players' names in an order that keeps their display colors at the next table.
+
+    `descriptor` and `players` are those of the table that is being left.
+    """
     # The result can come from a state that a sole founder has forged, with any names in it.
     names = (player.name for player in players if validate_name("name", player.name) is None)
     return list(color_order(descriptor, names).values())
@@ -668,7 +750,7 @@ def validate_terms(terms: Terms) -> str | None:
 
 
 def stack_notes(screen: Screen, situation: Situation) -> list[str]:
-    """Return a sentence if the stacks on a screen are not those in this node's results."""
+    """Return a warning if the opening stacks in the lobby differ from this node's results."""
     if (terms := screen.terms) is None or not screen.stacks:
         return []
     stacks = dict(screen.stacks)
@@ -699,7 +781,11 @@ def _consents(situation: Situation, terms: Terms) -> dict[bytes, Consent]:
 
 
 def _draft_of(host: bytes, consents: Mapping[bytes, Consent], nonce: bytes) -> Descriptor | None:
-    """Return the host's draft if it is for the click with this nonce, and the host is a founder."""
+    """Return the table descriptor that `host` proposes, or None if it cannot be signed.
+
+    It must list the host as a member, and contain `nonce`, which identifies this player's current
+    agreement to start a table.
+    """
     for draft in consents[host].draft if host in consents else ():
         if nonce in draft.nonces and any(member.identity == host for member in draft.members):
             return draft
@@ -707,7 +793,7 @@ def _draft_of(host: bytes, consents: Mapping[bytes, Consent], nonce: bytes) -> D
 
 
 def _all_must_vote(draft: Descriptor, computers: Iterable[Computer]) -> bool:
-    """Return True if every founder votes in `draft`, and none of `computers` wants to."""
+    """Return True if `draft` makes every founder vote, and none of `computers` asks to."""
     return len(draft.validators) == len(draft.members) and not any(c.votes for c in computers)
 
 
@@ -748,7 +834,10 @@ def _params_for(
 
 
 def _with_known_addresses(table: Table, situation: Situation) -> Table:
-    """Prefer the addresses that founders have sent themselves, because none are signed."""
+    """Return `table` with the addresses that the founders themselves have sent to this node.
+
+    They are preferred because the addresses in a table file are not signed.
+    """
     computers = (*(peer.sender for peer in situation.peers.values()), situation.own)
     known = {computer.identity: computer.addresses for computer in computers}
     addresses = tuple(

@@ -29,29 +29,37 @@ from transport.link import Link
 log = logging.getLogger(__name__)
 
 LINKS_PER_PEER = 2
-"""Both ends may dial at once. A further group link closes the oldest, left by a restart."""
+"""The most group links to one peer. There can be two, because both ends may dial at once.
+
+A further link closes the oldest, which a restart of the peer has left behind.
+"""
 STRANGER_SECONDS = 10
 """How long an unknown key may keep a group link without asking for a seat."""
 FRAMES_PER_SECOND = 50
 BYTES_PER_SECOND = 1 << 20
 """The rates at which a group link is read, so that it cannot slow down the table."""
 BURST_SECONDS = 2.0
-"""How much of the pause that their frames have earned is waived for links that were idle."""
+"""The processing pause that group links may skip after they have been idle.
+
+`_Turns` pauses the links in proportion to the time that their frames take to process.
+"""
 COPY_SECONDS = 30.0
-"""How long a key counts as copied after the last evidence. Copies replace each other's links to a
-table about every 5 s."""
+"""How long an identity key counts as used by two programs after the last sign of that.
+
+Two such programs replace each other's links to a table about every 5 s.
+"""
 KEYS_WATCHED = 256
 PROGRAMS_WATCHED = 4
-"""The most keys, and programs with one key, that are remembered to find copies."""
+"""Limits on what is remembered to detect copied keys: identity keys, and programs per key."""
 
 Send: TypeAlias = Callable[[bytes], Awaitable[None]]
 
 
 class Session(Protocol):
-    """The exchange of results on one link."""
+    """The exchange of game results with the peer on one link."""
 
     async def run(self, send: Send) -> None:
-        """Send frames until cancelled."""
+        """Pass this side's frames of the exchange to `send`, until cancelled."""
         ...
 
     def receive(self, frame: bytes) -> bool:
@@ -74,7 +82,7 @@ class Peer:
     """
 
     def __init__(self, link: Link, *, is_member: bool, is_stranger: bool = False) -> None:
-        """Start without any presence."""
+        """Wrap a link on which the peer has not yet sent its status."""
         self.link, self.is_member, self.is_stranger = link, is_member, is_stranger
         self.presence: Presence | None = None
         self.outgoing = Watched[Presence | None](None)
@@ -94,7 +102,10 @@ class Peer:
 
 
 class _Turns:
-    """Lets several links take turns, and pauses them all in proportion to the work of each turn."""
+    """Processes the frames of several links one at a time, and limits their share of the CPU.
+
+    After each frame, all the links pause in proportion to the time that it took.
+    """
 
     def __init__(self) -> None:
         self._lock, self._resumes_at = trio.Lock(), -math.inf
@@ -110,14 +121,15 @@ class _Turns:
 
 @dataclass(slots=True)
 class _Programs:
-    """The programs that have opened links with one identity key (PROTOCOL 15.2).
+    """Detects that two running nodes use the same identity key (PROTOCOL 15.2).
 
-    A program that has been restarted never returns. One that opens a link before and after another
-    program's link was therefore running at the same time as that program.
+    Each start of the program has a new Noise static key, so an old one never returns after a
+    restart. If links arrive with static key A, then B, then A again, two programs are therefore
+    running at once.
 
     Attributes:
-        statics: Their Noise static keys, the one with the latest link last.
-        changed_at: When the last of them took that place.
+        statics: The static keys seen, with that of the latest link last.
+        changed_at: When the latest static key last changed.
         copied_until: Until when the identity key counts as copied.
     """
 
@@ -126,10 +138,11 @@ class _Programs:
     copied_until: float = -math.inf
 
     def add(self, link: Link, now: float) -> bool:
-        """Record a new link. Return True if it is from a program other than the latest one.
+        """Record a new link. Return True if it is from a different process than the last link.
 
-        A handshake that began before the last change is ignored, because it can be the delayed last
-        message of a program that has stopped.
+        Processes that use the same identity key are told apart by their Noise static keys. A link
+        is ignored if its handshake began before the last change of process, because it can be the
+        delayed last message of a process that has stopped.
         """
         if link.peer_static in self.statics[-1:] or link.started_at < self.changed_at:
             return False
@@ -151,9 +164,11 @@ class Peers:
         """Start without links.
 
         Args:
-            knows: Returns True for a key that may keep a group link without asking for a seat.
-            open_session: Returns the exchange of results with a key, or None if it gets none.
-            on_change: Called when a link opens or closes, and when a presence arrives.
+            knows: Returns True if the peer with this identity key may stay connected without asking
+                to join.
+            open_session: Starts exchanging game results with the peer that has this key, or returns
+                None if that peer gets no results.
+            on_change: Called when a link opens or closes, and when a peer's status message arrives.
         """
         self.knows = knows
         self._open_session, self._on_change = open_session, on_change
@@ -167,15 +182,21 @@ class Peers:
         return iter(list(self._peers.values()))
 
     def heard(self) -> dict[bytes, tuple[Peer, Presence]]:
-        """Return each key's newest link that has brought a presence, with that presence."""
+        """Return the newest link on which each peer has sent a presence, and that presence.
+
+        The result is keyed by identity key.
+        """
         return {peer.link.peer: (peer, peer.presence) for peer in self if peer.presence is not None}
 
     def presences(self) -> dict[bytes, Presence]:
-        """Return the presences in `heard`."""
+        """Return the presence from each peer's newest link that has one, by identity key."""
         return {identity: presence for identity, (_, presence) in self.heard().items()}
 
     def check_copies(self) -> set[bytes]:
-        """Return the keys that two programs are using. Call it more often than `COPY_SECONDS`."""
+        """Return the identity keys that two running programs have recently used at the same time.
+
+        Call this at intervals below `COPY_SECONDS`, because a key is forgotten after that time.
+        """
         now = trio.current_time()
         copied = {key for key, programs in self._programs.items() if now < programs.copied_until}
         for key in copied:
@@ -184,9 +205,10 @@ class Peers:
         return copied
 
     def _add(self, peer: Peer) -> None:
-        """Add a link, and close those of another program with its key, unless that is a known copy.
+        """Add a link, and close the links of any other program that uses the same identity key.
 
-        If the other program still runs, it dials again, which shows that the key was copied.
+        If that program is still running, it dials again, which shows that the key was copied. While
+        a key counts as copied, no links are closed.
         """
         link, now = peer.link, trio.current_time()
         programs = self._programs[link.peer] = self._programs.pop(link.peer, _Programs())
@@ -254,7 +276,7 @@ class Peers:
         return fault
 
     async def wait_closed(self, identity: bytes) -> bool:
-        """Wait until this node has no group link to a key. Return False if it had none."""
+        """Wait until all group links to the peer `identity` close. Return False if it had none."""
         had_link = bool(self._group_links(identity))
         await self._closed.wait_for(lambda _: not self._group_links(identity))
         return had_link
@@ -279,7 +301,7 @@ class Peers:
                 await trio.sleep(max(1 / FRAMES_PER_SECOND, len(frame) / BYTES_PER_SECOND))
 
     def _receive(self, peer: Peer, frame: bytes) -> bool:
-        """Keep a presence unless it is outdated. Return False if it is malformed."""
+        """Store a peer's status message, unless a newer one is stored. Return False if invalid."""
         own = peer.outgoing.value
         may_list_members = not peer.is_member and own is not None and bool(own.requests)
         if len(frame) > PRESENCE_BYTES_MAX and not may_list_members:

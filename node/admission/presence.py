@@ -1,8 +1,8 @@
-"""The one message of admission and founding: a node's state, as one peer sees it (PROTOCOL 15.2).
+"""The presence message, in which a node tells a peer its state in a group (PROTOCOL 15.2).
 
-A node sends its presence when a link opens, and again whenever it changes. Each presence replaces
-the previous one, and counts only while its link is open. An optional field is a tuple with at most
-one item.
+It is the only message for joining and founding tables. A node sends its presence when a link opens,
+and again whenever it changes. Each presence replaces the previous one, and counts only while its
+link is open. An optional field is a tuple with at most one item.
 """
 
 from functools import lru_cache
@@ -43,7 +43,10 @@ from node.storage.table_file import SignedTable, validate_addresses
 from transport.link import NO_CHAIN
 
 PRESENCE_BYTES_MAX = 128 << 10
-"""The largest valid presence takes about 100 KiB, unless it has the members of a table."""
+"""Size limit of a presence, unless it includes the member list of a table.
+
+The largest valid presence without that list takes about 100 KiB.
+"""
 FORWARDED_MAX = 16
 """The most join requests that a node passes on at a time. The others follow as these finish."""
 DECLINED_MAX = 64
@@ -56,7 +59,8 @@ _OPTIONAL, _PER_FOUNDER = Meta(max_length=1), Meta(max_length=MEMBERS_MAX)
 class Terms(Record, frozen=True):
     """What the players of a table agree to. The fields are those of `Descriptor`.
 
-    `params` has no barred keys and no used rebuys or minutes, which depend on the founders.
+    `params` omits the list of keys that may never join, and the rebuys and minutes already used,
+    because those depend on which players found the table.
     """
 
     name: Text
@@ -66,7 +70,7 @@ class Terms(Record, frozen=True):
 
     @property
     def id(self) -> str:
-        """The text by which a client agrees to exactly these terms."""
+        """A hash of the terms. A client passes it to agree to exactly these terms."""
         return digest("terms", encode(self)).hex()
 
 
@@ -84,15 +88,15 @@ class Computer(Record, frozen=True):
 
 
 class Consent(Record, frozen=True):
-    """The sender's player has clicked to found a table.
+    """Tells peers that the sender's player has agreed to start a table.
 
     Attributes:
-        terms: The terms of the click.
-        nonce: A random number that the descriptor must contain, so that it cannot be an old one.
+        terms: The table's name and rules, as the player agreed to them.
+        nonce: A random number that the table's descriptor must contain, which rules out replays.
         is_proposal: 1 if the player chose the terms, 0 if the player agreed to an offer.
         left_out: The identity keys of the computers that the player does not wait for.
         draft: If the sender hosts, the descriptor that it asks the others to sign.
-        accept: The sender's acceptance of its host's draft, or empty.
+        accept: The sender's signature of the descriptor that its host proposes, or empty.
     """
 
     terms: Terms
@@ -107,12 +111,12 @@ class Room(Record, frozen=True):
     """The lobby of a new table, as its host shows it to the computers in it.
 
     Attributes:
-        terms: The terms.
+        terms: The proposed name and rules of the table, and whether stacks carry over.
         seats: The number of computers with which the game starts by itself.
         computers: The computers, including the host.
-        stacks: Their opening stacks.
+        stacks: The opening stack of each of `computers`.
         people: The names of the computers and of the phones, in order of arrival.
-        barred: The key ids that these computers have removed.
+        barred: The ids of the keys that any of these computers has removed from the group.
     """
 
     terms: Terms
@@ -143,25 +147,27 @@ class Answer(Record, frozen=True):
 
 
 class Presence(Record, frozen=True):
-    """What a node plays at, asks for and agrees to.
+    """A node's state as sent to one peer: its table, join requests and consent to a new table.
 
     Attributes:
         sender: The node.
         chain_id: The id of its table, or `NO_CHAIN`.
         table: That table, unless the recipient is at it.
-        online: For a recipient at another table, the computers at this one if it could play with
-            them; otherwise nothing.
-        house: With `online`, the name of the table's only validator, if it has only one.
+        online: The names of the computers that are online at the sender's table. It is empty
+            unless the recipient is at another table, and the sender's table can play or is waiting
+            for the recipient in order to start.
+        house: For a recipient at another table, the validator's name if `table` has only one.
         is_suspended: 1 if the node has stopped voting, because its player has removed a validator.
         removed: The key ids that its player has removed.
         room: The lobby that it hosts.
-        consent: Its player's click.
-        requests: Between the members of a table, the requests of those who are asking the sender.
-            On a group link, the sender's own.
-        secret: With its own request, the secret from the recipient's invite, or empty.
+        consent: Its player's agreement to start a new table, if any.
+        requests: Join requests. To a member of its table, the sender forwards those that it has
+            received. To any other node, it sends only its own.
+        secret: With the sender's own request, the secret from the recipient's invite, or empty.
         declined: The ids of the pending requests that its player has declined.
         answer: The answer to the recipient's request.
-        serial: Grows with each presence on a link, because a slow link sends small frames first.
+        serial: Grows with each presence on a link, so that the recipient can tell the newest. They
+            can arrive out of order, because a slow link sends small frames first.
         sees_copy: 1 if two programs use the recipient's identity key on their links to the node.
     """
 

@@ -1,8 +1,8 @@
 """One player's list of approved and removed devices in one group (PROTOCOL 15.1).
 
-A node trusts a key only because its own player approved it. Invites, results and the states of
-tables add nobody. Rosters are private and need not agree, because a missing entry only costs a
-click.
+A node trusts a key only because its own player approved it. No key is added merely because it
+appears in an invite, a game result or a table's state. Rosters are private and need not agree,
+because a missing entry only means that the player is asked to approve that device.
 """
 
 import os
@@ -23,7 +23,11 @@ from node.replica.names import name_key
 from node.storage.files import make_directory, read_checksummed, write_atomic
 
 ENTRIES_MAX = 256
-"""Beyond this, the phone that was approved least recently is dropped, or else such a computer."""
+"""The most approved devices on a roster.
+
+Beyond it, the phone that was approved least recently is dropped, or the oldest computer if there is
+no phone.
+"""
 REMOVED_MAX = 32
 """The number of removed keys that are remembered. The oldest is dropped first."""
 _FILE_BYTES_MAX = 64 << 10
@@ -48,15 +52,19 @@ class Entry(Record, frozen=True):
         return name_key(self.name) == name_key(name)
 
     def replaces(self, old: "Entry") -> bool:
-        """Return True if `old` has the same key, or if both are computers of the same name."""
+        """Return True if this entry supersedes `old` in the roster.
+
+        It does if both have the same key, or if both are computers with the same player name.
+        """
         are_computers = not (self.guest or old.guest)
         return self.identity == old.identity or (are_computers and old.has_name(self.name))
 
 
 class Roster(Record, frozen=True):
-    """The approved and the removed devices, oldest first, and the salt of the invite's secret.
+    """The devices that a player has approved for a group or removed from it, oldest first.
 
-    `declines_phones` is 1 if the player has declined to serve the group's phones.
+    `invite_salt` goes into the secret of the player's invites. `declines_phones` is 1 if the player
+    has declined to let the group's phones connect to this computer.
     """
 
     entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=ENTRIES_MAX)] = ()
@@ -113,7 +121,7 @@ class Roster(Record, frozen=True):
         return marked.forget({*map(key_id, removed)})
 
     def let_back(self, name: str) -> Self:
-        """Clear the marks on a person's keys. They are then strangers, who need an approval."""
+        """Take a person's keys off the removed list. To join, the person still needs approval."""
         return replace(self, removed=tuple(e for e in self.removed if not e.has_name(name)))
 
 

@@ -17,7 +17,7 @@ from node.recording.run_summary import SLOW_ROUND_MS, Stall
 from node.views.wording import join_names
 
 FAILED_VIEWS_SHOWN = 4
-"""More views without a block than this are counted instead of listed."""
+"""Limit on the failed views that a phase lists by name. If there are more, it gives their count."""
 _PROPOSAL_TYPES = frozenset({FrameType.PROPOSAL, FrameType.DRAFT})
 _BETTING = "waiting for the players to finish betting"
 _STALLED = "waiting for the table, which was stalled while betting was open"
@@ -74,7 +74,11 @@ class DelayTracker:
         return self._proposed_ms.get(block.hash)
 
     def on_final(self, block: Committed, submitted_ms: int | None, seen_ms: int | None) -> None:
-        """Add the phases up to the bet's block, given when its action was submitted and seen."""
+        """Add the phases from the bet's submission until its block became final.
+
+        `submitted_ms` is when the player submitted the action, and `seen_ms` when this node first
+        saw it. Each is None if the recording does not show it.
+        """
         proposed_ms = self.proposed_ms(block)
         sent_ms = min(seen_ms or self._ms, proposed_ms or self._ms)
         if submitted_ms is not None:
@@ -104,7 +108,7 @@ class DelayTracker:
         self.phases.append(Phase(_BETTING, self.phases[-1].until_ms, self._ms))
 
     def on_roll(self) -> None:
-        """End a phase in which the table produced a roll."""
+        """Record the time since the bet's previous phase as spent on producing a roll."""
         self.phases.append(Phase(_ROLLING, self.phases[-1].until_ms, self._ms))
 
 

@@ -16,7 +16,7 @@ from consensus.vss.reveal import RevealPayload
 from node.analysis.bet_delays import DelayTracker, delay_lines
 from node.analysis.run_summaries import node_report
 from node.analysis.sources import Recording, Step
-from node.analysis.time_format import format_date, format_time
+from node.analysis.time_format import format_date, format_exact_time
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import RollResult, describe
@@ -40,10 +40,7 @@ def explain_bet(sources: Sequence[Recording], bet_id: BetId) -> list[str]:
     Raises:
         OperatorError: No recording contains the bet.
     """
-    timeline: _BetTimeline | None = None
-    for source in sources:
-        if timeline is None:
-            timeline = _follow_bet(source, bet_id)
+    timeline = next(filter(None, (_follow_bet(source, bet_id) for source in sources)), None)
     if timeline is None:
         raise OperatorError(
             f"block {bet_id.height} is not in this recording: `bitcraps prove --list` shows "
@@ -132,7 +129,7 @@ class _BetTimeline:
             self._first_seen_ms.setdefault(frame[1:], self._ms)
 
     def _format_line(self, text: str) -> str:
-        return f"{format_time(self._ms)}.{self._ms % 1_000:03}  {text}"
+        return f"{format_exact_time(self._ms)}  {text}"
 
     def _add_line(self, text: str) -> None:
         self.lines.append(self._format_line(text))
@@ -157,10 +154,8 @@ class _BetTimeline:
         ):
             operations = decode_as(parse_envelope(envelope).payload, ActionBody).operations
             if wanted_index < index + len(operations):
-                operation, receipt = (
-                    operations[wanted_index - index],
-                    receipts[wanted_index - index],
-                )
+                operation = operations[wanted_index - index]
+                receipt = receipts[wanted_index - index]
                 rules = valid_rules(replica.setup.params.rules)
                 self._describe_submission(operation, envelope, player, replica, rules)
                 if receipt.code:
@@ -296,7 +291,10 @@ class _BetTimeline:
 
 
 def _board_change_text(roll: RollResult, proved: ProvedSession) -> str:
-    """Return the board's new label in parentheses if the roll changed it, such as the point."""
+    """Return the new state of the game's board in parentheses, or "" if the roll left it unchanged.
+
+    In craps, this state is the point.
+    """
     assert proved.session is not None, "a roll belongs to a session"
     old_label, new_label = (
         proved.session.rules.board_labels(board)[:1] for board in (roll.board_before, roll.board)

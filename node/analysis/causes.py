@@ -46,9 +46,10 @@ def is_explained(table: Table, stall: SharedStall, incidents: Sequence[Incident]
 
 
 def _suspects(table: Table, wait: Period, incidents: Sequence[Incident]) -> list[Incident]:
-    """Return the incidents that can have caused a part of a wait.
+    """Return the incidents that can have caused part of a node's wait for a block.
 
-    A node that has long been down counts only if no quorum is left without the absent nodes.
+    A node that went down long before the wait counts as a cause only if the validators that are up
+    are too few for a quorum.
     """
     suspects = [incident for incident in incidents if incident.accounted_ms(wait)]
     down = {slot for each in suspects if each.kind in _ABSENCES for slot in each.nodes}
@@ -62,10 +63,11 @@ def _suspects(table: Table, wait: Period, incidents: Sequence[Incident]) -> list
 
 
 def _with_lost_time(table: Table, incidents: Sequence[Incident]) -> Iterator[Incident]:
-    """Add to each incident the most time that it cost one node while it lasted.
+    """Yield each incident with `lost_ms` set to the most time that any one node lost to it.
 
-    If a node's own faults account for a wait, those of other nodes have no part in it. Otherwise
-    the wait counts for every suspect, so the times of overlapping incidents do not add up.
+    Lost time is time spent waiting for a block. If a node's own incidents explain a wait, it is
+    attributed only to them. Otherwise it is attributed to every incident that can have caused it,
+    so the times of overlapping incidents must not be added up.
     """
     lost_ms: Counter[Incident] = Counter()
     for slot, waits in _waits(table):
@@ -80,11 +82,12 @@ def _with_lost_time(table: Table, incidents: Sequence[Incident]) -> Iterator[Inc
 
 
 def _waits(table: Table) -> Iterator[tuple[int, list[Period]]]:
-    """Yield each member's slot, and the periods in which a block was overdue there.
+    """Yield each member's slot, and the periods in which that member waited too long for a block.
 
-    A block is overdue from `SLOW_ROUND_MS` after any node voted in a later view than that of the
-    member's last progress, until its next. Time at an idle table is therefore not lost. A stall
-    counts too, because a node that is cut off may see no view begin.
+    After a member's vote to finalize a block, its wait begins when any node votes in a later view,
+    and ends with its next such vote. An idle table therefore causes no wait. Recorded stalls count
+    as waits too, because a node that is cut off may see no view begin. The first `SLOW_ROUND_MS` of
+    each wait are normal, and are left out.
     """
     began_ms: dict[ViewId, int] = {}
     for traffic in table.traffic.values():
@@ -106,7 +109,8 @@ def _waits(table: Table) -> Iterator[tuple[int, list[Period]]]:
 def _progress(table: Table, slot: int) -> Iterator[tuple[int, ViewId]]:
     """Yield the times and views of a member's votes to finalize a block.
 
-    Without its recording, any vote that another node received from it counts.
+    If the member's own recording is missing, use the votes of any kind that other nodes received
+    from that member.
     """
     own = table.traffic.get(slot)
     for traffic in [own] if own else table.traffic.values():
@@ -149,7 +153,11 @@ def _with_ranges(table: Table, incidents: Iterable[Incident]) -> Iterator[Incide
 
 
 def _range(timed: Sequence[tuple[int, int]], incident: Incident) -> tuple[int, int]:
-    """Return the range of the values from the last before an incident to the first after it."""
+    """Return the minimum and maximum of the values in `timed` during an incident.
+
+    `timed` holds (time, value) pairs in order of time. The last pair before the incident and the
+    first one after it are included.
+    """
     first = bisect_left(timed, incident.start_ms, key=lambda pair: pair[0])
     last = bisect_right(timed, incident.end_ms or TIME_MS_MAX, key=lambda pair: pair[0])
     values = [value for _, value in timed[max(first - 1, 0) : last + 1]]

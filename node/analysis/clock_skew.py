@@ -38,10 +38,11 @@ def find_clock_skew(table: Table) -> Iterator[Incident]:
 
 
 def _skewed_periods(table: Table, slot: int) -> list[ClockLead]:
-    """Return the periods in which one member's clock was off, joining those with the same lead.
+    """Return the periods in which one member's clock was wrong.
 
-    The member's own recording dates a change exactly. A peer notices one only when it next
-    measures that clock, so without the own recording this uses the peer that noticed the most.
+    Periods with the same offset are joined. The member's own recording is used if there is one,
+    because it dates a change exactly. A peer notices a change only when it next measures that
+    clock, so otherwise this uses the recording that shows the clock wrong for the longest time.
     """
     own = [report for report in table.reports if report.me == slot]
     return max(

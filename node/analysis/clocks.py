@@ -31,19 +31,27 @@ STALE_BLOCKS_MAX = 3
 
 @dataclass(frozen=True, slots=True)
 class _Correction:
-    """From steady time `since_ms` on, the wall clock is `lead_ms` ahead of the timeline."""
+    """The error of a node's wall clock: from `since_ms` on, it is `lead_ms` ahead.
+
+    `lead_ms` is relative to the common timeline of all recordings. `since_ms` is a steady time: the
+    wall-clock time plus all amounts by which the clock was set back earlier in the run.
+    """
 
     period: ClockPeriod
     since_ms: int
     lead_ms: int
     set_back_ms: int
     step_ms: int
-    """The part of the period's jump by which the clock was set. The rest was sleep."""
+    """How much of the clock's jump at `since_ms` came from setting it. The rest was sleep."""
 
 
 @dataclass(frozen=True, slots=True)
 class RunClock:
-    """Converts the times of one run to the timeline. Without corrections, it keeps steady times."""
+    """Converts one run's recorded times to the common timeline, the validators' median clock.
+
+    The inputs are steady times: wall-clock times with backward jumps removed. Without
+    `corrections`, they are returned unchanged.
+    """
 
     corrections: tuple[_Correction, ...] = ()
 
@@ -66,13 +74,14 @@ class RunClock:
         )
 
     def continued(self) -> "RunClock":
-        """Return the clock for a later run that has no measurements."""
+        """Return a clock with this run's last correction, for a later run with no peer clocks."""
         return RunClock(tuple(replace(last, set_back_ms=0) for last in self.corrections[-1:]))
 
     def correct_report(self, run: RunReport) -> RunReport:
-        """Return a copy of a report with every `WallMs` value corrected.
+        """Return a copy of a run's report with every `WallMs` converted to the common timeline.
 
-        In the copy, `clock_jumps` holds only sleeps, and `clock_leads` is filled in.
+        In the copy, `clock_jumps` holds only the jumps that the computer's sleep caused, and
+        `clock_leads` says how far the node's clock was ahead of that timeline.
         """
         first_ms, last_ms = self.correct(run.first[1]), self.correct(run.last[1])
         report: NodeReport = _map_times(run.report, NodeReport, self.correct)
@@ -90,13 +99,19 @@ class RunClock:
         return RunReport(report, run.same_process, (run.first[0], first_ms), (run.last[0], last_ms))
 
     def _next_period(self, steady_ms: int) -> int:
-        """Return the index of the first period that begins after a steady time."""
+        """Return the index of the run's first clock period that begins after `steady_ms`.
+
+        A new period begins at each jump of the wall clock.
+        """
         return bisect_right(self.corrections, steady_ms, key=lambda each: each.period.since_ms)
 
     def _leads(
         self, correction: _Correction, report: NodeReport, since_ms: int, until_ms: int
     ) -> list[ClockLead]:
-        """Return the leads of this node's clock and of its peers' clocks during one period."""
+        """Return how far this node's clock and each peer's were ahead of the timeline.
+
+        The result covers one period, from `since_ms` to `until_ms`.
+        """
         lead_ms = correction.lead_ms
         leads = [] if report.me is None else [ClockLead(report.me, since_ms, until_ms, lead_ms)]
         for slot, samples in correction.period.peers.items():
@@ -138,7 +153,10 @@ def run_clocks(runs: Sequence[Sequence[RunReport]]) -> list[RunClock]:
 
 
 def _measured_lead(period: ClockPeriod, report: NodeReport) -> tuple[int, int] | None:
-    """Return bounds on the clock's lead over the median validator, if a majority was measured."""
+    """Return bounds on how far this node's clock was ahead of the median validator's clock.
+
+    Return None unless the clocks of a majority of the validators are known, counting this node's.
+    """
     samples = {
         slot: (first.offset_ms, first.error_ms) for slot, (first, *_) in period.peers.items()
     }
@@ -156,7 +174,13 @@ def _measured_lead(period: ClockPeriod, report: NodeReport) -> tuple[int, int] |
 
 
 def _step(period: ClockPeriod, lead_ms: int, measured: tuple[int, int] | None) -> int:
-    """Return by how much the clock was set when `period` began. `lead_ms` is the lead before."""
+    """Return by how many ms the wall clock was adjusted in the jump that began `period`.
+
+    The result is 0 if the clock only seemed to jump because the computer was asleep.
+
+    `lead_ms` is how far the clock was ahead of the recordings' common timeline before the jump.
+    `measured` holds the bounds on that lead after the jump, if they are known.
+    """
     if period.jump_ms <= 0:
         return period.jump_ms
     if measured is not None:

@@ -14,7 +14,7 @@ from consensus.encoding import DecodeError
 from consensus.protocol.effects import Committed
 from consensus.protocol.messages import VoteKind, parse_vote
 from node.analysis.sources import Divergence, Recording, Step
-from node.analysis.time_format import format_time
+from node.analysis.time_format import format_exact_time
 from node.analysis.timeline import TimelineBuilder, TimelineEvent, format_event
 from node.errors import OperatorError
 from node.recording.ring_buffer import Gap
@@ -37,9 +37,12 @@ class _NodeHistory:
     divergence: str = ""
     """Description of the first decision that differs from this version's, or ""."""
     divergence_ms: int = 0
-    last_events: list[TimelineEvent] = field(default_factory=list)
+    last_events: deque[TimelineEvent] = field(default_factory=lambda: deque(maxlen=CONTEXT_EVENTS))
     """The last events before the replay stopped."""
     gaps: list[str] = field(default_factory=list)
+
+    def event_lines(self) -> list[str]:
+        return [format_event(event, self.names) for event in self.last_events]
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,11 +68,7 @@ def compare(sources: Sequence[Recording]) -> Comparison:
             for history in histories
             if history is not first
         ]
-        event_lines = [
-            format_event(event, history.names)
-            for history in (first, *others)
-            for event in history.last_events
-        ]
+        event_lines = [line for history in (first, *others) for line in history.event_lines()]
         return Comparison(False, (first.divergence, *event_lines))
     for height in sorted({height for history in histories for height in history.blocks}):
         with_block = [history for history in histories if height in history.blocks]
@@ -109,31 +108,22 @@ def _replay_history(
 ) -> _NodeHistory:
     """Replay a recording, stopping at a divergence or at the given height or time."""
     history, builder = _NodeHistory(source), TimelineBuilder()
-    last_events: deque[TimelineEvent] = deque(maxlen=CONTEXT_EVENTS)
     for item in source.replay(until_ms):
-        last_events.extend(builder.events(item))
+        history.last_events.extend(builder.events(item))
         if isinstance(item, Divergence):
-            history.divergence, history.divergence_ms = (
-                _describe_divergence(item, builder.name),
-                item.entry.wall_ms,
-            )
+            history.divergence = _describe_divergence(item, builder.name)
+            history.divergence_ms = item.entry.wall_ms
             break
         if isinstance(item, Gap):
             history.gaps.append(f"{item.location}: {item.reason}")
         if isinstance(item, Step):
             for effect in item.effects:
                 if isinstance(effect, Committed):
-                    history.blocks[effect.height] = (
-                        effect.hash.hex(),
-                        effect.header.state_root.hex(),
-                    )
+                    root = effect.header.state_root
+                    history.blocks[effect.height] = effect.hash.hex(), root.hex()
             if until_height in history.blocks:
                 break
-    history.name, history.names, history.last_events = (
-        builder.name,
-        builder.names,
-        list(last_events),
-    )
+    history.name, history.names = builder.name, builder.names
     return history
 
 
@@ -143,21 +133,15 @@ def _difference_lines(height: int, histories: Sequence[_NodeHistory]) -> list[st
     for history in histories:
         block_hash, root = history.blocks[height]
         lines.append(f"{history.name}: block {block_hash[:16]}, state root {root[:16]}")
-        lines += [
-            format_event(event, history.names)
-            for event in _replay_history(history.source, height).last_events
-        ]
+        lines += _replay_history(history.source, height).event_lines()
     return lines
 
 
 def _describe_divergence(divergence: Divergence, name: str) -> str:
-    timestamp = f"{format_time(divergence.entry.wall_ms)}.{divergence.entry.wall_ms % 1_000:03}"
+    timestamp = format_exact_time(divergence.entry.wall_ms)
     if not isinstance(divergence.error, DivergenceError):
         return f"{timestamp}: {name}'s node continued where this version fails: {divergence.error}"
-    recorded, replayed = (
-        signed_text(divergence.error.recorded),
-        signed_text(divergence.error.replayed),
-    )
+    recorded, replayed = map(signed_text, (divergence.error.recorded, divergence.error.replayed))
     return f"{timestamp}: {name}'s node signed {recorded}; this version signs {replayed}"
 
 

@@ -15,12 +15,18 @@ LOST, UNKNOWN = -1, -2
 TRAFFIC_BUCKETS_MAX = 400
 """Limit on time buckets in the traffic plot; about as many as its width can resolve."""
 MESSAGES_PER_BUCKET = 16
-"""A log with a small message limit gets fewer buckets, so that thousands of logs stay small."""
+"""An `EventLog` gets one time bucket for this many messages of its limit.
+
+Logs with a small limit thus stay small, which matters when a run has thousands of them.
+"""
 TEXT_CHARS_MAX = 300
 """Limit on the text of a message or of an event in a block, which may list dozens of bets."""
 _GOLDEN_RATIO = 0x9E3779B9
-"""Multiples of this modulo 2**32 are evenly spread. Keeping every n-th message instead could
-select the same recipient of every broadcast."""
+"""Multiplier that gives each message a pseudo-random rank for sampling (Fibonacci hashing).
+
+Its multiples modulo 2**32 are evenly spread. Keeping every n-th message instead could select the
+same recipient of every broadcast.
+"""
 
 
 class TraceEvent(NamedTuple):

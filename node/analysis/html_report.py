@@ -131,9 +131,10 @@ def render_report(report: Report) -> bytes:
 
 
 def _table_data(table: TableReport, shares: int, kinds: dict[str, int]) -> dict[str, object]:
-    """Return the data that the page draws for one of `shares` tables, which share the limits.
+    """Return the data that the page draws for one table.
 
-    New message types are numbered in `kinds`.
+    `shares` is the number of tables in the report, among which the limits on messages and events
+    are divided. `kinds` maps each message type to a number, and new types are added to it.
     """
 
     def number_of(kind: str) -> int:
@@ -189,7 +190,7 @@ def _table_data(table: TableReport, shares: int, kinds: dict[str, int]) -> dict[
 
 
 def _sample(items: list[int], limit: int) -> list[int]:
-    """Return at most `limit` items: the last ones, and as many spread evenly over the others."""
+    """Return at most `limit` items: half from the end, and half spread evenly over the rest."""
     if len(items) <= limit:
         return items
     half = limit // 2

@@ -66,9 +66,9 @@ class Incident:
     lost_ms: int = 0
 
     def accounted_ms(self, wait: Period) -> int:
-        """Return how much of a wait this fault can have caused.
+        """Return how many milliseconds of a node's wait for a block this fault can have caused.
 
-        A wait that began during the fault can go on until the links have opened again.
+        A wait that began during the fault can outlast it by the time that links need to reconnect.
         """
         end_ms = self.end_ms or TIME_MS_MAX
         if wait[0] > end_ms + DATING_ERROR_MS:

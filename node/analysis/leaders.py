@@ -23,13 +23,27 @@ PROMPT_MS = 250
 A later vote also counts as prompt if the node's own slow disk accounts for the wait.
 """
 LATE_BLOCK_MS = 100
-"""A block is late if it took this much longer than `LAG_FACTOR` times its leader's vote lag."""
+"""Margin for judging a proposal late.
+
+A proposal is late if it took longer than this plus `LAG_FACTOR` times the delay of its leader's
+votes in the neighboring views.
+"""
 LAG_FACTOR = 3
-"""An action and the block that contains it take about twice as long as a vote."""
+"""A leader's proposal may take this many times as long to arrive as its votes.
+
+The action must reach the leader and the block must come back, which takes about twice as long as
+one vote.
+"""
 SILENT_MS = 1_000 * (IDLE_TIMEOUT_SECONDS + 2 * PING_SECONDS)
-"""If a link stays up for this long without a frame, the peer runs and its pings arrive."""
+"""A leader counts as silent if its link stays up for this long without delivering a frame.
+
+The link would have timed out unless the leader was running and its pings arrived.
+"""
 FAILED_TURNS_MIN, RECENT_TURNS = 3, 5
-"""A leader must fail in three of five of its views in a row, unless one failure is conclusive."""
+"""A leader is accused only if it fails in three of five consecutive views that it leads.
+
+One conclusive failure, an equivocation or an invalid block, is also enough.
+"""
 GOOD_TURNS_MAX = 4
 """This many of a leader's views in a row without a failure end an incident."""
 EXCUSE_MS = 30_000
@@ -38,7 +52,11 @@ EXCUSE_MS = 30_000
 For example, a clock that is corrected disturbs the node until it has measured its peers again.
 """
 FAILED_VIEW_MS_MIN, FAILED_VIEW_MS_MAX = 1_000, 3_000
-"""A fault must cause waits this long to excuse a leader, and a leader causes no longer ones."""
+"""The range of the delay that one failed view causes.
+
+Another fault of a leader excuses a failed view only if it can cause a wait of at least the minimum.
+A Byzantine leader accounts for at most the maximum of any one wait.
+"""
 WITNESSES_MIN = 2
 """The recordings that must agree before a leader is named. A single one may be the liar's."""
 
@@ -69,9 +87,9 @@ class _Turn(NamedTuple):
 def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator[Incident]:
     """Yield the periods in which a leader broke the protocol in its views.
 
-    `faults` holds the other incidents. During one that can make a view fail, only conclusive
-    failures count against its nodes. For example, an honest leader whose clock was set back may not
-    propose.
+    `faults` holds the incidents with other causes. Some of them can make an honest leader fail: for
+    example, it may propose nothing after its clock was set back. During such an incident, an
+    affected leader is blamed only for equivocating or for an invalid block.
     """
     episodes = [
         (leader, failed)
@@ -108,9 +126,10 @@ def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator
 
 
 def _overlaps(failed: Sequence[_Turn], start_ms: int, end_ms: int) -> bool:
-    """Return True if an episode overlaps a period. Only its conclusive turns count, if it has any.
+    """Return True if a series of a leader's failed views overlaps `start_ms` to `end_ms`.
 
-    One of those makes an episode, so the other failures around it may be chance.
+    If the leader equivocated or proposed an invalid block in some of the views, only those count,
+    because the other failures may be chance.
     """
     turns = [turn for turn in failed if turn.failure in _CONCLUSIVE] or failed
     return turns[0].ms <= end_ms and turns[-1].ms >= start_ms
@@ -138,7 +157,10 @@ def _episodes(turns: Sequence[_Turn]) -> Iterator[list[_Turn]]:
 
 
 def _turns_by_leader(table: Table, faults: Sequence[Incident]) -> dict[int, list[_Turn]]:
-    """Judge each view in which a recorded node other than the leader voted."""
+    """Return a verdict on the leader's conduct in each view, grouped by the leader's slot.
+
+    A view is judged only if a node other than its leader has a recording and voted in it.
+    """
     orders = {epoch: order for report in table.reports for epoch, order in report.leaders.items()}
     rejected = {
         (slot, peer)
@@ -171,7 +193,7 @@ def _turns_by_leader(table: Table, faults: Sequence[Incident]) -> dict[int, list
 
 
 def _was_cut_off(table: Table, leader: int, turn: _Turn) -> bool:
-    """Return True if the leader's recording shows that it missed the witnesses' votes in a view."""
+    """Return True if the leader's recording shows no frames from a view's voters at that time."""
     return leader in table.traffic and not any(
         table.traffic[leader].has_frames_from(slot, turn.ms - PROMPT_MS, turn.ms + PROMPT_MS)
         for slot in turn.witnesses
@@ -179,10 +201,11 @@ def _was_cut_off(table: Table, leader: int, turn: _Turn) -> bool:
 
 
 def _judge(witnesses: Mapping[int, "_Witness"]) -> _Turn:
-    """Combine the nodes' accounts of one view.
+    """Judge the leader of one view by combining what each witness recorded.
 
-    One account that differs clears the leader, unless the nodes received different blocks
-    or most of them rejected the block.
+    The leader has failed if the witnesses received different blocks, or if most of them rejected
+    its block. For any other failure they must all agree, except that one may have missed
+    censorship.
     """
     ms = min(witness.voted_ms for witness in witnesses.values())
     blocks = {slot: witness.block for slot, witness in witnesses.items() if witness.block}
@@ -203,7 +226,7 @@ def _judge(witnesses: Mapping[int, "_Witness"]) -> _Turn:
 
 
 class _Witness(NamedTuple):
-    """One node's account of a view in which it voted and another node was the leader."""
+    """What one node recorded about a consensus view in which it voted and another node led."""
 
     traffic: Traffic
     view_id: ViewId
@@ -233,7 +256,7 @@ class _Witness(NamedTuple):
         return has_block and self.has_only_nullified and self.has_rejected_leader
 
     def failure(self) -> _Failure | None:
-        """Return how this node saw the leader hold up the view, or None."""
+        """Return what the leader did wrong in this view according to this node, or None."""
         block = self.block
         if block is None and self._is_leader_silent():
             return _Failure.SILENT
@@ -274,9 +297,10 @@ class _Witness(NamedTuple):
         )
 
     def _prompt_lag_ms(self) -> int | None:
-        """Return how long after this node the leader voted for the previous and the next block.
+        """Return how much later than this node the leader voted in the views around its own.
 
-        The result is the longer of the two times, or None if either vote is missing or not prompt.
+        The result is the longer of the delays for the previous and the next block. It is None if
+        either vote is missing, or was over `PROMPT_MS` late without a slow disk to explain it.
         """
         lags_ms = [0]
         for direction in (-1, 1):

@@ -29,13 +29,19 @@ GAP_MS_MIN = 2_000
 OVERDUE_MS_MIN = 900
 """A gap is an outage only if a frame was overdue for this long."""
 IN_FLIGHT_MS = 300
-"""Frames that were sent before a fault may arrive this long after the first one was lost."""
+"""The longest normal transit time of a frame.
+
+A vote that takes longer is late. Frames may still arrive for this long after a fault has begun.
+"""
 RECOVERY_MS = 1_000
 """When a fault ends, the links that stayed open resume within this time of each other."""
 LINK_TIMEOUT_MS = 1_000 * (IDLE_TIMEOUT_SECONDS + TIMEOUT_POLL_SECONDS)
 """A link that delivers nothing at all closes within this time."""
 OPEN_LINK_MS_MAX = LINK_TIMEOUT_MS + 1_000 * PING_SECONDS
-"""If a link stays open through a longer gap, it delivers pings: the network is not at fault."""
+"""The longest gap on an open link that is blamed on the network.
+
+A link that stays open for longer must be delivering pings, so the network works.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +74,10 @@ class _Gap:
 
     @property
     def lasted_ms(self) -> int:
-        """The earliest end of the fault, given that other links may recover before this one."""
+        """The time until which the network fault behind this gap in traffic certainly lasted.
+
+        This is shortly before the end of the gap, because other links may have recovered earlier.
+        """
         return self.end_ms - min(RECOVERY_MS, self.overdue_ms // 3)
 
     @property
@@ -102,9 +111,10 @@ def find_network_faults(table: Table, slow: Sequence[Incident]) -> Iterator[Inci
 
 
 def _is_explained(gap: _Gap, slow: Sequence[Incident]) -> bool:
-    """Return True if slow or Byzantine nodes at the ends of a gap account for it.
+    """Return True if slow or Byzantine nodes explain a period of silence between two nodes.
 
-    If the link closed, they must also account for the silence that made it time out.
+    Only incidents in `slow` that involve one of the two nodes count. If the link closed, they must
+    also explain the earlier silence that made it time out.
     """
     return account_for(
         (incident for incident in slow if not gap.link.isdisjoint(incident.nodes)),
@@ -115,7 +125,10 @@ def _is_explained(gap: _Gap, slow: Sequence[Incident]) -> bool:
 def _gaps(
     table: Table, sender: int, receiver: int, absent: Sequence[Period]
 ) -> Iterator[tuple[_Gap, bool]]:
-    """Yield the gaps in one direction, and whether the sender's recording shows that it ran."""
+    """Yield the gaps in the frames from `sender` to `receiver`, outside the `absent` periods.
+
+    Each comes with True if the sender's own recording shows that it was running meanwhile.
+    """
     traffic, runs = table.traffic[receiver], table.recorded[receiver].runs
     links = merge_periods(traffic.links.get(sender, ()))
     recorded = running_periods(table.recorded[sender]) if sender in table.traffic else []
@@ -154,10 +167,10 @@ def _next_after(times_ms: Sequence[int], after_ms: int, latest_ms: int) -> int:
 
 
 def _missed_votes(table: Table, sender: int, receiver: int) -> tuple[list[int], list[int]]:
-    """Return when `sender` signed the votes that reached `receiver` late, and those that never did.
+    """Return the signing times of `sender`'s votes to `receiver`: (late votes, lost votes).
 
-    Both lists are in order. A vote that arrived in time is no evidence, even if an error of the
-    clocks dates its signing after its arrival.
+    Both lists are sorted. A vote that seems to arrive before it was signed is in neither, because
+    that shows only an error of the clocks.
     """
     received = table.traffic[receiver].received.get(sender, {})
     late_ms, lost_ms = [], []
@@ -182,10 +195,10 @@ def _unanswered_votes(traffic: Traffic, peer: int) -> list[int]:
 def _incidents(
     table: Table, outages: Sequence[_Gap], gaps: Sequence[_Gap], doubtful: Sequence[_Gap]
 ) -> Iterator[Incident]:
-    """Yield the incidents for outages that overlap in time.
+    """Yield a one-way loss, a partition or both, to explain `outages` that overlap in time.
 
-    `doubtful` are the gaps that slow nodes account for or whose sender has no recording, and `gaps`
-    all others.
+    A gap is a period in which one node received nothing from another. `doubtful` holds the gaps
+    that slow nodes explain, or whose sender has no recording. `gaps` holds all others.
     """
     by_link: dict[frozenset[int], list[_Gap]] = defaultdict(list)
     for gap in outages:
@@ -217,9 +230,10 @@ def _incidents(
 
 
 def _is_one_way(table: Table, lost: _Gap, gaps: Sequence[_Gap]) -> bool:
-    """Return True if frames still arrived in the opposite direction. `gaps` are those of the link.
+    """Return True if frames still arrived in the opposite direction during the gap `lost`.
 
-    The end of the gap does not count, because one direction may have recovered earlier.
+    `gaps` holds the gaps of the same link in both directions. Frames near the end of `lost` do not
+    count, because one direction may have recovered earlier.
     """
     since_ms = lost.due_ms + IN_FLIGHT_MS
     if any(gap.sender == lost.receiver and gap.start_ms <= since_ms for gap in gaps):
@@ -228,7 +242,7 @@ def _is_one_way(table: Table, lost: _Gap, gaps: Sequence[_Gap]) -> bool:
 
 
 def _is_simultaneous(gap: _Gap, other: _Gap) -> bool:
-    """Return True if one fault can have begun both gaps, and if they last about equally long."""
+    """Return True if two periods of silence on links can have one cause and last about as long."""
     slack_ms = CONNECT_MS if gap.has_closed and other.has_closed else RECOVERY_MS
     return max(gap.start_ms, other.start_ms) <= min(
         gap.due_ms, other.due_ms
@@ -273,7 +287,12 @@ def _one_way_loss(table: Table, gaps: Sequence[_Gap]) -> Incident:
 def _partition(
     table: Table, outages: Sequence[_Gap], gaps: Sequence[_Gap], doubtful: Sequence[_Gap]
 ) -> Incident:
-    """Describe a partition. A validator without a certain gap joins the one side that heard it."""
+    """Return the incident for a partition, with the members on each side.
+
+    The sides are derived from the gaps in traffic: `outages`, and those of `gaps` that coincide
+    with the longest outage. A validator that is involved in none of them is added to a side if it
+    reached only that side.
+    """
     longest = max(outages, key=lambda gap: gap.overdue_ms)
     sides = _sides([*outages, *(gap for gap in gaps if _is_simultaneous(gap, longest))])
     witnesses = [tuple(side) for side in sides]
@@ -312,7 +331,11 @@ def _partition(
 
 
 def _sides(gaps: Sequence[_Gap]) -> list[list[int]]:
-    """Divide the members with gaps into few groups, none of which has a gap within it."""
+    """Divide the senders and receivers of `gaps` into the sides of a network partition.
+
+    A gap is a period in which one member's frames did not reach another, so those two members are
+    put on different sides. A greedy choice keeps the sides few.
+    """
     cut: dict[int, set[int]] = defaultdict(set)
     for gap in gaps:
         cut[gap.sender].add(gap.receiver)
@@ -329,10 +352,11 @@ def _sides(gaps: Sequence[_Gap]) -> list[list[int]]:
 def _reached_sides(
     table: Table, slot: int, sides: Sequence[Sequence[int]], outage: _Gap, doubtful: Sequence[_Gap]
 ) -> list[int]:
-    """Return the indexes of the sides that a member still reached during an outage.
+    """Return the indexes of the sides of a network partition that a member could still reach.
 
-    A side was reached if frames from the member arrived there. At an idle table it is enough that
-    its links stayed open while those of the outage closed.
+    A side counts if frames from the member arrived there during the outage. If none arrived on any
+    side, as at an idle table, a side counts if the member's link to it stayed open while the outage
+    closed other links.
     """
     middle_ms = sum(outage.period) // 2
     cut = {

@@ -13,7 +13,10 @@ from node.recording.run_summary import FREEZE_MS_MIN, LOST, STOPPED, NodeReport
 SESSION_END_WINDOW_MS = 60_000
 """A node that stops within this time of the end is assumed to have stopped with the others."""
 WRITE_PAUSE_MS_MIN = 2_000
-"""A single write that takes less is not reported, like an outage of that length."""
+"""A single disk write that blocks a node for at least this long is reported as a pause.
+
+A shorter one is ignored, as is a network outage of the same length.
+"""
 
 
 def find_node_faults(table: Table) -> Iterator[Incident]:
@@ -41,7 +44,8 @@ def find_node_faults(table: Table) -> Iterator[Incident]:
 def absences(table: Table, report: NodeReport) -> list[Period]:
     """Return the periods in which a member's node was down or paused, in order.
 
-    The end of a running node's recording is no absence, nor is a move to another data directory.
+    If a node is still running, the time after the end of its recording is not an absence. Nor is
+    the time in which the member ran a node from another data directory.
     """
     own = [
         (other, is_running)
@@ -102,9 +106,9 @@ def _ended_runs(
 def _pauses(table: Table, report: NodeReport) -> list[Period]:
     """Return the periods in which a node's process did not run, unless it waited for its disk.
 
-    A short freeze counts only if a peer voted meanwhile. Otherwise it did no harm, or it was a
-    small adjustment of the clock. A process that is paused during a write records a slow write,
-    so a long write is a pause too, unless a slow disk accounts for it.
+    A short freeze counts only if a peer voted during it, because otherwise it was harmless or only
+    a small adjustment of the clock. A long disk write also counts, unless the disk was slow at that
+    time, because a pause in the middle of a write is recorded as a slow write.
     """
     freezes = [
         (since_ms, until_ms)

@@ -48,7 +48,10 @@ def trace_events(
 def _arrow(
     event: TimelineEvent, names: Sequence[str], process: int, now_us: int
 ) -> Iterator[dict[str, object]]:
-    """Yield the start of an arrow to each recipient of a message, or the end of its arrow."""
+    """Yield the trace events that draw a message as an arrow between two nodes.
+
+    A sent message starts one arrow for each recipient. A received message ends one arrow.
+    """
     own_slot = names.index(event.node)
     peers = (
         [peer for peer in range(len(names)) if peer != own_slot] if event.peer < 0 else [event.peer]

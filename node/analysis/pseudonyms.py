@@ -146,7 +146,11 @@ def pseudonyms_for(nodes: Sequence[Sequence[RecordedRun]]) -> Pseudonyms:
 def with_pseudonyms(
     nodes: Sequence[Sequence[RecordedRun]], pseudonyms: Pseudonyms
 ) -> Generator[Iterator[bytes | Gap], None, None]:
-    """Yield each node's segments with pseudonyms. This replays the runs to collect hashes."""
+    """Yield the segments of each node's recording, with players replaced by pseudonyms.
+
+    The runs are replayed to collect the original hashes, which the rewritten recording needs for
+    its own replay.
+    """
     runs = [run for node_runs in nodes for run in node_runs]
     hashes = map_runs_cached(
         f"hashes-{pseudonyms.fingerprint}", partial(hashes_of_run, pseudonyms), runs, parallel=True

@@ -556,7 +556,7 @@ function drawMessages({ g, x, y }) {
 function drawEvents({ g, x, y, top }) {
   const colors = { final: css("--ok"), boot: css("--ok"), crash: css("--bad") };
   colors.conviction = colors.crash;
-  let labelsEnd = 0;
+  const ticks = [];
   for (const event of table.events) {
     const { ms, node, kind, text } = event;
     const isTick = kind === "final" || kind === "view-change";
@@ -569,13 +569,17 @@ function drawEvents({ g, x, y, top }) {
     else if (kind === "boot") g.fill(new Path2D(`M${left - 5} ${middle - 6}l11 6l-11 6`));
     else g.fill(new Path2D(`M${left} ${middle - 6}l6 6l-6 6l-6 -6`));
     if (kind === "conviction") drawLabel(g, "convicted", colors.crash, left + 8, middle - 7, 64);
-    if (kind === "final" && left > labelsEnd && until - from < 10_000) {
-      const [height] = text.split(" ");
-      g.fillText(height, left + 4, middle + 4);
-      labelsEnd = left + g.measureText(height).width + 12;
-    }
+    if (isTick) ticks.push({ left, label: kind === "final" ? text.split(" ")[0] : "" });
     const tip = `${time(ms)}  ${kind} ${node < 0 ? "" : nameOf(node)}\n${text}`;
     targets.push({ line: [left - 4, middle, left + 4, middle], tip });
+  }
+  if (until - from >= 10_000) return;
+  // A block's height is shown only if it fits before the next tick.
+  g.fillStyle = colors.final;
+  ticks.sort((a, b) => a.left - b.left);
+  for (const [i, { left, label }] of ticks.entries()) {
+    const room = (ticks[i + 1]?.left ?? Infinity) - left;
+    if (g.measureText(label).width + 7 < room) g.fillText(label, left + 4, top - 5);
   }
 }
 

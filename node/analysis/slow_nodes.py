@@ -31,9 +31,15 @@ SLOW_DISK_MS_MIN = 1_000
 """A disk is slow if its slow writes take this long in total within `SLOW_DISK_WINDOW_MS`."""
 SLOW_DISK_WINDOW_MS = 10_000
 DELAYS_PER_WAIT = 5
-"""A block takes about this many writes or messages in a row, and a slow node delays each."""
+"""A slow disk or link can lengthen one wait for a block by this many times its own delay.
+
+A block takes about this many writes or messages in a row.
+"""
 WRITES_PER_VOTE = 3
-"""A vote waits for at most this many writes at both ends together. Others only coincide with it."""
+"""The most disk writes that can delay one vote, at the sender and the receiver together.
+
+Further writes during the vote's transit only coincide with it.
+"""
 LATE_MS_MIN = 150
 """A vote is late if its one-way delay is at least this, and far above the usual delay."""
 LATE_FACTOR = 3
@@ -81,9 +87,9 @@ def find_slow_disks(table: Table) -> Iterator[Incident]:
 
 
 def slow_disk_periods(table: Table, slot: int, writes: Sequence[Period]) -> Iterator[Incident]:
-    """Yield the incidents that some of a node's slow writes show. `writes` must be in order.
+    """Yield an incident for each period in which the slow `writes` of a node show a slow disk.
 
-    Writes that took far longer than the others form their own incidents.
+    `writes` must be in order. Writes that took far longer than the others form their own incidents.
     """
     for episode in split_where(
         writes, lambda group, write: write[0] - group[-1][1] > EPISODE_GAP_MS
@@ -110,7 +116,8 @@ def slow_disk_periods(table: Table, slot: int, writes: Sequence[Period]) -> Iter
 def skipped_proposals(table: Table, slot: int) -> int:
     """Return the most proposals in a row that a recorded node made and its peers skipped.
 
-    A view counts only if the node heard enough peers for a quorum in it, so its downlink worked.
+    A view counts only if the node received votes from enough peers for a quorum in it, because that
+    shows that its incoming links worked.
     """
     leaders = table.recorded[slot].leaders
     skipped = [
@@ -137,9 +144,11 @@ class _Transit(NamedTuple):
 
     Attributes:
         sent_ms: When the vote was signed, on the sender's clock.
-        arrived_ms: When it or a later vote arrived, or else the link closed, on the receiver's
-            clock. A link delivers in order, so it does not explain a wait beyond that time.
-        delay_ms: The time between them, without the slow writes that can have held it up.
+        arrived_ms: When this vote or a later one arrived, or else when the link closed, on the
+            receiver's clock. A link delivers in order, so a slow link cannot explain why the vote
+            was still missing after that.
+        delay_ms: The time from `sent_ms` to `arrived_ms`, minus any slow disk writes that can have
+            delayed the vote.
         is_in_order: True if the vote itself arrived, and no later one did before it.
     """
 
@@ -175,7 +184,10 @@ class _SlowRoute:
 
     @property
     def delay_ms(self) -> int:
-        """The median delay of the votes that arrived. The others may have met an outage."""
+        """The median delay of the late votes that arrived in order.
+
+        The other votes are left out, because an outage may have delayed them.
+        """
         return median_low(vote.delay_ms for vote in self.late if vote.is_in_order)
 
 
@@ -203,7 +215,10 @@ def find_slow_links(table: Table) -> Iterator[Incident]:
 
 
 def _fastest_votes(nodes: Mapping[int, Traffic]) -> dict[_Clocks, int]:
-    """Return the smallest difference between a vote's arrival and signing for each two clocks."""
+    """Return the shortest transit time of a vote, for each pair of sender and receiver clocks.
+
+    The time is the arrival minus the signing, so it includes the offset between the two clocks.
+    """
     fastest_ms: dict[_Clocks, int] = {}
     for sender, receiver in permutations(nodes, 2):
         signed = nodes[sender].signed
@@ -217,7 +232,9 @@ def _fastest_votes(nodes: Mapping[int, Traffic]) -> dict[_Clocks, int]:
 def _transits(
     nodes: Mapping[int, Traffic], route: _Route, fastest_ms: Mapping[_Clocks, int]
 ) -> list[_Transit]:
-    """Return the votes that were signed while a route's link was up, oldest first.
+    """Return the travel time of each vote that one node sent to another, oldest first.
+
+    Only votes that were signed while the link between the two was up are included.
 
     The offset between two clocks comes from the fastest vote in each direction, as in NTP.
     """
@@ -305,9 +322,10 @@ def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Itera
 
 
 def _is_due_to_disk(table: Table, period: _SlowRoute) -> bool:
-    """Return True if the writes at one end of a route were long enough for its remaining delay.
+    """Return True if slow writes at one end of a route can explain the delay of its late votes.
 
-    A node that waits for its disk also falls behind with sending and receiving.
+    The time of the writes has already been subtracted from that delay. They can still be its cause,
+    because a node that waits for its disk also falls behind with sending and receiving.
     """
     return any(
         WRITES_PER_VOTE * table.traffic[slot].longest_write_ms(period.start_ms, period.end_ms)

@@ -6,7 +6,7 @@ A `Recording` takes and returns times on the common timeline of `node/analysis/c
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import TypeAlias
@@ -213,18 +213,6 @@ ReplayItem: TypeAlias = RunStarted | Step | Divergence | Gap
 """An item yielded by `replay_entries`."""
 
 
-@dataclass(slots=True)
-class _MessageCollector:
-    """Frame parser that also collects the messages parsed during one input."""
-
-    messages: list[tuple[FrameType, Message]] = field(default_factory=list)
-
-    def parse(self, data: bytes) -> tuple[FrameType, Message]:
-        parsed = parse_frame(data)
-        self.messages.append(parsed)
-        return parsed
-
-
 @dataclass(frozen=True, slots=True)
 class Span:
     """Time range of recordings in Unix ms, with the start of the last play session."""
@@ -235,7 +223,10 @@ class Span:
 
 
 def span_of(sources: Sequence[Recording]) -> Span:
-    """Return the time range of recordings; the newest one determines the last play session."""
+    """Return the time range of recordings, and the start of their last play session.
+
+    Recordings that ended long before the newest one do not affect that start.
+    """
     spans = []
     for source in sources:
         first_ms = last_session_ms = last_ms = 0
@@ -273,7 +264,11 @@ def tail_replay(source: Recording) -> Iterator[ReplayItem]:
 def with_corrected_times(
     items: Iterable[ReplayItem], clocks: Iterable[RunClock] = ()
 ) -> Iterator[ReplayItem]:
-    """Correct the inputs of a replay with one clock per run; without any, give steady times."""
+    """Yield the items of a replay with the time of each input converted to the common timeline.
+
+    `clocks` has one clock for each run. If it is empty, the times become steady times instead:
+    wall-clock times adjusted so that they never run backward (see `node/recording/clock_log.py`).
+    """
     clocks, clock = iter(clocks), RunClock()
     correct = clock.input_corrector()
     for item in items:
@@ -296,7 +291,13 @@ def replay_entries(
     `before_input` is called before each input, while the replica is still in its previous state.
     """
     playback: Playback | None = None
-    collector, skipped = _MessageCollector(), _SkippedInputs()
+    messages: list[tuple[FrameType, Message]] = []  # Those parsed during the current input.
+    skipped = _SkippedInputs()
+
+    def parse(data: bytes) -> tuple[FrameType, Message]:
+        messages.append(parse_frame(data))
+        return messages[-1]
+
     for entry in entries:
         if not isinstance(entry, Input):
             yield from skipped.flush()
@@ -306,19 +307,19 @@ def replay_entries(
                 yield entry
             case RunStart():
                 try:
-                    playback = Playback(entry, collector.parse)
+                    playback = Playback(entry, parse)
                 except MemoryError:  # This says nothing about the run, and must not be cached.
                     raise
                 # Another version or a forged recording can cause any exception.
                 except Exception:  # noqa: BLE001
-                    playback, skipped.reason = (
-                        None,
-                        f"this version cannot restore a run of BitCraps {entry.version}",
+                    playback = None
+                    skipped.reason = (
+                        f"this version cannot restore a run of BitCraps {entry.version}"
                     )
                 else:
                     yield RunStarted(entry, playback)
             case Input() if playback is not None:
-                collector.messages = []
+                messages = []
                 before_input(playback, entry)
                 try:
                     effects = playback.play(entry)
@@ -329,7 +330,7 @@ def replay_entries(
                     yield Divergence(entry, error)
                     playback, skipped.reason = None, "the replay diverged earlier in this run"
                 else:
-                    yield Step(playback, entry, effects, collector.messages)
+                    yield Step(playback, entry, effects, messages)
             case Input():
                 skipped.add(entry)
     yield from skipped.flush()
@@ -351,7 +352,7 @@ class _SkippedInputs:
         self.until_ms = entry.wall_ms
 
     def flush(self) -> Iterator[Gap]:
-        """Yield the inputs that replay skipped as one gap, unless another gap explains them."""
+        """Yield one `Gap` for all inputs that replay skipped, unless an earlier gap covers them."""
         if self.count and self.reason:
             times = f"{format_time(self.since_ms)} to {format_time(self.until_ms)}"
             yield Gap(times, f"{self.count:,} inputs cannot be replayed: {self.reason}")

@@ -96,7 +96,12 @@ def _group(stalls: Iterator[_ObservedStall]) -> list[list[_ObservedStall]]:
 def _combine(
     table: Table, group: Sequence[_ObservedStall], away: Sequence[Sequence[Period]]
 ) -> SharedStall:
-    """Describe simultaneous stalls by the longest one during which no quorum was left."""
+    """Merge the stalls that several nodes recorded at the same time into one.
+
+    The merged stall takes its times from the longest recorded stall during which too few validators
+    were left for a quorum. If there is none, it takes them from the longest of all, and does not
+    count as a stall of the whole table.
+    """
     by_length = sorted(group, key=lambda seen: seen.period[0] - seen.period[1])
     shown, is_table_wide = by_length[0], False
     for count, seen in enumerate(by_length, 1):
@@ -136,7 +141,10 @@ def _combine(
 
 
 def _has_progress(table: Table, period: Period) -> bool:
-    """Return True if a node saw a quorum vote for a block well within `period`."""
+    """Return True if a recorded node voted to finalize a block in the middle of `period`.
+
+    Such a vote shows that a quorum was working. The first and last `STALL_MS` / 2 do not count.
+    """
     start_ms, end_ms = period[0] + STALL_MS // 2, period[1] - STALL_MS // 2
     return any(
         start_ms < view.own_votes.get(VoteKind.FINALIZE, 0) < end_ms

@@ -160,10 +160,8 @@ def summarize(
 def _header_lines(reports: Sequence[NodeReport], names: Sequence[str]) -> tuple[str, ...]:
     newest = max(reports, key=lambda report: report.height)
     runs = [run for report in reports for run in report.runs]
-    since, until = (
-        local_time(min(run.since_ms for run in runs)),
-        local_time(max(run.until_ms for run in runs)),
-    )
+    since = local_time(min(run.since_ms for run in runs))
+    until = local_time(max(run.until_ms for run in runs))
     recorded_names = sorted({name_at(names, report.me) for report in reports})
     validator_names = join_names([name_at(names, slot) for slot in newest.validators])
     rolls = _count_rolls(reports)
@@ -178,8 +176,8 @@ def _header_lines(reports: Sequence[NodeReport], names: Sequence[str]) -> tuple[
 def _count_rolls(reports: Sequence[NodeReport]) -> int:
     """Return the largest number of rolls that one member observed.
 
-    A seat may have moved to another data directory, so consecutive reports of a member are added
-    up.
+    Consecutive reports of one member are added up, because a member who has moved to another data
+    directory has one report for each directory.
     """
     totals: list[tuple[NodeReport, int]] = []
     for report in sorted(reports, key=lambda report: report.runs[0].since_ms):
@@ -193,10 +191,11 @@ def _count_rolls(reports: Sequence[NodeReport]) -> int:
 
 
 def _slow_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
-    """Yield the delays that single nodes measured.
+    """Yield the summary's lines about slow rounds and slow peers, as single nodes measured them.
 
-    One node cannot tell at which end a delay arose. Its suspects are therefore named only if they
-    have no recording to check against, and if no incident accounts for delays.
+    One node cannot tell at which end of a link a delay arose. These lines therefore name a peer as
+    slow only if there is no better evidence: the peer's own recording is missing, and no known
+    incident explains any delay.
     """
     has_cause = any(incident.wait_ms_max for incident in incidents)
     suspects = set() if has_cause else set(range(len(table.names))) - table.recorded.keys()

@@ -8,6 +8,11 @@ def format_time(ms: int) -> str:
     return f"{local_time(ms):%H:%M:%S}"
 
 
+def format_exact_time(ms: int) -> str:
+    """Format a Unix time in milliseconds as local HH:MM:SS.mmm."""
+    return f"{format_time(ms)}.{ms % 1_000:03}"
+
+
 def local_time(ms: int) -> datetime:
     """Convert a Unix time in milliseconds to a local `datetime`."""
     return datetime.fromtimestamp(ms / 1_000, UTC).astimezone()

@@ -19,11 +19,7 @@ from consensus.protocol.effects import (
     Persist,
     Send,
 )
-from consensus.protocol.messages import (
-    Body,
-    FrameType,
-    VoteKind,
-)
+from consensus.protocol.messages import Body, FrameType, VoteKind
 from node.analysis.clocks import RunClock
 from node.analysis.describer import Describer, short_hash
 from node.analysis.run_cache import RecordedRun
@@ -35,7 +31,7 @@ from node.analysis.sources import (
     replay_entries,
     with_corrected_times,
 )
-from node.analysis.time_format import format_time
+from node.analysis.time_format import format_exact_time
 from node.game.receipts import describe
 from node.game.registry import valid_rules
 from node.game.rules import GameRules
@@ -65,7 +61,8 @@ class TimelineEvent:
     """One event in a node's timeline.
 
     Attributes:
-        ms: The Unix time on the common timeline. The cache holds steady times instead.
+        ms: The Unix time by the median of the validators' clocks. In cached events, it is still the
+            node's own clock, with backward jumps removed.
         node: The name of the node's player.
         kind: A message type or another value from `EVENT_KINDS`.
         direction: "<" for a received message, ">" for a sent one, otherwise "".
@@ -224,16 +221,16 @@ class EventFilter:
     blocks: tuple[int, int] | None = None
     views: tuple[int, int] | None = None
 
-    def is_in_time(self, event: TimelineEvent) -> bool:
-        """Return True if the event is within the selected time range."""
-        return (self.since_ms is None or event.ms >= self.since_ms) and (
-            self.until_ms is None or event.ms <= self.until_ms
+    def overlaps_times(self, first_ms: int, last_ms: int) -> bool:
+        """Return True if a range of times overlaps the selected one."""
+        return (self.since_ms is None or last_ms >= self.since_ms) and (
+            self.until_ms is None or first_ms <= self.until_ms
         )
 
     def matches(self, event: TimelineEvent, names: Sequence[str]) -> bool:
         """Return True if the event passes the filter; `names` are the members' names by slot."""
         return (
-            self.is_in_time(event)
+            self.overlaps_times(event.ms, event.ms)
             and (not self.peer or (event.peer >= 0 and name_at(names, event.peer) == self.peer))
             and (not self.kinds or event.kind in self.kinds)
             and _overlaps(self.blocks, event.block, event.block)
@@ -277,10 +274,8 @@ class EventChunk:
 
     def may_match(self, event_filter: EventFilter, clock: RunClock) -> bool:
         """Return True if the chunk's ranges overlap those of the filter."""
-        first_ms, last_ms = map(clock.correct, self.ms)
         return (
-            (event_filter.since_ms is None or last_ms >= event_filter.since_ms)
-            and (event_filter.until_ms is None or first_ms <= event_filter.until_ms)
+            event_filter.overlaps_times(*map(clock.correct, self.ms))
             and _overlaps(event_filter.blocks, *self.blocks)
             and _overlaps(event_filter.views, *self.views)
         )
@@ -330,20 +325,14 @@ def encode_run_events(run: RecordedRun) -> bytes:
 
 def format_event(event: TimelineEvent, names: Sequence[str]) -> str:
     """Format an event as one line of `bitcraps log show`."""
-    peer_name = (
-        "all"
-        if event.direction and event.peer < 0
-        else name_at(names, event.peer)
-        if event.peer >= 0
-        else ""
-    )
+    peer_name = name_at(names, event.peer) if event.peer >= 0 else "all" if event.direction else ""
     width = max(map(len, names), default=1)
     text = event.text.replace("\n", " ")  # A forged text must not look like another event.
     position = " ".join(
         [f"view {event.view}"] * bool(event.view) + [f"block {event.block}"] * bool(event.block)
     )
     return (
-        f"{format_time(event.ms)}.{event.ms % 1_000:03} {event.node:{width}} "
+        f"{format_exact_time(event.ms)} {event.node:{width}} "
         f"{event.direction or ' '} {peer_name:{width}} "
         f"{event.kind:12} {position:18} {text}"
     ).rstrip()

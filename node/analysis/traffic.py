@@ -28,7 +28,10 @@ from node.analysis.sources import Recording
 from node.recording.entries import TIME_MS_MAX, Input, InputKind, RunStart
 
 CLOCK_PERIOD_MS = 600_000
-"""Longest use of one `Stamp.clock`. Two clocks drift apart by up to 60 ms in this time."""
+"""The time after which a new `Stamp.clock` starts, so that clock offsets are estimated again.
+
+The clocks of two computers drift apart by up to 60 ms in this time.
+"""
 
 ViewId: TypeAlias = tuple[int, int]
 """An epoch and a view in it."""
@@ -39,7 +42,11 @@ _BLOCK_TYPES = frozenset({int(FrameType.DRAFT), int(FrameType.PROPOSAL)})
 
 
 class Stamp(NamedTuple):
-    """A time in Unix ms. Two stamps of a node with the same `clock` differ by the elapsed time."""
+    """A time in Unix ms, and the number of the stretch of the node's clock in which it was read.
+
+    The clock does not jump within a stretch. The difference between two stamps of one node with the
+    same `clock` is therefore the time that really elapsed.
+    """
 
     ms: int
     clock: int
@@ -55,9 +62,10 @@ class ReceivedBlock:
         size: The size of its body in bytes.
         authors: The key ids of the players that have an action in it.
         is_empty: True if it has no actions and no system items.
-        action_ms: When the node first had one of its actions, or None if it had none of them.
+        action_ms: When the node first held any of the block's actions, or None if it held none.
         headers: Each distinct header, and whether it came with the sender's vote.
-        omitted_ms: When the node first had an action that only this block left out, if any.
+        omitted_ms: When the node received an action that this block omitted and the next block
+            included, or None.
     """
 
     ms: int
@@ -124,7 +132,7 @@ class Traffic:
 
     @cached_property
     def signed_ms(self) -> list[int]:
-        """The times at which the node signed a vote, in order. Use it only after reading."""
+        """The times at which the node signed votes, in order. Read the whole recording first."""
         return sorted(stamp.ms for stamp in self.signed.values())
 
     def has_voted(self, start_ms: int, end_ms: int) -> bool:
@@ -200,7 +208,13 @@ class _TrafficReader:
             self.traffic.links[peer].append((self._linked_ms.pop(peer), self._now.ms))
 
     def _advance(self, mono_ms: int, ms: int) -> None:
-        """Follow the monotonic clock, and start a new `Stamp.clock` if it departs from `ms`."""
+        """Set the current time (a `Stamp`) to that of the next recorded input.
+
+        `mono_ms` is the input's time on the node's monotonic clock, and `ms` its time on the
+        timeline of all recordings. Stamps follow the monotonic clock at a fixed offset. When the
+        two times drift apart, or after `CLOCK_PERIOD_MS`, the offset is reset and `Stamp.clock` is
+        incremented.
+        """
         clock = self._now.clock
         if (
             abs(mono_ms + self._mono_offset_ms - ms) > CLOCK_STEP_MS_MAX
@@ -253,7 +267,11 @@ class _TrafficReader:
         )
 
     def _read_block(self, height: int, encoded_body: bytes) -> ReceivedBlock:
-        """Describe a new block, and mark the previous one if only that left out an action."""
+        """Return the `ReceivedBlock` for a new proposal.
+
+        The block may contain an action that arrived in time for the previous block, but not for the
+        one before that. The previous block then left it out, which is recorded in its `omitted_ms`.
+        """
         body = decode_as(encoded_body, Body)
         authors, waiting_ms = set(), []
         for envelope in body.actions:

@@ -5,7 +5,6 @@ nodes run with `--exit-on-eof` and a pipe as standard input, so they exit with t
 even if it is killed.
 """
 
-import shutil
 import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
@@ -20,7 +19,7 @@ import trio
 
 from node.bots.strategies import STRATEGIES
 from node.control.api import Caller
-from node.control.control_socket import open_control, serve_control
+from node.control.control_socket import open_control, query_node, serve_control
 from node.control.requests import ROUTES, GetInvite, GetStatus
 from node.errors import OperatorError
 from node.game.params import encode_params
@@ -149,14 +148,20 @@ class DemoPlan:
     joining: tuple[str, ...] = ()
 
     def directory_of(self, name: str) -> Path:
-        """Return a node's data directory. A person's nickname may not be a safe file name."""
+        """Return the data directory of the node called `name`.
+
+        The human player's directory has a fixed name, because a nickname may be unsafe as one.
+        """
         return self.root / (YOU if name == self.you else name)
 
 
 def practice_plan(
     root: Path, nickname: str, nodes: int = DEFAULT_NODES, game: str = GAME
 ) -> DemoPlan:
-    """Return the plan of a table of bots and one person, who is "you" without a `nickname`."""
+    """Return the plan of a practice table: bots and one person.
+
+    The person is named `nickname`, or "you" if that is empty.
+    """
     you = nickname or YOU
     others = [name for name in NAMES if not name_key(you).startswith(name_key(name))]
     bots = [f"{name.title()} (bot)" for name in others[: nodes - 1]]
@@ -172,11 +177,8 @@ def demo_directory(keep: Path | None) -> Iterator[Path]:
     if keep is not None:
         yield keep.absolute()
         return
-    root = Path(tempfile.mkdtemp(prefix="bitcraps-"))
-    try:
-        yield root
-    finally:
-        shutil.rmtree(root, ignore_errors=True)
+    with tempfile.TemporaryDirectory(prefix="bitcraps-", ignore_cleanup_errors=True) as root:
+        yield Path(root)
 
 
 def prepare(plan: DemoPlan) -> list[NodeProcess]:
@@ -228,7 +230,7 @@ async def open_table(
 
 @asynccontextmanager
 async def practice_table(plan: DemoPlan) -> AsyncIterator[Node]:
-    """Yield a node in this process that hosts the person of `plan`, once the bots have joined it.
+    """Host a practice table in this process, and yield its node once the bots have joined.
 
     Raises:
         OperatorError: The table did not start, or the node has failed.
@@ -384,7 +386,7 @@ async def _show_rolls(
         with trio.move_on_after(STALL_TIMEOUT_SECONDS) as timeout:
             view = await _wait_for_roll_after(nodes, shown)
         if timeout.cancelled_caught:
-            node_states = "; ".join(await _describe_nodes(nodes))
+            node_states = "; ".join([await _describe_node(node) for node in nodes])
             raise OperatorError(f"no roll in {STALL_TIMEOUT_SECONDS} s: {node_states}")
         for roll in view.recent_rolls:
             if shown < roll.number <= rolls:
@@ -417,22 +419,13 @@ async def _wait_for_equal_heights(nodes: Sequence[NodeProcess]) -> list[tuple[fl
     ] or [(0.0, 0.0)]
 
 
-async def _describe_nodes(nodes: Sequence[NodeProcess]) -> list[str]:
-    """Return one line for each node: its block height, or the end of its log if it exited."""
-    lines = []
-    for node in nodes:
-        status = await _status(node)
-        if status is None:
-            lines.append(f"{node.name} is not running ({node.log_tail()})")
-        else:
-            lines.append(f"{node.name} at block {status['height']}")
-    return lines
+async def _describe_node(node: NodeProcess) -> str:
+    """Return a node's block height, or the end of its log if it has exited."""
+    if (status := await _status(node)) is None:
+        return f"{node.name} is not running ({node.log_tail()})"
+    return f"{node.name} at block {status['height']}"
 
 
 async def _status(node: NodeProcess) -> Mapping[str, Any] | None:
     """Return the node's status from its control socket, or None if it is not running."""
-    try:
-        async with await open_control(node.data_dir.root) as client:
-            return await client.call(GetStatus())
-    except OperatorError:
-        return None
+    return await query_node(node.data_dir.root, GetStatus())

@@ -47,18 +47,23 @@ from node.terminal.status_text import as_sentence
 from node.web.app_state import EarlierGame, HomeGroup
 
 AwayTask: TypeAlias = Callable[[], Awaitable[None]]
-"""Runs while the page is away from Home. Home shows the error that it raises."""
+"""A task that runs while the page shows a lobby or a table instead of Home.
+
+If it raises an error, the page returns to Home and shows that error.
+"""
 
 GAMES_LISTED = 100
 """Number of earlier games on Home. `bitcraps tables` lists all of them."""
 
 
 class Home(OwnerPage):
-    """The page of the app. Each action raises `OperatorError` to refuse."""
+    """The app's page, including its Home screen.
+
+    Each method that carries out a request raises `OperatorError` to refuse it.
+    """
 
     def __init__(self, node: Node, routes: Sequence[Route], nursery: trio.Nursery) -> None:
         """Create the page. Call `start` before anyone asks for its link."""
-        self._opens_guests = False
         super().__init__(node, routes, nursery)
         self._data_dir = node.data_dir
         self._update(nickname=_saved_nickname(node.data_dir))
@@ -68,7 +73,7 @@ class Home(OwnerPage):
         self._away_task_scope = trio.CancelScope()
 
     async def start(self, *, resumes: bool) -> None:
-        """Show Home. With `resumes`, return to the game that the app was at when it stopped."""
+        """Show the app's Home screen. With `resumes`, reopen the game left open at last exit."""
         await self._show_home("")
         self._nursery.start_soon(self._run_away_tasks)
         self._nursery.start_soon(self._node.for_each_activity, self._serve_activity)
@@ -100,7 +105,10 @@ class Home(OwnerPage):
             await self._show_home(message)
 
     async def _scan_bluetooth(self) -> tuple[DiscoveredTable, ...]:
-        """Scan if a visible tab shows the page. A scan costs power, and slows those who play."""
+        """Return the tables in Bluetooth range, or none if no visible tab shows the page.
+
+        A scan costs power, and slows down those who are playing over Bluetooth.
+        """
         if not self._viewers.value:
             return ()
         try:
@@ -119,14 +127,14 @@ class Home(OwnerPage):
                 self._update(groups=self._load_groups())
 
     async def _follow_node(self) -> None:
-        """Wait until the node is at Home again. Raise the failure that sent it there, if any."""
+        """Wait until the node has left its lobby or game. Raise the error that ended it, if any."""
         while not isinstance(stage := self._node.stage.value, AtHome):
             await self._node.stage.changed.wait()
         if stage.error is not None:
             raise stage.error
 
     async def _serve_activity(self) -> None:
-        """Open the guest server if it is wanted, and save what is needed to resume the game."""
+        """Open the server for phones if wanted, and save the settings for resuming the game."""
         guests = await self._own_pages.wait_for_guests()
         if self._opens_guests:
             try:
@@ -143,10 +151,6 @@ class Home(OwnerPage):
             await guests.address.wait_for(bool)  # The player may let phones in at any time.
             if not guests.feed.backs_up:
                 update_app_settings(self._data_dir, guest_group=group)
-
-    @property
-    def _is_lobby_ready(self) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
-        return not self._opens_guests
 
     async def _show_home(self, message: str) -> None:
         groups: tuple[HomeGroup, ...] = ()
@@ -221,7 +225,10 @@ class Home(OwnerPage):
         return replace(form, defaults=defaults, internet_notice=notice)
 
     async def create_table(self, request: TableRequest) -> None:
-        """Begin to open a lobby. Its name is only a label, and never selects a group."""
+        """Validate the New table form, and start opening a lobby with its settings.
+
+        The table's name is only a label. Only `request.group` selects an existing group.
+        """
 
         def show_progress(text: str) -> None:
             if self.state.value.stage == "home":  # Another tab may have left Home.
@@ -247,7 +254,11 @@ class Home(OwnerPage):
         self._remember(config.nickname)
 
     def join(self, nickname: str, link: str, nearby: str) -> None:
-        """Begin to join the table in `link` or else `nearby`, or to return to it."""
+        """Start joining a table, or returning to one at which the player has a seat.
+
+        `nearby` is the id of a table in the list of nearby ones. If it is "", the invite in the
+        pasted text `link` is used.
+        """
         self._require_home()
         config = self._config(nickname)
         try:
@@ -314,7 +325,7 @@ class Home(OwnerPage):
         self._leave_home(play, "Seating the bots…")
 
     def demonstrate(self, plan: DemoPlan, also_run: Callable[[NodePages], Awaitable[None]]) -> None:
-        """Begin to open the practice table of `plan`, and run `also_run` while it is open."""
+        """Start opening a practice table against bots, and run `also_run` while it is open."""
         self._leave_home(partial(self._practice, plan, also_run), "Seating the bots…")
 
     async def _practice(
@@ -342,7 +353,10 @@ class Home(OwnerPage):
         self._update(error="")
 
     async def replace_player(self) -> None:
-        """Go to Home and start as a new player, if the node has warned of a copy."""
+        """Go to Home and start as a new player, with new keys.
+
+        This is refused unless the node has warned that another computer uses the player's keys.
+        """
         if self._node.notices.copy_warning:
             await self.go_home()
         if not self._node.notices.copy_warning:  # Another tab may have been faster.
@@ -359,7 +373,10 @@ def _parse_link(text: str) -> Invite:
 
 
 async def _refuse_version(nickname: str, error: OtherRulesError, *, is_hidden: bool) -> None:
-    """Let the host know that a player with another version has tried to join, then fail."""
+    """Tell the host that a player with another version has tried to join, and raise `error`.
+
+    The host is not contacted if the player hides their IP address (`is_hidden`).
+    """
     if not is_hidden:
         await report_version(nickname, error.invite)
     raise error
@@ -384,15 +401,19 @@ def _report(error: BaseException) -> str:
 
 
 def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: bytes) -> HomeGroup:
-    """Describe the group of the tables that this player has attended, which come newest first."""
+    """Return the entry on Home for one group.
+
+    `tables` are the group's tables that the player `me` has attended, newest first.
+    """
     group, aliases = tables[0].group, dict(results.labels.aliases)
     summaries = {
-        game[0].summary.game: [held.summary for held in game] for game in results.games(group)
+        (group, game[0].summary.game): [held.summary for held in game]
+        for game in results.games(group)
     }
     people = standings(
         [summary for game in summaries.values() for summary in game], aliases
     ).players
-    games: dict[bytes, EarlierGame] = {}
+    games: dict[tuple[bytes, bytes], EarlierGame] = {}
     for table in sorted(tables, key=lambda table: table.unfinished_table is None):
         stored = [other for other in tables if other.game == table.game and other.has_files]
         if not stored:

@@ -49,7 +49,9 @@ def plan_table(
     is_new: bool,
     keeps_stacks: bool,
 ) -> Table | NewTable:
-    """Return the unfinished table to rejoin, or else the settings of a lobby, and print which.
+    """Decide what `bitcraps host` opens: an unfinished table, or a lobby for a new one.
+
+    Returns that table or the new table's settings. A group's next game is announced to the user.
 
     Args:
         name: The table's name, if it is the first of a new group.

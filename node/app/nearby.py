@@ -34,7 +34,10 @@ class NearbyTables:
         self._tables: dict[str, DiscoveredTable] = {}  # In the order in which they appeared.
 
     async def run(self, scan: Search, is_on: Watched[bool]) -> None:
-        """Search the network until cancelled, and `scan` Bluetooth while it `is_on`."""
+        """Search the local network for tables until cancelled.
+
+        While `is_on` is true, also search over Bluetooth by calling `scan`.
+        """
         self._searches, self._tables = {False: [], True: []}, {}
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._repeat, browse_tables, False)
@@ -56,7 +59,10 @@ class NearbyTables:
             await trio.sleep(BROWSE_PAUSE_SECONDS)
 
     def update(self, found: Iterable[DiscoveredTable], *, is_bluetooth: bool = False) -> None:
-        """List the results of this search and of the previous one of its kind."""
+        """Update the list with the tables `found` by one search of the network or of Bluetooth.
+
+        A table stays listed until two searches in a row have missed it.
+        """
         self._searches[is_bluetooth] = [*self._searches[is_bluetooth][-1:], tuple(found)]
         tables = self._found(is_bluetooth=True) | self._found(is_bluetooth=False)
         self._tables = {key: tables[key] for key in (*self._tables, *tables) if key in tables}
@@ -84,7 +90,7 @@ class NearbyTables:
         return tuple(sorted(entries, key=lambda entry: (entry.table, entry.host, entry.id)))
 
     def invite(self, table_id: str) -> Invite:
-        """Return the open invite of a listed table. Raises `OperatorError` if it is gone."""
+        """Return the advertised invite of a listed table. Raises `OperatorError` if it is gone."""
         if table_id not in self._tables:
             raise OperatorError(
                 "that table is no longer nearby: pick another, or paste its link",

@@ -1,4 +1,4 @@
-"""The owner's page: which screen it shows, and the web servers behind it."""
+"""The web page of the player who runs the node: its current screen, and its servers."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -24,7 +24,7 @@ from node.web.routes import Visitor
 from node.web.server import OwnerServer, listen_again, page_link
 
 QUIT_DELAY_SECONDS = 0.5
-"""Time after Quit in which the reply and the last state reach the open tabs over loopback."""
+"""The delay between Quit and stopping, so that open tabs get the reply and the last state."""
 
 
 class NodePages:
@@ -36,13 +36,13 @@ class NodePages:
     """
 
     def __init__(self, node: Node, routes: Sequence[Route]) -> None:
-        """Create the feed."""
+        """Create the feed of the node's updates, without a guest server."""
         self.feed = TableFeed(node)
         self.guests = Watched[GuestServer | None](None)
         self._routes = routes
 
     async def run(self) -> None:
-        """Run the feed, and a guest server for each activity, until cancelled."""
+        """Update the page, and serve phones during any lobby or game, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.feed.run)
             await self.feed.node.for_each_activity(self._serve_guests)
@@ -64,7 +64,7 @@ class NodePages:
         return self.guests.value
 
     async def wait_for_guests(self) -> GuestServer:
-        """Return the guest server of an activity that has begun."""
+        """Wait until the node has left Home and created its guest server, and return that."""
         await self.guests.wait_for(bool)
         return self.require_guests()
 
@@ -88,7 +88,7 @@ class Owner(Visitor):
 
 
 class OwnerPage:
-    """The page of a node that has no Home screen.
+    """The web page of the player who runs the node, without the app's Home (start) screen.
 
     Attributes:
         state: Selects the page's screen.
@@ -109,6 +109,7 @@ class OwnerPage:
         self.shown = self._own_pages = NodePages(node, routes)
         self._rate = operation_rate()
         self._link = ""
+        self._opens_guests = False  # While it is set, the link for a lobby is not ready.
         self._listening = trio.Lock()
         self._show_stage()
 
@@ -158,7 +159,10 @@ class OwnerPage:
         self.state.set(replace(self.state.value, **changes))
 
     def _show_stage(self) -> None:
-        """Show the node's stage. While a table is starting or closing, the screen stays."""
+        """Update the page's state from the node's stage, warnings and Bluetooth setting.
+
+        While a table is starting or closing, the page keeps its previous screen.
+        """
         notice = bluetooth_notice() if (is_on := self._node.uses_bluetooth.value) else ""
         notices = self._node.notices
         self._update(
@@ -167,7 +171,7 @@ class OwnerPage:
         )  # fmt: skip
         group = self._node.group
         match self._node.stage.value:
-            case Hosting(lobby) if self._is_lobby_ready and group is not None:
+            case Hosting(lobby) if not self._opens_guests and group is not None:
                 address = self._own_pages.feed.guest_address
                 self._update(stage="lobby", lobby=owners_lobby(lobby, group, address), progress="")
             case Joining(LobbyView() as lobby, progress) if group is not None:
@@ -178,8 +182,3 @@ class OwnerPage:
                 self._update(stage="table", lobby=None, progress="")
             case _:
                 pass
-
-    @property
-    def _is_lobby_ready(self) -> bool:
-        """False while the link that the lobby shows is still being prepared."""
-        return True

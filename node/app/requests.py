@@ -218,7 +218,10 @@ class GetProblemReport(Request, frozen=True):
 
 @ROUTES.add("GET /app/log-file", media_type="text/plain")
 class GetLogFile(Request, frozen=True):
-    """Get the log file that the state names. File managers hide the folder that it is in."""
+    """Get the contents of the log file that `log_file` in the app's state names.
+
+    The page offers it because file managers hide the folder that it is in.
+    """
 
     async def handle(self, caller: Owner) -> Response:
         with trying_to("read the log file"):
@@ -227,7 +230,10 @@ class GetLogFile(Request, frozen=True):
 
 @ROUTES.add("POST /app/new-player")
 class ReplacePlayer(Request, frozen=True):
-    """Go to Home with new keys, and set the old data aside. It needs a `copy_warning`."""
+    """Go to Home as a new player with new keys, and move the old data to another folder.
+
+    This is refused unless the app's state has a `copy_warning`.
+    """
 
     async def handle(self, caller: Owner) -> None:
         await _home(caller).replace_player()

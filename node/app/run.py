@@ -18,7 +18,7 @@ from node.app.lobby_console import LobbyConsole
 from node.app.servers import GetLinks, Servers
 from node.app.table_services import BotOptions, serve_table
 from node.control.control import Control, NodeAccess
-from node.control.control_socket import ControlClient, open_control
+from node.control.control_socket import ControlClient, open_control, query_node
 from node.control.requests import GetWarnings
 from node.errors import (
     DirectoryInUseError,
@@ -238,7 +238,10 @@ async def run_app(
     async with AsyncExitStack() as stack:
         stack.enter_context(app_log(data_dir.root))
         await stack.enter_async_context(_printing(node, lambda _change: None))
-        while (nursery := await _try_to_run(node, stack)) is None:
+        while True:
+            with suppress(DirectoryInUseError):
+                nursery = await stack.enter_async_context(node.running())
+                break
             if demo is not None:
                 raise OperatorError("the app is already running: run `bitcraps` to open it")
             if link := await _ask_for_link(data_dir):
@@ -262,13 +265,6 @@ async def run_app(
         await home.has_quit.wait()
 
 
-async def _try_to_run(node: Node, stack: AsyncExitStack) -> trio.Nursery | None:
-    """Enter `Node.running`, or return None if another process uses the data directory."""
-    with suppress(DirectoryInUseError):
-        return await stack.enter_async_context(node.running())
-    return None
-
-
 async def _ask_for_link(data_dir: DataDir) -> str:
     """Return the link to the page of another process's node, or "" if that process has ended.
 
@@ -277,10 +273,9 @@ async def _ask_for_link(data_dir: DataDir) -> str:
     """
     with trio.move_on_after(RECONNECT_TIMEOUT_SECONDS):
         while is_locked(data_dir.root):
-            with suppress(OperatorError):  # The node is starting or stopping.
-                async with await open_control(data_dir.root) as client:
-                    return (await client.call(GetLinks())).owner
-            await trio.sleep(RECONNECT_POLL_SECONDS)
+            if links := await query_node(data_dir.root, GetLinks()):
+                return links.owner
+            await trio.sleep(RECONNECT_POLL_SECONDS)  # The node is starting or stopping.
         return ""
     raise OperatorError(f"another command is using {data_dir.root}: wait until it has ended")
 

@@ -46,7 +46,7 @@ class Servers:
 
     @cached_property
     def page(self) -> "OwnerPage":
-        """The node's page. The first use starts following the node."""
+        """The node's web page. The first access creates it, and starts the task that updates it."""
         # Imported here so that a node without a page starts faster.
         from node.app import requests
         from node.app.home import Home
@@ -60,7 +60,8 @@ class Servers:
     async def serve_phones(self, table: OpenTable) -> None:
         """Open the guest server whenever another member serves phones on this network.
 
-        It also opens again when the player takes back a refusal. This runs until cancelled.
+        It also opens again when the player, who had declined to serve phones, offers guest seats.
+        This runs until cancelled.
         """
         group, notices = table.place.group, self._node.notices
         has_site = group.internet is not None and bool(group.internet.site)
@@ -93,7 +94,7 @@ def _neighboring_host(table: OpenTable) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalCaller(Caller):
-    """Another process of the node's owner."""
+    """A client of the local socket, which is another process of the user who runs the node."""
 
     servers: Servers
 
@@ -113,8 +114,8 @@ class GetLinks(Request, frozen=True):
     Attributes:
         port: The port for a server that is not running yet, or 0 for the previous or any one.
         guests: If not 0, also admit this many guests at the table.
-        version: That of the program which asks. If the node has another, its page says so: after a
-            double-click, the player sees nothing else.
+        version: The version of the requesting program. If the node's version differs, the page
+            shows a warning, because a player who double-clicked the program sees only the page.
     """
 
     port: Annotated[int, Meta(ge=0, le=65_535)] = 0

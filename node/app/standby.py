@@ -34,7 +34,7 @@ They are counted instead of timed, so that suspending the computer does not trig
 LOCK_TIMEOUT_SECONDS = 2
 """How long the standby waits for the dead primary's directory lock to be released."""
 UPTIME_SECONDS_MIN = 60
-"""A node that crashes within this time is not replaced, because it would crash again."""
+"""A node that crashes this soon after its start is not replaced, as it would crash again."""
 _HEARTBEAT, _SHUTDOWN = b".", b"!"
 
 
@@ -62,9 +62,10 @@ class Heartbeat:
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Dismiss the standby on exit, unless the node crashes after running for a while.
+        """Wrap the node's run, and tell the standby process on exit that it must not take over.
 
-        A requested stop, an `OperatorError` and a crash soon after startup cause no takeover.
+        The standby is left to take over only if the node crashes after `UPTIME_SECONDS_MIN` or
+        more. A requested stop and an `OperatorError` do not count as crashes.
         """
         started = time.monotonic()
         try:

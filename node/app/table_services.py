@@ -1,4 +1,4 @@
-"""The tasks that act for a node's player at each table: a bot, or advertising."""
+"""The tasks that a node runs at each table: a bot, or else advertising the table nearby."""
 
 import secrets
 from dataclasses import dataclass
@@ -65,7 +65,9 @@ async def _run_bot(node: Node, table: OpenTable, options: BotOptions) -> None:
 
 
 def _make_strategy(rules: GameRules, name: str) -> Strategy:
-    """Return the named strategy, or the game's first one after a move to a game that lacks it.
+    """Return the bot strategy `name`, or the game's first strategy if the game lacks that one.
+
+    The name can be unknown because the node has moved to a table with a different game.
 
     Raises:
         StrategyError: The strategy's file cannot be read or compiled.

@@ -53,7 +53,7 @@ def next_moves(
 def _with_shooter_bet(
     moves: tuple[Move, ...], view: TableView, rules: GameRules
 ) -> tuple[Move, ...]:
-    """Prepend to `moves` a bet that lets the bot roll, if it is the shooter and has none."""
+    """Return `moves`, preceded by a qualifying bet if the bot is the shooter and has none."""
     bets = dict(view.own_bets)
     for operation in operations_of(moves, view, rules):
         for bet in bets_of(operation):

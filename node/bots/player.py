@@ -6,6 +6,7 @@ A bot uses the same commands as a human player.
 import logging
 import math
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import partial
 
 import trio
@@ -17,8 +18,6 @@ from node.control.control import NodeAccess, wait_for_change
 from node.control.requests import NextGame
 from node.errors import NoTableError, OperatorError
 from node.game.rules import GameRules
-from node.replica.effects import SubmissionResult
-from node.replica.mempool import AnyOperation
 from node.runtime.events import VIEW_EVENTS, EventSource
 from node.views.table import TableView
 
@@ -72,33 +71,23 @@ def _is_left_behind(view: TableView) -> bool:
     return is_offered and (view.ended or view.quorum_shortfall > 0)
 
 
+@dataclass(frozen=True, slots=True)
 class Bot:
-    """Client that plays a betting strategy at a node, reacting to the node's events."""
+    """Client that plays a betting strategy at a node, reacting to the node's events.
 
-    def __init__(
-        self,
-        node: NodeAccess,
-        strategy: Strategy,
-        rules: GameRules,
-        *,
-        pace_seconds: float,
-        ready_timeout_seconds: float,
-    ) -> None:
-        """Create a bot.
+    Attributes:
+        node: The node to play at.
+        strategy: Chooses the bets.
+        rules: The rules of the table's game.
+        pace_seconds: The minimum time between the bot's bets and its roll.
+        ready_timeout_seconds: How long the bot, as shooter, waits for players who are not ready.
+    """
 
-        Args:
-            node: The node to play at.
-            strategy: Chooses the bets.
-            rules: The rules of the table's game.
-            pace_seconds: The minimum time between the bot's bets and its roll.
-            ready_timeout_seconds: How long the bot, as shooter, waits for players who are not
-                ready.
-        """
-        self._node = node
-        self._strategy = strategy
-        self._rules = rules
-        self._pace_seconds = pace_seconds
-        self._ready_timeout_seconds = ready_timeout_seconds
+    node: NodeAccess
+    strategy: Strategy
+    rules: GameRules
+    pace_seconds: float
+    ready_timeout_seconds: float
 
     async def run(self, rolls_max: int | None) -> None:
         """Play until cancelled or until the node stops.
@@ -110,27 +99,27 @@ class Bot:
             NoTableError: The node stopped.
             StrategyError: The strategy's file has failed.
         """
-        async with self._node.watch(*VIEW_EVENTS) as events:
+        async with self.node.watch(*VIEW_EVENTS) as events:
             rolls_at_last_bet, bet_at = -1, trio.current_time()
-            view = await self._node.view()
+            view = await self.node.view()
             while True:
                 if view.session < 0 <= view.me:
                     with trio.move_on_after(
-                        OPEN_SESSION_DELAY_SECONDS * view.me + self._pace_seconds
+                        OPEN_SESSION_DELAY_SECONDS * view.me + self.pace_seconds
                     ):
-                        await self._node.wait_for_view(lambda view: view.session >= 0)
-                    view = await self._node.view()
+                        await self.node.wait_for_view(lambda view: view.session >= 0)
+                    view = await self.node.view()
                 moves: tuple[Move, ...] = ()
                 if rolls_max is None or view.rolls < rolls_max:
                     waited = trio.current_time() - bet_at
                     moves = await self._next_moves(view, rolls_at_last_bet, waited)
-                    if moves == ("roll",) and waited < self._pace_seconds:
-                        view = await self._next_view(events, view, self._pace_seconds - waited)
+                    if moves == ("roll",) and waited < self.pace_seconds:
+                        view = await self._next_view(events, view, self.pace_seconds - waited)
                         continue
                 if moves and await self._submit_moves(moves, view):
                     if moves[-1] == "ready":
                         rolls_at_last_bet, bet_at = view.rolls, trio.current_time()
-                    view = await self._node.view()
+                    view = await self.node.view()
                     continue
                 # Poll, because no event marks the end of the ready timeout or of a temporary
                 # rejection.
@@ -141,51 +130,42 @@ class Bot:
     async def _next_moves(
         self, view: TableView, rolls_at_last_bet: int, waited_seconds: float
     ) -> tuple[Move, ...]:
-        """Return the bot's moves, or none if the dice were rolled while a file chose them."""
+        """Return the bot's next moves, or none if it has to wait.
+
+        A strategy from a user's file runs in a thread. Its moves are dropped if the dice were
+        rolled meanwhile.
+        """
         choose = partial(
-            next_moves, self._strategy, view, self._rules, rolls_at_last_bet,
-            wait_for_ready=waited_seconds < self._ready_timeout_seconds,
+            next_moves, self.strategy, view, self.rules, rolls_at_last_bet,
+            wait_for_ready=waited_seconds < self.ready_timeout_seconds,
         )  # fmt: skip
-        if not isinstance(self._strategy, FileStrategy):
+        if not isinstance(self.strategy, FileStrategy):
             return choose()
         # A user's code may take any time, and the node must keep voting meanwhile.
         moves = await trio.to_thread.run_sync(choose, abandon_on_cancel=True)
-        return moves if moves and (await self._node.view()).rolls == view.rolls else ()
+        return moves if moves and (await self.node.view()).rolls == view.rolls else ()
 
     async def _next_view(self, events: EventSource, view: TableView, seconds: float) -> TableView:
         """Return a fresh view as soon as `view` is out of date, or after `seconds`."""
         with trio.move_on_after(seconds):
             await wait_for_change(events, view)
-        return await self._node.view()
+        return await self.node.view()
 
     async def _submit_moves(self, moves: Sequence[Move], view: TableView) -> bool:
         """Submit the moves as one batch, and return True if the last one succeeded."""
-        operations = operations_of(moves, view, self._rules)
+        operations = operations_of(moves, view, self.rules)
         if not operations:
             return False
-        answers = await _try_submit(self._node, operations)
-        if isinstance(self._strategy, FileStrategy):
+        try:
+            answers = await self.node.submit(operations)
+        except NoTableError:
+            raise
+        except OperatorError as error:
+            # The node has caught up by state sync meanwhile. The next view shows the effect.
+            log.info("bot operations have no result reason=%s", error)
+            return False
+        if isinstance(self.strategy, FileStrategy):
             for answer in answers[:-1]:  # The last operation is the bot's own, such as `ready`.
                 if answer.receipt.code:
-                    self._strategy.report_refusal(answer.receipt)
-        return bool(answers) and answers[-1].receipt.code == 0
-
-
-async def _try_submit(
-    node: NodeAccess, operations: Sequence[AnyOperation]
-) -> list[SubmissionResult]:
-    """Submit a bot's operations and return their results, or [] if the results are unknown.
-
-    They are unknown if the node caught up by state sync meanwhile. The next view shows their
-    effect.
-
-    Raises:
-        NoTableError: The node stopped.
-    """
-    try:
-        return await node.submit(operations)
-    except NoTableError:
-        raise
-    except OperatorError as error:
-        log.info("bot operations have no result reason=%s", error)
-        return []
+                    self.strategy.report_refusal(answer.receipt)
+        return answers[-1].receipt.code == 0

@@ -25,7 +25,7 @@ from node.cli.options import data_option, input_validation
 from node.cli.run_options import guests_option
 from node.cli.status import roll_to_dict
 from node.cli.table_options import game_option
-from node.errors import OperatorError
+from node.errors import OperatorError, trying_to
 from node.offline.inspection import NodeSummary, common_height
 from node.storage.config import DataDir
 from node.storage.internet import NO_OPTIONS
@@ -35,7 +35,7 @@ DEFAULT_BOT_ROLLS = 20
 """Number of rolls that bots play when there is no terminal and no `--rolls`."""
 ROLLS_MAX = 10_000
 HOST = "host"
-"""The user's nickname when guests are allowed, so that they do not read "waiting for you"."""
+"""The user's nickname in a demo with guests, who would otherwise read "waiting for you"."""
 QUICK_RULES = ("betting_min_ms=2000", "betting_max_ms=4000")
 """Short timers for a bots-only table, so that an offline shooter delays play only briefly."""
 
@@ -99,11 +99,9 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
                 f"--nodes {nodes} and --join {joining} make {nodes + joining} nodes; the "
                 f"limit is {len(NAMES)}"
             )
-    if keep is not None:
-        try:
-            keep.mkdir(parents=True, exist_ok=True)
-        except OSError as error:
-            raise click.UsageError(f"cannot create {str(keep)!r}: {error.strerror}") from None
+        if keep is not None:
+            with trying_to(f"create {str(keep)!r}"):
+                keep.mkdir(parents=True, exist_ok=True)
     with demo_directory(keep) as root:
         if bots_only:
             plan = DemoPlan(
@@ -124,7 +122,7 @@ def _run_bots_only(plan: DemoPlan, as_json: bool) -> int:
     nodes = prepare(plan)
 
     async def play() -> int:
-        report = await play_rolls(plan, nodes, _discard if as_json else click.echo)
+        report = await play_rolls(plan, nodes, (lambda _text: None) if as_json else click.echo)
         if as_json:
             click.echo(json.dumps(_report_to_dict(report)))
         elif report.difference is None:
@@ -137,10 +135,6 @@ def _run_bots_only(plan: DemoPlan, as_json: bool) -> int:
     click.echo(f"Starting {len(nodes)} node processes in {plan.root}", err=True)
     code = run_until_ended(play)
     return 1 if code is None else code
-
-
-def _discard(_text: str) -> None:
-    """Discard the text instead of printing it."""
 
 
 def _report_to_dict(report: DemoReport) -> dict[str, object]:
@@ -163,12 +157,8 @@ def _report_to_dict(report: DemoReport) -> dict[str, object]:
 
 
 def _chips(summary: NodeSummary) -> Mapping[str, int]:
-    return {
-        **summary.chips,
-        "bank": summary.bank,
-        "layout": summary.layout,
-        "minted": summary.minted,
-    }
+    table = {"bank": summary.bank, "layout": summary.layout, "minted": summary.minted}
+    return {**summary.chips, **table}
 
 
 def _report_text(report: DemoReport) -> str:

@@ -11,7 +11,7 @@ import click
 import trio
 
 from node.cli.options import data_option, input_validation, internet_options
-from node.cli.status import query_node
+from node.control.control_socket import query_node
 from node.control.requests import GetInvite, GetStatus
 from node.doctor.diagnostics import DiagnosticResult, check_paths, run_diagnostics
 from node.doctor.server_checks import check_servers
@@ -55,33 +55,31 @@ def doctor(data_dir: DataDir, as_json: bool, internet: InternetOptions) -> int:
 async def _run_checks(
     data_dir: DataDir, config: Config, internet: InternetSettings | None, as_json: bool
 ) -> int:
-    live = await query_node(data_dir, GetStatus())
+    live = await query_node(data_dir.root, GetStatus())
     observed_addresses = None if live is None else live["observed_addresses"]
     port = _listen_port(data_dir, config, live)
-    if live is None and (lobby := await query_node(data_dir, GetInvite())) is not None:
+    if live is None and (lobby := await query_node(data_dir.root, GetInvite())) is not None:
         addresses = parse_invite(lobby.invite).addresses
         port, observed_addresses = parse_address(addresses[0]).port if addresses else port, ()
     saved = load_app_settings(data_dir)
     checks = run_diagnostics(
         config, port, observed_addresses, saved.guest_port, saved.guest_network
     )
-    may_connect = False
-    async with aclosing(checks) as results:
-        async for result in results:
-            _print_result(result, as_json)
-            may_connect |= result.is_sufficient and bool(result.works)
+    results: list[DiagnosticResult] = []
+
+    def show(*found: DiagnosticResult) -> None:
+        results.extend(found)
+        for result in found:
+            click.echo(json.dumps(asdict(result)) if as_json else _result_text(result))
+
+    async with aclosing(checks):
+        async for result in checks:
+            show(result)
     if internet is not None:
         click.echo(internet.notice, err=True)
-        for result in await check_servers(internet.brokers, internet.stun_servers):
-            _print_result(result, as_json)
-            may_connect |= result.is_sufficient and bool(result.works)
-    for result in check_paths(() if live is None else live["peers"]):
-        _print_result(result, as_json)
-    return int(not may_connect)
-
-
-def _print_result(result: DiagnosticResult, as_json: bool) -> None:
-    click.echo(json.dumps(asdict(result)) if as_json else _result_text(result))
+        show(*await check_servers(internet.brokers, internet.stun_servers))
+    show(*check_paths(() if live is None else live["peers"]))
+    return int(not any(result.is_sufficient and result.works for result in results))
 
 
 def _listen_port(data_dir: DataDir, config: Config, live: Mapping[str, Any] | None) -> int:
@@ -91,21 +89,13 @@ def _listen_port(data_dir: DataDir, config: Config, live: Mapping[str, Any] | No
     if (table_dir := data_dir.current()) is None:
         return config.listen.port
     book = load_address_book(table_dir.address_book, load_table(table_dir.table))
-    own_addresses = [
-        book.addresses_of(key) for key, name in book.members if name == config.nickname
-    ]
-    return (
-        parse_address(own_addresses[0][0]).port
-        if own_addresses and own_addresses[0]
-        else config.listen.port
-    )
+    own = [book.addresses_of(key) for key, name in book.members if name == config.nickname]
+    return parse_address(own[0][0]).port if own and own[0] else config.listen.port
 
 
 def _result_text(result: DiagnosticResult) -> str:
     answer = {True: "yes", False: "no", None: "?"}[result.works]
-    message = as_sentence(result.message) + (
-        f" {as_sentence(result.advice)}" if result.advice else ""
-    )
+    message = " ".join(as_sentence(text) for text in (result.message, result.advice) if text)
     prefix = f"{result.name:11}{answer:5}"
     return textwrap.fill(
         message, COLUMNS, initial_indent=prefix, subsequent_indent=" " * len(prefix)

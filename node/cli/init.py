@@ -3,12 +3,7 @@
 import click
 
 from node.cli.options import ask_new_passphrase, data_option, input_validation
-from node.storage.config import (
-    DEFAULT_LISTEN,
-    DataDir,
-    parse_config,
-    write_config,
-)
+from node.storage.config import DEFAULT_LISTEN, DataDir, parse_config, write_config
 from node.storage.keystore import create_keys
 from node.storage.player import created_text, parse_nickname, require_no_player
 

@@ -44,10 +44,7 @@ from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name
 from node.settings.new_table import default_table_name
 from node.settings.table_arguments import TableArguments
-from node.storage.config import (
-    Config,
-    DataDir,
-)
+from node.storage.config import Config, DataDir
 from node.storage.keystore import Keys
 from node.storage.player import is_new_player, player_config
 from node.storage.table_file import Table, params_of

@@ -7,8 +7,9 @@ import code
 import json
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, nullcontext
+from functools import wraps
 from pathlib import Path
 
 import click
@@ -30,7 +31,7 @@ from node.analysis.time_format import format_date, parse_time
 from node.analysis.timeline import EVENT_KINDS, EventFilter, event_to_dict, format_event
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.options import data_option
-from node.cli.proofs import CheckUsageError, to_bet_id
+from node.cli.proofs import to_bet_id
 from node.errors import OperatorError, printable
 from node.proofs.bet_outcome import BetId
 from node.recording.ring_buffer import Gap
@@ -50,12 +51,12 @@ class InconclusiveError(click.ClickException):
 
 
 @contextmanager
-def _inconclusive_on_error() -> Iterator[None]:
+def _inconclusive_on_error(paths: Sequence[Path]) -> Iterator[None]:
     """Convert errors from reading or replaying a recording to `InconclusiveError`.
 
-    If the command's paths include a bundle, also limit the memory.
+    If `paths` include a bundle, also limit the memory.
     """
-    bundles = [path for path in click.get_current_context().params["paths"] if path.is_file()]
+    bundles = [path for path in paths if path.is_file()]
     allowance = memory_allowance(bundles)
     try:
         with limit_memory(allowance) if bundles else nullcontext():
@@ -118,17 +119,39 @@ def _to_range(
         return None
     match = re.fullmatch(r"([0-9]{1,20})(?:\.\.([0-9]{1,20}))?", text)
     if match is None or not 1 <= int(match[1]) <= int(match[2] or match[1]):
-        raise CheckUsageError(f"{text!r} is not a positive number or a range such as 40..45")
+        raise click.UsageError(f"{text!r} is not a positive number or a range such as 40..45")
     return int(match[1]), int(match[2] or match[1])
 
 
-def _sources(paths: tuple[Path, ...], data_dir: DataDir) -> list[Recording]:
-    return find_sources(paths or (data_dir.root,))
+def _reads_recordings(body: Callable[..., int | None]) -> Callable[..., int | None]:
+    """Add the paths and `--data` to a command, whose body gets the recordings that they name."""
+
+    @_paths_argument
+    @data_option
+    @wraps(body)
+    def command(paths: tuple[Path, ...], data_dir: DataDir, **arguments: object) -> int | None:
+        with _inconclusive_on_error(paths):
+            return body(find_sources(paths or (data_dir.root,)), **arguments)
+
+    return command
+
+
+def _check_kinds(
+    _context: click.Context, _option: click.Parameter, kinds: tuple[str, ...]
+) -> tuple[str, ...]:
+    for kind in kinds:
+        if kind not in EVENT_KINDS:
+            raise click.UsageError(
+                f"{kind!r} is a kind of incident, not of event; pass the views that the summary "
+                "prints for it to --view, or its times to --since and --until"
+                if kind in {*Kind, "stall"}
+                else f"unknown event kind {kind!r}; choose from {', '.join(sorted(EVENT_KINDS))}"
+            )
+    return kinds
 
 
 @log.command()
-@_paths_argument
-@data_option
+@_reads_recordings
 @_since_option
 @_until_option
 @click.option(
@@ -137,18 +160,10 @@ def _sources(paths: tuple[Path, ...], data_dir: DataDir) -> list[Recording]:
     help="Replay the recordings instead of using the summaries that the nodes saved.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-@_inconclusive_on_error()
 def summary(
-    paths: tuple[Path, ...],
-    data_dir: DataDir,
-    since: str | None,
-    until: str | None,
-    *,
-    replay: bool,
-    as_json: bool,
+    sources: list[Recording], since: str | None, until: str | None, *, replay: bool, as_json: bool
 ) -> int:
     """Summarize the last play session."""
-    sources = _sources(paths, data_dir)
     since_ms, until_ms = _time_range(sources, since, until)
     report = summarize_recordings(sources, since_ms, until_ms, force_replay=replay)
     text = "\n".join((report.text, *report.hints))
@@ -161,8 +176,7 @@ def summary(
 
 
 @log.command()
-@_paths_argument
-@data_option
+@_reads_recordings
 @_since_option
 @_until_option
 @click.option(
@@ -171,6 +185,7 @@ def summary(
 @click.option(
     "--kind",
     "kinds",
+    callback=_check_kinds,
     multiple=True,
     metavar="KIND",
     help="Show only this kind of event (vote, proposal, final, roll, ...); repeatable.",
@@ -185,52 +200,39 @@ def summary(
 )  # fmt: skip
 @click.option("--follow", is_flag=True, help="Keep printing new events until Ctrl-C.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per event.")
-def show(  # noqa: PLR0917  # click passes every option by keyword
-    paths: tuple[Path, ...],
-    data_dir: DataDir,
+def show(
+    sources: list[Recording],
+    *,
     since: str | None,
     until: str | None,
     peer: str,
     kinds: tuple[str, ...],
     blocks: tuple[int, int] | None,
     views: tuple[int, int] | None,
-    *,
     follow: bool,
     as_json: bool,
-) -> int:
+) -> None:
     """Show every message, vote, timeout and decision.
 
     The events of several nodes are merged in causal order: a message is sent before it is received.
     """
-    if unknown := [kind for kind in kinds if kind not in EVENT_KINDS]:
-        if unknown[0] in {*Kind, "stall"}:
-            raise CheckUsageError(
-                f"{unknown[0]!r} is a kind of incident, not of event; pass the views that the "
-                "summary prints for it to --view, or its times to --since and --until"
-            )
-        raise CheckUsageError(
-            f"unknown event kind {unknown[0]!r}; choose from {', '.join(sorted(EVENT_KINDS))}"
+    if follow and len(sources) > 1:
+        raise click.UsageError("--follow needs the data directory of a single node")
+    since_ms, until_ms = _time_range(sources, since, until)
+    is_empty = True
+    event_filter = EventFilter(
+        since_ms=since_ms, until_ms=until_ms, peer=peer, kinds=kinds, blocks=blocks, views=views
+    )
+    for event, names in merged_events(sources, event_filter, tail=follow):
+        _print_sanitized(
+            json.dumps(event_to_dict(event, names)) if as_json else format_event(event, names)
         )
-    with _inconclusive_on_error():
-        sources = _sources(paths, data_dir)
-        if follow and len(sources) > 1:
-            raise CheckUsageError("--follow needs the data directory of a single node")
-        since_ms, until_ms = _time_range(sources, since, until)
-        is_empty = True
-        event_filter = EventFilter(
-            since_ms=since_ms, until_ms=until_ms, peer=peer, kinds=kinds, blocks=blocks, views=views
-        )
-        for event, names in merged_events(sources, event_filter, tail=follow):
-            _print_sanitized(
-                json.dumps(event_to_dict(event, names)) if as_json else format_event(event, names)
-            )
-            is_empty = False
+        is_empty = False
     if is_empty:
         runs = (run.recorded for source in sources for run in source.runs(since_ms, until_ms))
         for gap in (part for run in runs for part in run.parts if isinstance(part, Gap)):
             raise InconclusiveError(f"no readable events match; {gap.location}: {gap.reason}")
         click.echo("no recorded events match", err=True)
-    return EXIT_OK
 
 
 def _time_range(
@@ -240,7 +242,7 @@ def _time_range(
     span = span_of(sources)
     since_ms, until_ms = _to_ms(since, span.last_ms), _to_ms(until, span.last_ms)
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
-        raise CheckUsageError("--since is later than --until")
+        raise click.UsageError("--since is later than --until")
     return span.last_session_ms if since_ms is None else since_ms, until_ms
 
 
@@ -248,7 +250,9 @@ def _to_ms(text: str | None, end_ms: int) -> int | None:
     try:
         return None if text is None else parse_time(text, end_ms)
     except ValueError:
-        raise CheckUsageError(f"{text!r} is not a time such as 22:14 or 2026-12-24T22:14") from None
+        raise click.UsageError(
+            f"{text!r} is not a time such as 22:14 or 2026-12-24T22:14"
+        ) from None
 
 
 @log.command()
@@ -260,10 +264,10 @@ def diff(paths: tuple[Path, ...]) -> int:
     compared with the votes that this version would cast, which finds a node that follows different
     rules.
     """
-    with _inconclusive_on_error():
+    with _inconclusive_on_error(paths):
         sources = find_sources(paths)
         if len(sources) < 2:
-            raise CheckUsageError(
+            raise click.UsageError(
                 "give the data directories of two or more nodes, or a bundle of them"
             )
         comparison = compare(sources)
@@ -273,21 +277,17 @@ def diff(paths: tuple[Path, ...]) -> int:
 
 @log.command()
 @click.argument("bet", metavar="HEIGHT.INDEX", callback=to_bet_id)
-@_paths_argument
-@data_option
-def explain(bet: BetId, paths: tuple[Path, ...], data_dir: DataDir) -> int:
+@_reads_recordings
+def explain(sources: list[Recording], bet: BetId) -> None:
     """Trace one bet from submission to payout, and show where it spent its time.
 
     `prove --list` shows the HEIGHT.INDEX of each bet.
     """
-    with _inconclusive_on_error():
-        _print_sanitized("\n".join(explain_bet(_sources(paths, data_dir), bet)))
-    return EXIT_OK
+    _print_sanitized("\n".join(explain_bet(sources, bet)))
 
 
 @log.command()
-@_paths_argument
-@data_option
+@_reads_recordings
 @click.option("--at", metavar="TIME", help="Start at this time.")
 @click.option(
     "--break",
@@ -295,29 +295,26 @@ def explain(bet: BetId, paths: tuple[Path, ...], data_dir: DataDir) -> int:
     metavar="CONDITION",
     help="Stop when a condition such as 'view > 40' is true.",
 )
-def step(paths: tuple[Path, ...], data_dir: DataDir, at: str | None, condition: str | None) -> int:
+def step(sources: list[Recording], at: str | None, condition: str | None) -> None:
     """Step through a node's recording and inspect its state.
 
     Reads commands from standard input: `next [N]` and `back [N]` move by N inputs, `go` runs until
     the --break condition is true, `python` opens a prompt with the replayed objects, and `quit`
     exits.
     """
-    with _inconclusive_on_error():
-        (source, *_) = _sources(paths, data_dir)
-        debugger = ReplayDebugger(source)
-        if at is not None:
-            debugger.seek_time(_to_ms(at, span_of([source]).last_ms) or 0)
-        try:
-            break_at = None if condition is None else Breakpoint.parse(condition)
-        except ValueError as error:
-            raise CheckUsageError(str(error)) from None
-        if break_at is not None and not debugger.run_until(break_at):
-            raise InconclusiveError(f"{condition} is never true in this recording")
+    debugger = ReplayDebugger(sources[0])
+    if at is not None:
+        debugger.seek_time(_to_ms(at, span_of(sources[:1]).last_ms) or 0)
+    try:
+        break_at = None if condition is None else Breakpoint.parse(condition)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+    if break_at is not None and not debugger.run_until(break_at):
+        raise InconclusiveError(f"{condition} is never true in this recording")
+    _print_sanitized(debugger.text())
+    while (line := _read_command()) not in {"quit", ""}:
+        _run_debugger_command(line, debugger, break_at)
         _print_sanitized(debugger.text())
-        while (line := _read_command()) not in {"quit", ""}:
-            _run_debugger_command(line, debugger, break_at)
-            _print_sanitized(debugger.text())
-    return EXIT_OK
 
 
 def _read_command() -> str:
@@ -351,23 +348,21 @@ def _run_debugger_command(line: str, debugger: ReplayDebugger, break_at: Breakpo
 
 @log.command()
 @click.argument("file", type=click.Path(path_type=Path))
-@_paths_argument
-@data_option
+@_reads_recordings
 @click.option("--names", is_flag=True, help="Keep the players' real names and addresses.")
-def bundle(file: Path, paths: tuple[Path, ...], data_dir: DataDir, *, names: bool) -> int:
+def bundle(sources: list[Recording], file: Path, *, names: bool) -> None:
     """Pack recordings into one FILE for a bug report.
 
     The file contains what the players saw at the table, with their names replaced by pseudonyms. It
     contains no keys, passphrases, invites or future rolls.
     """
-    with _inconclusive_on_error():
-        nodes = [[run.recorded for run in source.runs()] for source in _sources(paths, data_dir)]
-        pseudonyms = None if names else pseudonyms_for(nodes)
-        if pseudonyms is None:
-            write_bundle(file, original_segments(nodes))
-        else:
-            with closing(with_pseudonyms(nodes, pseudonyms)) as segments:
-                write_bundle(file, segments)
+    nodes = [[run.recorded for run in source.runs()] for source in sources]
+    pseudonyms = None if names else pseudonyms_for(nodes)
+    if pseudonyms is None:
+        write_bundle(file, original_segments(nodes))
+    else:
+        with closing(with_pseudonyms(nodes, pseudonyms)) as segments:
+            write_bundle(file, segments)
     _print_sanitized(str(file))
     if pseudonyms is None:
         click.echo(REAL_NAMES_WARNING, err=True)
@@ -377,47 +372,39 @@ def bundle(file: Path, paths: tuple[Path, ...], data_dir: DataDir, *, names: boo
             for real_name, pseudonym in sorted(pseudonyms.names.items())
         )
         click.echo(f"pseudonyms: {mapping}", err=True)
-    return EXIT_OK
 
 
 @log.command()
-@_paths_argument
-@data_option
+@_reads_recordings
 @click.option("--perfetto", "file", required=True, type=click.Path(path_type=Path),
               help="Write the trace to this new file, for ui.perfetto.dev.")  # fmt: skip
-def export(paths: tuple[Path, ...], data_dir: DataDir, file: Path) -> int:
+def export(sources: list[Recording], file: Path) -> None:
     """Export a trace for the Perfetto viewer.
 
     Blocks are shown as bars, and messages as arrows.
     """
-    with _inconclusive_on_error():
-        events = trace_events(merged_events(_sources(paths, data_dir), EventFilter()))
-        with atomic_file(file, replace=False) as stream:
-            stream.write(b'{"traceEvents": [')
-            for index, event in enumerate(events):  # A whole trace may exceed the memory limit.
-                stream.write(b", " * bool(index) + json.dumps(event).encode())
-            stream.write(b"]}")
-    return EXIT_OK
+    events = trace_events(merged_events(sources, EventFilter()))
+    with atomic_file(file, replace=False) as stream:
+        stream.write(b'{"traceEvents": [')
+        for index, event in enumerate(events):  # A whole trace may exceed the memory limit.
+            stream.write(b", " * bool(index) + json.dumps(event).encode())
+        stream.write(b"]}")
 
 
 @log.command("report")
-@_paths_argument
-@data_option
+@_reads_recordings
 @_since_option
 @_until_option
 @click.option("--out", "file", default="report.html", show_default=True, metavar="FILE",
               type=click.Path(path_type=Path), help="Write to this new file.")  # fmt: skip
 def write_report(
-    paths: tuple[Path, ...], data_dir: DataDir, since: str | None, until: str | None, file: Path
-) -> int:
+    sources: list[Recording], since: str | None, until: str | None, file: Path
+) -> None:
     """Write an HTML report of the last play session.
 
     It shows the incidents, blocks and messages on one timeline, and contains the players' names.
     """
-    with _inconclusive_on_error():
-        sources = _sources(paths, data_dir)
-        since_ms, until_ms = _time_range(sources, since, until)
-        with atomic_file(file, replace=False) as stream:
-            stream.write(render_report(report_of_recordings(sources, since_ms, until_ms)))
+    since_ms, until_ms = _time_range(sources, since, until)
+    with atomic_file(file, replace=False) as stream:
+        stream.write(render_report(report_of_recordings(sources, since_ms, until_ms)))
     _print_sanitized(str(file))
-    return EXIT_OK

@@ -13,57 +13,40 @@ from functools import partial
 from importlib import import_module
 from keyword import iskeyword
 from pathlib import Path
-from types import MappingProxyType
 
 import click
 
 from node.cli.broken_pipe import BrokenPipeGroup
-from node.cli.exit_codes import EXIT_INTERRUPTED, EXIT_USAGE
 from node.errors import OperatorError, RemovedError, printable_line
 
+EXIT_INTERRUPTED = 130
+"""Exit code that shells report for a program stopped by Ctrl-C: 128 + SIGINT."""
+EXIT_USAGE = 64
+"""Usage error (EX_USAGE in sysexits.h) of commands whose exit code 2 means "inconclusive"."""
 _CHECKING_COMMANDS = frozenset({"log", "prove", "verify"})
 """Commands whose exit code 2 means "inconclusive", so that usage errors need another code."""
-COMMAND_GROUPS = (
-    ("Playing", ("app", "demo", "host", "join", "start", "play", "status", "standings", "limits")),
-    (
-        "Managing your table and seat",
-        (
-            "invite",
-            "admit",
-            "restore",
-            "guests",
-            "site",
-            "remove",
-            "let-back",
-            "lock",
-            "unlock",
-            "end",
-            "continue",
-            "new-game",
-            "leave",
-        ),
-    ),
-    (
-        "Managing your data",
-        ("tables", "init", "export", "import"),
-    ),
-    ("Rules, odds and strategies", ("rules", "odds", "simulate")),
-    ("Verifying results", ("fairness", "verify", "prove")),
-    ("Running and debugging a node", ("run", "doctor", "log")),
-)
-"""Sections of `bitcraps --help`: a title, and its commands in the order of their typical use."""
-_MODULES = MappingProxyType({
-    "demo": "demo", "init": "init", "host": "lobby", "join": "lobby", "play": "play",
-    "status": "status", "run": "play", "limits": "limits", "invite": "members",
-    "restore": "members", "let-back": "members", "guests": "members", "site": "site",
-    "admit": "members", "remove": "members", "lock": "members", "unlock": "members",
-    "end": "members", "leave": "members", "export": "seat_export",
-    "import": "seat_export", "rules": "rules", "odds": "odds", "simulate": "simulate",
-    "fairness": "fairness", "verify": "proofs", "prove": "proofs",
-    "app": "app", "start": "lobby", "tables": "tables", "standings": "standings",
-    "log": "log", "doctor": "doctor", "continue": "next_game", "new-game": "next_game",
-})  # fmt: skip
-"""The module of `node.cli` that defines each command."""
+COMMAND_GROUPS: Mapping[str, Mapping[str, str]] = {
+    "Playing": {
+        "app": "app", "demo": "demo", "host": "lobby", "join": "lobby", "start": "lobby",
+        "play": "play", "status": "status", "standings": "standings", "limits": "limits",
+    },
+    "Managing your table and seat": {
+        "invite": "members", "admit": "members", "restore": "members", "guests": "members",
+        "site": "site", "remove": "members", "let-back": "members", "lock": "members",
+        "unlock": "members", "end": "members", "continue": "next_game", "new-game": "next_game",
+        "leave": "members",
+    },
+    "Managing your data": {
+        "tables": "tables", "init": "init", "export": "seat_export", "import": "seat_export",
+    },
+    "Rules, odds and strategies": {"rules": "rules", "odds": "odds", "simulate": "simulate"},
+    "Verifying results": {"fairness": "fairness", "verify": "proofs", "prove": "proofs"},
+    "Running and debugging a node": {"run": "play", "doctor": "doctor", "log": "log"},
+}  # fmt: skip
+"""Sections of `bitcraps --help`, by title. Each has its commands in the order of their typical use,
+with the module of `node.cli` that defines them.
+"""
+_MODULES = {name: module for group in COMMAND_GROUPS.values() for name, module in group.items()}
 
 
 def _function_name(command: str) -> str:
@@ -110,7 +93,7 @@ class _SectionedGroup(BrokenPipeGroup):
         """Write one help section for each group of commands."""
         del ctx
         width = max(map(len, self.commands))
-        for title, names in COMMAND_GROUPS:
+        for title, names in COMMAND_GROUPS.items():
             with formatter.section(title):
                 formatter.write_dl([(name.ljust(width), _summary(name)) for name in names])
 

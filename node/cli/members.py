@@ -46,7 +46,10 @@ from node.views.table import TableView
 FINALIZE_TIMEOUT_SECONDS = 60
 """How long a command waits for finalization. The operation stays pending after a timeout."""
 APPROVAL_SECONDS = 10
-"""How long `admit` waits to report the effect of an approval. The approval stands afterwards."""
+"""How long `admit` waits for an approval to take effect, so that it can report the outcome.
+
+The approval remains valid after a timeout.
+"""
 
 
 def table_command(body: Callable[..., Awaitable[None]]) -> Callable[..., None]:
@@ -120,7 +123,11 @@ async def _approve_request(client: ControlClient, name: str, *, restores: bool) 
         return next((request for request in view.join_requests if request.id == decision.id), None)
 
     def is_settled(view: TableView) -> bool:
-        """True once waiting can tell no more. The other validators approve a phone unasked."""
+        """Return True once waiting longer would not change what the command reports.
+
+        For a new phone, that is only once its join request is no longer pending, because the other
+        validators approve phones automatically.
+        """
         if (request := request_in(view)) is None or view.quorum_shortfall:
             return True
         others_decide = request.replaces or not request.guest

@@ -18,7 +18,10 @@ from node.storage.config import DataDir
 from node.views.next_game import NextGameView
 
 AGREEMENT_TIMEOUT_SECONDS = 60
-"""How long a command waits for the next game. The consent stands after a timeout."""
+"""How long a command waits for the next game to start.
+
+The player's agreement to that game remains valid after a timeout.
+"""
 NOT_STARTED = (
     "the next game has not started yet: it starts when the others agree, or go on without them "
     "with --start-after"
@@ -89,7 +92,11 @@ def _request(data_dir: DataDir, request: NextGame, start_after: int | None) -> N
 
 
 async def _confirm(node: NodeAccess, request: NextGame, view: NextGameView) -> None:
-    """Leave out the same players as the others. Raise `OperatorError` for other changes."""
+    """Agree again to a next game that has changed since the player agreed to it.
+
+    This happens only if the other players want to leave someone out, and the new agreement leaves
+    out the same people. Otherwise this raises `OperatorError`, so that the player can decide.
+    """
     notes = " ".join(view.notes)
     if not view.without:
         raise OperatorError(f"the next game has changed. {notes} To agree, repeat this command")

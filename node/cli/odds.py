@@ -69,51 +69,26 @@ def odds(  # noqa: PLR0917  # click passes every option by keyword
     if as_json:
         click.echo(json.dumps([dataclasses.asdict(row) for row in rows]))
     else:
-        click.echo(align_columns([_COLUMN_TITLES, *map(_cells, rows)]))
+        table_rows = [_cells(row) for row in rows]
+        titles = [title for title, _ in table_rows[0]]
+        click.echo(align_columns([titles, *([text for _, text in row] for row in table_rows)]))
 
 
-_COLUMN_TITLES = (
-    "bet",
-    "chips",
-    "pays",
-    "edge",
-    "",
-    "win",
-    "",
-    "lose",
-    "",
-    "push",
-    "",
-    "rolls",
-    "",
-    "dev.",
-    "rule",
-)
+def _cells(row: OddsRow) -> list[tuple[str, str]]:
+    """Return (title, text) for each column of one row of the odds table.
 
-
-def _cells(row: OddsRow) -> tuple[str, ...]:
-    percentages = [_percent(value) for value in (row.house_edge, row.win, row.lose)]
-    exact = [_exact(value) for value in (row.house_edge, row.win, row.lose)]
-    paired = [cell for pair in zip(percentages, exact, strict=True) for cell in pair]
-    rolls = f"{float(Fraction(row.expected_rolls)):.3f}"
-    push = ("", "") if row.push == "0" else (_percent(row.push), _exact(row.push))
-    deviation = f"{float(row.standard_deviation):.4f}"
-    exact_rolls = _exact(row.expected_rolls)
-    return (
-        row.bet,
-        f"{row.chips:,}",
-        row.pays,
-        *paired,
-        *push,
-        rolls,
-        exact_rolls,
-        deviation,
-        row.rule,
-    )
-
-
-def _percent(value: str) -> str:
-    return f"{float(Fraction(value)) * 100:.4f} %"
+    The columns that repeat the previous value as an exact fraction have no title.
+    """
+    cells = [("bet", row.bet), ("chips", f"{row.chips:,}"), ("pays", row.pays)]
+    shares = {"edge": row.house_edge, "win": row.win, "lose": row.lose, "push": row.push}
+    for title, share in shares.items():
+        if (title, share) == ("push", "0"):
+            cells += [(title, ""), ("", "")]
+        else:
+            cells += [(title, f"{float(Fraction(share)) * 100:.4f} %"), ("", _exact(share))]
+    rolls = row.expected_rolls
+    cells += [("rolls", f"{float(Fraction(rolls)):.3f}"), ("", _exact(rolls))]
+    return [*cells, ("dev.", f"{float(row.standard_deviation):.4f}"), ("rule", row.rule)]
 
 
 def _exact(value: str) -> str:

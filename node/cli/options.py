@@ -30,7 +30,7 @@ from transport.base import Address
 DATA_VARIABLE = "BITCRAPS_HOME"
 DEFAULT_DATA_DIR = platformdirs.user_data_dir("bitcraps", appauthor=False)
 REDIRECTS_MAX = 8
-"""Limit on a chain of `REDIRECT_FILE`s, which may be a loop."""
+"""The most `REDIRECT_FILE`s that are followed to find the data directory. They may form a loop."""
 PATH_BYTES_MAX = 4096
 
 
@@ -99,6 +99,28 @@ def input_validation() -> Iterator[None]:
 def internet_options(command: Callable[..., R]) -> Callable[..., R]:
     """Add the options of `InternetOptions` to a command, collected in the parameter `internet`."""
 
+    @click.option(
+        "--internet/--no-internet", default=None,
+        help="Meet players in other homes through a relay. Default: as in the invite or the "
+        "group's last game.",
+    )  # fmt: skip
+    @click.option(
+        "--relay", "relays", multiple=True, metavar="URL",
+        help="MQTT broker (wss://...) to use instead of the built-in ones; repeatable. "
+        "Implies --internet.",
+    )  # fmt: skip
+    @click.option(
+        "--stun", multiple=True, metavar="HOST:PORT",
+        help="STUN server to use instead of the built-in ones; repeatable.",
+    )  # fmt: skip
+    @click.option(
+        "--site", default="", metavar="URL",
+        help="The https address of the page with which phones join over the internet.",
+    )  # fmt: skip
+    @click.option(
+        "--relay-only/--direct", default=None,
+        help="Never connect directly, so that other players do not learn your IP address.",
+    )  # fmt: skip
     @wraps(command)
     def with_internet(*args: object, **values: object) -> R:
         given = {key: values.pop(key) for key in InternetOptions.__struct_encode_fields__}
@@ -106,31 +128,6 @@ def internet_options(command: Callable[..., R]) -> Callable[..., R]:
             options = msgspec.convert(given, InternetOptions).validated()
         return command(*args, internet=options, **values)
 
-    for option in (
-        click.option(
-            "--relay-only/--direct", default=None,
-            help="Never connect directly, so that other players do not learn your IP address.",
-        ),
-        click.option(
-            "--site", default="", metavar="URL",
-            help="The https address of the page with which phones join over the internet.",
-        ),
-        click.option(
-            "--stun", multiple=True, metavar="HOST:PORT",
-            help="STUN server to use instead of the built-in ones; repeatable.",
-        ),
-        click.option(
-            "--relay", "relays", multiple=True, metavar="URL",
-            help="MQTT broker (wss://...) to use instead of the built-in ones; repeatable. "
-            "Implies --internet.",
-        ),
-        click.option(
-            "--internet/--no-internet", default=None,
-            help="Meet players in other homes through a relay. Default: as in the invite or the "
-            "group's last game.",
-        ),
-    ):  # fmt: skip
-        with_internet = option(with_internet)
     return with_internet
 
 

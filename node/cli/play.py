@@ -54,7 +54,10 @@ def run(data_dir: DataDir, options: RunOptions, standby: bool) -> None:
 
 
 def _resume_current(node: Node) -> None:
-    """Resume the table that is current now. A standby may take over after a move to another."""
+    """Resume the data directory's current table.
+
+    It is read at this moment, because a standby may take over after the node has changed tables.
+    """
     node.resume(read_config(node.data_dir), require_table(node.data_dir))
 
 

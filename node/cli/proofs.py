@@ -16,7 +16,6 @@ import click
 import msgspec
 
 from consensus.encoding import DecodeError
-from node.cli.exit_codes import EXIT_USAGE
 from node.cli.options import data_option, select_table, session_option, table_option
 from node.errors import OperatorError, printable_line
 from node.game.operations import Rebuy, SetPaused
@@ -37,11 +36,7 @@ from node.proofs.prover import (
     prove_operation,
     prove_roll,
 )
-from node.proofs.receipt import (
-    operation_text,
-    outcome_text,
-    when_text,
-)
+from node.proofs.receipt import operation_text, outcome_text, when_text
 from node.proofs.replay import MissingError, RefutedError, StoredChain
 from node.proofs.verifier import ProvedBet, VerifiedBundle
 from node.replica.membership import Admit, EndGame, Remove, SetLocked, SetVote
@@ -53,15 +48,9 @@ from node.views.wording import plural
 
 EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
 LISTED_OPERATIONS = (Rebuy, SetPaused, Admit, Remove, SetLocked, EndGame, SetVote)
-"""The operations that `--list-operations` shows. The others are routine, and would bury them."""
+"""The operations that `--list-operations` shows. All others are too frequent to be listed."""
 PROGRESS_BLOCKS_MIN = 2_000
 """Chains of this length get a progress bar, because replaying them takes a second or more."""
-
-
-class CheckUsageError(click.UsageError):
-    """Usage error with exit code 64, for commands whose exit code 2 means "inconclusive"."""
-
-    exit_code = EXIT_USAGE
 
 
 def _to_table_id(
@@ -174,16 +163,14 @@ def prove(
     The proof is written to standard output; check it with `bitcraps verify`. This node's blocks are
     verified and re-executed to build it.
     """
-    if (bet is not None) + (operation is not None) + (
-        roll is not None
-    ) + list_only + lists_operations != 1:
-        raise CheckUsageError(
+    if sum(map(bool, (bet, operation, roll, list_only, lists_operations))) != 1:
+        raise click.UsageError(
             "choose what to prove: --bet HEIGHT.INDEX (see --list), --roll N or --operation ID"
         )
     if session is not None and roll is None:
-        raise CheckUsageError("--session requires --roll")
+        raise click.UsageError("--session requires --roll")
 
-    def build() -> dict[str, object]:
+    def build() -> bytes:
         table_dir = select_table(data_dir, table_id)
         table = load_table(table_dir.table)
         context = chain_context_of(table)
@@ -195,7 +182,7 @@ def prove(
                     f"{rules.bet_name(placed.key)} {placed.amount}\n"
                     for placed in list_bets(table, context, chain)
                 )
-                return {"output": "".join(lines).encode()}
+                return "".join(lines).encode()
             if lists_operations:
                 lines = (
                     f"{done.id.text}\t{done.names[done.player]}\t"
@@ -203,22 +190,19 @@ def prove(
                     for done in list_operations(table, context, chain)
                     if isinstance(done.operation, LISTED_OPERATIONS)
                 )
-                return {"output": "".join(lines).encode()}
+                return "".join(lines).encode()
             if operation is not None:
-                height, index = operation.height, operation.index
-                return {"output": prove_operation(table, context, chain, height, index)}
+                return prove_operation(table, context, chain, operation.height, operation.index)
             if bet is not None:
-                return {"output": prove_bet(table, context, chain, bet)}
+                return prove_bet(table, context, chain, bet)
             assert roll is not None, "either a bet or a roll was given"
-            return {"output": prove_roll(table, context, chain, roll, session)}
+            return prove_roll(table, context, chain, roll, session)
 
-    code, result = _run_check(build)
+    code, result = _run_check(lambda: {"output": build()})
     if code != EXIT_PROVED:
         click.echo(f"bitcraps: {result['reason']}", err=True)
         return code
-    output = result["output"]
-    assert isinstance(output, bytes), "a proof is bytes"
-    sys.stdout.buffer.write(output)
+    sys.stdout.buffer.write(result["output"])
     sys.stdout.buffer.flush()
     return EXIT_PROVED
 
@@ -243,7 +227,7 @@ def _with_progress_bar(chain: StoredChain) -> Iterator[StoredChain]:
         yield replace(chain, final=final)
 
 
-def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, object]]:
+def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, Any]]:
     """Run `check` and return the exit code with its result, or with the reason it failed."""
     try:
         return EXIT_PROVED, {"verdict": "proved", **check()}
@@ -257,9 +241,11 @@ def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, o
 
 
 def _limits_to_dict(table: Table, sole_rolls: int) -> dict[str, object]:
-    """Return the name of the table's first validator if it was alone, and its number of rolls.
+    """Return who could have fixed the dice, and for how many rolls, to qualify a proof.
 
-    A table that has had two validators never has only one, so nobody else can have rolled alone.
+    A sole validator makes the dice alone. `house` is its name if the table started with only one
+    validator, or else "". `house_rolls` is the number of rolls that it made alone. Nobody else can
+    have done so, because a table that has had two validators never drops to one.
     """
     first, *others = table.descriptor.validators
     house = "" if others else table.descriptor.members[first].nickname
@@ -343,33 +329,25 @@ def _result_text(result: dict[str, Any]) -> str:
         lines.append(
             "warning this is not your table: anyone can create a table with any player names"
         )
-    match result:
-        case {"blocks": blocks}:
-            lines += [
-                f"blocks  {blocks:,} re-executed, in {plural(result['epochs'], 'epoch')}; "
-                "all are final",
-                f"signed  {result['signatures']:,} signatures; {result['actions']:,} actions",
-                f"rolls   {result['rolls']:,} rolls and {result['payouts']:,} payouts recomputed",
-                f"chips   {result['chips']:,} after every block, equal to the number issued",
-                *(
-                    f"cheat   {conviction['name']} {conviction['offence']}: "
-                    f"proven in block {conviction['height']:,}"
-                    for conviction in result["convictions"]
-                ),
-            ]
-        case {"rolls": list(rolls)}:
-            lines += [f"roll    {_roll_text(roll, result['session'])}" for roll in rolls]
-        case _:
-            pass
-    match result:
-        case {"bet": dict(bet)}:
-            lines.append(f"bet     {_bet_text(bet)}")
-        case {"operation": {"text": text}}:
-            lines.append(f"action  {text}")
-        case {"ended": True}:
-            lines.append("ended   the last block ended the game")
-        case _:
-            pass
+    if "blocks" in result:
+        lines += [
+            f"blocks  {result['blocks']:,} re-executed, in {plural(result['epochs'], 'epoch')}; "
+            "all are final",
+            f"signed  {result['signatures']:,} signatures; {result['actions']:,} actions",
+            f"rolls   {result['rolls']:,} rolls and {result['payouts']:,} payouts recomputed",
+            f"chips   {result['chips']:,} after every block, equal to the number issued",
+        ]
+        for cheat in result["convictions"]:
+            proof = f"proven in block {cheat['height']:,}"
+            lines.append(f"cheat   {cheat['name']} {cheat['offence']}: {proof}")
+    else:
+        lines += [f"roll    {_roll_text(roll, result['session'])}" for roll in result["rolls"]]
+    if "bet" in result:
+        lines.append(f"bet     {_bet_text(result['bet'])}")
+    elif "operation" in result:
+        lines.append(f"action  {result['operation']['text']}")
+    elif result.get("ended"):
+        lines.append("ended   the last block ended the game")
     return "\n".join([*lines, f"limit   {_limit_text(result['house'], result['house_rolls'])}"])
 
 
@@ -386,10 +364,8 @@ def _limit_text(house: str, rolls: int) -> str:
 
 def _roll_text(roll: dict[str, Any], session: object) -> str:
     """Describe a proved roll: its dice, or that it was voided by an error in the game."""
-    name, when = (
-        f"{roll['number']} of session {session}",
-        when_text(roll["height"], roll["time_ms"]),
-    )
+    name = f"{roll['number']} of session {session}"
+    when = when_text(roll["height"], roll["time_ms"])
     if roll["failure"]:
         return f"{name} was voided {when}: the game hit an error, and all bets were returned"
     dice, payouts = " ".join(map(str, roll["dice"])), roll["payouts"]

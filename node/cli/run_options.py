@@ -82,24 +82,6 @@ bluetooth_option = click.option(
 """Adds the `--bluetooth` flag to a command."""
 
 
-_MONITORING_OPTIONS = (
-    click.option(
-        "--log-format",
-        type=click.Choice(("text", "json")),
-        default="text",
-        show_default=True,
-        help="Format of the node's log file, `node.log`.",
-    ),
-    click.option(
-        "--metrics",
-        type=click.IntRange(0, 65_535),
-        metavar="PORT",
-        help="Serve Prometheus /metrics and /health on this loopback port.",
-    ),
-)
-"""Options for monitoring a node."""
-
-
 no_vote_option = click.option(
     "--no-vote",
     is_flag=True,
@@ -119,31 +101,79 @@ def _check_bot(_context: click.Context, _option: click.Parameter, bot: str | Non
     return bot
 
 
-_admit_all_option = click.option(
-    "--admit-all",
-    is_flag=True,
-    help="Approve every request to join. A bot approves those who have an invite.",
-)
+def _bot_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add the options of `BotOptions` to a command, collected in the parameter `bot`."""
 
+    @click.option(
+        "--bot",
+        callback=_check_bot,
+        metavar="STRATEGY",
+        help="Let a bot play with the strategy in a Python file of your own (FILE.py), or with a "
+        f"built-in one: {', '.join(_STRATEGY_NAMES)}.",
+    )
+    @click.option(
+        "--rolls",
+        type=click.IntRange(min=0),
+        metavar="N",
+        help="With --bot: stop betting and rolling after N rolls.",
+    )
+    @click.option(
+        "--pace",
+        type=click.FloatRange(0, 3600),
+        default=0,
+        show_default=True,
+        metavar="SECONDS",
+        help="With --bot: seconds to wait between betting and rolling.",
+    )
+    @wraps(command)
+    def with_bot(
+        *args: object, bot: str | None, rolls: int | None, pace: float, **rest: object
+    ) -> R:
+        if math.isnan(pace):  # NaN passes click's range check.
+            raise click.UsageError("--pace nan is not in the range 0<=x<=3600")
+        if bot is None and (rolls is not None or pace):
+            raise click.UsageError("--rolls and --pace need a bot: choose one with --bot")
+        return command(*args, bot=None if bot is None else BotOptions(bot, rolls, pace), **rest)
 
-_bot_option = click.option(
-    "--bot",
-    callback=_check_bot,
-    metavar="STRATEGY",
-    help="Let a bot play with the strategy in a Python file of your own (FILE.py), or with a "
-    f"built-in one: {', '.join(_STRATEGY_NAMES)}.",
-)
+    return with_bot
 
 
 def run_options(command: Callable[..., R]) -> Callable[..., R]:
     """Add the options of `RunOptions` to a command, collected in the parameter `options`."""
 
+    @page_options
+    @internet_options
+    @_bot_options
+    @click.option(
+        "--exit-on-eof",
+        is_flag=True,
+        help="Exit when standard input closes. For nodes started by another program.",
+    )
+    @click.option(
+        "--admit-all",
+        is_flag=True,
+        help="Approve every request to join. A bot approves those who have an invite.",
+    )
+    @click.option(
+        "--metrics",
+        type=click.IntRange(0, 65_535),
+        metavar="PORT",
+        help="Serve Prometheus /metrics and /health on this loopback port.",
+    )
+    @click.option(
+        "--log-format",
+        type=click.Choice(("text", "json")),
+        default="text",
+        show_default=True,
+        help="Format of the node's log file, `node.log`.",
+    )
+    @no_vote_option
+    @bluetooth_option
+    @guests_option
     @wraps(command)
     def with_options(
         *args: object,
-        bot: str | None,
-        rolls: int | None,
-        pace: float,
+        bot: BotOptions | None,
         exit_on_eof: bool,
         admit_all: bool,
         no_vote: bool,
@@ -155,10 +185,6 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         metrics: int | None,
         **rest: object,
     ) -> R:
-        if math.isnan(pace):  # NaN passes click's range check.
-            raise click.UsageError("--pace nan is not in the range 0<=x<=3600")
-        if bot is None and (rolls is not None or pace):
-            raise click.UsageError("--rolls and --pace need a bot: choose one with --bot")
         approves = Approves.NOBODY if bot is None else Approves.INVITED
         options = RunOptions(
             node=NodeOptions(
@@ -168,7 +194,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
                 internet=internet,
                 json_log=log_format == "json",
             ),
-            bot=None if bot is None else BotOptions(bot, rolls, pace),
+            bot=bot,
             exit_on_eof=exit_on_eof,
             page_port=page_port,
             guests=guests,
@@ -176,32 +202,4 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         )
         return command(*args, options=options, **rest)
 
-    for option in (
-        guests_option,
-        bluetooth_option,
-        no_vote_option,
-        *_MONITORING_OPTIONS,
-        _admit_all_option,
-        click.option(
-            "--exit-on-eof",
-            is_flag=True,
-            help="Exit when standard input closes. For nodes started by another program.",
-        ),
-        click.option(
-            "--pace",
-            type=click.FloatRange(0, 3600),
-            default=0,
-            show_default=True,
-            metavar="SECONDS",
-            help="With --bot: seconds to wait between betting and rolling.",
-        ),
-        click.option(
-            "--rolls",
-            type=click.IntRange(min=0),
-            metavar="N",
-            help="With --bot: stop betting and rolling after N rolls.",
-        ),
-        _bot_option,
-    ):
-        with_options = option(with_options)
-    return page_options(internet_options(with_options))
+    return with_options

@@ -88,9 +88,11 @@ def standings(
 async def _fetch_report(
     data_dir: DataDir, group: str, result: str, counts: bool | None, alias: tuple[str, str] | None
 ) -> StandingsReport:
-    """Set `alias` and decide on `result`, unless they or `counts` are None. Return the report.
+    """Return the standings, after making the changes that the arguments ask for.
 
-    A running node does all of it. Otherwise it is done in the data directory.
+    `alias` is a device and its new name, or None. `counts` is True to confirm `result`, False to
+    reject it, and None to only show it. A running node does all of this. Without one, it is done in
+    the data directory.
     """
     try:
         client = await open_control(data_dir.root)

@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Any
 
 import click
@@ -17,9 +16,7 @@ from node.cli.options import (
     session_option,
     table_option,
 )
-from node.control.api import Handled
-from node.control.control import R
-from node.control.control_socket import open_control
+from node.control.control_socket import query_node
 from node.control.requests import GetDiagnosis, GetStatus
 from node.errors import OperatorError
 from node.network.address_book import load_address_book
@@ -81,14 +78,14 @@ def status(
             return
     is_current = table_dir == data_dir.current()
     if why:
-        diagnosis = trio.run(query_node, data_dir, GetDiagnosis()) if is_current else None
+        diagnosis = trio.run(query_node, data_dir.root, GetDiagnosis()) if is_current else None
         diagnosis = diagnosis or diagnosis_to_dict(read_diagnosis(table_dir))
         click.echo(
             json.dumps(diagnosis) if as_json else f"{diagnosis['player']}\n{diagnosis['developer']}"
         )
         return
     report = _status_to_dict(
-        table_dir, table, trio.run(query_node, data_dir, GetStatus()) if is_current else None
+        table_dir, table, trio.run(query_node, data_dir.root, GetStatus()) if is_current else None
     )
     click.echo(json.dumps(report) if as_json else _status_text(report, table))
 
@@ -146,9 +143,7 @@ def _status_to_dict(
 
 def _member_text(member: Mapping[str, object]) -> str:
     """Return a member's name, with notes on anything unusual about their status."""
-    notes = []
-    if member["cheated"]:
-        notes.append(f"caught cheating: {member['offence']}")
+    notes = [f"caught cheating: {member['offence']}"] if member["cheated"] else []
     if member["removed"]:
         notes.append("removed")
     elif member["guest"]:
@@ -158,14 +153,6 @@ def _member_text(member: Mapping[str, object]) -> str:
     if member["votes"] and member["inactive"]:
         notes.append("reported absent")
     return f"{member['name']} ({', '.join(notes)})" if notes else str(member["name"])
-
-
-async def query_node(data_dir: DataDir, request: Handled[Any, R]) -> R | None:
-    """Return the reply of the running node, or None if none runs or it refuses the request."""
-    with suppress(OperatorError):
-        async with await open_control(data_dir.root) as client:
-            return await client.call(request)
-    return None
 
 
 def _status_text(status: dict[str, Any], table: Table) -> str:
@@ -214,11 +201,9 @@ def link_text(peer: Mapping[str, Any]) -> str:
 def _node_text(live: dict[str, Any] | None) -> str:
     if live is None:
         return "not running at this table"
-    texts = (
-        [waiting_text(live["quorum_shortfall"], live["offline"])]
-        if live["quorum_shortfall"]
-        else []
-    )
+    texts = []
+    if live["quorum_shortfall"]:
+        texts.append(waiting_text(live["quorum_shortfall"], live["offline"]))
     if live["clock"]:
         texts.append(as_sentence(live["clock"]))
     return " ".join(["running.", *texts] if texts else ["running"])

@@ -54,6 +54,17 @@ table_file_option = click.option(
 def table_options(command: Callable[..., R]) -> Callable[..., R]:
     """Add `--game`, `--buy-in`, `--bank` and `--rule`, collected in the parameter `table_args`."""
 
+    @game_option
+    @click.option(
+        "--buy-in", type=int, default=BUY_IN, show_default=True, metavar="CHIPS",
+        help="Chips that every player starts with.",
+    )  # fmt: skip
+    @click.option(
+        "--bank", type=int, metavar="CHIPS",
+        help=f"Chips that the table's bank starts with. Default: {BANK_MIN:,}, or "
+        f"{BUY_INS_PER_BANK} buy-ins if that is more.",
+    )  # fmt: skip
+    @rules_option
     @wraps(command)
     def with_table_args(
         *args: object,
@@ -67,20 +78,6 @@ def table_options(command: Callable[..., R]) -> Callable[..., R]:
         table_args = TableArguments(game=game, buy_in=buy_in, bank=bank, rules=rules, given=given)
         return command(*args, table_args=table_args, **rest)
 
-    for option in (
-        rules_option,
-        click.option(
-            "--bank", type=int, metavar="CHIPS",
-            help=f"Chips that the table's bank starts with. Default: {BANK_MIN:,}, or "
-            f"{BUY_INS_PER_BANK} buy-ins if that is more.",
-        ),
-        click.option(
-            "--buy-in", type=int, default=BUY_IN, show_default=True, metavar="CHIPS",
-            help="Chips that every player starts with.",
-        ),
-        game_option,
-    ):  # fmt: skip
-        with_table_args = option(with_table_args)
     return with_table_args
 
 

@@ -63,11 +63,14 @@ class Caller:
 
 
 class Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Base class of requests. The docstring of each becomes its description in the OpenAPI file."""
+    """Base class of requests. The docstring of each becomes its description in the OpenAPI file.
+
+    A name starts with `Get` only if the request is safe to repeat, as `ControlClient` assumes.
+    """
 
 
 class Handled(Protocol[Caller_contra, Reply_co]):
-    """A request with the types of its caller and of its reply."""
+    """The protocol of a request, generic in the types of its caller and of its reply."""
 
     async def handle(self, caller: Caller_contra) -> Reply_co:
         """Carry out the request. Raises `OperatorError` to refuse it."""

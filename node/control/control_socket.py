@@ -9,17 +9,16 @@ Answers may arrive in any order. The request `Watch` is answered with one line f
 import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 import trio
 
 from node.control.api import Caller, Handled, Route, decoding, reply_type
-from node.control.control import NodeAccess
+from node.control.control import NodeAccess, R
 from node.control.local_socket import connect_local, serve_local
-from node.control.requests import NextGame, Submit
 from node.errors import ErrorCode, NodeEndedError, NoTableError, OperatorError
 from node.runtime.events import EVENTS, Event, EventsDropped, EventSource
 from node.watched import Watched
@@ -39,14 +38,11 @@ WRITE_TIMEOUT_SECONDS = 10
 BUFFERED_EVENTS_MAX = 256
 """Maximum number of unread events that a client buffers. The oldest are dropped first."""
 ATTEMPTS_MAX = 3
-"""How often a client sends a request if its connection is lost each time."""
+"""How often a client sends a `Get` request if its connection is lost each time."""
 CONNECTION_LOST = (
     "lost the connection to the node; check the table to see whether your request went through"
 )
 _READ_BYTES = 64 << 10
-
-
-R = TypeVar("R")
 
 
 class Watch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -70,40 +66,34 @@ async def serve_control(
     new_caller: Callable[[], Caller],
     task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Serve `routes` on the socket in a data directory, whose lock is held, until cancelled.
+    """Serve `routes` on the control socket of a data directory, until cancelled.
 
-    Each connection is a client of its own, which `new_caller` returns.
+    The caller must hold the lock of the directory. `new_caller` is called once for each connection,
+    so that each has its own rate limit.
 
     Raises:
         OperatorError: The socket cannot be created.
     """
-    await serve_local(data_dir / SOCKET_FILE, _Server(routes, new_caller).handle, task_status)
+    by_name = {route.request.__name__: route for route in routes}
+    clients = trio.CapacityLimiter(CLIENTS_MAX)
 
-
-class _Server:
-    """Serves control clients concurrently. A misbehaving client affects only its own connection."""
-
-    def __init__(self, routes: Iterable[Route], new_caller: Callable[[], Caller]) -> None:
-        self._routes = {route.request.__name__: route for route in routes}
-        self._new_caller = new_caller
-        self._clients = 0
-
-    async def handle(self, stream: trio.SocketStream) -> None:
-        """Serve one client until it disconnects. Logs exceptions instead of propagating them."""
-        connection = _ServerConnection(stream, self._routes, self._new_caller())
-        if self._clients >= CLIENTS_MAX:
-            await connection.refuse(
-                f"too many clients: this node serves at most {CLIENTS_MAX}", ErrorCode.UNAVAILABLE
-            )
+    async def serve_client(stream: trio.SocketStream) -> None:
+        connection = _ServerConnection(stream, by_name, new_caller())
+        try:
+            clients.acquire_nowait()
+        except trio.WouldBlock:
+            message = f"too many clients: this node serves at most {CLIENTS_MAX}"
+            await connection.refuse(message, ErrorCode.UNAVAILABLE)
             return
-        self._clients += 1
         try:
             await connection.run()
         except Exception:
             # A failing client must not crash the node.
             log.exception("control client failed")
         finally:
-            self._clients -= 1
+            clients.release()
+
+    await serve_local(data_dir / SOCKET_FILE, serve_client, task_status)
 
 
 class _ServerConnection:
@@ -225,6 +215,14 @@ async def open_control(data_dir: Path) -> "ControlClient":
     return ControlClient(data_dir, await _connect(data_dir))
 
 
+async def query_node(data_dir: Path, request: Handled[Any, R]) -> R | None:
+    """Return the reply of the running node, or None if none runs or it refuses the request."""
+    with suppress(OperatorError):
+        async with await open_control(data_dir) as client:
+            return await client.call(request)
+    return None
+
+
 async def _connect(data_dir: Path) -> "_ClientConnection":
     path = data_dir / SOCKET_FILE
     try:
@@ -255,7 +253,11 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
         await self._connection.aclose()
 
     async def call(self, request: Handled[Any, R]) -> R:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Send a request and return its reply. Retries after a disconnect if that is safe."""
+        """Send a request and return its reply.
+
+        After a disconnect, only a request whose name starts with `Get` is sent again. Any other may
+        already have taken effect, so it raises an `OperatorError` that says so.
+        """
         for _ in range(ATTEMPTS_MAX):
             connection = self._connection
             try:
@@ -265,7 +267,7 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
             else:
                 reply: R = msgspec.convert(answer["reply"], reply_type(type(request)))
                 return reply
-            if isinstance(request, Submit | NextGame):
+            if not type(request).__name__.startswith("Get"):
                 break
         raise OperatorError(CONNECTION_LOST, ErrorCode.UNAVAILABLE)
 
@@ -318,13 +320,8 @@ class _RemoteEvents:
                 await self._connection.aclose()
                 self._connection = None
                 continue
-            event_type = (
-                EventsDropped
-                if reply["event"] == EventsDropped.__name__
-                else EVENTS[reply["event"]]
-            )
-            event = msgspec.convert(reply["data"], event_type)
-            assert isinstance(event, event_type), "msgspec.convert returns the requested type"
+            kind: type[Any] = EVENTS.get(reply["event"], EventsDropped)
+            event: Event | EventsDropped = msgspec.convert(reply["data"], kind)
             return event
 
 
@@ -363,10 +360,8 @@ class _ClientConnection:
         """Send a request and return its ID, to be passed to `next_reply`."""
         self._last_id += 1
         request_id = self._last_id
-        line = (
-            msgspec.json.encode({"id": request_id, "do": type(request).__name__, "with": request})
-            + b"\n"
-        )
+        fields = {"id": request_id, "do": type(request).__name__, "with": request}
+        line = msgspec.json.encode(fields) + b"\n"
         async with self._write_lock:
             self._replies[request_id] = deque(maxlen=BUFFERED_EVENTS_MAX)
             try:

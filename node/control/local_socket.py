@@ -35,7 +35,10 @@ UNAUTHENTICATED_MAX = 64
 connections of other users cannot lock out the owner.
 """
 HANDSHAKE_ATTEMPTS_MAX = 5
-"""How often a client connects, since a flood can displace it before it has sent its token."""
+"""The most attempts that a client makes to connect.
+
+A flood of other connections can evict it before it has sent its token.
+"""
 HANDSHAKE_TIMEOUT_SECONDS = 10
 """How long a client waits for the server's token. After a crash, the port may be someone else's."""
 _TOKEN = rb"([0-9a-f]{%d})" % (2 * TOKEN_BYTES)

@@ -40,7 +40,7 @@ class GetView(Request, frozen=True):
 
     Attributes:
         session: The game to show, or -1 for any.
-        since: Include up to 64 rolls after this roll number in addition to the last six; -1 for the
+        since: Include the rolls after this roll number, at least six and at most 64; -1 for the
             last six only.
     """
 
@@ -171,7 +171,11 @@ class DecideRequest(Request, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class RemoveReply:
-    """`continues` is true if no vote could remove the player, so the node leaves them behind."""
+    """The outcome of removing a player.
+
+    `continues` is true if the table is too small to vote them out, so that this node proposes to
+    continue at a new table without them.
+    """
 
     continues: bool
 
@@ -192,7 +196,10 @@ class RemovePlayer(Request, frozen=True):
 
 @ROUTES.add("POST /let-back", body=ALL_FIELDS)
 class LetBack(Request, frozen=True):
-    """Let one of the view's `removed_names` ask again, at a table that does not bar their key."""
+    """Undo the removal of a person in the view's `removed_names`, so that they can ask to join.
+
+    A table that has barred their key still refuses it.
+    """
 
     name: Name
 
@@ -210,7 +217,7 @@ class GuestSeatsReply:
 
 @ROUTES.add()
 class SetGuestSeats(Request, frozen=True):
-    """Set the number of guests at the table up to which this node's guest server admits more.
+    """Set the number of guest seats. This node admits no more guests once they are all taken.
 
     0 closes the guest server, and keeps it from opening by itself for this group.
     """
@@ -232,14 +239,14 @@ class SetGuestSeats(Request, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class InviteReply:
-    """This node's invite to the group, inside a link if the group has a site."""
+    """This node's invite to the group, as part of a URL if the group has a web site for phones."""
 
     invite: str
 
 
 @ROUTES.add("GET /invite")
 class GetInvite(Request, frozen=True):
-    """Get the invite that leads to this node's current game of the group, now and later."""
+    """Get an invite to this node's group. It leads to whichever game the node is in when used."""
 
     async def handle(self, caller: Caller) -> InviteReply:
         return InviteReply((await caller.node.place()).link)
@@ -284,7 +291,10 @@ class StartGame(Request, frozen=True):
 
 @ROUTES.add("POST /app/ready", body=ALL_FIELDS)
 class AgreeToLobby(Request, frozen=True):
-    """Agree to play in another host's lobby, as `shown` describes it, or as it is now for ""."""
+    """Agree to play in another host's lobby.
+
+    `shown` is the id of the lobby screen that the player saw, or "" for the current one.
+    """
 
     shown: Shown = ""
 
@@ -297,7 +307,7 @@ class AgreeToLobby(Request, frozen=True):
 
 @ROUTES.add("POST /app/cancel")
 class CancelClick(Request, frozen=True):
-    """Withdraw the player's Start or Ready. They stay in the lobby."""
+    """Withdraw the player's agreement to start the game. They stay in the lobby."""
 
     async def handle(self, caller: Caller) -> None:
         (await caller.node.place()).cancel()

@@ -32,7 +32,8 @@ class DiagnosticResult:
             tell.
         message: The result, worded for the user.
         advice: What to do about it, or "".
-        is_sufficient: True if this check is about a way to connect that needs no other.
+        is_sufficient: True if passing this check alone shows that the computer can reach other
+            players, as with a working network or Bluetooth.
     """
 
     name: str
@@ -78,7 +79,7 @@ async def run_diagnostics(
 async def check_local_network(
     addresses: Sequence[Address], guest_host: str, guest_port: int, *, can_listen: bool = True
 ) -> list[DiagnosticResult]:
-    """Check the way to this node from the same room, starting with the result "network".
+    """Check that devices on the local network can reach this node. The first result is "network".
 
     This contacts no other computer, apart from one empty multicast query on the local network.
 

@@ -34,7 +34,7 @@ async def check_servers(
 
 
 async def _check_relay(url: BrokerUrl) -> DiagnosticResult:
-    """Connect as a node does, which includes a test message."""
+    """Check a relay by connecting to it as a node does, which includes sending a test message."""
     started_at = trio.current_time()
     try:
         async with connect_broker(url):

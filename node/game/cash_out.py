@@ -48,7 +48,10 @@ class CashOut:
 
 
 class _Outcome(NamedTuple):
-    """The chips that a session's bets are worth to each player and to the bank, in one case."""
+    """The chips that a session's bets are worth to each player and to the bank.
+
+    The value is either that of the bets as they stand, or that after one outcome of a closed roll.
+    """
 
     players: Mapping[int, int]
     bank: int
@@ -69,7 +72,10 @@ def cash_out(game: SharedState) -> CashOut:
 
 
 def _outcomes(session: GameSession, rake_bp: int) -> list[_Outcome]:
-    """Return the worth of a session's bets after each outcome of its closed roll, or else now."""
+    """Return the cash-out value of a session's bets for each outcome of the pending roll.
+
+    If betting has not closed for a roll, return one entry with their current value.
+    """
     rules, board = session.rules, session.board
     seats = {seat.player: seat.bets for seat in session.seats if seat is not None and seat.bets}
     if session.phase == Phase.CLOSED:
@@ -106,7 +112,10 @@ def bet_value(rules: GameRules, rake_bp: int, board: Board, key: BetKey, bet: Be
 
 
 class _BetState(NamedTuple):
-    """An undecided bet without its stake, on the part of the board that it depends on."""
+    """An undecided bet, reduced to what its odds depend on.
+
+    It has no stake, and `board` has only the part of the game's state that affects this bet.
+    """
 
     board: Board
     key: BetKey
@@ -114,7 +123,10 @@ class _BetState(NamedTuple):
 
 
 _Decision: TypeAlias = tuple[_BetState, int]
-"""A state and the outcome that decides the bet. It stands for all rolls that pay the same."""
+"""One way in which a bet is decided: its state, and the outcome of the deciding roll.
+
+One such pair stands for all rolls that settle the bet in the same way.
+"""
 
 
 @lru_cache(VALUES_CACHED_MAX)
@@ -144,7 +156,10 @@ class _DecisionSolver:
         self._decision_of: dict[Settlement, _Decision] = {}
 
     def decisions(self, start: _BetState) -> Mapping[_Decision, Fraction]:
-        """Return the probability of each decision. They add up to 1, unless none is reachable."""
+        """Return the probability of each way in which a bet in state `start` can be decided.
+
+        The probabilities add up to 1, unless no roll can ever decide the bet.
+        """
         moves: dict[_BetState, dict[_BetState, int]] = {}
         decided: dict[_BetState, dict[_Decision, int]] = {}
         frontier = [start]
@@ -161,7 +176,10 @@ class _DecisionSolver:
         return self._solved[start]
 
     def _next_roll(self, state: _BetState) -> tuple[dict[_BetState, int], dict[_Decision, int]]:
-        """Return the weights of the undecided states and of the decisions after one roll."""
+        """Return what one roll can lead to: the undecided states, and the decisions.
+
+        Each maps to its weight, which is the number of dice combinations that lead to it.
+        """
         rules, (board, key, working) = self._rules, state
         stake = REFERENCE_UNITS * rules.exposure(board, key, working).unit
         bets = {key: Bet(stake, 0, working, rules.vig(key, stake))}

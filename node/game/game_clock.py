@@ -9,14 +9,20 @@ from node.game.params import SESSIONS_MAX, GameParams
 
 MINUTE_MS = 60_000
 CLOCK_TICK_MS = 20_000
-"""Validators submit a tick after this much play, so that the clock also runs at an idle table. It
-divides a minute, so every whole minute gets a block.
+"""The playing time after which validators submit a tick, so that an idle table's clock runs.
+
+It divides a minute, so every whole minute gets a block.
 """
 CLOCK_STEP_MS_MAX = 30_000
-"""The most play that one block adds. A longer gap is an outage or a jump of block time."""
+"""The most playing time that one block adds to the game clock.
+
+A longer gap between two blocks is an outage or a jump of block time.
+"""
 OVERTIME_MS = 30 * MINUTE_MS
-"""The most play after time is up. Without a limit, a player could keep a last hand going forever by
-taking a bet down before every roll. About one hand in 6,000 has more than 60 rolls.
+"""The longest that play continues after a game's time is up, so that hands can finish.
+
+Without a limit, a player could keep a last hand going forever by taking a bet down before every
+roll. About one hand in 6,000 has more than 60 rolls.
 """
 
 
@@ -40,7 +46,10 @@ class GameClock(Record, frozen=True):
         return max(0, -(-self.left_ms(params) // MINUTE_MS)) if params.minutes else None
 
     def minutes_played(self, params: GameParams) -> int:
-        """Return `GameParams.minutes_played` for a table that has the whole minutes left."""
+        """Return the minutes of the game that are used up, for a table that continues it.
+
+        The result is that table's `GameParams.minutes_played`. A started minute counts as used.
+        """
         return params.minutes - max(0, self.left_ms(params) // MINUTE_MS)
 
     def is_up(self, params: GameParams) -> bool:
@@ -52,5 +61,5 @@ class GameClock(Record, frozen=True):
         return self.is_up(params) and (not self.last_hands or self.left_ms(params) <= -OVERTIME_MS)
 
     def without_hand(self, slot: int) -> "GameClock":
-        """Return the clock after the hand in a session has ended."""
+        """Return a copy that no longer waits for the last hand of session `slot` to end."""
         return GameClock(self.played_ms, tuple(other for other in self.last_hands if other != slot))

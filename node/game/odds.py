@@ -23,12 +23,18 @@ from node.game.stakes import rake_of
 EDGE_MAX = Fraction(1, 4)
 """The highest house edge that a new table may have on any bet."""
 STATES_MAX = 100_000
-"""Larger chains take minutes to solve. The largest single bet has about 1,500 states."""
+"""The most states of a Markov chain that is analyzed. Larger chains take minutes to solve.
+
+The largest single bet has about 1,500 states.
+"""
 DECIMALS = 6
 CHIPS_WITH_RAKE = 100
 """The minimum stake analyzed when there is a rake, which rounds down to 0 on a small win."""
 AMOUNTS_TRIED = 12
-"""Amounts below this are tried on a refused wager. Every odds bet has a smaller unit."""
+"""When a wager is refused, the stakes below this number are tried on the same bet.
+
+If the rules accept one, only the amount was wrong. Every odds bet has a smaller unit than this.
+"""
 
 Wager: TypeAlias = tuple[BetKey, int]
 """A bet and its stake in chips."""
@@ -229,8 +235,7 @@ def _decimal(value: Fraction, places: int) -> str:
 
 def _decimal_root(value: Fraction) -> str:
     """Format the square root of a fraction as a decimal, rounded down."""
-    integer_part, fraction_digits = divmod(isqrt(int(value * 10 ** (2 * DECIMALS))), 10**DECIMALS)
-    return f"{integer_part}.{fraction_digits:0{DECIMALS}d}"
+    return _decimal(Fraction(isqrt(int(value * 10 ** (2 * DECIMALS))), 10**DECIMALS), DECIMALS)
 
 
 class _ChainBuilder:
@@ -269,8 +274,8 @@ class _ChainBuilder:
     def never_placed_reason(self, key: BetKey) -> str:
         """Return the message that explains why a wager could never be made.
 
-        The second distinct refusal is preferred, because the first may only reflect the opening
-        board.
+        If the rules refused the wager for several reasons, the second is used, because the first
+        may apply only to the state before the first roll.
         """
         refusals = list(self._refusals[key].values())
         return self._rules.describe(refusals[min(1, len(refusals) - 1)])
@@ -311,7 +316,7 @@ class _ChainBuilder:
         )
 
     def _canonical(self, state: _State) -> _State:
-        """Return the state with its board reduced to what its placed and pending bets use."""
+        """Return `state` without the board data that no placed or pending bet depends on."""
         keys = [key for key, _ in (*state.layout, *state.pending)]
         return state._replace(board=self._rules.visible_board(state.board, keys))
 

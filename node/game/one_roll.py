@@ -5,14 +5,12 @@ player with a bet may be the shooter, and the dice move to the next seat after e
 """
 
 from collections.abc import Callable, Mapping, Sequence, Set as AbstractSet
-from enum import IntEnum
 from math import lcm
-from types import MappingProxyType
 from typing import NamedTuple
 
 from consensus.encoding import Record
 from node.game.options import StakeLimits
-from node.game.parsing import invalid_amount_message, parse_amount
+from node.game.parsing import grouped_pays_text, invalid_amount_message, parse_amount
 from node.game.rules import (
     Bet,
     BetKey,
@@ -22,6 +20,7 @@ from node.game.rules import (
     Exposure,
     Odds,
     Refusal,
+    RefusalCode,
     Settlement,
 )
 
@@ -53,33 +52,17 @@ class Outcomes(NamedTuple):
     roll: Callable[[bytes], tuple[int, tuple[int, ...]]]
 
 
-class OneRollRefusal(IntEnum):
+class OneRollRefusal(RefusalCode):
     """Refusal codes of one-roll games."""
 
-    NO_SUCH_BET = 100
-    NOT_POSITIVE = 101
-    UNDER_LIMIT = 102
-    OVER_LIMIT = 103
-    NOT_EXACT = 104
-    NO_BET = 105
-    EXCEEDS_STAKE = 106
-    NOT_CALLABLE = 107
-
-
-_MESSAGES: Mapping[int, str] = MappingProxyType(
-    {
-        OneRollRefusal.NO_SUCH_BET: "{game} has no bet {0}/{1}",
-        OneRollRefusal.NOT_POSITIVE: "{2} chips on {bet}: the minimum is 1",
-        OneRollRefusal.UNDER_LIMIT: "{2} chips on {bet}: the minimum is {3}",
-        OneRollRefusal.OVER_LIMIT: "{2} chips on {bet}: the maximum is {3}",
-        OneRollRefusal.NOT_EXACT: (
-            "{2} chips on {bet} will not pay in whole chips: bet a multiple of {3}"
-        ),
-        OneRollRefusal.NO_BET: "there is no bet on {bet}",
-        OneRollRefusal.EXCEEDS_STAKE: "cannot take {2} chips off {bet}: the bet is only {3}",
-        OneRollRefusal.NOT_CALLABLE: "{bet} cannot be called on or off: the next roll decides it",
-    }
-)
+    NO_SUCH_BET = 100, "{game} has no bet {0}/{1}"
+    NOT_POSITIVE = 101, "{2} chips on {bet}: the minimum is 1"
+    UNDER_LIMIT = 102, "{2} chips on {bet}: the minimum is {3}"
+    OVER_LIMIT = 103, "{2} chips on {bet}: the maximum is {3}"
+    NOT_EXACT = 104, "{2} chips on {bet} will not pay in whole chips: bet a multiple of {3}"
+    NO_BET = 105, "there is no bet on {bet}"
+    EXCEEDS_STAKE = 106, "cannot take {2} chips off {bet}: the bet is only {3}"
+    NOT_CALLABLE = 107, "{bet} cannot be called on or off: the next roll decides it"
 
 
 class OneRollRules:
@@ -122,10 +105,11 @@ class OneRollRules:
     @property
     def bet_help(self) -> Sequence[tuple[str, str]]:
         """The help table: the syntax of each bet command, and its payout and description."""
-        return tuple(
-            (family.syntax, f"{_family_pays_text(family)}; {family.rule}")
-            for family in self._families.values()
-        )
+        rows = []
+        for family in self._families.values():
+            pays = ((number, _pays_text(line)) for number, line in family.lines.items())
+            rows.append((family.syntax, f"{grouped_pays_text(pays)}; {family.rule}"))
+        return tuple(rows)
 
     def opening_board(self) -> Board:
         """Return an empty board, because the game keeps no state between rolls."""
@@ -140,7 +124,6 @@ class OneRollRules:
 
     def board_labels(self, board: Board) -> tuple[str, ...]:
         """Return no labels, because the board is always empty."""
-        del board
         return ()
 
     def board_key(self, board: Board) -> Board:
@@ -153,7 +136,6 @@ class OneRollRules:
 
     def check_bet(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
         """Return a `Refusal` if `amount` chips cannot be added to bet `key`, or None (R10)."""
-        del board
         if key not in self._lines:
             return Refusal(OneRollRefusal.NO_SUCH_BET, tuple(key))
         if amount <= 0:
@@ -172,7 +154,6 @@ class OneRollRules:
 
     def check_reduce(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
         """Return a `Refusal` if `amount` chips cannot be taken off bet `key`, or None (R23)."""
-        del board
         bet = bets.get(key)
         if bet is None:
             is_known = key in self._lines
@@ -187,39 +168,32 @@ class OneRollRules:
 
     def check_working(self, board: Board, bets: Bets, key: BetKey, working: int) -> Refusal | None:
         """Refuse every on or off call, because one-roll bets are always working (R9)."""
-        del board, working
         return Refusal(
             OneRollRefusal.NOT_CALLABLE if key in bets else OneRollRefusal.NO_SUCH_BET, tuple(key)
         )
 
     def vig(self, key: BetKey, stake: int) -> int:
         """Return 0, because one-roll games charge no commission."""
-        del key, stake
         return 0
 
     def dependents(self, bets: Bets, key: BetKey) -> tuple[BetKey, ...]:
         """Return no bets, because no one-roll bet depends on another."""
-        del bets, key
         return ()
 
     def may_shoot(self, board: Board, bets: Bets) -> bool:
         """Return True if the seat has at least one bet, which qualifies it to roll."""
-        del board
         return bool(bets)
 
     def may_pass_dice(self, board: Board) -> bool:
         """Return True, because the shooter may always pass the dice."""
-        del board
         return True
 
     def is_contract(self, board: Board, key: BetKey) -> bool:
         """Return False, because any bet can be taken down until betting closes."""
-        del board, key
         return False
 
     def exposure(self, board: Board, key: BetKey, working: int) -> Exposure:
         """Return the chips the bank must hold per unit of this bet, for each outcome (R29)."""
-        del board, working
         return self._exposures[key]
 
     def prize(self, key: BetKey, stake: int) -> int:
@@ -228,7 +202,6 @@ class OneRollRules:
 
     def settle(self, board: Board, bets: Bets, outcome: int) -> tuple[Settlement, ...]:
         """Return a `Settlement` for every bet of the seat, in key order."""
-        del board
         return tuple(self._settle_bet(key, bets[key], outcome) for key in sorted(bets))
 
     def _settle_bet(self, key: BetKey, bet: Bet, outcome: int) -> Settlement:
@@ -240,14 +213,14 @@ class OneRollRules:
 
     def advance(self, board: Board, outcome: int) -> tuple[Board, bool]:
         """Return the unchanged board and True, because every roll ends the shooter's hand."""
-        del outcome
         return board, True
 
     def describe(self, refusal: Refusal) -> str:
         """Return the player-facing message for a `OneRollRefusal`."""
         line = self._lines.get(BetKey(*refusal.values[:2]))
         name = "" if line is None else line.name
-        return _MESSAGES[refusal.code].format(*refusal.values, bet=name, game=self.name)
+        message = OneRollRefusal(refusal.code).message
+        return message.format(*refusal.values, bet=name, game=self.name)
 
     @property
     def bet_keys(self) -> AbstractSet[BetKey]:
@@ -265,7 +238,6 @@ class OneRollRules:
 
         The bet's numbers may be in any order, and the amount must be last.
         """
-        del board, bets
         syntax_by_command = {
             family.syntax.split()[0]: family.syntax for family in self._families.values()
         }
@@ -303,7 +275,6 @@ class OneRollRules:
 
     def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
         """Return the game state unchanged, because it is always empty in a one-roll game."""
-        del keys
         return board
 
 
@@ -315,15 +286,3 @@ def _exposure_of(line: PayLine) -> Exposure:
 def _pays_text(line: PayLine) -> str:
     """Format the distinct payouts of a bet in ascending order, such as `1:1, 2:1, 3:1`."""
     return ", ".join(odds.text for odds in sorted({odds for odds in line.pays if odds}))
-
-
-def _family_pays_text(family: BetFamily) -> str:
-    """Format a family's payouts, grouping numbers that pay alike, such as `60:1 on 4 17`."""
-    numbers_by_payout: dict[str, list[int]] = {}
-    for number, line in family.lines.items():
-        numbers_by_payout.setdefault(_pays_text(line), []).append(number)
-    if len(numbers_by_payout) == 1:
-        return next(iter(numbers_by_payout))
-    return ", ".join(
-        f"{pays} on {' '.join(map(str, numbers))}" for pays, numbers in numbers_by_payout.items()
-    )

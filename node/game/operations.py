@@ -81,9 +81,10 @@ class Working(Record, frozen=True, tag=7):
 
 
 class Ready(Record, frozen=True, tag=8):
-    """Declare that the player has finished betting for the next roll, if `stay` is 0.
+    """Tell the table that it need not wait for this player to bet.
 
-    `STAY_READY` asks the table not to wait for that before each roll, until `STOP_STAYING_READY`.
+    With `stay` 0, that applies to the next roll only. With `STAY_READY`, it applies to every roll,
+    until the player sends `STOP_STAYING_READY`.
     """
 
     session: Session
@@ -156,7 +157,7 @@ Operation: TypeAlias = (
     | SetPaused
 )
 StakeOperation: TypeAlias = PlaceBet | Reduce | TakeDown
-"""An operation that changes the stake of one bet. Most operations at a busy table do."""
+"""An operation that changes the stake of one bet. At a busy table, most operations are these."""
 
 
 def weight(operation: object) -> int:
@@ -170,7 +171,10 @@ def total_weight(operations: Sequence[object]) -> int:
 
 
 def for_roll(operation: _AnyRecord, roll: int) -> _AnyRecord:
-    """Return the operation for this `RollNumber`, or unchanged if its kind names no roll."""
+    """Return a copy of an operation that is valid only for roll number `roll`.
+
+    An operation without a `roll` field is returned unchanged. See `RollNumber`.
+    """
     return replace(operation, roll=roll) if hasattr(operation, "roll") else operation
 
 

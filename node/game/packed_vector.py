@@ -11,7 +11,10 @@ from collections.abc import Iterable
 from functools import lru_cache
 
 LANE_BYTES = 16
-"""A lane holds -2^127 to 2^127 - 1, far more than all of a table's chips at any payout."""
+"""The bytes for each entry of a packed vector.
+
+An entry can be -2^127 to 2^127 - 1, far more than all of a table's chips at any payout.
+"""
 _LANE_BITS = 8 * LANE_BYTES
 _HALF = 1 << (_LANE_BITS - 1)
 

@@ -41,7 +41,7 @@ PEOPLE_MAX = 64
 """The number of people whose colors and rebuys a table passes on to the next one."""
 NAME_ID_BYTES = 8
 BARRED_MAX = 512
-"""Each of 16 founders remembers 32 removed keys."""
+"""The most keys that a table can bar: 32 removed keys from each of 16 founders."""
 BarredId = Annotated[bytes, msgspec.Meta(min_length=8, max_length=8)]
 _NameId = Annotated[bytes, msgspec.Meta(min_length=NAME_ID_BYTES, max_length=NAME_ID_BYTES)]
 

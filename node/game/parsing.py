@@ -1,7 +1,7 @@
-"""Tokenizing, amount parsing and example commands, shared by every game's bet parser."""
+"""Tokenizing, amount parsing, example commands and help on payouts, shared by every game."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from node.game.rules import BetKey, Bets, Board, GameRules
 
@@ -63,3 +63,13 @@ def example_command(rules: GameRules, board: Board, bets: Bets, word: str = "") 
         ):
             return f"{name} {chips * len(keys)}"
     return ""
+
+
+def grouped_pays_text(pays: Iterable[tuple[int, str]]) -> str:
+    """Format each number's payout, grouping the numbers that pay alike, such as `7:6 on 6 8`."""
+    numbers_by_payout: dict[str, list[int]] = {}
+    for number, text in pays:
+        numbers_by_payout.setdefault(text, []).append(number)
+    if len(numbers_by_payout) == 1:
+        return next(iter(numbers_by_payout))
+    return ", ".join(f"{text} on {' '.join(map(str, n))}" for text, n in numbers_by_payout.items())

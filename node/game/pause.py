@@ -8,10 +8,10 @@ AUTOMATIC_ROLLS_MAX = 2
 roll may be a slow shooter's; two mean that nobody is watching.
 """
 TICK_LATE_MS_MAX = 30_000
-"""A tick that comes more than this after its timer expired restarts the timers instead.
+"""How late a tick may be. One that comes later restarts the timers instead of firing them.
 
-Block time has then jumped, or the table has stalled, so the players did not have that time to
-act. The limit is three message delays on the slowest link.
+Block time has then jumped, or the table has stalled, so the players did not have that time to act.
+The limit is three message delays on the slowest link.
 """
 
 

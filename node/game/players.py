@@ -58,20 +58,7 @@ class Account(msgspec.Struct, gc=False):
 
     def leaf(self) -> bytes:
         """Encode the account as its leaf in the accounts Merkle tree."""
-        return encode_values(
-            (
-                self.chips,
-                self.seq,
-                self.open_bets,
-                self.rolls,
-                self.won,
-                self.lost,
-                self.owed_ms,
-                self.history,
-                self.bought_in,
-                self.rebuys,
-            )
-        )
+        return encode_values(msgspec.structs.astuple(self))
 
     @property
     def free_ms(self) -> int:

@@ -32,7 +32,10 @@ from node.game.stakes import (
 )
 
 CACHE_SIZE_MAX: Final = 1 << 14
-"""Capacity, counting bets in positions, results and requests seen once; a few MiB."""
+"""The capacity of a `PositionCache`, which then takes a few MiB.
+
+Each position, bet in a position, result and request that was seen only once counts toward it.
+"""
 MISSES_BEFORE_RESET: Final = 1 << 18
 """The number of misses after which a full cache is cleared."""
 CACHES_MAX: Final = 8
@@ -90,7 +93,8 @@ class PositionCache:
     ) -> dict[Position | None, SeatSettlement]:
         """Return the cached payouts of each set of bets for this game state and dice outcome.
 
-        The key None is never present, so a seat without a position always misses.
+        A seat whose set of bets is not cached has the key None. That key is never present, so its
+        lookup always misses.
         """
         cache_key = self._board_key(board), outcome
         by_position = self._settlements.get(cache_key)
@@ -106,9 +110,10 @@ class PositionCache:
         outcome: int,
         rows: Sequence[Settlement],
     ) -> SeatSettlement | None:
-        """Cache and return the payouts of a set of bets; None the first time they are requested.
+        """Cache and return the settlement of a set of bets for one board and outcome.
 
-        Also returns None while the cache is full.
+        Returns None and caches nothing the first time that this combination is requested, and while
+        the cache is full.
         """
         cache_key = (position, self._board_key(board), outcome)
         if not self._should_cache(cache_key):
@@ -121,7 +126,10 @@ class PositionCache:
         return settlement
 
     def _intern(self, bets: Bets) -> Position | None:
-        """Return the shared `Position` for `bets`, or None if a bet depends on earlier rolls."""
+        """Return the one cached `Position` that all seats with these bets share.
+
+        Return None if a bet's outcome depends on earlier rolls, because that is not cached.
+        """
         if not self.rules.history_dependent_bets.isdisjoint(bets):
             return None
         cache_key = tuple(

@@ -5,12 +5,10 @@ formats the message when it is displayed. Codes from 100 up are game-specific, a
 format those.
 """
 
-import enum
-from collections.abc import Mapping
 from typing import Final, Literal, final
 
 from consensus.encoding import Bytes32, Record
-from node.game.rules import GameRules, Refusal
+from node.game.rules import GameRules, Refusal, RefusalCode
 
 GAME_CODES = 100
 """The first game-specific receipt code."""
@@ -18,77 +16,145 @@ RULES_FAILED: Final = "rules"
 """The `failure` of a roll in which the game's rules failed (PROTOCOL 12.5)."""
 
 
-class ReceiptCode(enum.IntEnum):
+class ReceiptCode(RefusalCode):
     """The result of an operation: DONE, or why it was refused.
 
     Codes are on the wire; never reuse one.
     """
 
-    DONE = 0
-    NOT_A_MEMBER = 1
-    UNKNOWN_OPERATION = 2
-    BLOCK_FULL = 3
-    TOO_MANY_OPERATIONS = 4
-    NO_GAME = 5
-    TOO_MANY_SESSIONS = 6
-    TOO_MANY_OWN_SESSIONS = 7
-    NO_SESSION = 8
-    ALREADY_SEATED = 9
-    NOT_SEATED = 10
-    NO_MORE_BETS = 11
-    INVALID_AMOUNT = 12
-    NOT_ENOUGH_CHIPS = 13
-    BANK_CANNOT_COVER = 14
-    TOO_MANY_BETS = 15
-    NO_BET = 16
-    EXCEEDS_STAKE = 17
-    INVALID_CALL = 18
-    NOT_SHOOTER = 19
-    SHOOTER_NEEDS_BET = 20
-    TOO_EARLY = 21
-    NO_DICE = 22
-    NO_BETS_PLACED = 23
-    ROLL_CALLED = 24
-    OWN_ROLL = 25
-    CANNOT_PASS_DICE = 26
-    NO_OTHER_SHOOTER = 27
-    NOT_DUE = 28
-    NOT_EMPTY = 29
-    NOT_IDLE = 30
-    NO_TIMER = 34
-    EXCEEDS_BANK_SHARE = 37
-    PAUSED = 45
-    NOT_PAUSED = 46
-    PAUSE_USED = 47
-    PAUSE_NEEDS_VOTE = 48
-    NO_REBUYS_LEFT = 50
-    REBUY_NOT_NEEDED = 51
-    TOO_MANY_CHIPS = 52
-    STACK_TOO_LARGE = 54
-    TOO_LATE = 57
-    CHEATED = 60
-    KEYS_FOR_WRONG_EPOCH = 62
-    KEYS_IN_USE = 63
-    NOT_A_VALIDATOR = 64
-    TABLE_FULL = 65
-    DUPLICATE_MEMBER = 66
-    APPROVED_ALREADY = 67
-    CLOSED_TABLE = 69
-    JOIN_INVALID = 70
-    REMOVED = 71
-    VALIDATORS_CHANGING = 72
-    GUEST = 74
-    VOTE_REQUESTED_TOO_OFTEN = 75
-    LOCKED = 76
-    NO_SUCH_PLAYER = 77
-    VOTE_IS_NEEDED = 78
-    DICE_ARE_OUT = 80
-    NOT_A_GUEST = 81
-    LOSS_LIMIT = 90
+    DONE = 0, "done"
+    NOT_A_MEMBER = 1, "player {} is not a member of this table: ask for an invite"
+    UNKNOWN_OPERATION = (
+        2,
+        "this version does not support that operation: update the node that sent it",
+    )
+    BLOCK_FULL = 3, "the block is full: try again"
+    TOO_MANY_OPERATIONS = (
+        4,
+        "the limit is {} operations per player in one block: send the rest again",
+    )
+    NO_GAME = 5, "this table has no game type {}: choose one that it offers"
+    TOO_MANY_SESSIONS = (
+        6,
+        "the table is at its limit of {} open sessions: join one, or wait for one to end",
+    )
+    TOO_MANY_OWN_SESSIONS = 7, "you are at the limit of {} open sessions: finish one first"
+    NO_SESSION = 8, "session {} has ended or was never opened: sit to join or open one"
+    ALREADY_SEATED = 9, "you already have a seat: place a bet, or leave first"
+    NOT_SEATED = 10, "you have no seat: sit down first"
+    NO_MORE_BETS = 11, "no more bets: the dice are out, so wait for the roll"
+    INVALID_AMOUNT = 12, "{} is not a valid amount: bet 1 to {} chips"
+    NOT_ENOUGH_CHIPS = 13, "you need {} chips but have only {}: bet less"
+    BANK_CANNOT_COVER = (
+        14,
+        "the bank needs {} more chips to cover this bet but has only {} available: bet less, or "
+        "wait for other bets to be decided",
+    )
+    TOO_MANY_BETS = 15, "you can have at most {} bets up at once: take one down first"
+    NO_BET = 16, "you don't have that bet up: check your bets"
+    EXCEEDS_STAKE = 17, "you can't take down {0} chips from that bet: choose 1 to {1}"
+    INVALID_CALL = 18, "{} is not a valid call: use 1 (on), 2 (off) or 0 (table default)"
+    NOT_SHOOTER = 19, "player {} is the shooter: wait for your turn"
+    SHOOTER_NEEDS_BET = 20, "you can't roll yet: the shooter needs {needs} first"
+    TOO_EARLY = (
+        21,
+        "the other players have {wait} left to bet: roll after that, or once everyone is ready",
+    )
+    NO_DICE = 22, "the dice are not ready yet: roll again in a moment"
+    NO_BETS_PLACED = 23, "there are no bets on the table: place a bet to roll"
+    ROLL_CALLED = 24, "the roll has already been called: wait for the dice"
+    OWN_ROLL = 25, "you have called the roll, so you can't change your bets: wait for the dice"
+    CANNOT_PASS_DICE = 26, "you can't pass the dice now: roll, or leave your seat"
+    NO_OTHER_SHOOTER = 27, "no other player can take the dice: roll, or wait for someone to join"
+    NOT_DUE = 28, "no timer has expired in this session: the next one expires in {wait}"
+    NOT_EMPTY = 29, "the session is in use: it has {} occupied seats and {} chips in bets"
+    NOT_IDLE = 30, "only the player who opened this session can end it now; anyone can in {wait}"
+    NO_TIMER = 34, "no timer is running: timers run only while there are bets"
+    EXCEEDS_BANK_SHARE = (
+        37,
+        "your bets would tie up {} chips of the bank, and your share is {}: bet less, or wait for "
+        "some of them to be decided",
+    )
+    PAUSED = 45, "the table is paused: wait until a voting player resumes it"
+    NOT_PAUSED = 46, "the table is not paused: keep playing"
+    PAUSE_USED = (
+        47,
+        "you have already paused before this roll: wait for the roll, or ask another voting player",
+    )
+    PAUSE_NEEDS_VOTE = 48, "only voting players can pause or resume: ask one of them"
+    NO_REBUYS_LEFT = (
+        50,
+        "you have no rebuys left, as this table allows {}: start a new game for more chips",
+    )
+    REBUY_NOT_NEEDED = (
+        51,
+        "you have {} chips, counting your bets: rebuy when you have fewer than {}",
+    )
+    TOO_MANY_CHIPS = 52, "the table has reached its limit of {} chips: start a new game"
+    STACK_TOO_LARGE = (
+        54,
+        "an opening stack of {} chips is over the limit of {}: admit the player with fewer",
+    )
+    TOO_LATE = 57, "too late for that roll: check the table, and try again"
+    CHEATED = (
+        60,
+        "this seat was caught cheating, so it can no longer vote; it can still play",
+    )
+    KEYS_FOR_WRONG_EPOCH = (
+        62,
+        "these keys are for epoch {}, but the next epoch is {}: send keys for that epoch",
+    )
+    KEYS_IN_USE = 63, "these keys are invalid or already in use at this table: generate new ones"
+    NOT_A_VALIDATOR = 64, "only voting players can decide that: ask one of them"
+    TABLE_FULL = 65, "the table has reached its lifetime limit of {} members: start a new table"
+    DUPLICATE_MEMBER = (
+        66,
+        "a member of this table already uses this name or one that looks the same, or is the same "
+        "player: choose another name",
+    )
+    APPROVED_ALREADY = 67, "you have already approved this player: more approvals are needed"
+    CLOSED_TABLE = 69, "this table is closed to new players: start a new table"
+    JOIN_INVALID = 70, "the join request is not valid for this table: ask to join again"
+    REMOVED = 71, "the other players have removed this seat: play at another table"
+    VALIDATORS_CHANGING = 72, "the table is changing its voting players: roll again in a moment"
+    GUEST = 74, "guests can't vote or open additional sessions: join with your own node to do that"
+    VOTE_REQUESTED_TOO_OFTEN = (
+        75,
+        "voting has been switched on too often at this table: keep playing, and ask again in {} "
+        "minutes",
+    )
+    LOCKED = 76, "this table is locked: ask a voting player to unlock it"
+    NO_SUCH_PLAYER = 77, "player {} is not at this table: check the list of players"
+    VOTE_IS_NEEDED = (
+        78,
+        "with fewer than four voting players, no vote can remove one of them: continue at a new "
+        "table without that player",
+    )
+    DICE_ARE_OUT = (
+        80,
+        "that player is waiting for the dice: try again after the roll, or pause the table first",
+    )
+    NOT_A_GUEST = (
+        81,
+        "only a guest's seat can be restored, and only for a guest: join as a new player",
+    )
+    LOSS_LIMIT = (
+        90,
+        "your loss limit is {} chips in 24 hours, and you have lost or bet {}, so a bet of {} "
+        "would exceed it: bet less, or wait {} minutes",
+    )
     """Codes from this one on are refusals by the player's own node, and never appear in a block."""
-    TIME_LIMIT = 91
-    OTHER_DEVICE = 92
-    GAME_OVER = 93
+    TIME_LIMIT = (
+        91,
+        "you have reached your time limit of {} minutes in 24 hours: you can bet again in {} "
+        "minutes",
+    )
+    OTHER_DEVICE = (
+        92,
+        "another device is playing with your key and already used action number {}, so your "
+        "request was dropped: try again, and use only one device",
+    )
+    GAME_OVER = 93, "the game is over: continue, or start a new game"
 
 
 @final
@@ -194,137 +260,6 @@ class BlockResult(Record, frozen=True):
 
 DONE = Receipt(ReceiptCode.DONE)
 
-_MESSAGES: Mapping[int, str] = {
-    ReceiptCode.DONE: "done",
-    ReceiptCode.NOT_A_MEMBER: "player {} is not a member of this table: ask for an invite",
-    ReceiptCode.UNKNOWN_OPERATION: (
-        "this version does not support that operation: update the node that sent it"
-    ),
-    ReceiptCode.BLOCK_FULL: "the block is full: try again",
-    ReceiptCode.TOO_MANY_OPERATIONS: (
-        "the limit is {} operations per player in one block: send the rest again"
-    ),
-    ReceiptCode.NO_GAME: "this table has no game type {}: choose one that it offers",
-    ReceiptCode.TOO_MANY_SESSIONS: (
-        "the table is at its limit of {} open sessions: join one, or wait for one to end"
-    ),
-    ReceiptCode.TOO_MANY_OWN_SESSIONS: "you are at the limit of {} open sessions: finish one first",
-    ReceiptCode.NO_SESSION: "session {} has ended or was never opened: sit to join or open one",
-    ReceiptCode.ALREADY_SEATED: "you already have a seat: place a bet, or leave first",
-    ReceiptCode.NOT_SEATED: "you have no seat: sit down first",
-    ReceiptCode.NO_MORE_BETS: "no more bets: the dice are out, so wait for the roll",
-    ReceiptCode.TOO_LATE: "too late for that roll: check the table, and try again",
-    ReceiptCode.INVALID_AMOUNT: "{} is not a valid amount: bet 1 to {} chips",
-    ReceiptCode.NOT_ENOUGH_CHIPS: "you need {} chips but have only {}: bet less",
-    ReceiptCode.BANK_CANNOT_COVER: (
-        "the bank needs {} more chips to cover this bet but has only {} available: bet less, or "
-        "wait for other bets to be decided"
-    ),
-    ReceiptCode.EXCEEDS_BANK_SHARE: (
-        "your bets would tie up {} chips of the bank, and your share is {}: bet less, or wait for "
-        "some of them to be decided"
-    ),
-    ReceiptCode.TOO_MANY_BETS: "you can have at most {} bets up at once: take one down first",
-    ReceiptCode.NO_BET: "you don't have that bet up: check your bets",
-    ReceiptCode.EXCEEDS_STAKE: "you can't take down {0} chips from that bet: choose 1 to {1}",
-    ReceiptCode.INVALID_CALL: "{} is not a valid call: use 1 (on), 2 (off) or 0 (table default)",
-    ReceiptCode.NOT_SHOOTER: "player {} is the shooter: wait for your turn",
-    ReceiptCode.SHOOTER_NEEDS_BET: "you can't roll yet: the shooter needs {needs} first",
-    ReceiptCode.TOO_EARLY: (
-        "the other players have {wait} left to bet: roll after that, or once everyone is ready"
-    ),
-    ReceiptCode.NO_DICE: "the dice are not ready yet: roll again in a moment",
-    ReceiptCode.NO_BETS_PLACED: "there are no bets on the table: place a bet to roll",
-    ReceiptCode.ROLL_CALLED: "the roll has already been called: wait for the dice",
-    ReceiptCode.OWN_ROLL: (
-        "you have called the roll, so you can't change your bets: wait for the dice"
-    ),
-    ReceiptCode.CANNOT_PASS_DICE: "you can't pass the dice now: roll, or leave your seat",
-    ReceiptCode.NO_OTHER_SHOOTER: (
-        "no other player can take the dice: roll, or wait for someone to join"
-    ),
-    ReceiptCode.NOT_DUE: "no timer has expired in this session: the next one expires in {wait}",
-    ReceiptCode.NO_TIMER: "no timer is running: timers run only while there are bets",
-    ReceiptCode.PAUSED: "the table is paused: wait until a voting player resumes it",
-    ReceiptCode.NOT_PAUSED: "the table is not paused: keep playing",
-    ReceiptCode.PAUSE_USED: (
-        "you have already paused before this roll: wait for the roll, or ask another voting player"
-    ),
-    ReceiptCode.PAUSE_NEEDS_VOTE: "only voting players can pause or resume: ask one of them",
-    ReceiptCode.NOT_EMPTY: "the session is in use: it has {} occupied seats and {} chips in bets",
-    ReceiptCode.NOT_IDLE: (
-        "only the player who opened this session can end it now; anyone can in {wait}"
-    ),
-    ReceiptCode.NO_REBUYS_LEFT: (
-        "you have no rebuys left, as this table allows {}: start a new game for more chips"
-    ),
-    ReceiptCode.REBUY_NOT_NEEDED: (
-        "you have {} chips, counting your bets: rebuy when you have fewer than {}"
-    ),
-    ReceiptCode.TOO_MANY_CHIPS: "the table has reached its limit of {} chips: start a new game",
-    ReceiptCode.STACK_TOO_LARGE: (
-        "an opening stack of {} chips is over the limit of {}: admit the player with fewer"
-    ),
-    ReceiptCode.CHEATED: (
-        "this seat signed two conflicting votes, so it can no longer vote; it can still play"
-    ),
-    ReceiptCode.KEYS_FOR_WRONG_EPOCH: (
-        "these keys are for epoch {}, but the next epoch is {}: send keys for that epoch"
-    ),
-    ReceiptCode.KEYS_IN_USE: (
-        "these keys are invalid or already in use at this table: generate new ones"
-    ),
-    ReceiptCode.NOT_A_VALIDATOR: "only voting players can decide that: ask one of them",
-    ReceiptCode.TABLE_FULL: (
-        "the table has reached its lifetime limit of {} members: start a new table"
-    ),
-    ReceiptCode.DUPLICATE_MEMBER: (
-        "a member of this table already uses this name or one that looks the same, or is the same "
-        "player: choose another name"
-    ),
-    ReceiptCode.APPROVED_ALREADY: (
-        "you have already approved this player: more approvals are needed"
-    ),
-    ReceiptCode.CLOSED_TABLE: "this table is closed to new players: start a new table",
-    ReceiptCode.JOIN_INVALID: "the join request is not valid for this table: ask to join again",
-    ReceiptCode.REMOVED: "the other players have removed this seat: play at another table",
-    ReceiptCode.GUEST: (
-        "guests can't vote or open additional sessions: join with your own node to do that"
-    ),
-    ReceiptCode.VOTE_REQUESTED_TOO_OFTEN: (
-        "voting has been switched on too often at this table: keep playing, and ask again in {} "
-        "minutes"
-    ),
-    ReceiptCode.LOCKED: "this table is locked: ask a voting player to unlock it",
-    ReceiptCode.NO_SUCH_PLAYER: "player {} is not at this table: check the list of players",
-    ReceiptCode.VOTE_IS_NEEDED: (
-        "with fewer than four voting players, no vote can remove one of them: continue at a new "
-        "table without that player"
-    ),
-    ReceiptCode.DICE_ARE_OUT: (
-        "that player is waiting for the dice: try again after the roll, or pause the table first"
-    ),
-    ReceiptCode.NOT_A_GUEST: (
-        "only a guest's seat can be restored, and only for a guest: join as a new player"
-    ),
-    ReceiptCode.GAME_OVER: "the game is over: continue, or start a new game",
-    ReceiptCode.LOSS_LIMIT: (
-        "your loss limit is {} chips in 24 hours, and you have lost or bet {}, so a bet of {} "
-        "would exceed it: bet less, or wait {} minutes"
-    ),
-    ReceiptCode.TIME_LIMIT: (
-        "you have reached your time limit of {} minutes in 24 hours: you can bet again in {} "
-        "minutes"
-    ),
-    ReceiptCode.OTHER_DEVICE: (
-        "another device is playing with your key and already used action number {}, so your "
-        "request was dropped: try again, and use only one device"
-    ),
-    ReceiptCode.VALIDATORS_CHANGING: (
-        "the table is changing its voting players: roll again in a moment"
-    ),
-}
-
 
 def describe(receipt: Receipt, rules: GameRules | None = None) -> str:
     """Return the player-facing message for a receipt: why it was refused, and what to do.
@@ -341,4 +276,4 @@ def describe(receipt: Receipt, rules: GameRules | None = None) -> str:
     needs = "a qualifying bet" if rules is None else rules.shooter_requirement
     seconds = -(-sum(receipt.values) // 1000)  # The only value of a wait is in milliseconds.
     wait = "1 second" if seconds == 1 else f"{seconds:,} seconds"
-    return _MESSAGES[receipt.code].format(*receipt.values, needs=needs, wait=wait)
+    return ReceiptCode(receipt.code).message.format(*receipt.values, needs=needs, wait=wait)

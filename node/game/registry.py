@@ -26,7 +26,7 @@ from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_si
 GameFactory: TypeAlias = Callable[[bytes], GameRules | str]
 """Builds rules from encoded options (empty for the defaults), or returns an error message."""
 OnProgress: TypeAlias = Callable[[str], None]
-"""Shows the player a sentence on what they are waiting for, or removes it if given ""."""
+"""A callback that tells the player what they are waiting for, or clears that if given ""."""
 
 CHECKING_EDGES = "Checking the house edge of every bet…"
 
@@ -80,7 +80,7 @@ def game_title(rules: GameRules) -> str:
 
 
 def is_point_made(board: Board, dice: Sequence[int]) -> bool:
-    """Return True if these dice make the point on `board`. Only craps has a board."""
+    """Return True if `dice` add up to the point on a craps `board`. False for other games."""
     return bool(board) and board[POINT] == sum(dice)
 
 
@@ -182,7 +182,7 @@ def validate_edges(params: GameParams, rules: GameRules, on_progress: OnProgress
 
 
 def _is_preset(rules: GameRules) -> bool:
-    """Return True if the rules differ from a preset in nothing but their limits."""
+    """Return True if the rules equal one of the built-in `PRESETS`, apart from their limits."""
     presets = (_options_of(preset) for preset in PRESETS if preset.game == rules.name)
     return _without_limits(rules.options) in map(_without_limits, presets)
 

@@ -17,8 +17,9 @@ per bet.
 """
 
 from collections.abc import Collection, Hashable, Mapping, Sequence, Set as AbstractSet
+from enum import IntEnum
 from functools import lru_cache
-from typing import NamedTuple, Protocol, TypeAlias, final
+from typing import NamedTuple, Protocol, Self, TypeAlias, final
 
 from consensus.encoding import Record, digest
 from node.game.packed_vector import pack
@@ -98,6 +99,19 @@ class Odds(NamedTuple):
         profit, remainder = divmod(stake * self.win, self.per)
         assert remainder == 0, f"{stake} chips at {self.text} do not pay exactly"
         return profit
+
+
+class RefusalCode(IntEnum):
+    """Base of the enums of wire codes, whose members are written as `NAME = code, message`."""
+
+    message: str
+    """The text for players, with a placeholder for each value of the refusal."""
+
+    def __new__(cls, code: int, message: str = "") -> Self:
+        """Create a member whose value is `code`."""
+        member: Self = int.__new__(cls, code)
+        member._value_, member.message = code, message
+        return member
 
 
 @final
@@ -224,7 +238,7 @@ class GameRules(Hashable, Protocol):
 
     @property
     def history_dependent_bets(self) -> AbstractSet[BetKey]:
-        """The bets that depend on more of the board than `board_key` captures."""
+        """The bets that depend on earlier rolls in ways that the cache key `board_key` omits."""
         ...
 
     @property
@@ -250,7 +264,7 @@ class GameRules(Hashable, Protocol):
         ...
 
     def is_valid(self, board: Board, bets: Bets) -> bool:
-        """Return True if the other methods are defined for this board and these bets of one seat.
+        """Return True if the other methods can handle this board and these bets of one seat.
 
         Decoders call this on any integers, because the founder of a fake table can sign any state.
         It must accept every position that play can reach.
@@ -303,10 +317,10 @@ class GameRules(Hashable, Protocol):
     def exposure(self, board: Board, key: BetKey, working: int) -> Exposure:
         """Return the chips the bank must hold per unit of this bet, for each outcome (R29).
 
-        An entry is the profit to pay, plus the top prize of any part that stays undecided, minus
-        the stake that the bank wins. It excludes the vig. The session credits the bank with a won
-        stake only for contract bets. Implementations cache the result, because this is called very
-        often.
+        The amount for an outcome is the profit to pay, plus the largest possible prize of any part
+        that stays undecided, minus the stake that the bank wins. It excludes the vig. A session
+        counts on winning a stake only for contract bets, which cannot be taken down.
+        Implementations cache the result, because this is called very often.
         """
         ...
 
@@ -355,8 +369,8 @@ class GameRules(Hashable, Protocol):
     def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
         """Return the game state reduced to the parts that the bets in `keys` depend on.
 
-        Boards may map to the same result only if they treat those bets alike, now and after any
-        rolls. This keeps the odds analyzer's state space small in a game with a long history.
+        Two boards (game states) may give the same result only if the bets fare the same on both,
+        now and after any rolls. The reduction keeps the odds analyzer's state space small.
         """
         ...
 

@@ -23,13 +23,14 @@ _Call = Annotated[int, msgspec.Meta(ge=0, le=2)]
 """A bet's on or off call. It is part of a key in the rules' caches, so it must be bounded."""
 _BetFields = tuple[Uint, Uint, Uint, Uint, _Call, Uint]
 _Readiness = Annotated[int, msgspec.Meta(ge=0, le=3)]
-"""1 for `Seat.ready`, plus 2 for `Seat.stays_ready`."""
+"""A seat's two ready flags as one number: 1 for `Seat.ready`, plus 2 for `Seat.stays_ready`."""
 
 
 class Position:
-    """An interned set of bets with all ids set to 0, compared by identity.
+    """One seat's bets with all bet ids set to 0, for use as a cache key.
 
-    It never contains `history_dependent_bets`.
+    Equal sets of bets share one object, so they are compared by identity. The game's
+    `history_dependent_bets` are never included.
     """
 
     __slots__ = ("bets",)
@@ -79,7 +80,8 @@ class Seat(msgspec.Struct, gc=False):
 def _encode_header(*fields: int) -> bytes:
     """Encode the start of a seat's leaf; the last field is the number of bets.
 
-    The result is cached, because a player's seats in different sessions often have the same values.
+    The result is cached, because the same `fields` often recur in a player's seats in different
+    sessions.
     """
     return _SIX_FIELDS + b"".join(map(encode_uint, fields[:-1])) + array_head(fields[-1])
 
@@ -87,7 +89,7 @@ def _encode_header(*fields: int) -> bytes:
 def _encode_bet_parts(bets: Bets) -> list[tuple[BetKey, bytes, bytes]]:
     """Encode each bet as its key, the bytes before its id and the bytes after its id.
 
-    The ids are left out so that seats with the same position can share the result.
+    The ids are left out so that seats whose bets differ only in their ids can share the result.
     """
     return [
         (key, _SIX_FIELDS + encode_items(*key, bet.stake), encode_items(bet.working, bet.vig))

@@ -18,7 +18,7 @@ Timers use block time, and run only while there are bets on the layout and the t
 
 import enum
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import ClassVar
+from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -90,18 +90,8 @@ class SessionEvent(enum.Enum):
     __hash__ = object.__hash__
 
 
-class SessionEffect(enum.Enum):
-    """A side effect that a session performs as part of a phase transition."""
-
-    START_TIMERS = "start timers"
-    TAKE_DICE = "take dice"
-    SET_CALLER = "set caller"
-    CLEAR_CALLER = "clear caller"
-    MOVE_DICE = "move dice"
-    SIT_OUT_IDLE = "sit out idle"
-    OPEN_WINDOW = "open window"
-
-    __hash__ = object.__hash__  # faster than Enum's default hash
+SessionEffect: TypeAlias = Callable[["GameSession", "GuardContext"], None]
+"""A method of `GameSession` that is performed as part of a phase transition."""
 
 
 class GuardContext(msgspec.Struct, frozen=True, gc=False):
@@ -118,7 +108,7 @@ class GuardContext(msgspec.Struct, frozen=True, gc=False):
 
 
 def guard_dice_ready(context: GuardContext) -> Refusal | None:
-    """Refuse to roll until validators have dealt enough secrets for dice (PROTOCOL 10)."""
+    """Refuse to roll until validators have dealt enough secrets for dice (PROTOCOL 11.3)."""
     return None if context.can_close else Refusal(ReceiptCode.NO_DICE)
 
 
@@ -175,62 +165,6 @@ def guard_empty(context: GuardContext) -> Refusal | None:
     """Refuse to end the session while a seat is taken. Phase OPEN already implies no bets."""
     taken, layout = context.session.occupancy()
     return Refusal(ReceiptCode.NOT_EMPTY, (taken, layout)) if taken else None
-
-
-_EMPTY_LAYOUT = Refusal(ReceiptCode.NO_BETS_PLACED)
-_NO_TIMER = Refusal(ReceiptCode.NO_TIMER)
-_ROLL_CALLED = Refusal(ReceiptCode.ROLL_CALLED)
-_NO_MORE_BETS = Refusal(ReceiptCode.NO_MORE_BETS)
-_NOT_EMPTY = Refusal(ReceiptCode.NOT_EMPTY)
-
-_PASS_GUARDS = (guard_is_shooter, guard_may_pass, guard_other_player)
-
-TRANSITIONS: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
-    (Phase.OPEN, SessionEvent.BET): Transition(Phase.BETTING, (), (SessionEffect.START_TIMERS,)),
-    (Phase.OPEN, SessionEvent.ROLL): _EMPTY_LAYOUT,
-    (Phase.OPEN, SessionEvent.WINDOW_OVER): _NO_TIMER,
-    (Phase.OPEN, SessionEvent.DECLINE): Transition(
-        Phase.OPEN, _PASS_GUARDS, (SessionEffect.MOVE_DICE,)
-    ),
-    (Phase.OPEN, SessionEvent.FINISH): Transition(Phase.FINISHED, (guard_empty,)),
-    (Phase.BETTING, SessionEvent.EMPTIED): Transition(Phase.OPEN),
-    (Phase.BETTING, SessionEvent.ROLL): Transition(
-        Phase.CLOSING,
-        (guard_is_shooter, guard_qualifying_bet, guard_min_betting_time, guard_dice_ready),
-        (SessionEffect.TAKE_DICE, SessionEffect.SET_CALLER, SessionEffect.SIT_OUT_IDLE),
-    ),
-    (Phase.BETTING, SessionEvent.WINDOW_OVER): Transition(
-        Phase.CLOSING,
-        (guard_window_over, guard_dice_ready),
-        (SessionEffect.TAKE_DICE, SessionEffect.SIT_OUT_IDLE),
-    ),
-    (Phase.BETTING, SessionEvent.DECLINE): Transition(
-        Phase.BETTING, _PASS_GUARDS, (SessionEffect.MOVE_DICE,)
-    ),
-    (Phase.BETTING, SessionEvent.FINISH): _NOT_EMPTY,
-    (Phase.CLOSING, SessionEvent.EMPTIED): Transition(
-        Phase.OPEN, (), (SessionEffect.CLEAR_CALLER,)
-    ),
-    (Phase.CLOSING, SessionEvent.ROLL): _ROLL_CALLED,
-    (Phase.CLOSING, SessionEvent.WINDOW_OVER): _ROLL_CALLED,
-    (Phase.CLOSING, SessionEvent.DECLINE): _ROLL_CALLED,
-    (Phase.CLOSING, SessionEvent.BLOCK_END): Transition(
-        Phase.CLOSED, (), (SessionEffect.CLEAR_CALLER,)
-    ),
-    (Phase.CLOSING, SessionEvent.FINISH): _NOT_EMPTY,
-    (Phase.CLOSED, SessionEvent.ROLL): _NO_MORE_BETS,
-    (Phase.CLOSED, SessionEvent.WINDOW_OVER): _NO_MORE_BETS,
-    (Phase.CLOSED, SessionEvent.DECLINE): _NO_MORE_BETS,
-    (Phase.CLOSED, SessionEvent.DICE): Transition(Phase.SETTLING),
-    (Phase.CLOSED, SessionEvent.FINISH): _NOT_EMPTY,
-    (Phase.SETTLING, SessionEvent.PAID): Transition(
-        Phase.BETTING, (), (SessionEffect.OPEN_WINDOW,)
-    ),
-    (Phase.SETTLING, SessionEvent.EMPTIED): Transition(
-        Phase.OPEN, (), (SessionEffect.OPEN_WINDOW,)
-    ),
-}
-MACHINE = StateMachine(TRANSITIONS)
 
 
 class _SessionLeaf(Record, frozen=True):
@@ -342,27 +276,32 @@ class GameSession(msgspec.Struct, gc=False):
         """Enter the transition's target phase and perform its effects in order."""
         self.phase = transition.target
         for effect in transition.effects:
-            self._EFFECT_HANDLERS[effect](self, context)
+            effect(self, context)
 
-    def _start_timers(self, context: GuardContext) -> None:
+    def start_timers(self, context: GuardContext) -> None:
+        """Start the betting window and the absence timers."""
         self.since_ms = self.active_ms = context.time_ms
 
-    def _take_dice(self, context: GuardContext) -> None:
+    def take_dice(self, context: GuardContext) -> None:
+        """Give the dice to the shooter, who keeps them if they have a qualifying bet (R4)."""
         shooter = self.shooter_seat()
         if shooter != NOBODY:
             self._give_dice(shooter)
             self.held = self.can_shoot(shooter)
 
-    def _set_caller(self, context: GuardContext) -> None:
+    def set_caller(self, context: GuardContext) -> None:
+        """Record which seat has called the roll."""
         self.caller = context.seat
 
-    def _clear_caller(self, _context: GuardContext) -> None:
+    def clear_caller(self, _context: GuardContext) -> None:
+        """Forget which seat has called the roll."""
         self.caller = NOBODY
 
-    def _move_dice(self, _context: GuardContext) -> None:
+    def move_dice(self, _context: GuardContext) -> None:
+        """Pass the dice from the shooter to the next seat (R5)."""
         self._give_dice(self.next_seat(self.shooter_seat()))
 
-    def _sit_out_idle(self, context: GuardContext) -> None:
+    def sit_out_idle(self, context: GuardContext) -> None:
         """Make the players who did nothing in this betting window sit out (R5).
 
         A slow shooter keeps the dice, and sits out only after a second such window in a row.
@@ -386,7 +325,7 @@ class GameSession(msgspec.Struct, gc=False):
         if index != self.dice:
             self.dice, self.held, self.missed = index, False, False
 
-    def _open_window(self, context: GuardContext) -> None:
+    def open_window(self, context: GuardContext) -> None:
         """Start the next betting window: clear the ready flags and free vacated seats (R7)."""
         self.since_ms = context.time_ms
         for index, seat in enumerate(self.seats):
@@ -396,18 +335,6 @@ class GameSession(msgspec.Struct, gc=False):
                 self.writable_seat(index).ready = False
             if seat.riding:
                 self.free_if_done(index)
-
-    _EFFECT_HANDLERS: ClassVar[
-        Mapping[SessionEffect, Callable[["GameSession", GuardContext], None]]
-    ] = {
-        SessionEffect.START_TIMERS: _start_timers,
-        SessionEffect.TAKE_DICE: _take_dice,
-        SessionEffect.SET_CALLER: _set_caller,
-        SessionEffect.CLEAR_CALLER: _clear_caller,
-        SessionEffect.MOVE_DICE: _move_dice,
-        SessionEffect.SIT_OUT_IDLE: _sit_out_idle,
-        SessionEffect.OPEN_WINDOW: _open_window,
-    }
 
     # Seats.
 
@@ -552,10 +479,11 @@ class GameSession(msgspec.Struct, gc=False):
         return (self.exposure_cache or self._compute_exposure())[1]
 
     def bet_exposure(self, key: BetKey, working: int, stake: int) -> int:
-        """Return the packed exposure of `stake` chips on a bet; a negative stake removes chips.
+        """Return what the bank must pay on `stake` chips of a bet, for each outcome of the roll.
 
-        The bank is credited with a losing stake only for contract bets, because any other bet can
-        be taken down before the roll.
+        The result is a packed vector. A negative stake removes chips. A losing stake counts in the
+        bank's favor only for contract bets, because any other bet can be taken down before the
+        roll.
         """
         exposure = self.rules.exposure(self.board, key, working)
         packed = (
@@ -588,7 +516,7 @@ class GameSession(msgspec.Struct, gc=False):
         return bet
 
     def exposure_after_stake_change(self, seat: Seat, change: StakeChange) -> int:
-        """Return the packed exposure that the session would have after a stake change."""
+        """Return the bank's cost per outcome, packed into one integer, if `change` were applied."""
         exposure = self.exposure
         for key in change.removed or (change.key,):
             bet = seat.bets.get(key) or Bet(0, 0)
@@ -596,12 +524,15 @@ class GameSession(msgspec.Struct, gc=False):
         return exposure
 
     def exposure_after_working_call(self, key: BetKey, bet: Bet, working: int) -> int:
-        """Return the packed exposure that the session would have after an on or off call."""
+        """Return the bank's packed cost per outcome if a player turned `bet` on or off."""
         before, after = (self.bet_exposure(key, call, bet.stake) for call in (bet.working, working))
         return self.exposure + after - before
 
     def worst_case_of(self, exposure: int) -> int:
-        """Return the largest entry of a packed exposure vector, or 0 if all are negative."""
+        """Return the most that any outcome of the next roll would cost the bank, and at least 0.
+
+        `exposure` holds the cost of each outcome, packed into one integer.
+        """
         return max(max_entry(exposure, len(self.rules.outcome_names)), 0)
 
     def set_exposure(self, exposure: int) -> tuple[int, int]:
@@ -673,7 +604,10 @@ class GameSession(msgspec.Struct, gc=False):
     def roll_allowed_ms(self, shooter: int, params: GameParams) -> int:
         """Return the block time from which seat `shooter` may roll although others are not ready.
 
-        Those who sit out or stay ready get `SHORT_WINDOW_MS`, which restarts whenever they act.
+        That is normally `betting_min_ms` after the betting window started. The wait can be shorter
+        if every player who is not ready is sitting out or has chosen to stay ready. It then ends at
+        most `SHORT_WINDOW_MS` after the window's start or those players' last operation, whichever
+        is later.
         """
         full_ms = self.since_ms + params.betting_min_ms
         others = self.seats_not_ready(shooter)
@@ -687,9 +621,10 @@ class GameSession(msgspec.Struct, gc=False):
         return self.since_ms + params.betting_max_ms if self.phase == _BETTING else None
 
     def restart_timers(self, time_ms: int, *, with_window: bool) -> None:
-        """Restart the absence timers and, if `with_window`, an open betting window after a pause.
+        """Restart the absence timers at `time_ms`, and the betting window too if `with_window`.
 
-        The window of a called roll keeps its start, which validators check (PROTOCOL 12.5).
+        The window is not restarted once the roll has been called, because validators use its start
+        to check the minimum betting time (PROTOCOL 12.5).
         """
         self.active_ms = time_ms
         if with_window and self.phase == _BETTING:
@@ -762,6 +697,56 @@ class GameSession(msgspec.Struct, gc=False):
     def seat_leaves(self) -> tuple[bytes, ...]:
         """Return the Merkle leaf of each seat; a free seat has an empty leaf."""
         return tuple(b"" if seat is None else seat.leaf() for seat in self.seats)
+
+
+_EMPTY_LAYOUT = Refusal(ReceiptCode.NO_BETS_PLACED)
+_NO_TIMER = Refusal(ReceiptCode.NO_TIMER)
+_ROLL_CALLED = Refusal(ReceiptCode.ROLL_CALLED)
+_NO_MORE_BETS = Refusal(ReceiptCode.NO_MORE_BETS)
+_NOT_EMPTY = Refusal(ReceiptCode.NOT_EMPTY)
+
+_PASS_GUARDS = (guard_is_shooter, guard_may_pass, guard_other_player)
+
+TRANSITIONS: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
+    (Phase.OPEN, SessionEvent.BET): Transition(Phase.BETTING, (), (GameSession.start_timers,)),
+    (Phase.OPEN, SessionEvent.ROLL): _EMPTY_LAYOUT,
+    (Phase.OPEN, SessionEvent.WINDOW_OVER): _NO_TIMER,
+    (Phase.OPEN, SessionEvent.DECLINE): Transition(
+        Phase.OPEN, _PASS_GUARDS, (GameSession.move_dice,)
+    ),
+    (Phase.OPEN, SessionEvent.FINISH): Transition(Phase.FINISHED, (guard_empty,)),
+    (Phase.BETTING, SessionEvent.EMPTIED): Transition(Phase.OPEN),
+    (Phase.BETTING, SessionEvent.ROLL): Transition(
+        Phase.CLOSING,
+        (guard_is_shooter, guard_qualifying_bet, guard_min_betting_time, guard_dice_ready),
+        (GameSession.take_dice, GameSession.set_caller, GameSession.sit_out_idle),
+    ),
+    (Phase.BETTING, SessionEvent.WINDOW_OVER): Transition(
+        Phase.CLOSING,
+        (guard_window_over, guard_dice_ready),
+        (GameSession.take_dice, GameSession.sit_out_idle),
+    ),
+    (Phase.BETTING, SessionEvent.DECLINE): Transition(
+        Phase.BETTING, _PASS_GUARDS, (GameSession.move_dice,)
+    ),
+    (Phase.BETTING, SessionEvent.FINISH): _NOT_EMPTY,
+    (Phase.CLOSING, SessionEvent.EMPTIED): Transition(Phase.OPEN, (), (GameSession.clear_caller,)),
+    (Phase.CLOSING, SessionEvent.ROLL): _ROLL_CALLED,
+    (Phase.CLOSING, SessionEvent.WINDOW_OVER): _ROLL_CALLED,
+    (Phase.CLOSING, SessionEvent.DECLINE): _ROLL_CALLED,
+    (Phase.CLOSING, SessionEvent.BLOCK_END): Transition(
+        Phase.CLOSED, (), (GameSession.clear_caller,)
+    ),
+    (Phase.CLOSING, SessionEvent.FINISH): _NOT_EMPTY,
+    (Phase.CLOSED, SessionEvent.ROLL): _NO_MORE_BETS,
+    (Phase.CLOSED, SessionEvent.WINDOW_OVER): _NO_MORE_BETS,
+    (Phase.CLOSED, SessionEvent.DECLINE): _NO_MORE_BETS,
+    (Phase.CLOSED, SessionEvent.DICE): Transition(Phase.SETTLING),
+    (Phase.CLOSED, SessionEvent.FINISH): _NOT_EMPTY,
+    (Phase.SETTLING, SessionEvent.PAID): Transition(Phase.BETTING, (), (GameSession.open_window,)),
+    (Phase.SETTLING, SessionEvent.EMPTIED): Transition(Phase.OPEN, (), (GameSession.open_window,)),
+}
+MACHINE = StateMachine(TRANSITIONS)
 
 
 def seats_root_of(leaf: bytes) -> bytes:

@@ -11,6 +11,7 @@ slot under a new serial number.
 from collections.abc import Mapping, Sequence
 from typing import Self
 
+import msgspec
 from msgspec.structs import astuple, replace
 
 from consensus.crypto.merkle import MerkleTree
@@ -34,53 +35,30 @@ from node.game.snapshot import GameLeaves
 from node.game.treasury import TreasuryManager
 
 
-class SharedState:
-    """The accounts, sessions and bank of a table, after a block or during its execution."""
+class SharedState(msgspec.Struct, eq=False):
+    """The accounts, sessions and bank of a table, after a block or during its execution.
 
-    __slots__ = (
-        "_account_tree",
-        "_games",
-        "_operation_counts",
-        "_seqs",
-        "_session_tree",
-        "_touched_accounts",
-        "_touched_sessions",
-        "accounts",
-        "can_close",
-        "clock",
-        "failures",
-        "height",
-        "params",
-        "pause",
-        "sessions",
-        "time_ms",
-        "treasury",
-    )
+    Create one with `genesis`, `fork` or `from_leaves`.
+    """
 
-    def __init__(
-        self,
-        params: GameParams,
-        games: Mapping[int, PositionCache],
-        accounts: list[Account],
-        treasury: TreasuryManager,
-    ) -> None:
-        """Create a state with no sessions. Callers use `genesis`, `fork` or `from_leaves`."""
-        self.params = params
-        self._games = games
-        self.accounts = accounts
-        self.sessions: list[GameSession | None] = []
-        self.treasury = treasury
-        self.height = self.time_ms = 0
-        self.can_close = False
-        self.pause, self.clock = Pause(), GameClock()
-        self.failures: list[str] = []
-        """Exceptions raised by game rules in this block, formatted for the local log."""
-        self._operation_counts: dict[int, int] = {}
-        self._seqs: tuple[int, ...] | None = None
-        self._account_tree = MerkleTree()
-        self._session_tree = MerkleTree()
-        self._touched_accounts: dict[int, None] = dict.fromkeys(range(len(accounts)))
-        self._touched_sessions: dict[int, None] = {}
+    params: GameParams
+    _games: Mapping[int, PositionCache]
+    accounts: list[Account]
+    treasury: TreasuryManager
+    sessions: list[GameSession | None] = []
+    height: int = 0
+    time_ms: int = 0
+    can_close: bool = False
+    pause: Pause = Pause()
+    clock: GameClock = GameClock()
+    failures: list[str] = []
+    """Exceptions raised by game rules in this block, formatted for the local log."""
+    _operation_counts: dict[int, int] = {}
+    _seqs: tuple[int, ...] | None = None
+    _account_tree: MerkleTree = msgspec.field(default_factory=MerkleTree)
+    _session_tree: MerkleTree = msgspec.field(default_factory=MerkleTree)
+    _touched_accounts: dict[int, None] = {}
+    _touched_sessions: dict[int, None] = {}
 
     @classmethod
     def genesis(
@@ -107,18 +85,18 @@ class SharedState:
     def fork(self) -> Self:
         """Return a copy-on-write copy that can be modified without affecting this state."""
         self._update_trees()
-        clone: Self = type(self).__new__(type(self))
-        clone.params, clone._games = self.params, self._games
+        clone: Self = replace(self)
         clone.accounts, clone.sessions = list(self.accounts), list(self.sessions)
-        clone.treasury, clone.pause, clone.clock = self.treasury.fork(), self.pause, self.clock
-        clone.height, clone.time_ms, clone.can_close = self.height, self.time_ms, False
-        clone.failures, clone._operation_counts, clone._seqs = [], {}, self._seqs
-        clone._account_tree, clone._session_tree = self._account_tree, self._session_tree
+        clone.treasury, clone.can_close = self.treasury.fork(), False
+        clone.failures, clone._operation_counts = [], {}
         clone._touched_accounts, clone._touched_sessions = {}, {}
         return clone
 
     def use_private_caches(self) -> None:
-        """Stop sharing the process-wide position caches, so that another thread may play on."""
+        """Give this state its own position caches, so that another thread can execute on it.
+
+        By default, all states in a process share those caches.
+        """
         self._games = {
             number: PositionCache(cache.rules, self.params.rake_bp)
             for number, cache in self._games.items()
@@ -193,8 +171,10 @@ class SharedState:
     def due(self, *, can_close: bool = True) -> tuple[int, int] | None:
         """Return the deadline and session slot of the next timer, or None if none is running.
 
-        If `can_close` is False, the table cannot roll, so the automatic roll is ignored. The game
-        clock is reported as slot 0. It needs only a block, so its tick may well be refused.
+        If `can_close` is False, the table cannot roll, so the timer of the automatic roll is
+        ignored. The clock that limits the game's length belongs to no session, and its deadline is
+        reported with slot 0. A `Tick` for that slot may be refused, but the block that contains it
+        still advances the clock.
         """
         if self.pause.is_paused:
             return None
@@ -234,8 +214,7 @@ class SharedState:
 
     def rules_of(self, slot: int) -> GameRules | None:
         """Return the rules of the session in `slot`, or None if there is no such session."""
-        session = self.sessions[slot] if 0 <= slot < len(self.sessions) else None
-        return None if session is None else session.rules
+        return None if (session := self._session(slot)) is None else session.rules
 
     # The game clock (R32).
 
@@ -245,10 +224,11 @@ class SharedState:
         return self.clock.played_ms > 0 or self.has_bets()
 
     def _run_clock(self, time_ms: int) -> None:
-        """Count the play until a new block at `time_ms`, and update the last hands.
+        """Advance the time played to a new block at `time_ms`, and track the game's last hands.
 
-        They are the hands that have bets when time runs out. A payout can empty the layout in the
-        middle of a hand, so a last hand lapses only after a whole betting window without bets.
+        The last hands are those that have bets when time runs out; they may be played to the end.
+        One is dropped only after a whole betting window without bets, because a payout can empty
+        the layout in the middle of a hand.
         """
         if not self._is_clock_running():
             return
@@ -381,12 +361,12 @@ class SharedState:
         height, time_ms, bank, minted, vig, rake, pause, clock = decode_as(
             leaves.treasury, tuple[Uint, Uint, Chips, Chips, Uint, Uint, Pause, GameClock]
         )
-        treasury = TreasuryManager(bank, minted, params.reserve_bp)
-        treasury.vig, treasury.rake = vig, rake
+        treasury = TreasuryManager(bank, minted, params.reserve_bp, vig=vig, rake=rake)
         loaded = _load_position_caches(params, games)
         rules = {number: game.rules for number, game in loaded.items()}
         state = cls(params, loaded, [parse_account(leaf) for leaf in leaves.accounts], treasury)
         state.height, state.time_ms, state.pause, state.clock = height, time_ms, pause, clock
+        state._touched_accounts = dict.fromkeys(range(len(state.accounts)))
         for slot, (leaf, seats) in enumerate(leaves.sessions):
             session = parse_session(rules, leaf, seats) if leaf else None
             state._put_session(slot, session)

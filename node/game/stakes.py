@@ -16,7 +16,7 @@ from node.game.seat import Position
 
 
 class StakeChange(msgspec.Struct, frozen=True, gc=False):
-    """The effect of adding chips to a bet or removing them: the new stake, and the deltas."""
+    """The effect of raising or reducing a bet: its new stake, and the changes to the seat."""
 
     key: BetKey
     stake: int

@@ -34,7 +34,10 @@ from node.game.treasury import FIRST_STACK, LAYOUT, Payment
 INDEX_MAX = 0xFFFF
 """The highest operation index in a block; `ordinal` has 16 bits for it."""
 BANK_SHARES_MIN = 2
-"""A player who sits alone gets half of the bank, so that the next one to sit down can bet too."""
+"""The bank is divided into at least this many shares, one of which a player may reserve (R29).
+
+A player who sits alone thus gets half of the bank, so that the next one to sit down can bet too.
+"""
 
 # Enum member lookup is slow, and these members are read for every bet.
 _OPEN, _CLOSING, _CLOSED = Phase.OPEN, Phase.CLOSING, Phase.CLOSED
@@ -55,8 +58,6 @@ DiceRoll: TypeAlias = tuple[bytes, int, tuple[int, ...]]
 
 class GameState(SharedState):
     """The game's state transition function: applies operations and settles rolls."""
-
-    __slots__ = ()
 
     # Block execution.
 
@@ -99,9 +100,9 @@ class GameState(SharedState):
             first: The index in the block of the first operation.
 
         Returns:
-            One receipt per operation. None, with nothing applied, if any operation is not a
-            `StakeOperation` or names its roll, a block limit would be exceeded, or the last roll
-            was automatic.
+            One receipt per operation. None, with nothing applied, if the caller must use `apply`
+            instead: an operation is not a `StakeOperation` or is valid for only one roll, a block
+            limit would be exceeded, or the last roll was automatic.
         """
         if self.pause.automatic_rolls:
             return None
@@ -160,9 +161,10 @@ class GameState(SharedState):
         return _OWN_ROLL if session.caller == index else (session, index, seat)
 
     def _note_if_late(self, player: int, operation: Any) -> bool:  # noqa: ANN401  (it has a `roll`)
-        """Return True if the roll that an operation names is not open for betting.
+        """Return True if an operation names a roll that is not open for betting.
 
-        That counts as acting, so the table waits for the player again (PROTOCOL 12.4).
+        Such an operation is refused, but it is recorded as activity of the player. They stop
+        sitting out, so the table waits for them again (PROTOCOL 12.4).
         """
         session = self._session(operation.session)
         if session is None or (operation.roll == session.rolls + 1 and session.phase < _CLOSED):
@@ -241,7 +243,7 @@ class GameState(SharedState):
         return Receipt(ReceiptCode.DONE, (self._vacate(operation.session, seat_or_refusal[1]),))
 
     def awaits_dice(self, player: int) -> bool:
-        """Return True if a roll keeps the player from leaving a seat now (R7)."""
+        """Return True if the player cannot leave a seat because a roll is under way there (R7)."""
         slots = range(len(self.sessions))
         return any(
             self._seat_for_change(player, slot) in (_NO_MORE_BETS, _OWN_ROLL) for slot in slots
@@ -276,8 +278,8 @@ class GameState(SharedState):
     ) -> list[ReturnedBet]:
         """Refund winning bets that stay up, newest first, until the bank covers all other bets.
 
-        `before` is the session before the roll. No other bet can be uncovered, because the bank had
-        reserved the prize of every other bet before the roll.
+        A bet that wins and stays up can win again, and the bank has not reserved that second prize.
+        It has reserved the prizes of all other bets. `before` is the session before the roll.
         """
         returned: list[ReturnedBet] = []
         while won and not self.covers():
@@ -307,10 +309,11 @@ class GameState(SharedState):
     ) -> list[Receipt]:
         """Apply a player's operations that raise, reduce or take down bets.
 
-        Reductions need no reserve check, because a removable bet never offsets another bet's
-        exposure. This is the hot path. None of these operations closes a session or changes the
-        bank's balance, so the player's permission is checked only until the first change in each
-        session.
+        Only a raise is checked against what the bank can pay, because the bank never counts on
+        winning a removable bet in order to pay another bet.
+
+        This is the hot path, so the player's right to bet in a session is checked only until their
+        first change there. That is safe because none of these operations closes a session.
         """
         treasury, account, receipts = self.treasury, self.accounts[player], []
         share = treasury.spare_capacity(0) // len(self.accounts)
@@ -357,7 +360,7 @@ class GameState(SharedState):
     ) -> Receipt | None:
         """Return a refusal if the bet limit, the player's chips or the bank rules out a raise.
 
-        `share` is a lower bound of one player's share of the bank.
+        `share` is a lower bound of the part of the bank that one player's bets may reserve.
         """
         if change.bets and len(seat.bets) >= self.params.bets_per_seat:
             return Receipt(ReceiptCode.TOO_MANY_BETS, (self.params.bets_per_seat,))
@@ -449,8 +452,9 @@ class GameState(SharedState):
     def bank_spare(self) -> int:
         """Return a lower bound of the exposure that the bank can still accept (R29).
 
-        It is exact once all prizes together reach half of what the bank can cover. Below that, it
-        avoids computing the exposure, which every later bet would then have to update.
+        The bound is exact once the top prizes of all bets together reach half of what the bank can
+        cover. Below that, their sum stands in for the exposure, because once the exact exposure has
+        been computed, every later bet has to update it.
         """
         treasury = self.treasury
         exposed = treasury.prizes if treasury.covers(2 * treasury.prizes) else self.total_exposure()
@@ -458,15 +462,13 @@ class GameState(SharedState):
 
     def _check_bank_reserve(self, session: GameSession, exposure: int) -> Receipt | None:
         """Return a refusal if the bank cannot cover the session at this new exposure (R29)."""
-        exposed, added_exposure = (
-            self.total_exposure(),
-            session.worst_case_of(exposure) - session.worst_case,
-        )
+        exposed = self.total_exposure()
+        added_exposure = session.worst_case_of(exposure) - session.worst_case
         if self.treasury.covers(exposed + added_exposure):
             return None
         return Receipt(
             ReceiptCode.BANK_CANNOT_COVER,
-            (added_exposure, max(self.treasury.spare_capacity(exposed), 0)),
+            (max(added_exposure, 0), max(self.treasury.spare_capacity(exposed), 0)),
         )
 
     def _set_working(self, player: int, operation: op.Working, _index: int) -> Receipt:
@@ -558,7 +560,9 @@ class GameState(SharedState):
         for index in absent:
             self._vacate(slot, index)
         refusal = self._fire(slot, SessionEvent.WINDOW_OVER)
-        if refusal is None:
+        # A roll that overtakes an older window does not count. Otherwise a player with several
+        # sessions could keep the table paused, so that the timer of that window never fires.
+        if refusal is None and not self._has_window_before(self._writable_session(slot).since_ms):
             self.pause = replace(self.pause, automatic_rolls=self.pause.automatic_rolls + 1)
         if refusal is None or absent or is_late:
             return Receipt(ReceiptCode.DONE, (len(absent),))
@@ -567,7 +571,10 @@ class GameState(SharedState):
     # Rebuys.
 
     def check_rebuy(self, player: int) -> Receipt:
-        """Return the receipt that a `Rebuy` would get now. If it succeeds, it holds the chips."""
+        """Return the receipt that a `Rebuy` would get now, without changing the state.
+
+        The value of a successful receipt is the number of chips that the player would get.
+        """
         params = self.params
         if self.accounts[player].rebuys >= params.rebuys_max:
             return Receipt(ReceiptCode.NO_REBUYS_LEFT, (params.rebuys_max,))
@@ -606,7 +613,7 @@ class GameState(SharedState):
         return DONE
 
     def _end_automatic_pause(self) -> None:
-        """Record that a player has acted since an automatic roll."""
+        """Reset the count of automatic rolls, and end any pause, because a player has acted."""
         if self.pause.is_paused:  # never a manual pause, during which the count stays 0
             self._resume()
         else:
@@ -620,8 +627,9 @@ class GameState(SharedState):
     def _restart_timers(self) -> None:
         """Restart the timers of all sessions after a pause or at a late tick.
 
-        Except after a manual pause, a window restarts only once. Otherwise a player could postpone
-        a roll forever, by causing automatic pauses with other sessions or by delaying ticks.
+        Unless a validator paused the table, the time to bet on a roll restarts only once. Otherwise
+        a player could postpone a roll forever, by causing automatic pauses with other sessions or
+        by delaying ticks.
         """
         pause = self.pause
         self.pause = replace(pause, resumed_ms=self.time_ms)
@@ -631,16 +639,20 @@ class GameState(SharedState):
                 self._writable_session(slot).restart_timers(self.time_ms, with_window=with_window)
 
     def _renew_pauses(self) -> None:
-        """Let every validator pause again, once each window that a pause restarted has ended.
+        """Allow the validators who have paused the table to pause it again.
 
-        A roll in any one session is not enough. A validator could otherwise roll in a session of
-        its own, and restart another session's window forever to keep a bet there undecided.
+        Each validator may pause once per roll, because resuming restarts the time to bet in every
+        session. The right returns only when all of those restarted betting windows have ended. If a
+        roll in any one session were enough, a validator could keep rolling in a session of its own
+        and pausing, so that a bet in another session is never decided.
         """
-        if not self.pause.manual and not any(
-            session.phase == Phase.BETTING and session.since_ms <= self.pause.resumed_ms
-            for session in filter(None, self.sessions)
-        ):
+        if not self.pause.manual and not self._has_window_before(self.pause.resumed_ms + 1):
             self.pause = replace(self.pause, pausers=())
+
+    def _has_window_before(self, time_ms: int) -> bool:
+        """Return True if a betting window that is still open started before `time_ms`."""
+        sessions = filter(None, self.sessions)
+        return any(other.phase == Phase.BETTING and other.since_ms < time_ms for other in sessions)
 
     _HANDLERS: ClassVar[Mapping[type, Callable[["GameState", int, Any, int], Receipt]]] = {
         op.CreateSession: _create_session,

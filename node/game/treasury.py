@@ -25,6 +25,8 @@ so no other bet, and no contract bet, is ever refunded.
 
 from typing import Final
 
+import msgspec
+
 from node.game.params import BASIS
 from node.game.players import Account
 from node.game.receipts import BetResult, Posting
@@ -39,30 +41,23 @@ FIRST_STACK: Final = 2
 _COLLECTED = (LAYOUT, BANK)
 
 
-class TreasuryManager:
+class TreasuryManager(msgspec.Struct, eq=False, gc=False):
     """The bank's balance and the ledger's running totals. No balance is ever negative."""
 
-    __slots__ = ("bank", "layout", "minted", "prizes", "rake", "reserve_bp", "vig")
-
-    def __init__(self, bank: int, minted: int, reserve_bp: int) -> None:
-        """Create a ledger with no bets, in which all chips outside the bank are with players."""
-        self.bank = bank
-        self.minted = minted
-        self.reserve_bp = reserve_bp
-        self.layout = 0
-        self.prizes = 0
-        """The sum of the top prizes of all bets; an upper bound of the bank's exposure."""
-        self.vig = 0
-        """The total vig that the bank has collected."""
-        self.rake = 0
-        """The total rake that the bank has collected."""
+    bank: int
+    minted: int
+    reserve_bp: int
+    layout: int = 0
+    prizes: int = 0
+    """The sum of the top prizes of all bets; an upper bound of the bank's exposure."""
+    vig: int = 0
+    """The total vig that the bank has collected."""
+    rake: int = 0
+    """The total rake that the bank has collected."""
 
     def fork(self) -> "TreasuryManager":
         """Return an independent copy of the ledger."""
-        clone = TreasuryManager(self.bank, self.minted, self.reserve_bp)
-        clone.layout, clone.prizes = self.layout, self.prizes
-        clone.vig, clone.rake = self.vig, self.rake
-        return clone
+        return msgspec.structs.replace(self)
 
     def spare_capacity(self, exposed: int) -> int:
         """Return how much exposure the bank can accept beyond `exposed`; negative if short."""

@@ -48,10 +48,11 @@ from node.storage.table_file import Table
 log = logging.getLogger(__name__)
 
 WORK_MAX = 1 << 16
-"""The most work that a proved state may need. A unit is one share, or one bet in one outcome.
+"""The most work that evaluating a received result may take.
 
-The founder of a fake table could otherwise sign a state that takes many minutes to evaluate. The
-limit allows 16 players with 100 bets each on a pending roll.
+A unit of work is one share, or one bet in one outcome. The founder of a fake table could otherwise
+sign a state that takes many minutes to evaluate. The limit allows 16 players with 100 bets each on
+a pending roll.
 """
 _BUG = "a bug in BitCraps; the log has the details"
 
@@ -197,7 +198,10 @@ def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> P
 
 
 def _work_of(state: ChainState) -> int:
-    """Return the units of work to reconstruct a state's pending rolls and to value its bets."""
+    """Estimate the cost of computing the dice of a state's pending rolls and valuing its bets.
+
+    The unit is one secret share, or one bet under one outcome of the dice.
+    """
     secrets = sum(len(roll.positions) for roll in state.beacon.pending)
     work = secrets * len(state.membership.validator_slots)
     for session in filter(None, state.game.sessions):
@@ -213,9 +217,10 @@ def merge_result(
     identity: bytes,
     load_own_shares: Callable[[], Recovered],
 ) -> Result | str:
-    """Combine a proved state with all that this node knows of its table.
+    """Merge a table's proved state with the result that this node has stored for that table.
 
-    The higher block is kept. Its pending rolls get the shares of both results and this node's own.
+    Of the two, the state at the higher block is kept. The dice shares from both, and those in this
+    node's journal, are then used to settle its pending rolls.
 
     Args:
         proved: A state that `verify_result` returned, or this node's own.
@@ -287,10 +292,11 @@ def _own_shares(
 
 
 def result_of(proved: ProvedState, own: dict[bytes, HeldShares] | None = None) -> Result:
-    """Settle the pending rolls whose shares suffice, and return the summary with its evidence.
+    """Settle the pending rolls that have enough shares, and return the table's `Result`.
 
-    The evidence keeps only valid shares of pending rolls. `own` has this node's shares by the root
-    of their dealing.
+    A pending roll is closed but not settled in the proved block. Of the dice shares, the returned
+    evidence keeps only the valid ones of those rolls. `own` maps the Merkle root of each dealing to
+    this node's shares of it.
     """
     beacon = proved.state.beacon
     proved = proved.with_shares(
@@ -354,7 +360,10 @@ def _settles(beacon: BeaconState, roll: PendingRoll, item: bytes) -> bool:
 
 
 def _add_reveal(context: BeaconContext, reconstruction: RollReconstruction, data: bytes) -> None:
-    """Add a reveal without paths if its holder signed it for this roll, and otherwise ignore it."""
+    """Add a validator's revealed shares, sent without Merkle paths, to a roll's reconstruction.
+
+    `data` is ignored unless that validator signed it for this roll.
+    """
     try:
         signed = parse_envelope(data)
         reveal = decode_as(signed.payload, RevealPayload)

@@ -68,7 +68,8 @@ def build_game_report(
 ) -> GameReport:
     """Combine the standings of a game with the histories of its tables.
 
-    `read_history` returns the history of the table with a chain id, which is then changed, or None.
+    `read_history` takes a chain id, and returns that table's history or None. This function may
+    modify the histories that it gets.
     """
     histories = [read_history(bytes.fromhex(table.result.chain)) for table in standings.tables]
     seen = [history for history in histories if history is not None]
@@ -100,7 +101,10 @@ def build_game_report(
 
 
 class _Course:
-    """Joins the histories of a game's tables, and turns their slots into rows of the standings."""
+    """The course of one game: the histories of its tables, joined in the order of play.
+
+    Each table numbers its players by slot. Here they are numbered by their row in the standings.
+    """
 
     def __init__(self, rows: int) -> None:
         self.rolls = 0

@@ -22,8 +22,10 @@ from node.group.summary import Result, Status, Summary, summary_id
 from node.replica.names import name_key
 
 ID_CHARS = 16
-"""The hexadecimal digits that name a result. With fewer, a forger could find a second result with
-the same digits, and have it confirmed in place of the one that the player saw.
+"""The number of hexadecimal digits in the id of a result, as the player sees it.
+
+With fewer, a forger could find a second result with the same digits, and have it confirmed in place
+of the one that the player saw.
 """
 
 ResultState: TypeAlias = Literal["played", "verified", "confirmed", "waiting", "rejected"]
@@ -64,9 +66,10 @@ class ResultView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GameTable:
-    """One table of a game. For each slot, it has the member's row in the game and their net.
+    """One table of a game: its result, and two tuples that are indexed by member slot.
 
-    A member who has not played in the game has the row None.
+    `rows` has each member's index in the game's standings, or None if they have not played in the
+    game. `nets` has the chips that each has won at this table, or lost if negative.
     """
 
     result: ResultView
@@ -85,7 +88,9 @@ class GroupView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StandingsReport:
-    """The standings of one game and of its group. Tables that Continue has joined are one game.
+    """The standings of one game and of its group.
+
+    A game spans several tables if its players used Continue to move to a new one with their chips.
 
     Attributes:
         group: The group.
@@ -210,7 +215,10 @@ def find_result(held: Iterable[HeldResult], result: str) -> HeldResult:
 
 
 def _with_current(stored: Sequence[HeldResult], current: Summary) -> list[HeldResult]:
-    """Merge the current table's state into the results. A stored one can be ahead of it."""
+    """Return the stored results together with `current`, the summary of the current table.
+
+    If a stored result of the same table describes a later block than `current`, both are returned.
+    """
     same_table = [entry for entry in stored if entry.summary.chain_id == current.chain_id]
     others = [entry for entry in stored if entry.summary.chain_id != current.chain_id]
     floor = next((entry.floor for entry in same_table if entry.source == Source.OWN), 0)
@@ -252,7 +260,7 @@ def _result_views(
     latest: HeldResult | None,
     me: bytes,
 ) -> dict[bytes, ResultView]:
-    """Return the view of each result of one group by its id, oldest first."""
+    """Return a `ResultView` for each of a group's game results, by result id, oldest first."""
     names = {player.identity: player.name for held in counts for player in held.summary.players}
     attended = {held.summary.chain_id for held in results if held.source == Source.OWN}
     counting, my_names = {held.id for held in counts}, own_names(results, me)
@@ -288,7 +296,7 @@ def _result_views(
 
 
 def _dice_doubt(held: HeldResult, state: ResultState) -> str:
-    """Return a clause on how far the result of a table that this node missed can be trusted."""
+    """Return a clause on how far to trust the dice of a table that this node did not attend."""
     if not held.is_verified:
         return "your computer cannot verify it"
     if (founders := len(held.summary.founders)) == 1:

@@ -1,11 +1,11 @@
-"""The results that a node holds, each in one file that is written atomically (PROTOCOL 16.3).
+"""The game results that a node stores, each in an atomically written file (PROTOCOL 16.3).
 
-A better result is written before the ones that it replaces are deleted. Loading merges the files
-again, so an interruption between the two steps loses nothing.
+A result that supersedes others is written before they are deleted. Loading merges the files again,
+so an interruption between the two steps loses nothing.
 
-Results from peers are charged to their sender. At a limit, a new result is refused, and no stored
-result is ever deleted to make room. Each of this node's own tables has room for its
-own result and a later one.
+A result from a peer counts against that peer's storage quota. At a limit, a new result is refused;
+no stored result is deleted to make room. For each table at which this node has played, there is
+always room for its own result and for one from a later block.
 """
 
 from collections.abc import Sequence
@@ -40,9 +40,12 @@ __all__ = ["ResultStore", "Source"]
 SENDER_BYTES_MAX = 16 << 20
 """The space for the results from one peer that the player has not confirmed."""
 RECEIVED_BYTES_MAX = 128 << 20
-"""The space for such results from all peers together, not counting rejected ones."""
+"""The disk space for unconfirmed results from all peers together, except rejected ones."""
 RESULT_BYTES_MIN = 64 << 10
-"""The least space that a result is charged. One peer can supply 256 games: five years of weeks."""
+"""The least space that one result counts toward its sender's limit.
+
+One peer can thus supply 256 results, which is a weekly game for five years.
+"""
 PLAYER_BYTES = 512
 """The space charged for each player of a summary, which covers its longest encoding."""
 FILE_BYTES_MAX = EVIDENCE_BYTES_MAX + (1 << 20)
@@ -55,7 +58,7 @@ _LABELS_TAG = "labels-file"
 
 
 class Labels(Record, frozen=True):
-    """What a player has said about devices and groups. No other node sees it.
+    """A player's local notes on devices, groups and tables. They are sent to no other node.
 
     Attributes:
         aliases: Identity keys, each with the name under which that device counts in the standings.
@@ -115,7 +118,7 @@ class ResultStore:
         return [held.result for held in self._counts(group)]
 
     def games(self, group: bytes) -> list[list[HeldResult]]:
-        """Return the results of a group that count, as `games_of` arranges them."""
+        """Return the results that enter a group's standings, as one list of tables per game."""
         return games_of(self._counts(group))
 
     def all(self) -> list[HeldResult]:
@@ -123,11 +126,14 @@ class ResultStore:
         return [held for table in self._tables.values() for held in table]
 
     def held(self, group: bytes) -> list[HeldResult]:
-        """Return all results of a group, including those that wait or were rejected."""
+        """Return all stored game results of a group, including unconfirmed and rejected ones."""
         return [held for held in self.all() if held.summary.group == group]
 
     def count_waiting(self, group: bytes, current: bytes) -> int:
-        """Return how many results of a group need confirmation, except at the table `current`."""
+        """Count a group's results from peers that await the player's confirmation or rejection.
+
+        Results of the table with the chain id `current` are not counted.
+        """
         counting = {held.id for held in self._counts(group)}
         return sum(
             held.source != Source.OWN and not held.decision and held.id not in counting
@@ -136,7 +142,10 @@ class ResultStore:
         )
 
     def best(self, chain_id: bytes) -> HeldResult | None:
-        """Return the best result of a table with its source, whether or not it counts, or None."""
+        """Return a table's best stored result with its source, or None.
+
+        The result need not be one that counts toward the standings.
+        """
         return next(iter(self._tables.get(chain_id, ())), None)
 
     def own(self, chain_id: bytes) -> HeldResult | None:
@@ -146,13 +155,17 @@ class ResultStore:
         )
 
     def counting(self, chain_id: bytes) -> HeldResult | None:
-        """Return the result of a table that counts, or None."""
+        """Return the result of this table that enters the standings, or None."""
         best = self.best(chain_id)
         counts = () if best is None else self._counts(best.summary.group)
         return next((held for held in counts if held.summary.chain_id == chain_id), None)
 
     def carried(self, descriptor: Descriptor, chain_id: bytes) -> Carried:
-        """Return the totals at the other tables of the game that a table continues."""
+        """Return each person's chips bought and net result at the other tables of the same game.
+
+        `descriptor` and `chain_id` are those of a table that continues a game. The result is keyed
+        by `name_key`.
+        """
         if chain_id not in self._carried:
             summaries = (held.summary for held in self._counts(descriptor.group))
             earlier = (
@@ -163,12 +176,12 @@ class ResultStore:
         return self._carried[chain_id]
 
     def get(self, chain_id: bytes) -> Result | None:
-        """Return the best result of a table, whether or not it counts, or None."""
+        """Return a table's best stored result, even if the standings exclude it, or None."""
         held = self.best(chain_id)
         return None if held is None else held.result
 
     def verified(self, chain_id: bytes, height_max: int = INT_MAX) -> Result | None:
-        """Return the best result of a table whose summary this node computed, or None.
+        """Return a table's best stored result that this node has computed or verified, or None.
 
         Results of blocks above `height_max` are ignored.
         """
@@ -180,9 +193,10 @@ class ResultStore:
     def closing_stacks(
         self, group: bytes, *, before: bytes = b"", game: bytes = b""
     ) -> dict[str, int]:
-        """Return each person's last closing stack by `name_key`, except at the table `before`.
+        """Return each person's last closing stack in a group, by `name_key`.
 
-        With `game`, only the tables of that game count.
+        The table whose chain id is `before` is ignored. With `game`, only the tables of that game
+        count.
         """
         if (key := (group, before, game)) not in self._stacks:
             if len(self._stacks) >= STACKS_CACHED:
@@ -195,8 +209,9 @@ class ResultStore:
     def add(self, result: Result, source: Source, sender: bytes = b"", *, floor: int = 0) -> bool:
         """Merge a result into the store, and return True if that changed anything.
 
-        A result from a peer is refused if its chips do not add up, or if it exceeds a limit.
-        Verified evidence replaces the stored evidence of the same summary, so merge reveals first.
+        A result from a peer is refused if its chips do not add up, or if it exceeds a limit. The
+        evidence of a verified result replaces any that is stored for the same summary, so the
+        caller must first copy the stored dice shares into it.
 
         Args:
             result: The result. Unless it is unverified, the caller has computed its summary.
@@ -247,9 +262,10 @@ class ResultStore:
         self._decide(chain_id, result_id, Decision.CONFIRMED)
 
     def reject(self, chain_id: bytes, result_id: bytes | None = None) -> None:
-        """Stop a result from counting or waiting. Arguments and errors are those of `confirm`.
+        """Exclude a result from the standings, and stop asking the player to confirm it.
 
-        Rejecting a verified result also rejects the later results of its table.
+        Arguments and errors are those of `confirm`. Rejecting a verified result also rejects the
+        later results of its table.
         """
         self._decide(chain_id, result_id, Decision.REJECTED)
 
@@ -295,14 +311,15 @@ class ResultStore:
             self._set_labels(replace(self.labels, hosted=(*self.labels.hosted, group)))
 
     def mark_empty(self, chain_ids: Sequence[bytes]) -> None:
-        """Add tables to `Labels.empty`. Raises `OperatorError`."""
+        """Durably label these tables as having ended without a roll. Raises `OperatorError`."""
         self._set_labels(replace(self.labels, empty=(*self.labels.empty, *chain_ids)))
 
     def delete_group(self, group: bytes) -> None:
         """Delete a group's labels and results. Raises `OperatorError`.
 
         The alias of a device that has also played in another group stays. This node's own results
-        go last, because they keep the group listed, so that an interrupted call can be repeated.
+        are deleted last, because the group is listed for as long as they exist. The player can
+        therefore repeat an interrupted deletion.
         """
         others = (held.summary for held in self.all() if held.summary.group != group)
         devices = {player.identity for summary in others for player in summary.players}
@@ -337,7 +354,10 @@ class ResultStore:
         return self._counted[group]
 
     def _has_room(self, old: Sequence[HeldResult], new: Sequence[HeldResult]) -> bool:
-        """Return True if replacing a table's results keeps their senders within the limits."""
+        """Return True if replacing the results `old` with `new` stays within the storage limits.
+
+        Results received from peers are limited in bytes, both for each sender and in total.
+        """
         replaced = {held.id for held in old}
         charged = [
             held
@@ -369,6 +389,6 @@ class ResultStore:
 
 
 def _charge(held: HeldResult) -> int:
-    """Return the bytes that a result is charged to its sender."""
+    """Return the bytes that a stored game result takes from the quota of the peer that sent it."""
     size = len(held.result.evidence) + PLAYER_BYTES * len(held.summary.players)
     return max(size, RESULT_BYTES_MIN)

@@ -40,12 +40,13 @@ class Decision(enum.IntEnum):
 
 
 class HeldResult(Record, frozen=True):
-    """A result that a node holds.
+    """A table's result as a node stores it, with its origin.
 
     Attributes:
         id: The `summary_id`.
         sender: The identity of the node that sent or computed it.
-        floor: In an own result: the player's chips that are neither bet nor submitted as a bet.
+        floor: If this node played at the table, its player's chips that are neither on the layout
+            nor in a submitted bet.
     """
 
     id: Bytes32
@@ -67,7 +68,10 @@ class HeldResult(Record, frozen=True):
 
     @property
     def rank(self) -> tuple[bool, tuple[int, bool, int], bytes]:
-        """The merge order among results of one table. The id only makes the order total."""
+        """The key by which the best result of a table is chosen; greater is better.
+
+        Verified results come first, and then later ones. The id only breaks ties.
+        """
         return self.is_verified, progress(self.summary), self.id
 
 
@@ -79,11 +83,13 @@ def progress(summary: Summary) -> tuple[int, bool, int]:
 def merge(results: Iterable[HeldResult]) -> list[HeldResult]:
     """Return the results of one table that are worth keeping, the best one first.
 
-    The best verified result replaces all others, except this node's best own one and the best
-    confirmed one, which count until a better one does. Unverified summaries do not replace each
-    other before one is confirmed, because anyone can invent a higher block. Of two copies of one
-    summary, the later one provides the evidence and the sender if it is verified and its evidence
-    differs.
+    The best verified result replaces all others, with two exceptions: the best one that this node
+    computed from its own chain, and the best one that the player confirmed. These stay in the
+    standings until a better result qualifies for them.
+
+    Unverified results do not replace each other until the player confirms one, because anyone can
+    claim a higher block. If two results have the same summary, the evidence and sender of the later
+    one are kept, provided that it is verified and its evidence differs.
     """
     by_id: dict[bytes, HeldResult] = {}
     for held in results:
@@ -121,7 +127,10 @@ def own_identity(results: Iterable[HeldResult]) -> bytes:
 
 
 def charges_player(summary: Summary, me: bytes, names: Collection[str]) -> bool:
-    """Return True if a summary gives a net to the key `me`, or to one of these `name_key`s."""
+    """Return True if a summary says that the local player has won or lost chips.
+
+    The player is recognized by the identity key `me`, or by a name whose `name_key` is in `names`.
+    """
     return any(
         player.net and (player.identity == me or name_key(player.name) in names)
         for player in summary.players
@@ -134,21 +143,35 @@ def own_names(results: Iterable[HeldResult], me: bytes) -> set[str]:
     return {name_key(entry.name) for entry in entries if entry is not None}
 
 
-def _could_follow(later: Summary, own: HeldResult) -> bool:
-    """Return True if the player's chips could have reached `later` without their taking part."""
-    before, after = own.summary.player(own.sender), later.player(own.sender)
-    if before is None or after is None:
-        return before is None and (after is None or not after.net)
-    return after.bought_in == before.bought_in and after.stack >= own.floor
+def _could_follow(later: Summary, own: HeldResult, names: Collection[str]) -> bool:
+    """Return True if the summary `later` agrees with this node's `own` result of that table.
+
+    `later` describes a later block. The local player did not act after `own`, so they cannot have
+    bought more chips, or lost any that they had not bet. Their other devices, which are the keys
+    listed under one of `names`, may not lose chips either, because the standings add up by name.
+    """
+    me = own.sender
+    if own.summary.player(me) is None:
+        return not charges_player(later, me, names)
+    before, after = (
+        {p.identity: p for p in summary.players if p.identity == me or name_key(p.name) in names}
+        for summary in (own.summary, later)
+    )
+    return before.keys() == after.keys() and all(
+        (old.name, old.bought_in) == (after[key].name, after[key].bought_in)
+        and after[key].stack >= (own.floor if key == me else old.stack)
+        for key, old in before.items()
+    )
 
 
 def counted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
     """Return the results of one group that count for the player `me`, one per table, oldest first.
 
-    A result counts if this node computed it from its own chain, or the player confirmed it. Another
-    verified result counts if it takes nothing from the player that they have not bet, and either
-    this node attended its table, or `KNOWN_FOUNDERS_MIN` of its founding validators are computers
-    in results that count, which is applied until nothing changes.
+    A result counts if this node computed it from its own chain, or the player confirmed it. Any
+    other result must be verified, and must take no chips from the player that they have not bet. It
+    then counts if this node attended its table, or if `KNOWN_FOUNDERS_MIN` of the table's first
+    validators are known. A computer is known if it played in a result that counts, so accepting one
+    result can make further ones count.
     """
     own = {held.summary.chain_id: held for held in results if held.source == Source.OWN}
     names = own_names(results, me)
@@ -161,7 +184,7 @@ def counted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
         elif held.decision or not held.is_verified:
             continue
         elif (attended := own.get(held.summary.chain_id)) is not None:
-            if _could_follow(held.summary, attended):
+            if _could_follow(held.summary, attended, names):
                 later.append(held)
         elif not charges_player(held.summary, me, names):
             undecided.append(held)
@@ -197,7 +220,10 @@ def games_of(results: Iterable[HeldResult]) -> list[list[HeldResult]]:
 
 
 def table_order(summary: Summary) -> tuple[bool, bool, int]:
-    """Return a key that orders the tables of one game. One without a block has no time yet."""
+    """Return a sort key that puts the tables of one game in the order of play.
+
+    A later table without any block has no time yet, and comes last.
+    """
     return bool(summary.continues), not summary.time_ms, summary.time_ms
 
 

@@ -63,9 +63,9 @@ class PlayerResult(Record, frozen=True):
 
     @property
     def has_played(self) -> bool:
-        """False if the standings leave this member out, as a computer that only served phones.
+        """False if the standings omit this member, such as a computer that only served phones.
 
-        A member with a nonzero net always counts, so a forged summary cannot hide a win or loss.
+        A member who has won or lost chips always counts, so a forged summary cannot hide that.
         """
         return self.color != NO_COLOR or self.net != 0
 

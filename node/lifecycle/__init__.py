@@ -1,1 +1,1 @@
-"""The node's way from one table to the next."""
+"""The life cycle of a node: opening, joining and running tables, and moving between them."""

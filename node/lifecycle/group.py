@@ -1,9 +1,10 @@
-"""The group that a node has open, and the place at which it meets the others (PROTOCOL 15).
+"""The group in which a node is playing, and the lobby or table where it is (PROTOCOL 15).
 
-An `OpenGroup` lasts for one activity of the node. It owns the roster, the queue of join requests
-and the links. Its `Place` is first a lobby or the way to a table, and then each table in turn. A
-place drives the rules in `node/admission`: each step reads the peers' presences, answers requests,
-advances the lobby protocol, and gives each peer a new presence.
+An `OpenGroup` lasts from the moment that the node leaves Home until it returns. It owns the roster,
+the queue of join requests and the links. Its `Place` is first a lobby or an invite that the node
+follows, and then each table in turn. The `Place` runs the protocols in `node/admission`. Each of
+its steps reads the peers' status messages (presences), answers join requests, advances the founding
+of the next table, and sends each peer this node's new status.
 """
 
 import hmac
@@ -42,6 +43,7 @@ from node.admission.presence import (
 from node.admission.roster import Entry, Roster, load_roster, save_roster
 from node.clock import monotonic_ms
 from node.errors import ErrorCode, OperatorError, printable_line
+from node.game.params import validate_params
 from node.game.registry import validate_offered_params
 from node.group.result_store import ResultStore
 from node.lifecycle.notices import Notices
@@ -59,7 +61,7 @@ from node.storage.config import Config, DataDir
 from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings
 from node.storage.keystore import VERSION, Keys
 from node.storage.store import STORE_FILE
-from node.storage.table_file import Table, sign_join
+from node.storage.table_file import Table, params_of, sign_join
 from node.views.lobby import Agreement, JoinRequestView
 from node.views.versions import OTHER_RULES_REFUSAL, versions_text
 from node.watched import Watched
@@ -70,7 +72,10 @@ log = logging.getLogger(__name__)
 
 STEP_SECONDS_MIN = 0.02
 TICK_SECONDS = 1.0
-"""The longest time between two steps. Only timers need that, because every change causes a step."""
+"""The longest time between two calls of `Place.step`.
+
+Only timers depend on it, because every change causes a step at once.
+"""
 HANDOVER_SECONDS = 3.0
 """How long a founder keeps its links open for the other founders to store the new table."""
 FAREWELL_SECONDS = 1.0
@@ -81,7 +86,10 @@ LINGER_MS = 5_000
 Otherwise a flood of short connections would change the list faster than anyone can read it.
 """
 PHONE_REQUEST_MS = 30_000
-"""A page repeats its request every second, so this leaves room for a short loss of the Wi-Fi."""
+"""How long a phone's join request stays listed after it was last repeated.
+
+A page repeats its request every second, so this leaves room for a short loss of the Wi-Fi.
+"""
 COPY_ADVICE = "because a BitCraps folder was copied: one of the two must start as a new player."
 COPY_FOUND = f"Another computer is playing as you, {COPY_ADVICE}"
 
@@ -93,8 +101,8 @@ class LocalPlayer:
     Attributes:
         config: The settings to use.
         votes: Whether the player wants their node to be a validator.
-        approves: Whose join requests count as clicked.
-        confirms: Whether the node agrees to a new table's lobby without a click.
+        approves: Whose join requests are approved without asking the player.
+        confirms: Whether the node agrees to start a new table without asking the player.
         internet: Overrides the table's and the player's settings for internet play.
         bluetooth: Creates Bluetooth links, or is None without Bluetooth.
         json_log: Whether `node.log` is written as JSON lines.
@@ -119,10 +127,10 @@ class OpenGroup:
         roster: The player's roster. Change it with `set_roster`.
         desk: The queue of join requests.
         peers: The links to the other computers.
-        place: Where the node is, or None before it is anywhere.
-        woken: The event that starts the next step.
-        copy_reports: A warning for each peer that last said that it sees a copy of this node.
-        copied_peers: The peers of which this node sees a copy, and has warned.
+        place: The lobby or table that the node is at or is joining, or None at first.
+        woken: Set to make `place` process the peers' messages and the join requests again.
+        copy_reports: A warning for each peer that reports another computer using this node's keys.
+        copied_peers: A warning for each peer whose keys this node sees on two computers.
     """
 
     def __init__(
@@ -143,16 +151,16 @@ class OpenGroup:
         self.place: Place | None = None
         self.woken = trio.Event()
         self.copy_reports: dict[bytes, str] = {}
-        self.copied_peers: set[bytes] = set()
+        self.copied_peers: dict[bytes, str] = {}
 
     @property
     def internet(self) -> InternetSettings | None:
-        """The settings for internet play of the current place, or None."""
+        """The internet play settings of the lobby or table where this node is, or None."""
         return None if self.place is None else self.place.internet
 
     @property
     def may_open_guest_port(self) -> bool:
-        """False if the player has declined to serve phones, or hides this computer's address."""
+        """False if the player refuses connections from phones or hides this computer's address."""
         return not (self.roster.declines_phones or (self.internet and self.internet.relay_only))
 
     def is_removed(self, identity: bytes) -> bool:
@@ -160,7 +168,7 @@ class OpenGroup:
         return self.roster.is_removed(identity)
 
     def wake(self) -> None:
-        """Cause a step, because something has changed."""
+        """Schedule the next `Place.step`, which handles join requests and the lobby protocol."""
         self.woken.set()
 
     def set_roster(self, roster: Roster) -> None:
@@ -172,7 +180,7 @@ class OpenGroup:
 
     @property
     def secret(self) -> bytes:
-        """The secret in this node's invite. It lets its holder ask, and admits nobody."""
+        """The secret in this node's invite. Its holder may ask to join, but needs approval."""
         return self.player.keys.invite_secret(self.id, self.roster.invite_salt)
 
     def is_secret(self, secret: bytes) -> bool:
@@ -180,14 +188,17 @@ class OpenGroup:
         return hmac.compare_digest(secret, self.secret)
 
     def reset_invite(self) -> None:
-        """Replace the secret. Known keys do not need it. Raises `OperatorError`."""
+        """Replace the secret in the invite, which invalidates earlier invites.
+
+        Computers that the player knows can still join without one. Raises `OperatorError`.
+        """
         self.set_roster(replace(self.roster, invite_salt=os.urandom(NONCE_BYTES)))
         self.events.publish(GroupChanged())
 
     def set_guest_seats(self, seats: int) -> None:
         """Admit up to `seats` phones, or with 0 decline to serve any. Raises `OperatorError`.
 
-        Those at the table keep their seats.
+        Phones that are already at the table keep their seats.
         """
         if not 0 <= seats <= GUEST_SEATS_MAX:
             raise OperatorError(
@@ -199,7 +210,10 @@ class OpenGroup:
         self.wake()
 
     def let_back(self, name: str) -> None:
-        """Let a removed person ask again. Raises `OperatorError` if nobody was removed so."""
+        """Undo the removal of the person `name`, so that they can ask for a seat again.
+
+        Raises `OperatorError` if the player has not removed anyone of that name.
+        """
         if (roster := self.roster.let_back(normalize_name(name))) == self.roster:
             raise OperatorError(f"you have not removed anyone named {name!r}", ErrorCode.NOT_FOUND)
         self.set_roster(roster)
@@ -215,16 +229,18 @@ class OpenGroup:
 
 
 class Place(ABC):
-    """A lobby, the way to a table, or a table. It lasts until the node has its next table.
+    """Where a node is in its group: hosting a lobby, following an invite, or at a table.
+
+    A place lasts until the node has its next table.
 
     Attributes:
         internet: The settings for internet play that are in use, or None.
         next_table: The next table, once it is stored. No other table may then become current.
-        agreement: The state of the lobby protocol after the last step.
+        agreement: The state of the agreement on the next table, as of the last call of `step`.
         progress: A sentence while unusual rules are being checked, otherwise "".
         version_text: A notice that an invited player was refused for their version, or "".
         is_advertised: Whether nearby computers may ask without an invite.
-        stepped: Counts the steps.
+        stepped: Counts the calls of `step`, so that tasks can wait for the next one.
     """
 
     def __init__(
@@ -234,7 +250,11 @@ class Place(ABC):
         internet: InternetSettings | None,
         inherited: InternetSettings | None,
     ) -> None:
-        """Become the place of `group`. The next table is stored with the settings `inherited`."""
+        """Record in `group.place` that the node is now in this lobby or at this table.
+
+        `internet` holds the settings for internet play that are in use now, and `inherited` those
+        that will be stored with the next table.
+        """
         self.group, self.internet = group, internet
         self.next_table: Table | None = None
         self.agreement = Agreement()
@@ -256,18 +276,18 @@ class Place(ABC):
     @property
     @abstractmethod
     def own(self) -> Computer:
-        """This computer."""
+        """The record that describes this computer to its peers."""
 
     @abstractmethod
     def _situation(self) -> Situation:
-        """Return what the lobby protocol needs to know now."""
+        """Return the lobby protocol's input: what this node now knows of itself and its peers."""
 
     @abstractmethod
     def _update(self, situation: Situation) -> None:
-        """Act on the outcome of a step, and show it."""
+        """React to one `step` of the lobby protocol, and update what the player sees."""
 
     def venue(self) -> Venue | None:
-        """Return the state against which join requests are decided, or None if none are taken."""
+        """Return the lobby or table that applicants would join, or None if nobody can join now."""
         return None
 
     def knows(self, identity: bytes) -> bool:
@@ -281,20 +301,23 @@ class Place(ABC):
         return next((e.name for e in entries if e.identity == identity and not e.guest), "")
 
     def open_session(self, _identity: bytes) -> Session | None:
-        """Return the exchange of results for a new group link, or None if there is none here."""
+        """Return a session that exchanges game results with a new peer; by default None."""
         return None
 
     def _members_for(self, _newcomer: Computer) -> tuple[AddressEntry, ...]:
-        """Return the member list for a member that asks for the table."""
+        """Return the members' addresses to send to an admitted computer; none without a table."""
         return ()
 
     @property
     def _has_met_copy(self) -> bool:
-        """True if this node has seen its own key's signature from another program."""
+        """True if another running node has signed with this node's key, and so has a copy of it."""
         return self._counters.faults[LinkFault.COPY] > 0
 
     def _presence_for(self, _peer: Peer, presence: Presence) -> Presence:
-        """Add what this place tells a peer who may watch."""
+        """Return the status message `presence`, with any fields that a subclass adds for one peer.
+
+        `_address` removes those fields again if the peer is not allowed to see them.
+        """
         return presence
 
     # The invite.
@@ -307,7 +330,7 @@ class Place(ABC):
 
     @property
     def link(self) -> str:
-        """The invite as text, inside a link for phones too if the group has a site."""
+        """The invite as text. If the group has a web site for phones, it is part of a URL there."""
         group = self.group
         return site_link(self.internet, group.identity, group.secret, format_invite(self.invite()))
 
@@ -324,7 +347,7 @@ class Place(ABC):
     # Requests.
 
     def join_requests(self) -> tuple[JoinRequestView, ...]:
-        """Return the requests that wait here."""
+        """Return the join requests that wait for approval at this lobby or table."""
         desk, venue = self.group.desk, self.venue()
         if venue is None or venue.membership.has_ended:
             return ()
@@ -350,7 +373,7 @@ class Place(ABC):
     def receive_phone(
         self, envelope: bytes, source: str, secret: bytes, *, withdraws: bool
     ) -> Request | str | None:
-        """Handle a phone's request or its repetition, from the IP address `source`.
+        """Handle a phone's new or repeated join request, from the IP address `source`.
 
         Returns:
             The waiting request, the reason for a refusal, or None if it no longer waits.
@@ -375,7 +398,10 @@ class Place(ABC):
         return next(request for request in group.desk.waiting if request.envelope == envelope)
 
     def _answer(self, peer: Peer, venue: Venue | None) -> Answer | None:
-        """Return the answer to the request on a group link, or None if it has none."""
+        """Return the answer to a peer's join request, or None if there is none to answer.
+
+        Members of this node's table get no answer, because they only forward requests.
+        """
         presence = peer.presence
         if venue is None or peer.is_member or presence is None or not presence.requests:
             peer.refusal = ""
@@ -411,7 +437,7 @@ class Place(ABC):
         return Answer(members=members) if members else Answer(refusal="this key has a phone's seat")
 
     def _may_watch(self, peer: Peer) -> bool:
-        """Return True if a peer is a member, is known, or has presented the invite."""
+        """Return True if a peer may see this node's status: it is a member, known or invited."""
         if peer.is_member or self.knows(peer.link.peer):
             return True
         has_invite = peer.presence is not None and self.group.is_secret(peer.presence.secret)
@@ -420,7 +446,7 @@ class Place(ABC):
     # Asking for a seat at a peer's table.
 
     async def _ask(self) -> None:
-        """Wait for a seat until this node has its next table, or `_asking` changes.
+        """Ask the peer in `_asking` for a seat, until this node has a table or `_asking` changes.
 
         Raises:
             OperatorError: The peer refuses, or sends an invalid table.
@@ -446,7 +472,7 @@ class Place(ABC):
             self.group.wake()
 
     async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:
-        """Verify and store a table of which a peer says that this node is a member."""
+        """Verify and store the table that a peer has sent after this node was admitted to it."""
         for signed in presence.table:
             table = Table(signed.descriptor, signed.accepts, signed.addresses)
             if problem := table.validate():
@@ -457,13 +483,18 @@ class Place(ABC):
             if self.next_table is None and self._has_run(table.chain_id):
                 raise OperatorError("the other computer sent a table that you have left")
             await self._check_params(table.descriptor.params)
+            if problem := validate_params(params_of(table), len(table.descriptor.members)):
+                raise OperatorError(f"cannot play with these rules: {problem}")
             is_wanted = self._asking is not None and self._asking[0] == presence.sender.identity
             if self.next_table is None and is_wanted:
                 store_admitted(data_dir, table, members, self.own, internet=self._inherited)
                 self._move_to(table)
 
     def _has_run(self, chain_id: bytes) -> bool:
-        """Return True if a table has a store here. A crash can leave a table file without one."""
+        """Return True if this node has run a table before, so that the table's store exists.
+
+        The table file does not show that, because a crash can leave one without a store.
+        """
         return (self.group.player.data_dir.table_dir(chain_id).root / STORE_FILE).exists()
 
     # The lobby protocol.
@@ -476,9 +507,10 @@ class Place(ABC):
         without: Collection[str] = (),
         is_proposal: bool = False,
     ) -> None:
-        """Agree to found a table as the screen `shown` describes it, or the current one for "".
+        """Record that the player agrees to start the table that the lobby showed them.
 
-        `terms` default to those on the screen, and `without` names the computers to leave out.
+        `shown` is the id of the screen that they saw, or "" for the current one. `terms` default to
+        those on that screen, and `without` names the computers to leave out.
 
         Raises:
             OperatorError: The screen is outdated, a name is not on it, or the rules are unsound.
@@ -504,7 +536,7 @@ class Place(ABC):
         self.group.wake()
 
     def cancel(self) -> None:
-        """Withdraw the player's click."""
+        """Withdraw the player's agreement to start a table."""
         self._lobby.cancel()
         self.step()
 
@@ -538,7 +570,9 @@ class Place(ABC):
     # Steps.
 
     async def run(self) -> Table:
-        """Take steps until the next table is stored and the other founders have it. Return it.
+        """Call `step` until this node has stored its next table, and return that table.
+
+        Before it returns, it waits up to `HANDOVER_SECONDS` for the other founders to store it too.
 
         Raises:
             OperatorError: The roster or the table cannot be stored.
@@ -551,7 +585,7 @@ class Place(ABC):
         return self.next_table
 
     def _is_awaited(self, table: Table) -> bool:
-        """Return True if a linked founder has not said that it has stored the table."""
+        """Return True if a connected founding member of `table` has yet to report storing it."""
         return any(
             table.slot_of(identity) is not None and presence.chain_id != table.chain_id
             for identity, (_, presence) in self.group.peers.heard().items()
@@ -566,7 +600,7 @@ class Place(ABC):
             await woken.wait()
 
     def step(self) -> None:
-        """Answer the requests, advance the lobby protocol, and update each peer's presence."""
+        """Answer join requests, advance the lobby protocol, and update the status for each peer."""
         group, now_ms = self.group, monotonic_ms()
         venue = self.venue() if self.next_table is None else None
         answers = {peer: self._answer(peer, venue) for peer in group.peers}
@@ -589,16 +623,18 @@ class Place(ABC):
         self.stepped.set(self.stepped.value + 1)
 
     def _warn_of_copies(self, copied: Collection[bytes]) -> None:
-        """Say that two computers have this player's keys, or those of the peers in `copied`.
+        """Warn the player if two computers use their keys, or the keys of a peer in `copied`.
 
-        A peer's report cannot be checked, so the warning names that peer and changes nothing else.
-        Warnings stand while a link is down, because copies keep replacing each other's links.
+        A peer's report that this player's keys were copied cannot be checked, so the warning names
+        that peer and has no other effect. Warnings remain while a link is down, because two
+        computers with the same keys keep displacing each other's links. An unknown peer causes a
+        warning only while its invited join request is pending, because any stranger could otherwise
+        claim a player's name.
         """
         group, notices = self.group, self.group.notices
-        for identity in group.copied_peers.difference(copied):
-            group.copied_peers.remove(identity)
-            notices.warn_about(("copied", identity), "")
-        for identity, (peer, presence) in group.peers.heard().items():
+        group.copied_peers = {k: text for k, text in group.copied_peers.items() if k in copied}
+        invited = {r.applicant.identity for r in group.desk.waiting if r.is_invited}
+        for identity, presence in group.peers.presences().items():
             name = self._known_name(identity) or presence.sender.member.nickname
             is_trusted = self.knows(identity) or identity in (self._asking or ())[:1]
             if presence.sees_copy and is_trusted:
@@ -606,15 +642,19 @@ class Place(ABC):
                 group.copy_reports[identity] = report
             else:
                 group.copy_reports.pop(identity, None)
-            if identity in copied and identity not in group.copied_peers and self._may_watch(peer):
-                group.copied_peers.add(identity)
+            if identity in copied and (identity in invited or self.knows(identity)):
                 text = f"Two computers are playing as {name}, {COPY_ADVICE}"
-                notices.warn_about(("copied", identity), text)
+                group.copied_peers.setdefault(identity, text)
+        notices.warn_about("copied peer", next(iter(group.copied_peers.values()), ""))
         report = next(iter(group.copy_reports.values()), "")
         notices.warn_of_copy(COPY_FOUND if self._has_met_copy else report)
 
     def _tidy_desk(self, venue: Venue, answers: dict[Peer, Answer | None], now_ms: int) -> None:
-        """Drop the requests of those who have gone, and approve what counts as clicked."""
+        """Drop the join requests of applicants who have left, and add automatic approvals.
+
+        Applicants that the setting `Desk.approves` admits without asking are added to the roster,
+        the player's list of approved devices.
+        """
         group, desk = self.group, self.group.desk
         asking = {peer.link.peer for peer, answer in answers.items() if answer is not None}
         for request in desk.waiting:
@@ -625,7 +665,7 @@ class Place(ABC):
         group.set_roster(group.roster.approve(desk.unattended(venue)))
 
     def _presence(self) -> Presence:
-        """Return what this node tells every peer who may watch."""
+        """Return this node's status message, before `_address` adapts it to each peer."""
         click, table = self._lobby.click, self.next_table
         removed = self.group.roster.removed_ids
         if table is not None:
@@ -634,7 +674,7 @@ class Place(ABC):
         return Presence(self.own, self._chain_id, removed=removed, consent=consent)
 
     def _address(self, presence: Presence, peer: Peer, answer: Answer | None) -> Presence:
-        """Return the presence for one peer, and decide how long its group link may stay open."""
+        """Tailor this node's status message to one peer, and set when its link must close."""
         identity, secret = self._asking or (b"", b"")
         is_asked = identity == peer.link.peer and not peer.is_member
         if self.next_table is None:
@@ -658,7 +698,11 @@ class Place(ABC):
 
 
 def _is_own_request(envelope: bytes, sender: Computer, chain_id: bytes) -> bool:
-    """Return True unless a valid request is for a phone, or for other keys or another name."""
+    """Return False if a valid join request is not for the computer `sender` itself.
+
+    That is the case if it is for a phone, for other keys or for another name. An invalid request
+    gives True, because `Desk.receive` refuses it with the reason.
+    """
     applicant = verified_applicant(envelope, chain_id)
     if isinstance(applicant, str):
         return True  # The desk says what is wrong with it.

@@ -1,4 +1,8 @@
-"""What passes from one table to the next: the player's seat, and the cashed-out bets."""
+"""The state that a node carries from a closed table to the next table of its group.
+
+It says whether the player was seated, whether the table was locked, and which open bets were
+converted to chips.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -39,7 +43,7 @@ class Handover:
 
 
 def _cash_outs(game: GameState) -> dict[int, tuple[str, ...]]:
-    """Return a sentence for each open bet, by player."""
+    """Return for each player slot the sentences that say what became of their open bets."""
     texts: dict[int, tuple[str, ...]] = {}
     for session in filter(None, game.sessions):
         rules = session.rules

@@ -2,8 +2,9 @@
 
 The log is for troubleshooting and monitoring. The authoritative record of play is the journal.
 
-`node.log` is open only at a table. The app has no terminal that its player reads, so it also writes
-all warnings and errors to `DIR/bitcraps-app.log`: even those of its start and of lobbies.
+`node.log` is open only while the node is at a table. The app (`bitcraps` without a command) also
+writes all warnings and errors to `DIR/bitcraps-app.log`, including those from startup and from
+lobbies, because its player does not read a terminal.
 """
 
 import json
@@ -22,7 +23,7 @@ from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 
-from node.errors import OperatorError, unwrap_operator_error
+from node.errors import OperatorError, trying_to, unwrap_operator_error
 from node.storage.config import APP_LOG_FILE
 from node.storage.files import make_directory, require_regular
 
@@ -37,9 +38,9 @@ REPEAT_SECONDS = 60
 STATE_CHANGE_PREFIXES = ("link up", "link down", "stall", "clock jumped")
 """Prefixes of messages that report a change of state."""
 STATE_CHANGES_MAX = 5
-"""Number of similar state changes logged in full before further ones are only counted.
+"""The number of similar state changes that are logged before further ones are only counted.
 
-The last such line shows the current state, so it should not be suppressed immediately.
+A single line would not do, because the reader takes the last line for the current state.
 """
 GROUPS_MAX = 256
 """Beyond this many distinct messages, all those with the same format string count as one group."""
@@ -173,10 +174,8 @@ def logging_to(
         OperatorError: The log file cannot be opened for writing.
     """
     path = data_dir / name
-    try:
+    with trying_to(f"write {path}"):
         handler = _LogFile(path)
-    except OSError as error:
-        raise OperatorError(f"cannot write {path}: {error.strerror}") from None
     text = "%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s"
     handler.setFormatter(_JsonFormatter() if as_json else _TextFormatter(text, "%Y-%m-%dT%H:%M:%S"))
     handler.setLevel(level)

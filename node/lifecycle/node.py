@@ -121,10 +121,10 @@ class NodeOptions:
     """How a node takes part in its tables.
 
     Attributes:
-        has_home: Return to `AtHome` after an activity, instead of stopping.
+        has_home: When a lobby or table closes, wait in the stage `AtHome` instead of stopping.
         votes: Ask for a vote, so that this node is a validator.
-        approves: Whose join requests count as clicked.
-        confirms: Agree to the lobby of a new table without a click, as a script must.
+        approves: Whose join requests are approved without asking the player.
+        confirms: Agree to start a new table without asking the player, for use in scripts.
         bluetooth: The first value of `Node.uses_bluetooth`.
         internet: Overrides the stored settings for internet play.
         json_log: Write `node.log` as JSON lines.
@@ -205,7 +205,7 @@ class Node:
     # Transitions.
 
     def host(self, config: Config, plan: NewTable) -> None:
-        """Open a lobby, and play at its table."""
+        """Host a lobby with the settings in `plan`, and then play at the table that it founds."""
 
         def show(lobby: LobbyView | None, _progress: str) -> None:
             self._enter(Joining() if lobby is None else Hosting(lobby))
@@ -441,10 +441,10 @@ class Node:
         return self.table or StoredReports(self.data_dir)
 
     def _closing_net(self, chain_id: bytes) -> int | None:
-        """Return the player's net result at another table, or None if it is not known.
+        """Return the player's net result at the table `chain_id`, or None if it is not known.
 
-        A result values open bets as if they were cashed out. They can still lose if the game can be
-        resumed, so there they count as lost.
+        A stored result values open bets as if they were cashed out. If the game can still be
+        resumed, those bets can still lose, so they count as lost instead.
         """
         held, identity = self.results.counting(chain_id), self.keys.identity.public_key
         with suppress(OperatorError):
@@ -462,7 +462,7 @@ class Node:
         return None if self._activity.value is None else self._activity.value.group
 
     async def place(self) -> Place:
-        """Return the lobby or the table. Without either, it raises as `at_table` does."""
+        """Return the lobby or table that the node is at, or else raise `NoTableError`."""
         is_in_lobby = isinstance(self.stage.value, Hosting | Joining)
         place = self.group.place if is_in_lobby and self.group else None
         return place or (await self.at_table()).place
@@ -479,7 +479,7 @@ class Node:
         """Return the running table. If the node is starting or closing one, wait for the outcome.
 
         Raises:
-            NoTableError: The node is at Home or in a lobby, or has stopped.
+            NoTableError: The node is on the Home screen or in a lobby, or has stopped.
         """
         while (table := self.table) is None:
             match self.stage.value:
@@ -529,7 +529,10 @@ class Node:
 
 
 async def _run_until(ended: trio.Event, serve: Callable[[], Awaitable[None]]) -> None:
-    """Run `serve`, and return once `ended` is set. The end of a table is not an error in it."""
+    """Run `serve` until `ended` is set, and then cancel it.
+
+    A `NoTableError` from `serve` is ignored, because it only means that the table has closed.
+    """
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(serve)

@@ -6,13 +6,14 @@ from node.errors import printable_line
 from node.runtime.events import EventDispatcher, Notice, WarningsChanged
 
 WARNINGS_MAX = 8
-"""Number of warnings that are kept. A host can cause a new one with each table that it offers."""
+"""Number of warnings from `warn` that are kept. A host can cause a new one with each lobby."""
 
 
 class Notices:
     """Publishes notices as events, and keeps the warnings for a page or terminal that opens later.
 
-    Each warning has a topic, by which its author replaces or withdraws it.
+    Each warning is stored under a topic, so that the code that issued it can replace or withdraw
+    it.
     """
 
     def __init__(self, events: EventDispatcher) -> None:
@@ -30,12 +31,12 @@ class Notices:
     def copy_warning(self) -> str:
         """The warning that another computer has this player's keys, or "".
 
-        The app offers beside it to start as a new player.
+        Next to this warning, the app offers to start as a new player.
         """
         return self._by_topic.get("copy", "")
 
     def tell(self, text: str) -> None:
-        """Publish a notice. A page leaves it out, because its screens show the same facts."""
+        """Publish a notice for terminals. The web page ignores it, as it shows the same facts."""
         self._events.publish(Notice(text))
 
     def tell_once(self, text: str) -> None:
@@ -46,16 +47,23 @@ class Notices:
 
     def warn(self, text: str) -> None:
         """Publish a warning that stands until `clear`, unless it already applies."""
-        self.warn_about(text, text)
+        line = printable_line(text)
+        older = [topic for topic, kept in self._by_topic.items() if topic == kept != line]
+        for topic in older[: 1 - WARNINGS_MAX]:
+            del self._by_topic[topic]
+        self.warn_about(line, line)
 
     def warn_about(self, topic: Hashable, text: str) -> None:
-        """Replace the warning about `topic`, or withdraw it if `text` is ""."""
+        """Replace the warning about `topic`, or withdraw it if `text` is "".
+
+        No other warning displaces it, so the caller must limit the number of its topics.
+        """
         if (line := printable_line(text)) == self._by_topic.get(topic, ""):
             return
         self._by_topic.pop(topic, None)
         if line:
             self.tell(line)
-            self._by_topic = dict([*self._by_topic.items(), (topic, line)][-WARNINGS_MAX:])
+            self._by_topic[topic] = line
         self._events.publish(WarningsChanged())
 
     def warn_of_outage(self, outage: str) -> None:
@@ -63,10 +71,10 @@ class Notices:
         self.warn_about("relays", outage and f"Warning: {outage}.")
 
     def warn_of_copy(self, text: str) -> None:
-        """Replace `copy_warning`, or withdraw it if `text` is ""."""
+        """Set the warning that another computer has this player's keys, or clear it with ""."""
         self.warn_about("copy", text)
 
     def clear(self) -> None:
-        """Drop all warnings but `copy_warning`, which the player may act on from Home."""
+        """Drop all warnings except `copy_warning`, which stays on the app's home screen."""
         self._by_topic = {"copy": self.copy_warning} if self.copy_warning else {}
         self._events.publish(WarningsChanged())

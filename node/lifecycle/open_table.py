@@ -74,7 +74,7 @@ log = logging.getLogger(__name__)
 
 
 class OpenTable:
-    """A running table with the services that lead to the next one. `open_table` creates it.
+    """A running table, with its admissions and the move to the next. `open_table` creates it.
 
     Attributes:
         player: The player of this computer.
@@ -86,16 +86,17 @@ class OpenTable:
     def __init__(
         self, runtime: ProtocolRuntime, place: TablePlace, handover: Handover | None
     ) -> None:
-        """Combine a table's event loop with its place in the group."""
+        """Combine a table's event loop with `place`, which handles admissions and the next game."""
         self.player, self.runtime, self.rules = place.group.player, runtime, rules_of(runtime.table)
         self.place = place
         self._results, self._handover = place.group.results, handover
         self._is_seating = handover is not None and handover.was_seated
 
     async def run(self) -> None:
-        """Take the player's vote and seat, and follow the group to its next table.
+        """Serve the table's group, and request a vote and a seat for the player as needed.
 
-        The node takes neither while a member of the table is on the player's removed list.
+        A seat is requested only if the player had one at the previous table. Neither is requested
+        while a member of the table is on the player's removed list.
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.place.serve)
@@ -123,7 +124,10 @@ class OpenTable:
     def view(
         self, session: int | None = None, since: int | None = None, member: bytes = b""
     ) -> TableView:
-        """Return `table_view`, with the ways to the next table."""
+        """Return `table_view`, plus join requests, the next game and any other table to join.
+
+        `member` is the identity key of a guest, who sees no join request but their own.
+        """
         view = table_view(self.runtime, session, since, member)
         place, requests = self.place, self.place.join_requests()
         view = replace(
@@ -139,7 +143,11 @@ class OpenTable:
         )  # fmt: skip
 
     def view_as(self, view: TableView, member: bytes) -> TableView | None:
-        """Return a member's view as a cheap copy of the owner's, or None if it differs too much."""
+        """Derive the view of the guest `member` from `view`, which is the local player's.
+
+        That is cheaper than building it. Returns None if the guest is not a member, or if the table
+        has several sessions.
+        """
         if member.hex() not in view.member_keys or len(view.sessions) > 1:
             return None
         slot = view.member_keys.index(member.hex())
@@ -150,7 +158,12 @@ class OpenTable:
         )  # fmt: skip
 
     def next_game_view(self, member: bytes = b"") -> NextGameView:
-        """Return the state of the agreement, with the cashed-out bets of `member` or the owner."""
+        """Return the state of the agreement on the next table, as `member` sees it.
+
+        `member` is an identity key, or empty for the local player. After the node has moved to a
+        new table, and until the first roll there, the view also lists that player's bets that were
+        cashed out at the previous table.
+        """
         view, handover = self.place.next_game, self._handover
         if member:  # The notes would reveal the owner's roster.
             view = replace(
@@ -185,7 +198,8 @@ class OpenTable:
     async def standings(self, group: str = "", result: str = "") -> StandingsReport:
         """Return the standings as `build_report` does, with this table at its last final block.
 
-        It runs in a thread, because the first cash-out with side bets can take over a second.
+        The work runs in a thread, because valuing open side bets can take over a second the first
+        time.
         """
         final, stored, damaged = (
             self.runtime.replica.final,
@@ -298,7 +312,11 @@ def announced_port(table: Table, book: AddressBook, keys: Keys) -> int:
 
 
 def _listen_address(group: OpenGroup, port: int, internet: InternetSettings | None) -> Address:
-    """Return the configured address, with the announced `port` or a free one if it has none."""
+    """Return the address on which to listen.
+
+    If the configured address has no port, this uses the `port` that the node has announced. If that
+    is taken, it picks a free port and warns the player.
+    """
     listen = group.player.config.listen
     if listen.port or (internet is not None and internet.relay_only) or is_port_free(port):
         return Address(listen.host, listen.port or port)
@@ -331,7 +349,7 @@ def _load_replica(
 def _keep_results(
     group: OpenGroup, runtime: ProtocolRuntime, store: NodeJournal
 ) -> tuple[ResultKeeper, ResultExchange]:
-    """Bring the player's results up to date, and exchange them on all links of the table."""
+    """Update the stored game results, and set up their exchange with the table's peers."""
     results, data_dir, keys = group.results, group.player.data_dir, group.player.keys
     table, load = runtime.table, partial(own_shares, data_dir, keys)
     recover_results(results, data_dir, keys, running=table.chain_id)
@@ -349,9 +367,10 @@ def _keep_results(
 def _choose_internet(
     table_dir: TableDir, options: InternetOptions, config: Config
 ) -> tuple[InternetSettings | None, InternetSettings | None]:
-    """Store the table's internet settings. Return those for this run and for its successors.
+    """Store the table's internet settings, and return those for this run and for the next table.
 
-    Turning internet play off lasts for one run, so that the group's secret is not lost.
+    If internet play is turned off, that applies only to this run. The stored settings are kept,
+    because they hold the secret with which the group's nodes find each other.
     """
     stored = load_internet(table_dir)
     if (internet := choose_internet(options, config.internet, stored)) is None:

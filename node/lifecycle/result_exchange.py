@@ -1,7 +1,8 @@
 """Exchange of a group's results over a link to another computer (PROTOCOL 16.6).
 
-Each side offers the results that count for it, and offers a result again when it improves. The
-other side fetches what it lacks, one chunk at a time, then verifies, merges and stores it.
+Each side offers the game results that are in its standings, and offers a table's result again when
+it has a better one. The other side fetches what it lacks, one chunk at a time, then verifies,
+merges and stores it.
 
 A peer can delay only its own session. It occupies at most one upload, one download and
 `OFFERS_QUEUED_MAX` offers of memory. Its results are verified in a worker thread, and the time that
@@ -37,18 +38,24 @@ log = logging.getLogger(__name__)
 CHUNK_BYTES = 16 << 10
 """Size of a chunk. On a slow link, a vote waits for at most one chunk."""
 OFFERS_PER_FRAME = 12
-"""Offers in one frame. It stays below 1 KiB, so frames with offers never overtake each other."""
+"""The most offers in one frame.
+
+Such a frame stays below 1 KiB, so frames with offers never overtake each other.
+"""
 OFFERS_QUEUED_MAX = 4_096
 """Offers from one peer that wait to be fetched; far more games than a group plays."""
 UPLOAD_BYTES_PER_SECOND = 1 << 20
 ENCODING_SPEEDUP = 16
-"""Encoding a result for an upload is charged like sending this fraction of it."""
+"""How many times faster a result is assumed to be encoded than uploaded.
+
+Encoding a result counts toward the upload rate with its size divided by this number.
+"""
 WORK_BURST_SECONDS = 1.0
 """The processing time that a peer's results may take before the peer has to wait."""
 WORK_PAUSE_FACTOR = 10
 """After the burst, a peer waits this many times as long as its results took to process."""
 RESCAN_SECONDS = 5
-"""Interval at which a session looks for results that count because the player confirmed them."""
+"""Interval at which a session looks for new results to offer, such as newly confirmed ones."""
 
 SendFrame: TypeAlias = Callable[[bytes], Awaitable[None]]
 
@@ -102,12 +109,12 @@ class _Work:
 
 
 class ResultExchange:
-    """Verifies and stores the results of one group that peers send, and supplies this node's.
+    """Exchanges a group's game results: verifies and stores those of peers, and offers its own.
 
     Attributes:
         live_table: The chain id of this node's table while it makes progress, otherwise empty. Its
             result is not offered to the nodes at that table, which compute it themselves.
-        work: The processing time of each peer's results. It outlasts the peer's links.
+        work: The time spent on processing each peer's results. Reconnecting does not reset it.
     """
 
     def __init__(
@@ -118,7 +125,7 @@ class ResultExchange:
         load_own_shares: Callable[[bytes], Recovered],
         is_removed: Callable[[bytes], bool] = lambda _: False,
     ) -> None:
-        """Create the exchange. It does nothing until a session runs.
+        """Create the service that exchanges game results with peers. It is idle until one connects.
 
         Args:
             store: This node's results.
@@ -126,8 +133,9 @@ class ResultExchange:
             identity: This node's identity key.
             load_own_shares: Returns the seals and shares in this node's journal of the table with
                 the given chain id. It is called in a worker thread.
-            is_removed: Returns True for a key that the player has removed. It exchanges only the
-                results that list it, which can settle a roll that it has withheld.
+            is_removed: Returns True for a key that the player has removed. With such a peer, only
+                the results of tables at which it played are exchanged, because its shares can still
+                settle a roll that it has withheld.
         """
         self._is_removed = is_removed
         self.live_table = b""
@@ -138,7 +146,7 @@ class ResultExchange:
         self._worker = trio.CapacityLimiter(1)
 
     def register(self, mesh: Mesh) -> None:
-        """Run a session on each link of `mesh` to a member of its table."""
+        """Exchange game results over each link that `mesh` opens to a member of its table."""
         sessions: dict[Link, ResultSession] = {}
 
         def start(nursery: trio.Nursery, channel: Channel) -> None:
@@ -167,12 +175,16 @@ class ResultExchange:
         changed.set()
 
     def supplied(self, peer: bytes) -> list[Result]:
-        """Return the results that this node supplies: those of the group that count for it."""
+        """Return the game results to offer to `peer`: those that count in the group's standings.
+
+        If this node's player has removed `peer` from the group, it gets only the results of tables
+        at which it played.
+        """
         results = self._store.results(self._group)
         return [r for r in results if not self._is_removed(peer) or r.summary.player(peer)]
 
     def wants(self, peer: bytes, offer: ResultOffer) -> bool:
-        """Return True if an offered result may add something to the stored one."""
+        """Return True if a game result that `peer` offers may improve on this node's stored one."""
         best = self._store.best(offer.chain_id)
         if self._is_removed(peer) and (best is None or best.summary.player(peer) is None):
             return False
@@ -215,7 +227,10 @@ class ResultExchange:
     def _check_timed(
         self, work: _Work, chain_id: bytes, data: bytes, stored: Result | None
     ) -> tuple[Result, Source] | str | None:
-        """Call `_check` and charge its time. Return None if the peer has to wait first."""
+        """Verify a peer's game result with `_check`, and charge the time to that peer's `work`.
+
+        Return None without verifying if the peer is already over its time budget.
+        """
         if work.excess > 0:  # The peer reconnected while its previous result was being verified.
             return None
         started = time.perf_counter()
@@ -245,10 +260,10 @@ class ResultExchange:
 
 
 class ResultSession:
-    """The exchange of results on one link. The link must deliver every frame, or close."""
+    """The exchange of game results with one peer, over a link that must not drop frames."""
 
     def __init__(self, exchange: ResultExchange, peer: bytes, *, is_at_table: bool) -> None:
-        """Create a session. `is_at_table` is True if the peer is at this node's current table."""
+        """Start exchanging results with `peer`, who is at this node's table if `is_at_table`."""
         self._exchange, self._peer, self._is_at_table = exchange, peer, is_at_table
         self._offers: dict[bytes, ResultOffer] = {}
         self._offered = trio.Event()

@@ -40,7 +40,7 @@ POLL_SECONDS = 1
 
 
 def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
-    """Return True if the stored result is this node's at `height`, and has no pending roll."""
+    """Return True if this node has stored its own result at `height`, with no roll pending."""
     own = results.own(chain_id)
     return (
         own is not None
@@ -51,9 +51,11 @@ def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Draft:
-    """A final state and its evidence, which is empty if the journal cannot prove the state yet.
+    """The inputs from which a table's result is computed and written.
 
-    `stored` is the result to merge with, and `best` the best verified one, which may be later.
+    `state` is a final state, and `evidence` its proof, or empty if the journal cannot prove it yet.
+    `stored` is the stored result to merge with. `best` is the best verified result, which may be
+    from a later block.
     """
 
     state: ChainState
@@ -95,9 +97,10 @@ class ResultKeeper:
             self._written = self._version()
 
     def write_now(self) -> Summary:
-        """Store the result of the newest final block, and return the table's summary that counts.
+        """Store the result of the newest final block, and return the summary for the standings.
 
-        That can be better than this node's own, if a peer has sent a later block or more shares.
+        That summary may come from a peer's result instead, if the peer's has a later block or more
+        dice shares.
 
         Raises:
             OperatorError: The journal cannot be read, or the result cannot be written.
@@ -153,10 +156,7 @@ class ResultKeeper:
         if newest is not None and newest.height == state.height and newest.certificate:
             block: FinalHeader | None = FinalHeader(encode(newest.header), (), newest.certificate)
         else:
-            certificates = {seal.epoch: seal.certificate for seal in seals}
-            chain = StoredChain(
-                newest=state.height, final=store.final, block=store.block, seals=certificates
-            )
+            chain = StoredChain.of(store, seals)
             block = finality_of(chain, state.height) if state.height else None
         evidence = b""
         if block is not None or not state.height:
@@ -169,11 +169,17 @@ class ResultKeeper:
         return _Draft(state, evidence, self._stored(state), best, floor)
 
     def _stored(self, state: ChainState) -> Result | None:
-        """Return the stored result to merge with. A later one must not become this node's own."""
+        """Return the best verified result stored for this table, up to the height of `state`.
+
+        The caller merges it with `state` and stores the outcome as this node's own result. A result
+        of a later block is ignored, because this node has not reached that block.
+        """
         return self._results.verified(self._table.chain_id, state.height)
 
     def _complete(self, draft: _Draft) -> tuple[Result, str]:
-        """Merge a draft with the stored result. Without usable evidence, keep only the summary.
+        """Compute a table's result from `draft`, and merge it with the stored result.
+
+        If the draft has no usable proof of its state, the result has only the summary.
 
         Returns:
             The result, and a message if this node's chain refutes the stored one, otherwise "".

@@ -70,7 +70,10 @@ ASLEEP_SECONDS = 600.0
 MOVING_SECONDS = 60.0
 """How long a joiner redials a computer that has a table. It may be restarting, or moving on."""
 REPORT_SECONDS = 3
-"""How long a joiner with other rules tries to tell the inviter, before it shows its own error."""
+"""How long a joiner tries to tell the inviter that their protocol versions differ.
+
+It shows its own error afterwards.
+"""
 
 _UNKNOWN_HOST = (
     "Warning: this game counts toward the standings of one of your groups, but you have not played "
@@ -80,10 +83,16 @@ _OWN_LINK = (
     "this link names you as the host: use another player's link. If your BitCraps folder was "
     "copied to the computer that sent it, open the link again with both on the same Wi-Fi"
 )
-"""For an own link that leads to no copy. It may be outdated or forged, or have only a relay."""
+"""The error for an invite that names this player as the host, if no copy of this node answers.
+
+Such an invite may be outdated or forged, or name only a relay.
+"""
 
 Show = Callable[[LobbyView | None, str], None]
-"""Receives the lobby if the player is in one, and a sentence on what the node waits for or ""."""
+"""A callback that shows the progress toward a table.
+
+It receives the lobby, or None outside one, and a sentence on what the node waits for, or "".
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,7 +120,7 @@ class NewTable:
 
 
 class HostedLobby(Place):
-    """The lobby of a new table, at its host. Start approves those who are shown in it."""
+    """The lobby of a new table, at its host. Starting the game approves everyone shown in it."""
 
     def __init__(
         self,
@@ -137,11 +146,11 @@ class HostedLobby(Place):
 
     @property
     def own(self) -> Computer:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """The host."""
+        """The record that describes this computer, the host, to its peers."""
         return self._own
 
     def venue(self) -> Venue:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return the lobby as a table whose only member is the host."""
+        """Describe the lobby as a table with only the host, for deciding on join requests."""
         group = self.group
         return Venue(
             chain_id=lobby_id_of(group.id), membership=self._membership, me=0,
@@ -162,7 +171,7 @@ class HostedLobby(Place):
 
         listener = LinkListener(
             credentials_of(player.keys), group.id, lambda _: True, self._counters, serve_link,
-            is_member=self.knows,
+            is_member=group.peers.knows,
         )  # fmt: skip
         async with trio.open_nursery() as nursery:
             if not is_hidden:
@@ -179,7 +188,7 @@ class HostedLobby(Place):
             task_status.started()
 
     def internet_offer(self) -> InternetSettings:
-        """Return the settings for internet play that are in use, or that a switch would choose.
+        """Return the lobby's settings for internet play, or those that it would get if enabled.
 
         Raises:
             OperatorError: There is no relay, or the player wants to hide their address.
@@ -213,14 +222,17 @@ class HostedLobby(Place):
         await self._has_internet.wait()
         internet, credentials = self.internet_offer(), credentials_of(self.group.player.keys)
         rendezvous = Rendezvous(
-            internet.brokers, internet.secret, credentials, is_member=self.knows
+            internet.brokers, internet.secret, credentials, is_member=self.group.peers.knows
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(rendezvous.run, listener.accept_brokered)
             await watch_outage(rendezvous, partial(setattr, self, "_relay_warning"))
 
     def _arrivals(self) -> list[Request]:
-        """Return the requests that Start approves, in order of arrival."""
+        """Return the join requests of known and invited applicants, in order of arrival.
+
+        Starting the game approves them.
+        """
         group = self.group
         requests = {request.id for request in group.desk.requests(self.venue())}
         return [
@@ -270,7 +282,7 @@ class HostedLobby(Place):
 
 
 class Joiner(Place):
-    """The way along an invite: it leads to the lobby or the table at which its sender is now."""
+    """Follows an invite to the lobby or the table at which its sender is now."""
 
     def __init__(
         self,
@@ -288,11 +300,14 @@ class Joiner(Place):
 
     @property
     def own(self) -> Computer:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """This computer."""
+        """The record that describes this computer to its peers."""
         return self._own
 
     async def follow(self, rendezvous: Rendezvous | None) -> Table:
-        """Return the next table. If the inviter is offline, that is the group's unfinished one.
+        """Dial the inviter, ask for a seat, and return the table at which this node will play.
+
+        If the inviter is offline and this node has an unfinished table in the group, return that
+        table instead.
 
         Raises:
             OperatorError: The inviter is unreachable, refuses, or sends invalid data.
@@ -368,7 +383,7 @@ class Joiner(Place):
         return []
 
     async def _keep_linked(self, link: Link, dial: Callable[[], Awaitable[Link]]) -> None:
-        """Serve the link to the inviter, and dial again for as long as that may succeed."""
+        """Serve the link to the inviter, and redial if it closes while the inviter may return."""
         while True:
             async with aclosing(link):
                 fault = await self.group.peers.serve(link)
@@ -445,7 +460,12 @@ class Joiner(Place):
         self._show(lobby, self.progress)
 
     async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return to a stored table. If that was continued, and is not live, go to its successor."""
+        """Move to the table at which the inviter says that this node is a member.
+
+        A new table is verified and stored. A table that is already stored is resumed. But if its
+        game was continued at a later table and nobody plays at the old one, the later table is
+        resumed instead.
+        """
         games = list_games(self.group.player.data_dir, self.group.results)
         chain_ids = {chain_id_of(signed.descriptor) for signed in presence.table}
         stored = next(
@@ -483,7 +503,10 @@ class Joiner(Place):
         return table
 
     def _adopt_relays(self, table: Table) -> None:
-        """Store the servers in a known computer's invite, and keep the player's own choices."""
+        """Save the invite's internet settings for `table`, if this player knows the inviter.
+
+        Two of the player's own settings are kept: `site` and `relay_only`.
+        """
         table_dir = self.group.player.data_dir.table_dir(table.chain_id)
         if (internet := self._invite.internet) is None or not self.knows(self._invite.host):
             return
@@ -493,7 +516,10 @@ class Joiner(Place):
 
 
 def _waiting_text(host: Presence) -> str:
-    """Return the sentence for a joiner who is in no lobby, or "" unless their request waits."""
+    """Return the sentence that tells a joiner who must still approve their request.
+
+    `host` is the inviter's latest status message. Returns "" if it reports no missing approval.
+    """
     if (answer := next((answer for answer in host.answer if answer.needed), None)) is None:
         return ""
     if answer.needed > 1:
@@ -513,7 +539,10 @@ def make_current(data_dir: DataDir, table: Table) -> None:
 
 @contextmanager
 def _with_status(data_dir: DataDir, show: Show) -> Iterator[Show]:
-    """Extend `show` so that other commands can explain why there is no table yet."""
+    """Yield a wrapper of `show` that also writes the lobby's status to a file.
+
+    Other commands read that file to explain why there is no table yet.
+    """
     with status_file(data_dir.lobby) as set_status:
         shown = ""
 
@@ -556,10 +585,11 @@ async def host_table(group: OpenGroup, plan: NewTable, show: Show) -> Table:
 
 
 async def join_table(group: OpenGroup, invite: Invite, show: Show) -> Table:
-    """Follow an invite, and return the table that it leads to, which is stored and current.
+    """Join the table that an invite leads to, store it as the current table, and return it.
 
     Raises:
-        OperatorError: The inviter is unreachable or refuses. It may be in an exception group.
+        OperatorError: The inviter is unreachable or refuses. The error may be wrapped in an
+            exception group.
     """
     player = group.player
     data_dir, config = player.data_dir, player.config
@@ -584,10 +614,10 @@ async def join_table(group: OpenGroup, invite: Invite, show: Show) -> Table:
 
 
 async def report_version(nickname: str, invite: Invite) -> None:
-    """Try to tell the sender of an invite for other rules why this player does not arrive.
+    """Try to tell the sender of an invite that this node has another protocol version.
 
-    The request is certain to be refused, so it uses temporary keys, which need no passphrase. It is
-    sent directly, so a relay-only player must not call this.
+    This sends a join request. That is certain to be refused, so it uses temporary keys, which need
+    no passphrase. It is sent directly, so a relay-only player must not call this.
     """
     keys = Keys(os.urandom(32))
     own = Computer(member_of(keys, nickname))
@@ -606,16 +636,20 @@ def _own_computer(player: LocalPlayer, addresses: Sequence[Address]) -> Computer
 
 
 def _host_internet(player: LocalPlayer, plan: NewTable) -> InternetSettings | None:
-    """Return a host's settings. Raises `OperatorError` as `choose_internet` does."""
+    """Return the internet settings for a new lobby, or None without internet play.
+
+    Raises `OperatorError` as `choose_internet` does.
+    """
     known = load_internet(player.data_dir.table_dir(plan.previous)) if plan.previous else None
     options = plan.internet.over(player.internet)
     return choose_internet(options, player.config.internet, known, is_new_table=True)
 
 
 def _joiner_internet(invite: Invite, group: OpenGroup) -> InternetSettings | None:
-    """Return a joiner's settings. Raises `OperatorError` if they rule out reaching the host.
+    """Return the internet settings with which to follow an invite, or None without internet play.
 
-    A player who hid their address at the group's last table keeps hiding it.
+    A player who hid their address at the group's last table keeps hiding it. Raises `OperatorError`
+    if the settings rule out reaching the host.
     """
     player, saved = group.player, group.player.config.internet
     games = list_games(player.data_dir, group.results)
@@ -656,7 +690,7 @@ def lobby_status(lobby: LobbyView | None, progress: str = "") -> str:
 
 
 def _describe(descriptor: Descriptor, notices: Notices) -> None:
-    """Tell the player of a new table about its kept stacks, and how many may go offline."""
+    """Tell the player a new table's carried-over stacks, and how many nodes may go offline."""
     if descriptor.keeps_stacks:
         stacks = zip(descriptor.members, descriptor.stacks, strict=True)
         texts = sorted(f"{member.nickname} {stack:,}" for member, stack in stacks)

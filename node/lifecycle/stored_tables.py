@@ -119,7 +119,10 @@ def _write_result(
 
 
 def own_shares(data_dir: DataDir, keys: Keys, chain_id: bytes) -> Recovered:
-    """Return the seals and shares in this node's store of a table; none if it has no store."""
+    """Return the epoch-ending blocks and the dice shares that this node stored for a table.
+
+    The result is empty if the table's store cannot be read.
+    """
     try:
         return read_own_shares(data_dir.table_dir(chain_id).root, keys)
     except OperatorError as error:
@@ -137,8 +140,8 @@ def store_admitted(
 ) -> None:
     """Store the member list that a peer has sent for a running table, and then the table.
 
-    A directory without any table counts as new, unless its player is a founder or has announced an
-    address at that table.
+    The table is stored with `may_have_voted` (see `store_new_table`) if the player is one of its
+    founders, has announced an address at it, or has used any table in this data directory.
 
     Raises:
         OperatorError: The list is invalid, or a file cannot be written.

@@ -1,8 +1,9 @@
-"""A running table as a place of its group: admissions, removals, and the way to the next table.
+"""Admissions and removals at a running table, and the move to the group's next table.
 
-A table that has ended or cannot make progress is *stopped*. Only there do Play again and Continue
-open a lobby. A node that cannot play with other computers is also offered the live tables of the
-known computers, unless it has been there before (PROTOCOL 15.5).
+A table that has ended or cannot make progress is *stopped*. The commands Play again and Continue
+open a lobby only at a stopped table. If a node cannot play with other computers at its own table,
+its player may also join a running table of a computer that the node knows, unless the node has been
+at that table before (PROTOCOL 15.5).
 """
 
 import logging
@@ -69,7 +70,10 @@ It lets a node that has just started, or whose peers have just moved on, find th
 node with the greater key dials only after 5 s (`backoff.DIRECT`).
 """
 PENDING_ROLL_SECONDS = 10.0
-"""How long a node waits for the dice before it stops voting beside a validator that it removed."""
+"""How long a node waits for a pending roll before it suspends its voting.
+
+It suspends voting when its player has removed a validator that the table is too small to vote out.
+"""
 RETRY_SECONDS = 1.0
 """Pause after the table has refused an approval."""
 JOIN_SECONDS = 45.0
@@ -77,21 +81,28 @@ JOIN_SECONDS = 45.0
 FAILED_OFFER_SECONDS = 30.0
 """How long a computer's offers are ignored after one fails, so that it cannot block `continue`."""
 DECLINED_OFFER_SECONDS = 300.0
-"""Likewise after the player declines one: long enough to agree on a next game without it."""
+"""How long a computer's offers of a table are ignored after the player has declined one.
+
+That is long enough to agree on a next game without that computer.
+"""
 SEARCH_DELAY_SECONDS = 6.0
-"""The delay before the first search of the LAN for the group, and between two without a quorum."""
+"""The delay before a node first searches the LAN for other tables of its group.
+
+It is also the pause between searches while the node's table has no quorum.
+"""
 SEARCH_SECONDS = 30.0
 """The pause between searches for a node whose table has ended, or that plays alone."""
 GAME_IS_LIVE = "this game is still running: end the game for everyone first"
 
 
 class TablePlace(Place):
-    """Serves the group at one table.
+    """Handles joins, removals and the agreement on the next game while a node is at a table.
 
     Attributes:
         next_game: The state of `continue` and `new game`.
-        offer: The best table that the player can join, or None.
-        offer_text: The sentences that describe it, or else why one has just failed, or "".
+        offer: The best of the group's other tables that the player could move to, or None.
+        offer_text: The sentences that describe `offer`, or else why joining such a table has just
+            failed, or "".
     """
 
     def __init__(
@@ -101,7 +112,7 @@ class TablePlace(Place):
         exchange: ResultExchange,
         inherited: InternetSettings | None,
     ) -> None:
-        """Serve the table of `runtime`, which has not started yet."""
+        """Handle admissions and the next game for `runtime`, which has not started yet."""
         table = runtime.table
         super().__init__(group, table.chain_id, runtime.mesh.internet, inherited)
         self.next_game = NextGameView()
@@ -125,7 +136,9 @@ class TablePlace(Place):
         group.peers.register(runtime.mesh)
 
     async def serve(self) -> None:
-        """Serve the group until cancelled, or until the node has its next table and stops this one.
+        """Handle join requests and proposals for the next game, until cancelled.
+
+        Once the node has its next table, this stops the current one and returns.
 
         Raises:
             OperatorError: The roster or the next table cannot be stored.
@@ -161,7 +174,11 @@ class TablePlace(Place):
         return None if slot is None else self._membership.members[slot]
 
     def _known_name(self, identity: bytes) -> str:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Also know the computers at this table, and not the keys that it bars."""
+        """Return the name under which the player knows a computer, or "" for any other key.
+
+        The computers at this table count as known, except those that the player or the table has
+        removed. A key that the table has barred from joining does not count either.
+        """
         if self.group.roster.is_removed(identity):
             return ""
         if (member := self._member_with(identity)) is not None:
@@ -171,16 +188,22 @@ class TablePlace(Place):
 
     @property
     def _has_met_copy(self) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Also True after a vote with this node's key that it did not cast (PROTOCOL 9.2)."""
+        """True if a link or a vote has shown that another program is using this node's key.
+
+        PROTOCOL 9.2 describes how a node finds a vote that it did not cast.
+        """
         sign_guard = self._runtime.replica.engine.sign_guard
         return super()._has_met_copy or bool(sign_guard.disabled_reason)
 
     def open_session(self, identity: bytes) -> Session:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return the exchange of results for a new group link."""
+        """Return a session that exchanges game results with a newly linked peer of the group."""
         return self._exchange.open(identity)
 
     def _present(self) -> dict[bytes, Presence]:
-        """Return the presences of the known computers at this table that use their names here."""
+        """Return the presences of the known computers that are linked as members of this table.
+
+        A presence is left out if its sender's name differs from the member's name at the table.
+        """
         return {
             identity: presence
             for identity, (peer, presence) in self.group.peers.heard().items()
@@ -189,7 +212,7 @@ class TablePlace(Place):
         }
 
     def venue(self) -> Venue:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return the table after its last final block."""
+        """Return the table's final members and rules, against which join requests are decided."""
         group, runtime = self.group, self._runtime
         return Venue(
             chain_id=self._chain_id, membership=self._membership, me=runtime.replica.player,
@@ -199,7 +222,10 @@ class TablePlace(Place):
         )  # fmt: skip
 
     def _stacks_at(self, terms: Terms | Descriptor, chain_id: bytes) -> dict[str, int]:
-        """Return the expected stack of each person in the results, apart from those of `chain_id`.
+        """Return the opening stack that each person should get under `terms`, by `name_key`.
+
+        The stacks come from the game results that this node has stored. The result of the table
+        `chain_id` is ignored.
 
         Raises:
             DecodeError: The parameters are malformed.
@@ -252,7 +278,7 @@ class TablePlace(Place):
         )  # fmt: skip
 
     async def _follow_members(self) -> None:
-        """Drop the keys that the table removes from the roster, and step after each change."""
+        """After each membership change, drop removed members from the roster and wake the lobby."""
         while True:
             changed, group = self._runtime.members_changed.changed, self.group
             removed = {key_id(m.identity) for m in self._membership.members if m.removed}
@@ -280,7 +306,7 @@ class TablePlace(Place):
     # Removal.
 
     def unwelcome(self) -> list[int]:
-        """Return the slots of the table's current members that are on the player's removed list."""
+        """Return the slots of the table's members whom this player has removed from the group."""
         slots = (self._membership.slot_of(key_id(e.identity)) for e in self.group.roster.removed)
         return [
             slot for slot in slots if slot is not None and not self._membership.is_removed(slot)
@@ -290,7 +316,7 @@ class TablePlace(Place):
         """Remove all devices of a person from the group, and vote to remove them from this table.
 
         Returns:
-            True if no vote could remove them, so that this node continues at a new table.
+            True if this table cannot vote them out. This node then moves to a new table instead.
 
         Raises:
             OperatorError: Nobody else has that name, or the vote was refused or not finalized.
@@ -332,7 +358,11 @@ class TablePlace(Place):
         return is_needed and any(slot in validators for slot in self.unwelcome())
 
     def _enforce_removals(self) -> None:
-        """Stop voting once no roll is pending, and warn of removed people who are at the table."""
+        """Warn of people at the table whom the player has removed, and suspend voting if needed.
+
+        Voting is suspended if one of them is a validator, and the table is too small to vote them
+        out. A pending roll delays the suspension by at most `PENDING_ROLL_SECONDS`.
+        """
         runtime, now = self._runtime, trio.current_time()
         deadline = now + PENDING_ROLL_SECONDS
         self._suspends_at = min(self._suspends_at, deadline) if self._must_suspend else math.inf
@@ -350,7 +380,10 @@ class TablePlace(Place):
                 self.group.notices.warn_about(("unwelcome", member.identity), text)
 
     def _warn_if_removed(self) -> None:
-        """Say who has removed this player. That stands while their link is down."""
+        """Warn the player of each known peer that has removed them from the group.
+
+        The warning remains while the link to that peer is down.
+        """
         notices, own_id = self.group.notices, key_id(self.group.identity)
         for identity, presence in self.group.peers.presences().items():
             if name := self._known_name(identity):
@@ -366,9 +399,11 @@ class TablePlace(Place):
     # Play again and Continue.
 
     async def continue_game(self, offer: str, shown: str, without: Collection[str]) -> None:
-        """Agree to the terms with the id `offer` or, if it is "", propose the same game.
+        """Agree to continue a stopped game at a new table.
 
-        Without `offer`, the node asks for a seat instead if the screen offers another table.
+        `offer` is the id of the terms that another player has proposed. If it is "", the node
+        proposes the same game itself, or asks for a seat if the player was shown a table at which
+        others already play. `shown` and `without` are as for `press`.
 
         Raises:
             OperatorError: The game is running, or as for `press`.
@@ -391,10 +426,11 @@ class TablePlace(Place):
     async def new_game(
         self, rules: Sequence[str], shown: str, without: Collection[str], *, keeps_stacks: bool
     ) -> None:
-        """Propose a game whose rules differ from this table's by the `NAME=VALUE` strings.
+        """Propose a new game with this table's rules, changed by the `NAME=VALUE` strings `rules`.
 
         Raises:
-            OperatorError: The game is running, a rule is invalid, or as for `press`.
+            OperatorError: The game is still running, a rule is invalid, or `press` refuses `shown`
+                or `without`.
         """
         self._require_stopped()
         params = change_params(decode_params(self._same_terms.params), rules)
@@ -404,7 +440,12 @@ class TablePlace(Place):
         await self.press(shown, terms, without=without, is_proposal=True)
 
     async def start(self, shown: str, without: Collection[str]) -> None:
-        """Leave out computers, by default those that hold up the game. Raises `OperatorError`."""
+        """Renew the player's agreement to the next game, leaving out the computers in `without`.
+
+        If `without` is empty, the computers for which the agreement is waiting are left out.
+        `shown` is the id of the screen that the player saw, as for `press`. Raises `OperatorError`
+        if the game is running or the player has not agreed to a next one.
+        """
         self._require_stopped()
         if (click := self._lobby.click) is None:
             raise OperatorError("agree to continue or to a new game first")
@@ -412,7 +453,10 @@ class TablePlace(Place):
         await self.press(shown, click.consent.terms, without=without, is_proposal=True)
 
     def cancel(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Without a click, withdraw a request for a seat, and decline the current offers."""
+        """Withdraw the player's agreement to a next game, and any request to join another table.
+
+        If the player had not agreed to a next game, decline the tables that peers currently offer.
+        """
         if self._lobby.click is None:
             until = trio.current_time() + DECLINED_OFFER_SECONDS
             self._ignored_until |= {identity: until for identity, _ in self._offers()}
@@ -459,9 +503,12 @@ class TablePlace(Place):
         return has_ended or self._lacks_quorum or self._is_stalled_for_long or bool(self._offers())
 
     def _note_progress(self) -> None:
-        """Restart the stall timer unless the table waits for a computer, and withdraw a click.
+        """Update the stall timer, and withdraw an agreement to a next game that is now pointless.
 
-        A click that has led to a signature outlasts a short recovery of the table, but not a roll.
+        The timer restarts unless the table is waiting for a computer. The player's agreement is
+        withdrawn when the stalled table recovers. If this node has already signed the next table's
+        descriptor, it is withdrawn only at the next roll. An agreement to continue alone is also
+        withdrawn when the player could join another table of the group instead.
         """
         runtime, now, click = self._runtime, trio.current_time(), self._lobby.click
         has_rolled = runtime.progress[1] != self._rolls
@@ -528,7 +575,10 @@ class TablePlace(Place):
         )  # fmt: skip
 
     def _players(self) -> tuple[PlayerResult, ...]:
-        """Return the entries of the table's newest result that counts for this node."""
+        """Return each player's result at this table, as of the latest block that this node knows.
+
+        That block is this node's own newest final one, or a later one in a peer's verified result.
+        """
         runtime = self._runtime
         if self._summary is None or self._summary.height != runtime.replica.final.height:
             self._summary = summarize(runtime.table.descriptor, runtime.replica.final)
@@ -539,9 +589,10 @@ class TablePlace(Place):
 
     @property
     def _has_heard_all(self) -> bool:
-        """True if every linked member that is not removed has sent its presence.
+        """True if every connected member, except removed ones, has sent its status message.
 
-        A proposal that is made earlier would leave out the others.
+        The node waits for this before it proposes a new table by itself, because the proposal would
+        leave out the members whose status has not arrived.
         """
         return all(
             peer.presence is not None or self.group.roster.is_removed(peer.link.peer)
@@ -570,19 +621,26 @@ class TablePlace(Place):
             self.group.events.publish(GroupChanged())
 
     def _shown(self) -> tuple[object, ...]:
-        """Return what this place adds to the table's view."""
+        """Return the next-game and admission data shown with the table, to detect changes in it."""
         return (
             self.next_game, self.offer, self.offer_text, self.version_text, self.join_requests(),
             self.group.roster.removed, self.group.desk.guest_seats,
         )  # fmt: skip
 
     def _warn_of_results(self, waiting: int) -> None:
-        """Say how many results the standings lack, as they do on a player's new computer."""
+        """Warn that `waiting` results need the player's confirmation, or withdraw that if 0.
+
+        This happens, for example, on a player's new computer.
+        """
         text = f"Earlier results to confirm: {waiting}. Open the standings to review them."
         self.group.notices.warn_about("results", text if waiting else "")
 
     def _move_to(self, table: Table) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Also show the click, which may have founded the table before any step could show it."""
+        """Record `table` as the next one, and show that the player has agreed to play there.
+
+        `next_game` is updated here because the player's agreement can complete the new table at
+        once, before `step` has had a chance to update it.
+        """
         super()._move_to(table)
         if (click := self._lobby.click) is not None:
             offer = click.consent.terms.id
@@ -617,7 +675,7 @@ class TablePlace(Place):
         return self._stall_text if self._is_stalled_for_long else ""
 
     def _terms_text(self, terms: Terms) -> str:
-        """Describe how the terms differ from those of `continue`, or return ""."""
+        """Describe how a proposed game differs from continuing this one unchanged, or return ""."""
         if terms == self._same_terms:
             return ""
         stacks = "the same stacks" if terms.keeps_stacks else "fresh stacks"
@@ -628,11 +686,14 @@ class TablePlace(Place):
 
     @property
     def _has_company(self) -> bool:
-        """True if this node's table is live, and another computer is at it."""
+        """True if the table can still make progress, and this node has a link to another member."""
         return any(peer.channel for peer in self._runtime.mesh.other_peers) and self._is_live
 
     def _offers(self) -> list[tuple[bytes, OfferView]]:
-        """Return the tables that the player can join, each with a peer there: large ones first."""
+        """Return the group's other tables that the player can join, those with most players first.
+
+        Each is paired with the identity key of a peer at that table.
+        """
         offers = []
         for identity, (peer, presence) in self.group.peers.heard().items():
             if peer.is_member or not (presence.online and presence.table and self.knows(identity)):
@@ -652,7 +713,7 @@ class TablePlace(Place):
         return sorted(offers, key=lambda pair: -len(pair[1].names))
 
     def _has_attended(self, chain_id: bytes) -> bool:
-        """Return True if this node has been at a table, and thus left it for a later one."""
+        """Return True if this node was at the table `chain_id` before its current one."""
         return self.group.results.own(chain_id) is not None or self._has_run(chain_id)
 
     async def _join_offers(self) -> None:

@@ -1,4 +1,4 @@
-"""This computer's Bluetooth adapter, whose packages are optional."""
+"""Access to this computer's Bluetooth adapter. It works only if optional packages are installed."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -18,7 +18,7 @@ if TYPE_CHECKING:  # Every command imports this module, and most need neither of
 
 
 def bluetooth_notice() -> str:
-    """Return which computers a table needs to be played over Bluetooth, as sentences."""
+    """Return a notice for players: a Bluetooth table needs a Linux host, and has a size limit."""
     from transport.ble.gatt import CONNECTIONS_MAX
 
     return (
@@ -36,14 +36,17 @@ class Adapter:
     """The adapter that all scans and links of a node share. It is opened when it is first used."""
 
     def __init__(self, on_scanned: Callable[[str], None] = lambda _problem: None) -> None:
-        """Create the adapter, which works only within `running`. See `Bluetooth.on_scanned`."""
+        """Create the adapter, which can be used only inside the `running` context.
+
+        `on_scanned` is called after each scan with the reason why it failed, or with "".
+        """
         self._on_scanned = on_scanned
         self._bluetooth: Bluetooth | None = None
         self._opening, self._closed = trio.Lock(), trio.Event()
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[Self]:
-        """Close the adapter when the context exits. Errors leave it in an exception group."""
+        """Close the adapter when the context exits. Errors are raised in an exception group."""
         async with trio.open_nursery() as self._nursery:
             try:
                 yield self
@@ -92,9 +95,10 @@ class Adapter:
         return await scan_tables(bluetooth)
 
     def links(self, keys: Keys) -> "LocalLinkFactory | None":
-        """Return a factory for links, or None unless `check` has found the packages.
+        """Return a factory for Bluetooth links, or None if `check` has not opened the adapter yet.
 
-        If the adapter is off or missing now, the links begin to work when it is back.
+        `check` opens it whenever the Bluetooth packages are installed. If the hardware is off or
+        missing, the links begin to work when it is back.
         """
         if self._bluetooth is None:
             return None

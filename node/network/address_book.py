@@ -3,8 +3,8 @@
 The table file lists the addresses that the genesis members had at the start. A member that joins
 later or changes its address signs an announcement with its identity key. Peers store and forward
 the latest announcement of each member, so a node can dial members that it has never been connected
-to. The book also records at which address each member last answered, because all others may belong
-to an uninvolved host (see `dial_schedule.py`).
+to. The book also records the address at which each member last answered. The member's other
+addresses may belong to an uninvolved host, and are dialed less often (see `dial_schedule.py`).
 """
 
 import ipaddress
@@ -169,10 +169,11 @@ class AddressBook:
                 return
 
     def mark_host_verified(self, identity: bytes, remote: str) -> None:
-        """Verify a member's address on the private host from which it has opened a link.
+        """Mark a member's listed address as verified if the member has connected from that host.
 
-        That host is not an uninvolved one. Without this, a node that never had to dial the member
-        would retry its address only every few minutes.
+        `remote` is the address from which the member has opened a link. Only a private host counts.
+        Unverified addresses are dialed only every few minutes, so without this a node that has
+        never had to dial the member would be slow to reconnect.
         """
         source, verified = parse_address(remote), self.verified_address_of(identity)
         if source.is_public or (verified and parse_address(verified).host == source.host):
@@ -196,9 +197,10 @@ class AddressBook:
     ) -> None:
         """Set the identity key and nickname of each slot in the finalized state.
 
-        Hints for later slots are retained, except where the same identity appears in `members`,
-        because a member has only one slot. The members whose identity keys are in `guests` have no
-        node, so the book stores no addresses for them.
+        The book may also know later slots, which a peer reported when this node joined. Those are
+        retained, unless their identity appears in `members`, because a member has only one slot.
+        The members whose identity keys are in `guests` have no node, so the book stores no
+        addresses for them.
         """
         self._guests = frozenset(guests)
         for identity in self._guests:
@@ -317,13 +319,13 @@ class AddressBook:
 
 def _decode_announcement(body: bytes) -> tuple[Envelope, PeerAddrs] | str:
     """Decode an announcement without verifying it. Return an error message if it is malformed."""
+    if len(body) > ANNOUNCEMENT_BYTES_MAX:
+        return f"address announcement has {len(body)} bytes; the limit is {ANNOUNCEMENT_BYTES_MAX}"
     try:
         parsed = parse_envelope(body)
         payload = decode_as(parsed.payload, PeerAddrs)
     except DecodeError as error:
         return f"malformed address announcement: {error}"
-    if len(body) > ANNOUNCEMENT_BYTES_MAX:
-        return f"address announcement has {len(body)} bytes; the limit is {ANNOUNCEMENT_BYTES_MAX}"
     return parsed, payload
 
 
@@ -341,13 +343,16 @@ def _validate_announcement(
 
 
 def is_guest_address(text: str) -> bool:
-    """Return True if `text` is a valid guest server address: canonical IP address and port."""
+    """Return True if `text` is a valid guest server address: canonical IP address and port.
+
+    IPv4-mapped addresses are refused, because Python 3.13 changed their canonical form.
+    """
     host, _, port = text.rpartition(":")
     try:
         address = str(Address(str(ipaddress.ip_address(host.strip("[]"))), int(port)))
     except ValueError:
         return False
-    return address == text and "%" not in host and 0 < int(port) < 1 << 16
+    return address == text and "%" not in host and "[::ffff:" not in host and 0 < int(port) < 65_536
 
 
 def validate_address_entry(chain_id: bytes, entry: AddressEntry) -> str:

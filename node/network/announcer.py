@@ -15,7 +15,10 @@ from transport.base import Address
 log = logging.getLogger(__name__)
 
 BURST_SECONDS = (ANNOUNCEMENT_BURST - 1) * ANNOUNCEMENT_INTERVAL_SECONDS - 1
-"""How far announcements may run ahead of the rate that peers accept, with 1 s to spare for delays.
+"""Limits a burst of this node's announcements, so that peers accept them all.
+
+Each announcement adds `ANNOUNCEMENT_INTERVAL_SECONDS` to a debt that shrinks in real time. The next
+one waits while the debt exceeds this value, which is 1 s below the limit of the peers.
 
 A peer drops an announcement that comes too early, and would then keep the outdated addresses.
 """

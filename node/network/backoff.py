@@ -1,4 +1,4 @@
-"""When a node dials a member again: one policy, with a row of delays per path (PROTOCOL 14)."""
+"""Delays between attempts to dial a member, for each kind of network path (PROTOCOL 14)."""
 
 import math
 import secrets
@@ -65,9 +65,9 @@ def jittered(seconds: float) -> float:
 class Pacer:
     """Spaces out the retries to many members, so that their number does not multiply the work.
 
-    Absent followers take turns. A long wait does no harm, because a follower that returns dials the
-    validators by itself. So do hole punches over brokered links: each costs both nodes a publish,
-    and an idle node publishes less than once a second.
+    It paces the dials to absent followers, where a long wait does no harm: a follower that returns
+    dials the validators by itself. It also paces hole punching over links through a broker, where
+    each attempt costs both nodes an extra MQTT message.
     """
 
     def __init__(self, interval_seconds: float) -> None:

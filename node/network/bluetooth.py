@@ -28,7 +28,9 @@ from transport.stream_carrier import StreamCarrier
 log = logging.getLogger(__name__)
 
 DIAL_ATTEMPTS = 3
-"""How often a joiner scans for the inviter and dials it. Radio connections often fail at first."""
+"""Number of attempts to find and dial the node that issued an invite. Radio connections often fail
+at first.
+"""
 RESERVED_CONNECTIONS = 2
 """Bluetooth connections reserved for members that cannot be reached in any other way.
 
@@ -60,7 +62,11 @@ class BleDialSchedule:
     """Decides which members to dial over Bluetooth, and when. Performs no I/O."""
 
     def __init__(self, identity: bytes, *, can_listen: bool = True) -> None:
-        """Create the schedule for the local member. Unless it `can_listen`, it never waits."""
+        """Create the schedule for the member with the identity key `identity`.
+
+        If `can_listen` is False, peers cannot dial this node, so it never waits for them to dial
+        first.
+        """
         self._identity, self._can_listen = identity, can_listen
         self._members: Collection[bytes] = ()
         # earliest dial time of each member that needs a link
@@ -192,7 +198,11 @@ class BleLinks:
         *,
         task_status: "trio.TaskStatus[None]",
     ) -> None:
-        """Run a link to a member. Report the start once the adapter is free for the next scan."""
+        """Dial a member over Bluetooth, and run the link until it closes.
+
+        `task_status.started` is called when the connection attempt has ended, because the adapter
+        is then free for the next scan.
+        """
 
         async def connect() -> Link:
             try:

@@ -1,8 +1,9 @@
 """Links through an MQTT broker, for nodes that cannot reach each other (PROTOCOL 14.6).
 
-A brokered link has the lowest rank. `nat_traversal.py` tries to replace it with a direct link, and
-this module with a link through a member. A node stays subscribed while its table runs, even if all
-of its links are direct, because a newcomer or a member who missed a game may dial it at any time.
+A link through the broker is the last resort. `nat_traversal.py` tries to replace it with a direct
+link, and this module tries to replace it with a link that another member forwards. A node stays
+subscribed while its table runs, even if all of its links are direct, because a newcomer or a member
+who missed a game may dial it at any time.
 """
 
 import operator
@@ -31,7 +32,8 @@ OUTAGE_CHECK_SECONDS = 2
 FAILOVER_SECONDS = 1.0
 """How long a better link may be unresponsive before the broker is tried."""
 ASK_MEMBERS_SECONDS = 8.0
-"""First wait before a member is asked to forward, so that hole punching has its turn first.
+"""How long a link through a broker runs before another member is first asked to forward it instead.
+The delay lets hole punching go first.
 
 Later waits grow like those of hole punching.
 """
@@ -59,7 +61,7 @@ async def open_rendezvous(
 
 
 async def _refuse(*_: object) -> None:
-    """Return at once, which closes an incoming stream."""
+    """Refuse an incoming stream: the stream is closed as soon as this handler returns."""
 
 
 def relay_outage(rendezvous: Rendezvous) -> str:
@@ -72,7 +74,11 @@ def relay_outage(rendezvous: Rendezvous) -> str:
 
 
 async def watch_outage(rendezvous: Rendezvous, show: Callable[[str], None]) -> None:
-    """Pass `relay_outage` to `show` at intervals, until cancelled."""
+    """Check at intervals whether all brokers are unreachable, until cancelled.
+
+    After each check, `show` is called with a message for the player, or with "" if there is no
+    outage.
+    """
     while True:
         await trio.sleep(OUTAGE_CHECK_SECONDS)
         show(relay_outage(rendezvous))
@@ -153,10 +159,11 @@ class BrokerLinks:
                 await self._wait_for_absent_dial(peer)
 
     async def _wait_for_absent_dial(self, peer: PeerState) -> None:
-        """Wait until the peer's head start ends at the next dial to all absent members.
+        """Wait until it is time to redial a peer that has repeatedly failed to answer.
 
-        A dial costs three publishes on each broker. All absent members are dialed at the same time,
-        so that they share these.
+        A dial costs three MQTT messages on each broker. All absent members are dialed at the same
+        moment, so that they share these messages. This returns `_head_start(peer)` seconds before
+        that moment, because the caller then waits that long before it dials.
         """
         if peer.is_follower:  # There may be hundreds, so they take turns.
             await self._follower_dials.wait_turn()
@@ -164,7 +171,12 @@ class BrokerLinks:
         await trio.sleep(-(trio.current_time() + self._head_start(peer)) % interval)
 
     async def watch_link(self, peer: PeerState, channel: Channel) -> None:
-        """Try to replace a link: a brokered one at intervals, another one if it stops answering."""
+        """Watch a peer's link, and try another path when that may be better.
+
+        If the link runs through an MQTT broker, the end with the smaller identity key asks other
+        members, at growing intervals, to forward the connection instead. If any other link stops
+        responding, this node dials the peer through the broker.
+        """
         if channel.rank is not PathRank.BROKERED:
             while True:
                 await channel.link.wait_unresponsive()

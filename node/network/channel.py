@@ -21,7 +21,7 @@ INLINE_BYTES_MAX = 64 << 10
 Writing inline saves a task switch per peer. Larger amounts are left to the link's sender task.
 """
 IDLE_SECONDS = 0.5
-"""Idle time after which an incoming forwarded link may replace a direct link."""
+"""A link that has received nothing for this long may be replaced by a link on a worse path."""
 PROBE_TIMEOUT_SECONDS = 0.1
 """How long to wait for an idle link to answer a probe before a worse link replaces it."""
 SIMULTANEOUS_DIAL_SECONDS = 5
@@ -35,7 +35,7 @@ SLOW_INLINE_BYTES_MAX = 4 << 10
 The limit is low because votes cannot overtake data that has already been written.
 """
 SHORT_QUEUE_BYTES, BUSY_QUEUE_SECONDS = 16 << 10, 0.05
-"""A frame that can wait is sent when the queue is this short, which it checks at this interval."""
+"""`send_when_free` waits until at most this many bytes are queued, and polls at this interval."""
 PRIORITY_FRAME_BYTES_MAX = 8 << 10
 """Frames up to this size are sent before larger ones on a Bluetooth or forwarded link.
 
@@ -83,22 +83,6 @@ class PeerCounters:
 class Channel:
     """An open link to a peer and the queue of frames waiting to be sent on it."""
 
-    __slots__ = (
-        "_opened_at",
-        "counters",
-        "dialed_by_smaller",
-        "is_listen_address",
-        "is_punched",
-        "link",
-        "queued_bytes",
-        "queued_frames",
-        "rank",
-        "scope",
-        "send_needed",
-        "sends_small_first",
-        "unfinished_bytes",
-    )
-
     def __init__(self, link: Link, counters: PeerCounters, *, dialed_by_smaller: bool) -> None:
         """Wrap `link`. `dialed_by_smaller` is True if the smaller identity key dialed it."""
         self.link = link
@@ -120,8 +104,9 @@ class Channel:
     def has_stalled(self, fault: LinkFault) -> bool:
         """Return True if the link, which closed with `fault`, had stopped delivering data.
 
-        If only outgoing data is lost, it is the peer that times out and closes the link. Links
-        that stall from the start then last as long as the idle timeout.
+        A timeout at this end shows that directly. If only outgoing data was lost, the peer times
+        out and closes the link instead. A link that lasted about as long as the idle timeout
+        therefore also counts as stalled.
         """
         lifetime = trio.current_time() - self._opened_at
         return (

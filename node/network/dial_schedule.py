@@ -11,12 +11,17 @@ from transport.base import parse_address
 from transport.endpoint import network_prefix
 
 UNSIGNED_PAUSE_SECONDS = 0.05
-"""First pause for the addresses in a join request, because the member's node is about to start."""
+"""Pause after the first failed dial to the addresses from a member's join request. It is short
+because that member's node is about to start.
+"""
 ANNOUNCED_PAUSE_SECONDS = 30.0
-"""First pause for announced addresses. A node listens first, so an early retry rarely helps."""
+"""Pause after the first failed dial to addresses that a member has announced. It is long because a
+node listens before it announces an address, so an early retry rarely helps.
+"""
 PAUSE_SECONDS_MAX = 120.0
 EARLY_ROUNDS_MAX = 3
-"""Announcements that may cut a pause short before the member has to open a link again.
+"""How many of a member's announcements may trigger an immediate dial. A link to that member resets
+the count.
 
 An announcement reaches every node by gossip, whereas a link costs the member a handshake with each.
 """
@@ -30,14 +35,17 @@ class DialSchedule:
         self.reset()
 
     def reset(self) -> None:
-        """Start again, because the member has opened a link or this node has changed networks."""
+        """Reset the backoff, after a new link to the member or a change of this node's network."""
         self._due_at = -math.inf
         self._pause = 0.0
         self._round = 0
         self._early_rounds = 0
 
     def on_announcement(self) -> None:
-        """Make a round due at once, with the newest addresses, unless too many have failed."""
+        """Make the next dial due at once, because the member has announced new addresses.
+
+        This has no effect after `EARLY_ROUNDS_MAX` calls without a `reset`.
+        """
         if self._early_rounds < EARLY_ROUNDS_MAX:
             self._early_rounds += 1
             self._due_at, self._round = -math.inf, 0
@@ -45,8 +53,8 @@ class DialSchedule:
     def take_due(self, addresses: Sequence[str], now: float, *, are_announced: bool) -> list[str]:
         """Return the addresses to dial now, and double the pause if there are any.
 
-        A round has one address per network, so listing many ports or neighbors of a victim gains
-        nothing. The addresses within a network take turns.
+        The result has one address per network, so a member that lists many ports or neighbors of a
+        victim causes no more traffic. The addresses within a network take turns from call to call.
         """
         if now < self._due_at or not addresses:
             return []

@@ -14,7 +14,7 @@ import trio
 
 from node.network.frames import ServiceFrame
 from node.network.peer import PeerState
-from transport.base import LinkClosed, LinkFault, PathInfo
+from transport.base import LinkClosed, LinkFault, MonitoredPath, PathInfo
 from transport.link import Link
 
 HEADER_BYTES = 34
@@ -30,7 +30,8 @@ BYTES_PER_SECOND = 1 << 20
 FRAME_COST_BYTES = 512
 """Overhead charged for each forwarded frame, so that tiny frames also count against the limit."""
 DELIVERY_COST_DIVISOR = 16
-"""Divisor for the cost charged to a forwarder for the frames that it delivers to this node.
+"""A frame that a forwarder delivers to this node counts against that forwarder's rate limit with
+its cost divided by this.
 
 The forwarder did not originate that traffic. Processing it is still several times cheaper than the
 reduced charge.
@@ -45,9 +46,12 @@ Faster attempts are refused, because their cost is charged to the forwarder.
 FIRST_RECORD_BYTES = 32
 """The size of the first handshake message, which starts a connection."""
 LOAD_REFUSALS_MAX = 1
-"""The most rounds that a member refuses because it already forwards over Bluetooth."""
+"""How many requests to forward over Bluetooth a member declines because it already forwards for
+others. This gives less busy members the chance to accept first.
+"""
 BACKOFF_PAUSE_SECONDS = 8, 45
-"""The range of pauses between two requests that shows exponential backoff after an outage.
+"""A request to forward that arrives this long (minimum, maximum) after the pair's previous one
+shows that its sender is backing off after an outage.
 
 Such a request is accepted at once, because each refusal would cost another long pause.
 """
@@ -71,8 +75,11 @@ def forwarding_frame(direction: Direction, other: bytes, record: bytes = b"") ->
     return bytes((ServiceFrame.FORWARDING,)) + other + bytes((direction,)) + record
 
 
-class ForwardedCarrier:
-    """One endpoint of a forwarded connection. A frame with an empty record closes it."""
+class ForwardedCarrier(MonitoredPath):
+    """One endpoint of a forwarded connection. A frame with an empty record closes it.
+
+    It is not probed, because the underlying direct links detect unresponsive peers.
+    """
 
     def __init__(
         self, via: Link, name: str, header: bytes, on_close: Callable[["ForwardedCarrier"], None]
@@ -94,7 +101,7 @@ class ForwardedCarrier:
         return f"through {self._name}"
 
     @property
-    def path(self) -> PathInfo:
+    def path(self) -> PathInfo:  # type: ignore[explicit-override]  # typing.override is 3.12
         """The path type, "forwarded", and what is known of its first hop."""
         via = self.via.path
         return PathInfo(
@@ -103,18 +110,6 @@ class ForwardedCarrier:
             forwarder=via.forwarder or self.via.peer,
             starts_over_bluetooth=via.starts_over_bluetooth,
         )
-
-    @property
-    def idle_seconds(self) -> float:
-        """Always 0, because idle time is not measured for forwarded links."""
-        return 0.0
-
-    async def wait_unresponsive(self) -> None:
-        """Never return. The underlying direct links detect unresponsive peers."""
-        await trio.sleep_forever()
-
-    def send_probe(self) -> None:
-        """Do nothing. Only the underlying direct links are probed."""
 
     async def send_frames(self, frames: Sequence[bytes]) -> None:
         """Send all frames in one write. Raises `LinkClosed`."""
@@ -270,10 +265,11 @@ class Forwarding:
             self._forwarded_pairs.pop((recipient, sender), None)
 
     def _declines(self, incoming: Link, other: bytes) -> bool:
-        """Return True to refuse a new connection over Bluetooth, because a better route may exist.
+        """Return True to refuse to forward a Bluetooth link, because a better route may exist.
 
-        The initiator asks all members in turn, round after round. Each member refuses more rounds
-        the longer the route and the more it already forwards, so the best one accepts first.
+        A node that needs a forwarder asks all members in turn, round after round. A member refuses
+        for more rounds if its route is longer or if it already forwards more connections. The
+        member with the best route is thus the first to accept.
         """
         peer, pair, now = self._peers.get(other), (incoming.peer, other), trio.current_time()
         if peer is None or not incoming.path.starts_over_bluetooth:

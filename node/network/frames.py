@@ -1,4 +1,4 @@
-"""The types of the frames that pass between nodes, but not between replicas (PROTOCOL 14)."""
+"""Frame types that the node's services handle, and that never reach consensus (PROTOCOL 14)."""
 
 import enum
 
@@ -13,4 +13,4 @@ class ServiceFrame(enum.IntEnum):
     RESULT = 140
     """A message of the result exchange (PROTOCOL 16.6)."""
     PRESENCE = 141
-    """What the sender plays at, asks for and agrees to (PROTOCOL 15.2)."""
+    """The sender's current lobby or table, its join requests and its consent (PROTOCOL 15.2)."""

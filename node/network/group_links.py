@@ -10,7 +10,7 @@ from transport.link import Link
 
 
 class GroupLinks(Protocol):
-    """Serves the group links of one node."""
+    """Serves a node's links to the computers of its group that are not at its table."""
 
     def knows(self, identity: bytes, /) -> bool:
         """Return True if this key is exempt from the limit on links that strangers share."""
@@ -26,17 +26,17 @@ class GroupLinks(Protocol):
 
 
 class NoGroupLinks:
-    """Refuses every group link. It serves a mesh that runs without a `Node`."""
+    """A `GroupLinks` that refuses every link, for a mesh that runs without a `Node`."""
 
     def knows(self, _identity: bytes) -> bool:
         """Return False."""
         return False
 
     async def serve(self, _link: Link) -> None:
-        """Return at once."""
+        """Return at once, so that the caller closes the link."""
 
     async def wait_closed(self, _identity: bytes) -> bool:
-        """Return False."""
+        """Return False, because a node without group links has none to wait for."""
         return False
 
 

@@ -64,7 +64,10 @@ def parse_observed_addresses(frame: bytes) -> ObservedAddresses | None:
 
 
 def _is_unicast(address: Address) -> bool:
-    """Return True if the address could belong to a single host. Padding decodes as all zeros."""
+    """Return True if the address could belong to a single host.
+
+    This also rejects the all-zero addresses that pad a frame.
+    """
     ip = ipaddress.ip_address(address.host)
     return bool(address.port) and not (ip.is_unspecified or ip.is_multicast)
 

@@ -1,7 +1,7 @@
 """List this computer's IP addresses, and choose the ones to give to other players (PROTOCOL 14).
 
-The route to the internet is only a tie-breaker. A VPN takes that route away from the LAN, and a
-computer that is itself the hotspot has none.
+The address with the default route is not simply preferred. With a VPN that address is not on the
+LAN, and a computer that is itself the hotspot has no default route.
 """
 
 import errno
@@ -21,7 +21,9 @@ from transport.udp.sockets import local_address_for
 ADDRESS_POLL_SECONDS = 1
 """Interval between checks of the local addresses, which change when a laptop switches networks."""
 INTERFACE_ADDRESSES_MAX = ADDRESSES_MAX - 1
-"""Most interface addresses in an invite or announcement. One place is left for the UPnP address."""
+"""Maximum number of interface addresses in an invite or announcement. It leaves room for the
+external address from UPnP.
+"""
 _TUNNEL_NAME = re.compile(r"u?tun|tap|wg|zt|feth|ham|tailscale|ipsec|zerotier|.*vpn", re.IGNORECASE)
 """VPN interfaces, for those that emulate Ethernet and so lack the point-to-point flag."""
 _HOST_ONLY_NAME = re.compile(
@@ -85,7 +87,7 @@ def local_networks() -> dict[str, str]:
 
 
 def is_port_free(port: int) -> bool:
-    """Return True if no program listens on this TCP port at any address that a link can name.
+    """Return True if no program listens on this TCP port at any of this computer's addresses.
 
     Binding a wildcard address does not show that. On macOS and Windows it succeeds next to a
     program that has bound one address, and that program then gets the connections to it.

@@ -8,7 +8,7 @@ from urllib.parse import unquote
 import msgspec
 
 from consensus.crypto.signing import is_acceptable_key
-from consensus.encoding import Bytes32, DecodeError, Record, convert_as, decode, digest, encode
+from consensus.encoding import Bytes32, DecodeError, Record, decode_as, digest, encode
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX, RULES_VERSION, SECRET_BYTES, AddressText, Bytes16
 from node.storage.internet import InternetSettings, Servers, validate_servers
@@ -31,7 +31,7 @@ _COPY_AGAIN = "copy the whole link again, or ask the host for a new one"
 
 
 class Invite(Record, frozen=True):
-    """Leads to the lobby or table of one node of a group, now and at later games.
+    """An invitation: the data needed to reach one node of a group, at this or any later game.
 
     It lets its holder ask for a seat, and admits nobody. `host` is that node's identity key, and
     `secret` is empty in an advertisement to nearby players. An invite for internet play also has
@@ -139,7 +139,7 @@ def _decode_invite(version: int, text: str) -> Invite:
 def _decode_fields(text: str) -> Invite:
     body = _decode_body(text)
     try:
-        invite = convert_as(decode(body), Invite)
+        invite = decode_as(body, Invite)
     except DecodeError as error:
         raise OperatorError(f"the invite has an unsupported format: {error}") from None
     if not (invite.addresses or invite.relays):

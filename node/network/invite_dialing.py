@@ -24,7 +24,10 @@ async def dial_inviter(
     rendezvous: Rendezvous | None,
     counters: Counters | None = None,
 ) -> Link:
-    """Race the invite's addresses and the broker, then try Bluetooth. Raises `OperatorError`."""
+    """Open a link to the node that issued an invite. Raises `OperatorError` if all paths fail.
+
+    The invite's addresses and the brokers are tried concurrently, and Bluetooth afterwards.
+    """
     failures: dict[str, LinkRefused] = {}
     credentials, counters = credentials_of(keys), counters or Counters()
 
@@ -62,7 +65,7 @@ async def dial_inviter(
 
 
 def _failure_text(failures: Mapping[str, LinkRefused], *, has_bluetooth: bool) -> str:
-    """Name the causes that fit how each address failed.
+    """Return a message for the player with the likely reasons why the host was not reached.
 
     A firewall that drops packets, guest Wi-Fi and an absent computer look alike. So does another
     home with the same subnet. If some addresses are in this computer's subnet, only those count.

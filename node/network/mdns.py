@@ -1,7 +1,8 @@
 """Advertise and discover tables on the LAN with mDNS (RFC 6762, 6763; PROTOCOL 15.2).
 
-An advertisement contains an invite without a secret, so its user counts as uninvited.
-Advertisements from other nodes are unauthenticated, so they are treated as untrusted input.
+An advertisement contains an invite without its secret, so a player who joins through it counts as
+uninvited. Advertisements from other nodes are unauthenticated, so they are treated as untrusted
+input.
 """
 
 import ipaddress
@@ -35,7 +36,8 @@ SERVICE = "_bitcraps._udp.local."
 BROWSE_SECONDS = 2.0
 """How long to collect mDNS responses.
 
-A responder that has just answered waits 1.2 s, and a lost query has to be retransmitted.
+It allows for a responder that delays its answer by 1.2 s because it has just answered another
+query, and for the retransmission of a lost query.
 """
 TABLES_MAX = 16
 """Maximum number of advertisements read in one search, which bounds the cost of a flood."""

@@ -58,7 +58,9 @@ OUTBOX_BYTES_MAX = 4 << 20
 Further frames are dropped; the consensus protocol retransmits them.
 """
 FORWARDING_BURST_BYTES = 32 << 10
-"""Forwarding cost in bytes that a peer may accumulate before reading from it is paused."""
+"""Bytes of forwarding traffic, including overhead, that a peer may send before reading from it is
+paused to enforce the rate limit.
+"""
 BAN_SECONDS = 5.0
 """How long links to a banned peer are refused."""
 BACKLOG_SECONDS_MAX = 3
@@ -67,9 +69,13 @@ BACKLOG_SECONDS_MAX = 3
 Socket buffers hold many minutes of requests, and only closing the link empties them at no cost.
 """
 FRAME_COST_SECONDS = 0.001
-"""The usual cost of a service's frame; several times what it takes to process an announcement."""
+"""Default pause in reading from a peer after each of its frames for a registered service. It is
+several times as long as processing an address announcement takes.
+"""
 PAUSE_FACTOR = 10
-"""The pause after work that a peer has caused is this many times as long as the work."""
+"""After a service has handled a peer's frame, reading from that peer pauses for at least this
+multiple of the CPU time that the frame took.
+"""
 DEPARTED_LINK_SECONDS = 60.0
 """How long a removed member's link stays open, so that it sees its removal. It gets no new link."""
 
@@ -404,7 +410,7 @@ class Mesh:
                 channel.close("the local address changed")
 
     def versions(self) -> dict[str, tuple[int, ...]]:
-        """Return the known software versions by name, of this node and all undischarged peers."""
+        """Return the known software versions by nickname, for this node and its current peers."""
         peers = self._peers.values()
         return {peer.name: peer.version for peer in peers if peer.version and not peer.discharged}
 
@@ -446,7 +452,11 @@ class Mesh:
         return identity in self.peers_by_identity or self._group_links.knows(identity)
 
     def _may_connect(self, identity: bytes) -> bool:
-        """Anyone who has the group id may ask for a seat, if something serves such requests."""
+        """Return True if this identity may complete a handshake.
+
+        Members always may. So may anyone else if this node serves group links, over which a
+        stranger can ask for a seat.
+        """
         return self._group_links is not NO_GROUP_LINKS or identity in self.peers_by_identity
 
     async def _accept(self, link: Link) -> None:
@@ -493,7 +503,7 @@ class Mesh:
                 await self._follower_dials.wait_turn()
 
     def _is_hidden_from(self, peer: PeerState) -> bool:
-        """Return True if the peer has a public address and this node has none for it to dial."""
+        """Return True if the peer has a public address, but this node announces none itself."""
         is_local_public, is_peer_public = (
             any(parse_address(text).is_public for text in self._book.addresses_of(identity))
             for identity in (self._credentials.identity, peer.identity)
@@ -659,7 +669,7 @@ class Mesh:
             self.nat.forwarding.on_link_closed(link, is_disconnected=is_disconnected)
 
     async def _watch_speed(self, peer: PeerState, channel: Channel) -> None:
-        """Report a link as up again each time that it becomes slow or stops being slow."""
+        """Record a link change each time that a link becomes slow or stops being slow."""
         was_slow = peer.is_slow
         while True:
             peer.check_speed(channel)
@@ -712,7 +722,11 @@ class Mesh:
     def _dispatch(
         self, peer: PeerState, link: Link, frames: Sequence[bytes]
     ) -> tuple[Sequence[bytes], float]:
-        """Pass frames to their services. Return the frames for the replica, and the cost in s."""
+        """Pass each frame to the service that has registered its type.
+
+        Return the frames that no service accepted, which go to the replica, and the seconds for
+        which reading from the peer must pause.
+        """
         if self._handlers.keys().isdisjoint(map(_FRAME_TYPE, frames)):
             return frames, 0.0
         remaining, total_seconds = [], 0.0

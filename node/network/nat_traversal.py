@@ -48,7 +48,9 @@ FAILOVER_POLL_SECONDS = 0.25
 FORWARDER_ACTIVITY_MARGIN_SECONDS = 0.3
 """A forwarder's link must have been active this much more recently than the unresponsive link."""
 FAILOVER_HEAD_START_SECONDS = 0.2
-"""Head start of the smaller identity key, in case both ends begin to fail over at once."""
+"""How long the node with the greater identity key waits before it replaces a failed link through a
+forwarder, so that both ends do not try at once.
+"""
 
 Task: TypeAlias = Callable[[], Awaitable[object]]
 
@@ -253,7 +255,11 @@ class NatTraversal:
                     await self._brokered_punches.wait_turn()
 
     def _may_punch(self, peer: PeerState) -> bool:
-        """Return True if a peer's link is indirect, unless the table may have no network at all."""
+        """Return True if hole punching should be tried, because the peer's link is indirect.
+
+        A link that starts over Bluetooth does not count unless STUN servers are configured, because
+        the players may have no IP network.
+        """
         if peer.channel is None or peer.rank > PathRank.FORWARDED:
             return False
         return bool(self.stun_servers) or not peer.channel.link.path.starts_over_bluetooth

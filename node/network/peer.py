@@ -24,14 +24,19 @@ A handshake succeeded between the two, so the peer is running. On a path that dr
 a link stalls about every 10 s, or every 15 s if only the second dialer can connect.
 """
 SLOW_ROUND_TRIP_SECONDS = 1.0
-"""A path becomes slow at this smoothed round-trip time, and stays slow at half of it."""
+"""A path counts as slow once its smoothed round-trip time reaches this value. It then stays slow
+while the round-trip time is at least half of it.
+"""
 SLOW_MEMORY_SECONDS = 60
-"""How long a path counts as slow after that. Longer timers shorten its queue, but not its rate."""
+"""How long a path still counts as slow after its last long round trip. A slow path gets longer
+timers, which empty its queue and shorten the round trips, but do not make it any faster.
+"""
 SLOW_IDLE_TIMEOUT_SECONDS = 60
 """Idle timeout of a link whose pings may wait in a long queue."""
 NEW_LINKS_BURST = 10
-"""New links with one peer that are accepted at once. After that, one per second is. Each link makes
-this node send its status, its pending actions and other catch-up messages.
+"""Number of new links with one peer that are accepted in quick succession. After those, the limit
+is one per second. Each link makes this node send its status, its pending actions and other catch-up
+messages.
 """
 
 
@@ -173,8 +178,8 @@ class PeerState:
     async def let_dial_first(self, seconds: float) -> None:
         """Give the peer `seconds` to dial this node, unless this node's network has changed.
 
-        An announcement does not end this wait. Only a link that the peer has dialed is safe from
-        being displaced by a second device with this node's key.
+        An address announcement from the peer does not end this wait. A link that the peer has
+        dialed is preferable, because a second device with this node's key cannot displace it.
         """
         with trio.move_on_after(seconds):
             while not self.has_new_network:

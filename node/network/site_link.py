@@ -1,4 +1,7 @@
-"""The https link that invites phones and computers to a group with a site (PROTOCOL 15.2)."""
+"""Build the URLs with which phones and computers join a group (PROTOCOL 15.2).
+
+A group's *site* is a static https website that serves the page for guests.
+"""
 
 from urllib.parse import urlencode
 
@@ -21,10 +24,11 @@ def guest_secret(rendezvous_secret: bytes) -> bytes:
 def site_link(
     internet: InternetSettings | None, identity: bytes, secret: bytes, invite: str = ""
 ) -> str:
-    """Return the link to the node with this identity key, or just `invite` if there is no site.
+    """Return the URL on the group's guest website that leads to the node with this identity key.
 
-    Everything but the site is in the fragment, which a browser never sends. A phone presents
-    the invite's `secret`, and a computer uses only `invite`.
+    `secret` is the invite secret, which a phone presents. `invite` is the invite text, which a
+    computer uses. Both are in the URL's fragment, which a browser never sends. If the group has no
+    website, the result is just `invite`.
     """
     if internet is None or not internet.site:
         return invite
@@ -40,11 +44,11 @@ def site_link(
 
 
 def guest_link(address: str, invite: str, table_invite: str = "") -> str:
-    """Return the URL of the guest server at `address`, with the values that are not empty.
+    """Return the URL with which players join through the guest server at `address`.
 
-    A phone opens the link and presents `invite`, the secret. A computer's player pastes it, and the
-    node uses `table_invite`. Both are URL parameters in the fragment, which a browser never sends.
-    Readers ignore the parameters that they do not know.
+    A phone opens the URL and presents `invite`, the invite secret. A player at a computer pastes
+    the URL, and that node uses `table_invite`. Each is a parameter in the fragment, which a browser
+    never sends, and is omitted if empty. Readers ignore the parameters that they do not know.
     """
     parameters = {"invite": invite, "table": table_invite}
     fragment = "&".join(f"{name}={value}" for name, value in parameters.items() if value)
@@ -52,7 +56,11 @@ def guest_link(address: str, invite: str, table_invite: str = "") -> str:
 
 
 def internet_notice(internet: InternetSettings | None, *, is_host: bool) -> str:
-    """Return the sentences that name a table's servers. A host also learns of a missing site."""
+    """Return a notice that names the servers used for internet play, or "" without any.
+
+    If the group has no website for guests, the notice for a host also says that remote phones
+    cannot join.
+    """
     if internet is None:
         return ""
     return f"{internet.notice} {NO_SITE}" if is_host and not internet.site else internet.notice

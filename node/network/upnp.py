@@ -41,7 +41,9 @@ DELETE_SECONDS = 1
 RESPONSE_BYTES_MAX = 128 * 1024
 """Limit on one response. The largest is the router's description, which has a few kilobytes."""
 LEASE_SECONDS = 3_600
-"""Lease time of a port mapping, which ends it after a crash. A router's restart can end it too."""
+"""Lease time of a port mapping. If this node crashes, the router deletes the mapping after this
+long. A router's restart can delete it earlier.
+"""
 _FAILURES = OSError, ValueError, trio.BrokenResourceError
 _SERVICE_TYPE = re.compile(r"urn:schemas-upnp-org:service:WAN(IP|PPP)Connection:\d")
 
@@ -175,7 +177,11 @@ async def _discover() -> tuple[_Router, str]:
 
 
 async def _use_service(service: _Service, port: int, created: dict[str, _Service]) -> str:
-    """Like `_request_mapping`, for one service. Raises like `_fetch`."""
+    """Map `port` through one of the router's services, and return its external IP address.
+
+    With port 0, only the address is queried. Raises `ValueError` if the router has no usable
+    external address, and otherwise like `_fetch`.
+    """
     response = await service.call("GetExternalIPAddress")
     host = ipaddress.IPv4Address(response.findtext(".//NewExternalIPAddress", "").strip())
     if host.is_unspecified:

@@ -32,7 +32,7 @@ from node.views.players import replicated_player
 RECENT_ROOTS = 32
 """Number of blocks before the latest one whose state roots a `NodeSummary` includes."""
 _PLACEHOLDER_KEYS = Keys(bytes(32))
-"""Placeholder keys. A replica that is never started neither signs nor decrypts anything."""
+"""The keys of a replica that only executes stored blocks, and so never signs or decrypts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

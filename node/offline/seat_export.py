@@ -65,7 +65,10 @@ _SEAT_NAME = re.compile(
 
 
 class _Progress(NamedTuple):
-    """How much a seat has signed and stored at one table. A later copy compares greater."""
+    """How far one copy of a player's data has signed and stored at one table.
+
+    A more recent copy compares greater.
+    """
 
     watermark: tuple[int, int]
     store_position: int
@@ -184,9 +187,10 @@ def import_seat(data_dir: DataDir, file: Path) -> None:
 
 @contextmanager
 def _staging_dir(data_dir: DataDir) -> Iterator[DataDir]:
-    """Lock and yield the directory for unpacking, without the files of a killed import.
+    """Lock and yield an empty directory into which to unpack a player's exported files.
 
-    Afterwards, remove it, and any directory that was created for it and is still empty.
+    Files that a killed import has left there are deleted first. Afterwards the directory is
+    removed, with any parent that was created for it and is still empty.
     """
     staging = data_dir.import_staging
     if system.is_link(staging) or (staging.exists() and not system.is_own(staging)):
@@ -212,7 +216,9 @@ def _staging_dir(data_dir: DataDir) -> Iterator[DataDir]:
 
 
 def _check_seat(seat: DataDir) -> _SeatProgress:
-    """Verify a seat's files, except statistics and results, which cannot stop a node.
+    """Verify the files that move a player to another computer.
+
+    Statistics and results are skipped, because damage to them cannot stop a node.
 
     Raises:
         OperatorError: A file is missing or damaged.

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from consensus.encoding import DecodeError, decode_as
 from node import system
-from node.errors import ErrorCode, OperatorError
+from node.errors import ErrorCode, OperatorError, trying_to
 from node.game.params import GameParams, decode_params
 from node.group.evidence import ResultEvidence
 from node.group.result_store import ResultStore, Source
@@ -30,7 +30,7 @@ from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredGame:
-    """A game of which a data directory has the table, this player's own result, or both.
+    """One table of which a data directory has the files, this player's own result, or both.
 
     Attributes:
         group: The group id, or b"" if neither the table file nor a result can be read.
@@ -55,11 +55,15 @@ class StoredGame:
     is_superseded: bool = False
 
     @property
-    def game(self) -> bytes:
-        """The id of the game that the table belongs to."""
+    def game(self) -> tuple[bytes, bytes]:
+        """The ids of the table's group and game, which together identify the game.
+
+        The game id alone is not enough, because a descriptor can claim to continue a game of
+        another group.
+        """
         if self.table is not None:
-            return self.table.descriptor.continues or self.chain_id
-        return self.chain_id if self.summary is None else self.summary.game
+            return self.group, self.table.descriptor.continues or self.chain_id
+        return self.group, self.chain_id if self.summary is None else self.summary.game
 
     @property
     def has_ended(self) -> bool:
@@ -68,7 +72,7 @@ class StoredGame:
 
     @property
     def has_unsettled_roll(self) -> bool:
-        """True if the table's last roll is pending, and may need the shares in its files."""
+        """True if the table's last roll is unsettled, and its stored dice shares may be needed."""
         # No node of this version can settle a roll of another.
         is_usable = self.has_files and not isinstance(self.error, OtherVersionError)
         return is_usable and self.summary is not None and self.summary.status == Status.ROLL_PENDING
@@ -80,7 +84,10 @@ class StoredGame:
 
 
 def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
-    """Return the games that this player attended, oldest first. Raises `OperatorError`."""
+    """Return a `StoredGame` for each table that this player attended, oldest first.
+
+    Raises `OperatorError` if the data directory cannot be read.
+    """
     games = []
     current = data_dir.current()
     attended = {held.summary.chain_id for held in results.all() if held.source == Source.OWN}
@@ -124,7 +131,10 @@ def latest_game(games: Iterable[StoredGame]) -> StoredGame | None:
 
 
 def find_group(games: Sequence[StoredGame], group: str) -> StoredGame:
-    """Return the `latest_game` of the group with this start of an id. Raises `OperatorError`."""
+    """Return the `latest_game` of the group whose hexadecimal id starts with `group`.
+
+    Raises `OperatorError` unless exactly one group matches.
+    """
     matches = [game for game in games if game.group and game.group.hex().startswith(group.lower())]
     if (count := len({game.group for game in matches})) != 1 or (
         last := latest_game(matches)
@@ -167,13 +177,16 @@ def delete_table(data_dir: DataDir, chain_id: bytes) -> None:
 
 
 def delete_files(data_dir: DataDir, chain_id: bytes) -> None:
-    """Do the work of `delete_table`, whatever the state of the game. Raises `OperatorError`."""
+    """Delete a table's files like `delete_table`, but even if its game is unfinished.
+
+    It does not check that the result is stored or the last roll settled. Raises `OperatorError`.
+    """
     table_dir = data_dir.table_dir(chain_id)
     if not table_dir.table.exists():
         return
     require_no_links(data_dir)
     require_not_exported(data_dir)  # A deletion would make this directory refuse the exported seat.
-    try:
+    with trying_to(f"delete {table_dir.root}"):
         with lock_data_dir(table_dir.root):
             SigningWatermark(table_dir.root, chain_id).retire()
             shutil.rmtree(table_dir.root / RING_DIR, ignore_errors=True)
@@ -184,15 +197,14 @@ def delete_files(data_dir: DataDir, chain_id: bytes) -> None:
                 system.remove(table_dir.root / name)
             system.sync_directory(table_dir.root)
         system.remove(table_dir.root / LOCK_FILE)  # Windows cannot delete it while it is open.
-    except OSError as error:
-        raise OperatorError(f"cannot delete {table_dir.root}: {error.strerror}") from None
 
 
 def delete_empty_games(data_dir: DataDir, results: ResultStore) -> None:
     """Delete the tables and results of the games that have ended without a roll.
 
-    The caller holds the lock of the data directory, and runs no table. The tables are marked before
-    anything is deleted, so the next call completes an interrupted one. Raises `OperatorError`.
+    The caller holds the lock of the data directory, and runs no table. The tables are durably
+    labeled as empty before anything is deleted, so if this call is interrupted, the next call
+    finishes the deletion. Raises `OperatorError`.
     """
     stored = [table for table in list_games(data_dir, results) if table.has_files]
     for game in {table.game for table in stored if table.chain_id not in results.labels.empty}:
@@ -205,11 +217,13 @@ def delete_empty_games(data_dir: DataDir, results: ResultStore) -> None:
 
 
 def _is_empty(data_dir: DataDir, tables: Sequence[StoredGame], results: ResultStore) -> bool:
-    """Return True if these tables are a whole game that has ended, and nothing came of it.
+    """Return True if `tables` are all the tables of a game that ended without a roll.
 
-    A node that has caught up by state sync lacks rolls, so the nets are checked too.
+    Every player's net result must be 0 too, because a node that caught up from a snapshot has not
+    stored the rolls that it skipped.
     """
-    summaries = [held.summary for held in results.all() if held.summary.game == tables[0].game]
+    group, game = tables[0].game
+    summaries = [held.summary for held in results.held(group) if held.summary.game == game]
     if (
         {summary.chain_id for summary in summaries} != {table.chain_id for table in tables}
         or not all(table.table and table.summary for table in tables)

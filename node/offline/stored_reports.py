@@ -47,7 +47,7 @@ class StoredReports:
             return self._open_results().decide(result, counts=counts)
 
     def set_alias(self, device: str, name: str) -> None:
-        """Call `ResultStore.set_alias` in a directory without a node."""
+        """Set the name under which a device counts in the standings, while no node is running."""
         with (
             lock_data_dir(self._data_dir.root) if self._data_dir.results.exists() else nullcontext()
         ):

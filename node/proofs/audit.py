@@ -39,24 +39,11 @@ from node.replica.membership import genesis_members, offence_text
 from node.replica.state import ChainContext, encode_snapshot
 from node.storage.config import find_table_dir
 from node.storage.journal import open_for_reading
-from node.storage.store import Store
+from node.storage.store import FinalBlock, Store
 from node.storage.table_file import Table, load_table
 
 STANDARD_INPUT = Path("-")
 T = TypeVar("T")
-
-
-class CountingVerify:
-    """Signature verification function that counts how often it is called."""
-
-    def __init__(self) -> None:
-        """Start the count at zero."""
-        self.count = 0
-
-    def __call__(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
-        """Return True if `signature` is a valid signature of `message` under `key`."""
-        self.count += 1
-        return verify(key, message, signature)
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,10 +132,8 @@ def audit_data_dir(
                 f"the store belongs to table {store.chain_id.hex()}, which does not match the "
                 "table file"
             )
-        counting_verify = CountingVerify()
-        context = chain_context_of(table, counting_verify)
         with wrap_chain(chain_of_store(store)) as chain:
-            result = _Audit(store, table, context, chain, counting_verify).run()
+            result = _Audit(store, table, chain).run()
         with _missing_on_error("the store"):
             store.check()
         return result
@@ -177,9 +162,14 @@ def chain_of_store(store: Store) -> StoredChain:
         with _missing_on_error(item_name):
             return read()
 
+    def final(height: int) -> FinalBlock | None:
+        # A later block is not replayed, so its unverified certificate must prove nothing.
+        block = read_or_raise(f"block {height}", lambda: store.final(height))
+        return block if height <= newest else None
+
     return StoredChain(
         newest=newest,
-        final=lambda height: read_or_raise(f"block {height}", lambda: store.final(height)),
+        final=final,
         block=lambda hash_: read_or_raise(f"block {hash_.hex()[:16]}…", lambda: store.block(hash_)),
         seals=seals,
     )
@@ -204,26 +194,18 @@ def _missing_on_error(item_name: str) -> Iterator[None]:
 class _Audit:
     """State of one data directory audit."""
 
-    def __init__(
-        self,
-        store: Store,
-        table: Table,
-        context: ChainContext,
-        chain: StoredChain,
-        counting_verify: CountingVerify,
-    ) -> None:
-        self._store, self._table, self._context, self._chain = store, table, context, chain
-        self._counting_verify = counting_verify
+    def __init__(self, store: Store, table: Table, chain: StoredChain) -> None:
+        self._store, self._table, self._chain = store, table, chain
+        self._context = chain_context_of(table, self._verify)
+        self._signatures = 0
         self._rolls: dict[tuple[int, int], tuple[int, bytes]] = {}
         self._actions = self._payouts = self._sole_rolls = 0
         self._epochs: dict[int, TrustedEpoch] = {}
         self._convictions: list[Conviction] = []
 
     def run(self) -> AuditResult:
-        members, validators = (
-            genesis_members(self._table.descriptor),
-            self._table.descriptor.validators,
-        )
+        descriptor = self._table.descriptor
+        members, validators = genesis_members(descriptor), descriptor.validators
         with _missing_on_error("the snapshot"):
             snapshot = self._store.snapshot()
         last: ReplayedBlock | None = None
@@ -245,9 +227,13 @@ class _Audit:
             payouts=self._payouts,
             chips=last.state.game.minted,
             has_ended=last.state.membership.has_ended,
-            signatures=self._counting_verify.count,
+            signatures=self._signatures,
             convictions=tuple(self._convictions),
         )
+
+    def _verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
+        self._signatures += 1
+        return verify(key, message, signature)
 
     def _check_block(self, block: ReplayedBlock, snapshot: SnapshotLogged | None) -> None:
         state, height = block.state, block.header.height

@@ -62,7 +62,7 @@ class BetTracker:
         self._key = BetKey(placed.kind, placed.number)
         self._unchanged_since = ordinal(bet_id.height, bet_id.index)
         self.height = bet_id.height
-        """Height of the last block that affected the bet; finally, the block where it ended."""
+        """The height of the last block that affected the bet, or in which the bet ended."""
         self.stake = placed.amount
         """Total stake on the bet in the last layout that contained it."""
         self.rows: list[BetResult] = []
@@ -75,9 +75,9 @@ class BetTracker:
         return bool(self.rows) and is_decided(self.rows[-1])
 
     def find(self, proved: ProvedSession) -> Bet | None:
-        """Return the bet from a session's layout, or None if it is not there.
+        """Return the tracked bet from a proved session, or None if it is not on the layout.
 
-        Also returns None if a roll that this tracker has not seen affected the bet.
+        Also returns None if the bet was changed by a roll that this tracker has not seen.
         """
         if proved.slot != self._slot or proved.session is None:
             return None

@@ -3,14 +3,14 @@
 from contextlib import closing
 from pathlib import Path
 
-from consensus.crypto.merkle import MerkleTree, leaf_digest
+from consensus.crypto.merkle import leaf_digest
 from consensus.encoding import decode_as, encode
 from consensus.protocol.effects import SealLogged
 from consensus.protocol.messages import Body, body_leaves
 from node.errors import OperatorError
 from node.game.receipts import BlockResult
 from node.proofs.replay import StoredChain, finality_of
-from node.replica.epoch_change import Leaf
+from node.replica.epoch_change import leaves_of
 from node.replica.state import receipt_leaves
 from node.storage.store import Store
 
@@ -32,12 +32,7 @@ def prove_block(
     """
     with closing(Store(data_dir)) as store:
         seals = store.all_records(SealLogged)
-        chain = StoredChain(
-            newest=store.final_height(),
-            final=store.final,
-            block=store.block,
-            seals={seal.epoch: seal.certificate for seal in seals},
-        )
+        chain = StoredChain.of(store, seals)
         final, stored = finality_of(chain, result.height), store.final(result.height)
         stored_rolls = [store.roll(roll.serial, roll.number) for roll in result.rolls]
     rolls = [roll.proof for roll in stored_rolls if roll is not None]
@@ -46,9 +41,6 @@ def prove_block(
     if final is None or stored is None:
         raise OperatorError(f"no stored certificate shows that block {result.height} is final")
     leaves = receipt_leaves(result)
-    tree = MerkleTree(leaves)
-    proved_leaves = [
-        Leaf(len(leaves), index, leaf, tree.proof(index)) for index, leaf in enumerate(leaves)
-    ]
+    proved_leaves = leaves_of(leaves, range(len(leaves)))
     digests = [*map(leaf_digest, body_leaves(decode_as(stored.body, Body)))]
     return tuple(seal.step for seal in seals), encode([final, proved_leaves, digests]), tuple(rolls)

@@ -287,17 +287,14 @@ class _Prover:
         self, block: ReplayedBlock, index: int
     ) -> tuple[OperationPart, AnyOperation, Receipt]:
         """Return the proof of the block's operation `index`, the operation and its receipt."""
-        height, position = block.header.height, index
-        actions, action_index, first_leaf = block.state.result.actions, 0, 0
-        while action_index < len(actions) and position >= (count := len(actions[action_index][2])):
-            position, action_index, first_leaf = (
-                position - count,
-                action_index + 1,
-                first_leaf + -(-count // RECEIPTS_PER_LEAF),
-            )
-        if action_index == len(actions):
+        height, position, first_leaf = block.header.height, index, 0
+        for action_index, (player, _, receipts) in enumerate(block.state.result.actions):  # noqa: B007  (used below)
+            if position < len(receipts):
+                break
+            position -= len(receipts)
+            first_leaf += -(-len(receipts) // RECEIPTS_PER_LEAF)
+        else:
             raise OperatorError(f"block {height} has no operation {index}")
-        player, _, receipts = actions[action_index]
         envelope = parse_envelope(block.body.actions[action_index])
         operation = decode_as(envelope.payload, ActionBody).operations[position]
         late_slots = range(len(self._genesis_members), len(block.state.membership.members))

@@ -48,7 +48,8 @@ class OperationPart(Record, frozen=True):
         position: The index of the operation within its action.
         action: The signed action, as a leaf of the block body.
         receipt: The leaf under the receipts root that contains the receipt.
-        identity: The member leaf of a player who joined later. It is empty for a genesis member,
+        identity: The member leaves of the player and of any member that the operation removes or
+            replaces. Genesis members are left out,
             because the descriptor lists those.
     """
 

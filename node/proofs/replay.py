@@ -4,7 +4,7 @@ Every signature is verified and every result is recomputed from the block bytes,
 gets the same result. `node/proofs/audit.py` and `node/proofs/prover.py` build on this module.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from consensus.encoding import DecodeError, Digest, decode_as
@@ -33,7 +33,7 @@ from node.replica.execution import Execution
 from node.replica.membership import Member, Membership
 from node.replica.mempool import Mempool
 from node.replica.state import ChainContext, ChainState, genesis_state, open_epoch
-from node.storage.store import FinalBlock
+from node.storage.store import FinalBlock, Store
 
 
 class RefutedError(Exception):
@@ -59,6 +59,12 @@ class StoredChain:
     final: Callable[[int], FinalBlock | None]
     block: Callable[[bytes], tuple[bytes, ...] | None]
     seals: Mapping[int, bytes]
+
+    @classmethod
+    def of(cls, store: Store, seals: Iterable[SealLogged]) -> "StoredChain":
+        """Return the chain in a store that has these seals. Its reads raise `OperatorError`."""
+        proofs = {seal.epoch: seal.certificate for seal in seals}
+        return cls(newest=store.final_height(), final=store.final, block=store.block, seals=proofs)
 
 
 def chain_of_records(records: "list[LogRecord]") -> StoredChain:

@@ -26,7 +26,10 @@ OffsetMs: TypeAlias = Annotated[int, msgspec.Meta(gt=-TIME_MS_MAX, lt=TIME_MS_MA
 
 
 class SteadyClock:
-    """Converts the clock readings of one run's inputs, given in order, to steady times."""
+    """Converts a run's clock readings, given in order, to times that never go back.
+
+    Such a *steady time* is the wall-clock time plus all amounts by which the clock was set back.
+    """
 
     def __init__(self) -> None:
         """Start before the first input."""
@@ -37,7 +40,7 @@ class SteadyClock:
         self._base_ms: int | None = None
 
     def read(self, mono_ms: int, wall_ms: int) -> int:
-        """Return the steady time of the next input."""
+        """Return `wall_ms` with all backward jumps of the wall clock so far added back."""
         base_ms = wall_ms - mono_ms
         jump_ms = 0 if self._base_ms is None else base_ms - self._base_ms
         self._base_ms, self.jump_ms = base_ms, 0
@@ -84,7 +87,7 @@ class ClockLog(SteadyClock):
         self.periods: list[ClockPeriod] = []
 
     def begin_period(self, steady_ms: int) -> None:
-        """Start a new period, if the last reading was the first one or followed a jump."""
+        """Start a new `ClockPeriod` at the first clock reading, or after a wall clock jump."""
         if self.jump_ms or not self.periods:
             self.periods.append(ClockPeriod(steady_ms, self.jump_ms))
 

@@ -9,28 +9,19 @@ consensus package computes hashes.
 import hashlib
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Protocol
+from typing import NamedTuple
 
 from consensus import encoding
 from consensus.crypto import merkle, signing
 
 
-class HashObject(Protocol):
-    """The part of the `hashlib` hash object interface that the consensus code uses."""
+class _Hash(NamedTuple):
+    """The part of a `hashlib` hash object that the consensus code uses."""
+
+    value: bytes
 
     def digest(self) -> bytes:
-        """Return the hash value."""
-        ...
-
-
-class _RecordedHash:
-    """Hash object that returns a digest taken from a recording."""
-
-    def __init__(self, digest: bytes) -> None:
-        self._digest = digest
-
-    def digest(self) -> bytes:
-        return self._digest
+        return self.value
 
 
 class _HashState:
@@ -76,11 +67,10 @@ def _patch_sha256() -> None:
         )
 
 
-def substituting_sha256(data: bytes) -> HashObject:
+def substituting_sha256(data: bytes) -> _Hash:
     """Return the SHA-256 of `data`, or the original hash that a recording supplies for it."""
-    result: HashObject = hashlib.sha256(data)
-    if (original := _state.substitutions.get(result.digest())) is not None:
-        result = _RecordedHash(original)
+    computed = hashlib.sha256(data).digest()
+    digest = _state.substitutions.get(computed, computed)
     for listener in _state.listeners:
-        listener(data, result.digest())
-    return result
+        listener(data, digest)
+    return _Hash(digest)

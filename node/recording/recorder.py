@@ -99,7 +99,8 @@ class RecordingTape:
         """Pass the current input to the observer that builds the run summary.
 
         If `error` is None, the input has not been processed yet, and the observer only samples the
-        reason for a stall. An observer that raises is dropped; replaying the run reproduces its
+        reason for a stall. Otherwise `error` describes the exception that processing raised, or is
+        "". If the observer itself raises, it is dropped; replaying the run reproduces that
         exception.
         """
         if self._observer is None:
@@ -115,7 +116,7 @@ class RecordingTape:
             self._observer = None
 
     def __enter__(self) -> None:
-        """Do nothing; `begin_input` has already prepared the entry."""
+        """Do nothing, because `begin_input` has already started to record the input."""
 
     def __exit__(
         self,
@@ -247,11 +248,7 @@ class RecordedReplica(Replica):
 
 def build_run_start(setup: Setup, recovered: Recovered, signing_floor: SigningFloor) -> RunStart:
     """Return the start entry for a new run, with all secrets redacted."""
-    floor = (
-        (signing_floor.epoch,)
-        if signing_floor.view is None
-        else (signing_floor.epoch, signing_floor.view)
-    )
+    epoch, view = signing_floor.epoch, signing_floor.view
     return RunStart(
         version=BITCRAPS_VERSION,
         same_process=0,
@@ -263,7 +260,7 @@ def build_run_start(setup: Setup, recovered: Recovered, signing_floor: SigningFl
             setup.identity.public_key, setup.keys.signer.public_key, setup.keys.dice.public_key,
         ),
         slots=setup.slot_count,
-        signing_floor=floor,
+        signing_floor=(epoch,) if view is None else (epoch, view),
         recovered=encode_recovered(recovered, setup),
         results=(),
         overrides=(),

@@ -145,7 +145,10 @@ class RecordingRing:
             self._run_bytes = 0
 
     def _write_report(self, *, ends_run: bool) -> None:
-        """Write the run's report if there are new entries and it is small or the run is ending."""
+        """Append the report that summarizes this run, if entries were recorded since the last one.
+
+        Unless the run is ending, a report is skipped if it is large compared with those entries.
+        """
         report = self.get_report() if self._bytes_since_report else b""
         if report and (
             ends_run or len(report) <= max(SMALL_REPORT_BYTES, self._bytes_since_report // 4)
@@ -323,10 +326,8 @@ class RingReader:
             self._offset += _SEGMENT_HEADER.size + len(content)
             if is_intact and len(content) >= SEGMENT_BYTES_MIN:
                 kind = content[2 + 2 * (content[0] == _LONG_ARRAY)]
-                yield (
-                    RingSegment(path, start + _SEGMENT_HEADER.size, len(content), chain_hash, kind),
-                    content,
-                )
+                offset = start + _SEGMENT_HEADER.size
+                yield RingSegment(path, offset, len(content), chain_hash, kind), content
             else:
                 yield Gap(path.name, f"modified or corrupt after byte {start}")
 
@@ -358,10 +359,8 @@ def _split_segments(data: bytes, previous_hash: bytes) -> Iterator[tuple[bytes, 
     while offset + _SEGMENT_HEADER.size <= len(data) and damaged < DAMAGED_SEGMENTS_MAX:
         size, chain_hash = _SEGMENT_HEADER.unpack_from(data, offset)
         offset += _SEGMENT_HEADER.size
-        was_intact, is_intact = (
-            is_intact,
-            _chain_hash(previous_hash, data[offset : offset + size]) == chain_hash,
-        )
+        was_intact = is_intact
+        is_intact = _chain_hash(previous_hash, data[offset : offset + size]) == chain_hash
         damaged += not is_intact
         # Try to repair only the first bad segment in a row. In a region zeroed by a power failure,
         # every attempt would fail slowly.

@@ -41,9 +41,15 @@ STALL_SAMPLE_MS = 1_000
 FREEZE_MS_MIN = 1_000
 """A timer that fires this late shows that the process did not run."""
 BACKLOG_MS_MIN = 10_000
-"""A backlog after a shorter time may follow a network outage. A longer outage closes the links."""
+"""Frames from several peers at once, after this long without input, show a paused process.
+
+After a shorter time they could follow a network outage. An outage this long would close the links.
+"""
 SKIPPED_MS_MIN = 200
-"""If the wall clock gains this much between two inputs, the monotonic clock has skipped a pause."""
+"""If the wall clock advances this much more than the monotonic clock, the process was paused.
+
+The clocks are compared between two inputs. The monotonic clock does not count long pauses.
+"""
 PLAY_SESSION_GAP_MS = 4 * 3_600_000
 """A pause of this length without any input starts a new play session."""
 STOPPED = "stopped"
@@ -212,7 +218,7 @@ class RunObserver:
     """Watches a replica during one run and builds a report for each play session."""
 
     def __init__(self, replica: Replica, *, same_process: bool) -> None:
-        """Start before the first input. `same_process` is True if no restart preceded this run."""
+        """Start an empty summary. `same_process` is True if no restart preceded this run."""
         self.report = NodeReport()
         self.next_sample_ms = _NEVER_MS
         """Monotonic time from which the caller should call `sample_stall` before an input."""
@@ -324,9 +330,10 @@ class RunObserver:
     def _check_for_freeze(
         self, mono_ms: int, wall_ms: int, frames: Sequence[tuple[int, bytes]]
     ) -> None:
-        """Record the time since the last input if the process seems not to have run.
+        """Add the time since the last input to `freezes` if the process seems not to have run.
 
-        The signs are clocks that moved apart, an overdue timer, or a backlog from several peers.
+        The signs are a wall clock that advanced more than the monotonic clock, an overdue timer, or
+        frames from several peers that arrive at once after a long silence.
         """
         last_mono_ms, last_wall_ms = self._last
         skipped_ms = (wall_ms - last_wall_ms) - (mono_ms - last_mono_ms)
@@ -391,11 +398,8 @@ class RunObserver:
             culprit = _find_slow_validator(arrivals, block.header.view, began_ms, now_ms, replica)
             if culprit is not None:
                 report.slow_rounds_by_slot[validators[culprit]] += 1
-        self._previous_round_frames, self._round_frames, self._round_bytes = (
-            self._round_frames,
-            [],
-            0,
-        )
+        self._previous_round_frames = self._round_frames
+        self._round_frames, self._round_bytes = [], 0
         if (epoch := replica.final.membership.epoch) not in report.leaders:
             leader = replica.validators.leader
             report.leaders[epoch] = tuple(
@@ -418,12 +422,9 @@ class RunObserver:
             if trip_ms is not None and trip_ms >= max(
                 SLOW_ROUND_TRIP_MS, SLOW_ROUND_TRIP_FACTOR * median_ms
             ):
+                steps = (trip_ms + ROUND_TRIP_RESOLUTION_MS // 2) // ROUND_TRIP_RESOLUTION_MS
                 late_ms = self.report.late_ms.setdefault(slot, Counter())
-                late_ms[
-                    (trip_ms + ROUND_TRIP_RESOLUTION_MS // 2)
-                    // ROUND_TRIP_RESOLUTION_MS
-                    * ROUND_TRIP_RESOLUTION_MS
-                ] += 1
+                late_ms[steps * ROUND_TRIP_RESOLUTION_MS] += 1
 
     def reports(self) -> list[RunReport]:
         """Return the run's reports so far, updated with the current members and height."""
@@ -444,7 +445,7 @@ class RunObserver:
 def _find_slow_validator(
     arrivals: Iterable[_Arrival], view: int, began_ms: int, done_ms: int, replica: Replica
 ) -> ValidatorIndex | None:
-    """Return the validator that caused at least half of a round's duration, or None.
+    """Return the validator that caused at least half of the wait for one block, or None.
 
     The local node is never blamed, because it reacts to each message as soon as it arrives.
     """

@@ -80,7 +80,7 @@ def attach_tape(setup: Setup, load_block: LoadBlock, tape: Tape) -> tuple[Setup,
 
 
 class TapedSigner:
-    """Signer that puts each signed message and its signature on a tape."""
+    """Wraps a signer to record or replay each signed message and its signature."""
 
     def __init__(self, signer: Signer, tape: Tape) -> None:
         """Wrap `signer` so that its signatures are recorded, or replayed from a recording."""
@@ -103,7 +103,7 @@ class TapedSigner:
 
 
 class TapedStopwatch(Stopwatch):
-    """Stopwatch that puts a duration on the tape only if it exceeds the estimated cost."""
+    """Stopwatch that records a duration for replay only if it exceeds the caller's estimate."""
 
     __slots__ = ("_expect", "_measure_us")
 
@@ -119,7 +119,7 @@ class TapedStopwatch(Stopwatch):
 
 
 class TapedDiceKey:
-    """Dice key that puts the public parts of its dealings and shares on a tape."""
+    """Wraps a `DiceKey` to record or replay the public parts of its dealings and shares."""
 
     def __init__(self, key: DiceKey, tape: Tape) -> None:
         """Wrap `key` so that its results are recorded, or replayed from a recording."""
@@ -159,18 +159,24 @@ class TapedDiceKey:
     def restore(
         self, plaintext: bytes, chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
-        """Restore a holder's shares from the journal, which the recording already contains."""
+        """Rebuild a holder's shares from the journal, and wrap them so that reveals are recorded.
+
+        `plaintext` is not recorded here, because the recording starts with the journal's records.
+        """
         held = self._key.restore(plaintext, chain_id, header, holder, n)
         return held if isinstance(held, str) else TapedShares.of(held, self._tape)
 
 
 class TapedDealing:
-    """This node's own dealing, with the parts that it sends to peers put on a tape."""
+    """Wraps this node's own dealing, so that the parts sent to peers are recorded or replayed."""
 
     def __init__(
         self, header: DealHeader, n: int, dealing: Sequence[OwnDealing], tape: Tape
     ) -> None:
-        """Wrap a batch of secrets for recording. `dealing` holds it, or is empty during replay."""
+        """Wrap this node's own dealing (a batch of shared secrets) for recording or replay.
+
+        `dealing` has the real dealing as its only item, or is empty during replay.
+        """
         self.header = header
         self._n = n
         self._dealing = dealing
@@ -195,7 +201,7 @@ class TapedDealing:
         return DealMessage(envelope, *fields) if fields else None
 
     def grid(self, published: Sequence[int]) -> bytes:
-        """Return the data that proves the shares of the holders in `published`."""
+        """Return the secret shares of the holders in `published`, and the hashes of all others."""
         return self._tape.call(bytes, lambda: self._dealing[0].grid(published))
 
 
@@ -207,7 +213,10 @@ class TapedShares(HeldShares):
 
     @classmethod
     def of(cls, held: HeldShares, tape: Tape) -> "TapedShares":
-        """Wrap `held` so that revealed shares are recorded. During replay, its shares are zeros."""
+        """Wrap the shares in `held`, so that each is recorded on `tape` when it is revealed.
+
+        During replay, `held` contains only zeros, and the revealed shares come from the tape.
+        """
         return cls(held.header, held.holder, held.roots, held.shares, held.siblings, tape)
 
     def reveal_share(self, index: int) -> bytes:  # type: ignore[explicit-override]  # typing.override is 3.12

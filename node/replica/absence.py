@@ -16,8 +16,9 @@ connection could drop honest validators, which would raise the proportion of Byz
 twice `STATUS_IDLE_MS`, so a linked validator is asked for a frame before it is reported.
 """
 SILENT_BLOCKS_MAX = 32
-"""Final blocks without any frame from a linked validator, after which it is out of contact. Time
-alone shows nothing, because an idle table is quiet. A restored validator abstains for fewer views.
+"""Number of blocks that may become final without any frame from a linked validator before it counts
+as out of contact. Elapsed time would not show that, because an idle table is quiet. The number
+exceeds the views for which a validator abstains after a restore from a backup.
 """
 RECENT_BLOCK_MS = 1_000
 """A validator is added to a report only within this time after a block became final. Reports about
@@ -50,7 +51,7 @@ class AbsenceWatch:
     def due_report(
         self, membership: Membership, me: int | None, linked: Container[int], now_ms: int
     ) -> ReportAbsent | None:
-        """Return the report to submit, or None while the one in the final state is right.
+        """Return an updated report of absent validators, or None if no update is needed.
 
         Args:
             membership: The membership in the final state.

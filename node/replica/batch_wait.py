@@ -1,39 +1,42 @@
 """Delay a proposal briefly so that actions from busy nodes share one block (PROTOCOL 8).
 
 A block has a high fixed cost, and a busy node submits its next action just after the previous one
-is finalized. A leader that proposed as soon as the first such action arrived would leave the others
-for the next block. A node counts as busy only after eight large actions in a row, so human players
-never cause this delay. On a slow network, the leader also waits briefly for the bets after a roll.
+is finalized. If the leader proposed as soon as the first busy node's action arrived, the actions of
+the other busy nodes would need a further block. A node counts as busy only after eight large
+actions in a row, so human players never cause this delay. On a slow network, the leader also waits
+briefly for the bets after a roll.
 """
 
 from node.game.receipts import BlockResult
 from node.replica.mempool import Mempool
 
 BATCH_SIZES = range(4, 2_049)
-"""Operation counts at which an action counts toward a streak. The range starts above what a person
-submits at once, and ends where a block can still hold several such actions.
+"""Numbers of operations for which an action counts as large, and so extends its player's streak of
+large actions. The range starts above what a person submits at once, and ends where a block can
+still hold several such actions.
 """
 BUSY_STREAK = 8
 """Number of large actions in a row after which the leader waits for a player's next action."""
 STREAK_MAX = 3 * BUSY_STREAK
-"""Upper limit of a streak. Each timeout subtracts `BUSY_STREAK`, so a player that is rarely late
-still counts as busy.
+"""Maximum length counted for a player's streak of large actions. Each action that arrives too late
+subtracts `BUSY_STREAK`, so a player that is rarely late still counts as busy.
 """
 STREAK_GAP_BLOCKS = 4
-"""A streak continues if the next action follows within this many blocks."""
+"""A player's streak of large actions continues if the next one follows within this many blocks."""
 BATCH_WAIT_DELTAS = 2
 """Maximum batching delay, in multiples of Δ̂, counted from when this node saw the parent block. It
 is shorter than the proposal timeout.
 """
 SLOW_DELTA_MS = 1_000
-"""From this Δ̂ on, the leader waits up to Δ̂/2 after a roll for all who acted before that roll.
+"""Estimated message delay (Δ̂) from which a network counts as slow. After a roll, the leader then
+waits up to Δ̂/2 for the next action of each player who acted before that roll.
 
 Players who bet again at once then share one block, where each further block would take longer.
 """
 
 
 class BatchWait:
-    """Tracks the busy players whose next actions the leader briefly waits for."""
+    """Tracks players who act in every block, so the leader can wait for their next actions."""
 
     __slots__ = ("_expected_seqs", "_next_seqs", "_streaks", "_until_ms")
 
@@ -46,12 +49,15 @@ class BatchWait:
         self._next_seqs: dict[int, int] = {}
         self._until_ms = 0
 
-    def on_parent(self, parent: BlockResult, clock_ms: int, delta_ms: int) -> None:
-        """Note which players keep acting in block after block, and restart the wait for them.
+    def on_parent(self, parent: BlockResult, now_ms: int, delta_ms: int) -> None:
+        """Note which players act in block after block, so that the next proposal waits for them.
+
+        The proposal is delayed briefly, counted from `now_ms`, until their next actions arrive.
 
         Args:
             parent: The execution result of the block that the next block will extend.
-            clock_ms: The current time on the table clock.
+            now_ms: The monotonic time. The table clock is not used, because cheaters could set it
+                back to prolong the delay.
             delta_ms: The delay estimate Δ̂.
         """
         self._expected_seqs = {}
@@ -66,17 +72,14 @@ class BatchWait:
             if count >= BUSY_STREAK:
                 self._expected_seqs[player] = seq + 1
             self._next_seqs[player] = seq + 1
-        self._until_ms = clock_ms + BATCH_WAIT_DELTAS * delta_ms
+        self._until_ms = now_ms + BATCH_WAIT_DELTAS * delta_ms
         if parent.rolls:
             if delta_ms >= SLOW_DELTA_MS:
-                self._expected_seqs, self._until_ms = self._next_seqs, clock_ms + delta_ms // 2
+                self._expected_seqs, self._until_ms = self._next_seqs, now_ms + delta_ms // 2
             self._next_seqs = {}
 
     def until_ms(self, mempool: Mempool) -> int:
-        """Return until when the leader waits for expected actions, or 0 if none is missing.
-
-        The time is on the table clock.
-        """
+        """Return the monotonic time until which the leader waits, or 0 if no action is missing."""
         if not self._expected_seqs:
             return 0
         self._expected_seqs = {

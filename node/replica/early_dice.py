@@ -18,7 +18,7 @@ class EarlyDice:
         """The dice of the sessions that are closed in the final state, by session slot."""
 
     def reveal(self, final: ChainState, beacon: Beacon) -> list[DiceRevealed]:
-        """Return the dice that have become known since the last call, for the final state."""
+        """Return the dice of the rolls pending in `final` that are newly known to `beacon`."""
         revealed = []
         for roll in final.beacon.pending:
             slots = [slot for slot in final.closed[roll.roll] if slot not in self.by_session]
@@ -38,5 +38,5 @@ class EarlyDice:
         return revealed
 
     def discard(self, slot: int) -> None:
-        """Drop a session's dice, because a final block has settled its roll."""
+        """Drop the dice shown early for session `slot`, once their settlement is final."""
         self.by_session.pop(slot, None)

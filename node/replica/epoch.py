@@ -206,7 +206,10 @@ class Epoch:
     # Input methods. Each only records its input; the caller then calls `advance`.
 
     def start(self, now: Now, linked: Mapping[int, bool]) -> None:
-        """Start or resume the engine and the beacon. `linked` is as in `Replica`."""
+        """Start or resume the engine and the beacon.
+
+        `linked` has the slot of each connected peer, and maps it to True if the link is slow.
+        """
         for slot in self._index:
             if slot in linked:
                 self.set_slow(slot, is_slow=linked[slot])

@@ -4,7 +4,7 @@ Third-party verifiers and nodes in state sync follow the same chain of proofs fr
 Both also use the Merkle leaf proofs defined here (PROTOCOL 4).
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Annotated
 
 import msgspec
@@ -60,7 +60,7 @@ class MemberLeaves(Record, frozen=True):
     leaves: tuple[Leaf, ...]
 
     def validate(self, header: Header) -> str:
-        """Check the leaves against the header's state root. Return an error message or ""."""
+        """Check that the member records are in the header's state. Return an error or ""."""
         chain, *others = self.others
         if StateRoots(chain, self.root, *others).root() != header.state_root:
             return f"the members root does not match the state root of block {header.height}"
@@ -91,11 +91,14 @@ class Tail(Record, frozen=True):
 class EpochChange(Record, frozen=True):
     """Proves that an epoch's validators finalized its last block and chose their successors.
 
-    The proof omits everything that a verifier can derive. It contains the seal's header without the
-    chain id, epoch, leader and receipts root. The receipts root is computed from the next
-    validators' keys, which are its last leaf, and their Merkle path. The proof also contains the
-    finalization's signatures, and the tail block that they are for, unless they are for the seal.
-    Any altered byte yields a header that the validators did not sign.
+    The proof omits everything that a verifier can derive. It contains the header of that last block
+    (the seal) without the chain id, epoch, leader and receipts root. The verifier computes the
+    receipts root from the next validators' keys, which are that tree's last leaf, and from their
+    Merkle path.
+
+    The proof also contains the signatures of the finalization. If they are for an empty block after
+    the seal, `tail` describes that block. Any altered byte yields a header that the validators did
+    not sign.
     """
 
     view: Uint
@@ -160,22 +163,22 @@ class EpochChange(Record, frozen=True):
         return FinalHeader(seal, tuple(path), encode(certificate))
 
 
-def leaf_of(leaves: Sequence[bytes], index: int) -> Leaf:
-    """Return the leaf at `index` with its Merkle inclusion proof."""
+def leaves_of(leaves: Sequence[bytes], indices: Iterable[int]) -> tuple[Leaf, ...]:
+    """Return the leaves at `indices` with their Merkle inclusion proofs."""
     tree = MerkleTree(leaves)
-    return Leaf(len(leaves), index, leaves[index], tree.proof(index))
+    return tuple(Leaf(len(leaves), index, leaves[index], tree.proof(index)) for index in indices)
+
+
+def leaf_of(leaves: Sequence[bytes], index: int) -> Leaf:
+    """Like `leaves_of`, for one leaf."""
+    return leaves_of(leaves, (index,))[0]
 
 
 def member_leaves(state: ChainState, indices: Sequence[int]) -> MemberLeaves:
     """Return the member records at `indices`, with proofs that they are part of `state`."""
-    leaves = state.membership.leaves()
     roots = state_roots(state.position, state.closed, state.game, state.membership, state.beacon)
-    tree = MerkleTree(leaves)
-    return MemberLeaves(
-        roots.members,
-        (roots.chain, roots.accounts, roots.sessions, roots.beacon),
-        tuple(Leaf(len(leaves), index, leaves[index], tree.proof(index)) for index in indices),
-    )
+    others = roots.chain, roots.accounts, roots.sessions, roots.beacon
+    return MemberLeaves(roots.members, others, leaves_of(state.membership.leaves(), indices))
 
 
 def build_epoch_change(result: BlockResult, seal: FinalHeader) -> EpochChange:

@@ -23,13 +23,15 @@ from node.game.operations import (
     PlaceBet,
     PlaceBets,
     Reduce,
+    Roll,
     SetPaused,
     TakeDown,
+    Tick,
     weight,
 )
 from node.game.params import OPENING_STACK_MAX, JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
-from node.game.session import SHORT_WINDOW_MS
+from node.game.session import SHORT_WINDOW_MS, GameSession
 from node.replica.batch_wait import BatchWait
 from node.replica.genesis import rebuys_used
 from node.replica.membership import (
@@ -60,9 +62,8 @@ from node.replica.state import (
     ChainContext,
     ChainState,
     RollRecord,
+    assemble_state,
     is_validator_change_due,
-    receipts_root,
-    state_roots,
     tail_state,
 )
 
@@ -109,6 +110,7 @@ class Execution:
         self._executed_ms: dict[BlockHash, int] = {}  # when this node executed each non-final block
         # block time of a final block -> when this node executed it
         self._final_executed_ms: dict[int, int] = {}
+        self._held_ms: dict[int, int] = {}  # player -> monotonic time until which `build` omits it
         self._mempool = mempool
         self._system_items = system_items
         self.base = base
@@ -133,26 +135,30 @@ class Execution:
             state = tail_state(parent_state, parent, view, time_ms)
             self._built = (parent, state)
             return BuiltBlock((), (), state.root, state.receipts_root, BlockFlag.TAIL)
-        transition = _Transition(self, parent, parent_state, view, time_ms)
-        system = tuple(
-            item for item in self._system_items(parent_state) if transition.apply_item(item) is None
-        )
-        bytes_left = BODY_BYTES_MAX - _JUSTIFICATION_BYTES - sum(map(len, system))
-        actions = self._mempool.next_actions(
-            parent_state.game.seqs(),
-            height,
-            bytes_left,
-            is_eligible=lambda player: parent_state.game.accounts[player].free_ms <= time_ms,
-        )
-        transition.apply_actions(actions)
-        state = transition.finish()
+        accounts, items = parent_state.game.accounts, self._system_items(parent_state)
+        while True:
+            transition = _Transition(self, parent, parent_state, view, time_ms)
+            system = tuple(item for item in items if transition.apply_item(item) is None)
+            actions = self._mempool.next_actions(
+                parent_state.game.seqs(),
+                height,
+                BODY_BYTES_MAX - _JUSTIFICATION_BYTES - sum(map(len, system)),
+                is_eligible=lambda player: (
+                    accounts[player].free_ms <= time_ms
+                    and self._held_ms.get(player, 0) <= self._now_ms
+                ),
+            )
+            transition.apply_actions(actions)
+            state = transition.finish()
+            if not self._hold_early_callers(parent, state, actions):
+                break
         self._built = (parent, state)
         envelopes = tuple(action.envelope for action in actions)
         flags = BlockFlag(state.position.flags)
         return BuiltBlock(system, envelopes, state.root, state.receipts_root, flags)
 
     def adopt(self, block: BlockHash) -> None:
-        """Keep the state from the last proposal built by `build` as the state of `block`."""
+        """Store the state that the last `build` call computed, under the new block's hash."""
         assert self._built is not None, "adopt() must follow build()"
         self._parents[block], self._states[block] = self._built
         self._executed_ms[block] = self._now_ms
@@ -185,23 +191,48 @@ class Execution:
         return None
 
     def early_ms(self, block: BlockHash) -> int:
-        """Return how long this node must wait before it votes for a block that closes betting.
+        """Return how long this node must wait before it votes for a block that closes betting."""
+        close_ms = self._close_times_ms(block, self._states[block]).values()
+        return max([self._now_ms, *close_ms]) - self._now_ms
+
+    def close_ms(self, block: BlockHash, session: GameSession | None, time_ms: int) -> int:
+        """Return the monotonic time from which a block of `time_ms` may close a session's betting.
 
         Leaders choose the block time, so a Byzantine leader could use it to shorten the betting
         window. This method measures the minimum betting time on the local clock (PROTOCOL 12.5).
+        The window must have opened in `block` or an ancestor. The result is 0 if no wait applies.
         """
-        state, betting_min_ms = self._states[block], self.context.params.betting_min_ms
-        early_ms = 0
-        for slot in state.result.closed:
-            session = state.game.sessions[slot]
-            assert session is not None, f"session {slot} closed betting but does not exist"
-            open_ms = state.time_ms - session.since_ms
-            needed_ms = betting_min_ms if open_ms >= betting_min_ms else SHORT_WINDOW_MS
-            if open_ms >= needed_ms:  # Otherwise all players were ready.
-                seen_ms = self._execution_time_ms(block, session.since_ms)
-                if seen_ms is not None:
-                    early_ms = max(early_ms, seen_ms + needed_ms - self._now_ms)
-        return early_ms
+        if session is None:
+            return 0
+        open_ms, betting_min_ms = time_ms - session.since_ms, self.context.params.betting_min_ms
+        needed_ms = betting_min_ms if open_ms >= betting_min_ms else SHORT_WINDOW_MS
+        seen_ms = self._execution_time_ms(block, session.since_ms)
+        # A close before the needed time is valid only if all players are ready.
+        return 0 if open_ms < needed_ms or seen_ms is None else seen_ms + needed_ms
+
+    def _close_times_ms(self, block: BlockHash, state: ChainState) -> dict[int, int]:
+        """Return the earliest local time at which each session may close its betting, by slot.
+
+        Only the sessions whose betting closed in `state` are included. See `close_ms`.
+        """
+        sessions, closed = state.game.sessions, state.result.closed
+        return {slot: self.close_ms(block, sessions[slot], state.time_ms) for slot in closed}
+
+    def _hold_early_callers(
+        self, parent: BlockHash, state: ChainState, actions: Sequence[Action]
+    ) -> bool:
+        """Hold back the actions of players who ask to roll too early. Return True if there are any.
+
+        Too early means more than one network delay (Δ̂) before betting may close. Validators would
+        postpone their votes for a block with such an action, which would delay everybody's bets.
+        """
+        times_ms = self._close_times_ms(parent, state)
+        early = {slot: ms for slot, ms in times_ms.items() if ms > self._now_ms + self._delta_ms}
+        for action in actions if early else ():
+            for operation in action.operations:
+                if isinstance(operation, Roll | Tick) and operation.session in early:
+                    self._held_ms[action.player] = early[operation.session]
+        return bool(early)
 
     def _execution_time_ms(self, block: BlockHash, time_ms: int) -> int | None:
         """Return when this node executed the block whose timestamp is `time_ms`.
@@ -266,7 +297,10 @@ class Execution:
         self._mempool.prune(self.final.game.seqs())
 
     def _update_execution_times(self, final: BlockHash) -> None:
-        """Remember when this node executed each final block, for the minimum betting time."""
+        """Remember when this node executed each final block, by its own clock.
+
+        `close_ms` measures the minimum betting time from these times.
+        """
         seen_ms, cutoff_ms = self._executed_ms, self._now_ms - self.context.params.betting_min_ms
         self._executed_ms = {block: seen_ms[block] for block in self._parents if block in seen_ms}
         opened_ms = self._final_executed_ms
@@ -297,7 +331,7 @@ class Execution:
         """Return True if a block on top of `state` could include a pending action now.
 
         Call this with the tip's state. The result is cached until that state or the mempool
-        changes.
+        changes, or the table clock is adjusted.
         """
         if self.final.membership.has_ended:
             self._due_cache = (state, -1, None)
@@ -306,10 +340,12 @@ class Execution:
         changes = self._mempool.changes
         if cached_state is not state or cached_changes != changes:
             if cached_state is not state:
-                self._batch_wait.on_parent(state.result, self._clock_ms, self._delta_ms)
-            due_ms = self._mempool.earliest_inclusion_ms(state.game.accounts)
+                self._batch_wait.on_parent(state.result, self._now_ms, self._delta_ms)
+            offset_ms = self._clock_ms - self._now_ms  # converts monotonic time to table time
+            held_ms = {player: ms + offset_ms for player, ms in self._held_ms.items()}
+            due_ms = self._mempool.earliest_inclusion_ms(state.game.accounts, held_ms)
             if due_ms is not None:
-                due_ms = max(due_ms, self._batch_wait.until_ms(self._mempool))
+                due_ms = max(due_ms, self._batch_wait.until_ms(self._mempool) + offset_ms)
             self._due_cache = (state, changes, due_ms)
         if due_ms is None or due_ms > self._clock_ms:
             return False
@@ -319,12 +355,16 @@ class Execution:
     def set_clocks(self, now_ms: int, clock_ms: int, delta_ms: int) -> bool:
         """Update the monotonic time, the table clock and the delay estimate.
 
-        Return True if a delayed action has become eligible for a block since the previous call.
+        Return True if the caller must check `has_actions` again. That is so if an action was
+        waiting for its time to enter a block, and either that time has now come or the table clock
+        has been adjusted.
         """
-        self._now_ms, self._delta_ms = now_ms, delta_ms
-        before_ms, self._clock_ms = self._clock_ms, clock_ms
-        due_ms = self._due_cache[2]
-        return due_ms is not None and before_ms < due_ms <= clock_ms
+        state, _, due_ms = self._due_cache
+        before_ms, is_adjusted = self._clock_ms, clock_ms - now_ms != self._clock_ms - self._now_ms
+        self._now_ms, self._clock_ms, self._delta_ms = now_ms, clock_ms, delta_ms
+        if is_adjusted:
+            self._due_cache = (state, -1, due_ms)
+        return due_ms is not None and before_ms < due_ms and (is_adjusted or due_ms <= clock_ms)
 
     def eligible_ms(self) -> int | None:
         """Return the monotonic time at which the first delayed action becomes eligible for a block.
@@ -407,7 +447,10 @@ class _Transition:
             self._roll_proofs.append(RollRecord(result.serial, result.number, settled.proof))
 
     def _finish_removals(self) -> None:
-        """Evict the removed members whose seat was held by this block's rolls."""
+        """Take removed members out of the sessions whose rolls this block has settled.
+
+        A member that is removed during a roll keeps its seat until that roll is settled.
+        """
         game = self.game
         sessions = [session for roll in self._rolls if (session := game.sessions[roll.session])]
         for slot, member in enumerate(self.membership.members):
@@ -491,7 +534,13 @@ class _Transition:
             case Remove():
                 return self._remove(player, operation)
             case NextKeys() | SetVote() | EndGame() | SetLocked() | ReportAbsent() | RenewEpoch():
-                return self.membership.apply(player, operation, self.time_ms)
+                before, was_due = self.membership.fork(), self._is_validator_change_due()
+                receipt = self.membership.apply(player, operation, self.time_ms)
+                # A due change blocks rolls. A validator that could call it off, again and again,
+                # would decide in which blocks the dice can be rolled (PROTOCOL 13.2).
+                if was_due and before.may_approve(player) and not self._is_validator_change_due():
+                    self.membership, receipt = before, Receipt(ReceiptCode.VALIDATORS_CHANGING)
+                return receipt
             case _:
                 raise AssertionError(f"{operation} is not a membership operation")
 
@@ -536,7 +585,10 @@ class _Transition:
         return DONE
 
     def _restore_seat(self, player: int, applicant: Member) -> Receipt:
-        """Approve a guest's new key for an old seat. The last approval removes the old key."""
+        """Record an approval to move a guest's seat to a new key.
+
+        The approval that completes the majority admits the new key and removes the old one.
+        """
         if refusal := self.membership.validate_applicant(applicant):
             return refusal
         (old,) = applicant.replaces
@@ -581,17 +633,8 @@ class _Transition:
         )
         seed = self._parent_state.position.leader_seed
         position = BlockPosition(self.height, self.view, self.time_ms, flags, seed)
-        return ChainState(
-            position=position,
-            game=self.game,
-            beacon=self.beacon,
-            membership=self.membership,
-            closed=self.closed,
-            root=state_roots(position, self.closed, self.game, self.membership, self.beacon).root(),
-            receipts_root=receipts_root(result),
-            result=result,
-            rolls=tuple(self._roll_proofs),
-        )
+        parts = position, self.closed, self.game, self.membership, self.beacon
+        return assemble_state(*parts, result=result, rolls=tuple(self._roll_proofs))
 
 
 def find_offender(
@@ -621,5 +664,5 @@ def find_offender(
 
 
 def item_kind(item: bytes) -> int:
-    """Return the kind of an encoded non-action block entry (its first field), or 0."""
+    """Return the kind of an encoded system item, which is its first field, or 0 if malformed."""
     return item[1] if len(item) > 1 and 0x80 < item[0] < 0x98 and item[1] < 24 else 0

@@ -123,7 +123,7 @@ def build_descriptor(
 
 
 def name_id(nickname: str) -> bytes:
-    """Return the short hash by which `GameParams.rebuys_used` knows a person."""
+    """Return the short hash of a nickname that identifies a person in `GameParams.rebuys_used`."""
     return digest("name", name_key(nickname).encode())[:NAME_ID_BYTES]
 
 
@@ -133,9 +133,11 @@ def rebuys_used(params: GameParams, nickname: str) -> int:
 
 
 def color_order(descriptor: Descriptor, nicknames: Iterable[str]) -> dict[str, str]:
-    """Return the nicknames by `name_key`, in the order of their colors (PROTOCOL 16.2).
+    """Return all people of a table in the order that assigns their colors (PROTOCOL 16.2).
 
-    `nicknames` are those of the table's members, in slot order.
+    The result maps each person's normalized name (`name_key`) to their nickname. The people listed
+    in the descriptor come first, and then `nicknames`, which are those of the table's members in
+    slot order.
     """
     return {name_key(name): name for name in (*descriptor.people, *nicknames)}
 
@@ -147,7 +149,7 @@ def colors_of(descriptor: Descriptor, nicknames: Sequence[str]) -> list[int]:
 
 
 def _read_params(params: ParamsBytes) -> GameParams:
-    """Decode table parameters. Malformed ones, with which no game can start, have no chips."""
+    """Decode table parameters. If they are malformed, return ones with no buy-in and no bank."""
     try:
         return decode_params(params)
     except DecodeError:
@@ -216,5 +218,5 @@ def chain_id_of(descriptor: Descriptor) -> Digest:
 
 
 def lobby_id_of(group: bytes) -> Digest:
-    """Return the id for which a join request is signed while its group has a lobby and no table."""
+    """Return the id of a group's lobby, which replaces the chain id in a join request to it."""
     return digest("lobby", group)

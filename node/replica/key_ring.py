@@ -77,7 +77,7 @@ class KeyRing:
         return record
 
     def has_next_keys(self, member: Member) -> bool:
-        """Return True if the member has registered new keys, and this node has not lost them."""
+        """Return True if `member` has registered new keys, and this node has their private keys."""
         key = member.next_consensus_key
         return key != member.consensus_key and self.find(key) is not None
 

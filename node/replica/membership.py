@@ -46,11 +46,13 @@ REQUESTS_PER_VALIDATOR = 4
 one, so no validator can displace the requests of others.
 """
 APPROVALS_PER_VALIDATOR = 4
-"""Maximum open approvals of motions per validator. A further one replaces that validator's oldest.
+"""Maximum number of undecided motions (to remove a member or end the game) that one validator can
+have approved. A further approval replaces that validator's oldest one.
 """
 APPROVAL_MS = 5 * 60_000
-"""Block time for which the approval of a motion counts. That is long enough to discuss it, and
-nobody ends the game hours later with an approval that the others have forgotten.
+"""How long, in block time, a validator's approval to remove a member or end the game counts. That
+is long enough to discuss it, but an approval that the others have forgotten cannot end the game
+hours later.
 """
 VALIDATORS_MIN = 2
 """A table that has ever had this many validators ends rather than continue with fewer, because a
@@ -58,7 +60,7 @@ sole validator could choose the dice and forge every later block.
 """
 JOIN_BYTES_MAX = 1024
 NAME_BYTES_MAX = 96
-"""Enough for 24 characters of any script in UTF-8."""
+"""Maximum size of a nickname in UTF-8. It is enough for 24 characters of any script."""
 
 
 class _RateLimit(NamedTuple):
@@ -83,8 +85,9 @@ two epochs, and each epoch makes every later proof longer. Six are enough for a 
 connection.
 """
 TABLE_VOTE_REQUESTS = _RateLimit(burst=TABLE_VALIDATORS_MAX, interval_ms=10 * 60_000)
-"""How often all members together may ask again, so that taking turns does not evade the limit.
-Every validator can return at once after an outage, and six members cannot use this limit up.
+"""Rate limit on repeated requests to become a validator, shared by all members, so that taking
+turns does not evade `MEMBER_VOTE_REQUESTS`. Its burst lets every validator return at once after an
+outage, and six members cannot use it up.
 """
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
@@ -97,12 +100,12 @@ class Admit(Record, frozen=True, tag=20):
     """Operation that submits or approves a request to join the table.
 
     `join` is a `Join` signed for this chain. To approve a pending request, its `request_id` is
-    enough. `stack` is the applicant's opening stack, which counts as a buy-in. Only
-    approvals with the same stack count together.
+    enough. `stack` is the applicant's opening stack, which counts as a buy-in. Only approvals with
+    the same stack count together.
 
-    `replaces` names a guest whose seat a new guest key takes over. That works even at a
-    locked table. The old key is removed as by `Remove`. `stack` is then ignored: the
-    opening stack equals the old key's chips, which stay with the old key and its result.
+    `replaces` names a guest whose seat a new guest key takes over. That works even at a locked
+    table. The old key is removed as by `Remove`. `stack` is then ignored: the new key buys in for
+    as many chips as the old key has. Nothing is transferred, so the old key's result is unchanged.
     """
 
     join: Annotated[bytes, msgspec.Meta(max_length=JOIN_BYTES_MAX)]
@@ -252,7 +255,7 @@ def new_member(
 
 
 def request_id(applicant: Member) -> Digest:
-    """Return the hash of all that a join request asks for: the keys, the name and the role."""
+    """Return the id of a join request: a hash of the applicant's keys, name and guest flag."""
     # As in a `Member`, the name follows the identity key. Pseudonyms in recordings rely on that.
     person = applicant.identity, applicant.nickname
     keys = applicant.consensus_key, applicant.dealing_key
@@ -292,10 +295,10 @@ class Approval(Record, frozen=True):
 class _EpochLeaf(Record, frozen=True):
     """The last leaf of the members tree: the epoch, its validators and pending join requests.
 
-    `start_ms` is the block time at which the epoch started. `vote_owed_ms` is the state of
-    `TABLE_VOTE_REQUESTS`. `validators_min` is the size below which the table ends. `must_end` is 1
-    once a majority has approved `EndGame` or the game's time is over, and `ended` is 1 after the
-    terminal seal. `must_renew` is 1 once a validator has asked for a new epoch.
+    `start_ms` is the block time at which the epoch started. `vote_owed_ms` is the state of the rate
+    limiter `TABLE_VOTE_REQUESTS`. The table ends if it has fewer validators than `validators_min`.
+    `must_end` is 1 once a majority has approved `EndGame` or the game's time is over, and `ended`
+    is 1 after the table's last block. `must_renew` is 1 once a validator has asked for a new epoch.
     """
 
     epoch: Uint
@@ -311,62 +314,42 @@ class _EpochLeaf(Record, frozen=True):
     must_renew: Bit = 0
 
 
-class Membership:
+class Membership(msgspec.Struct, eq=False):
     """The replicated list of members, validators and pending join requests.
 
-    A method that returns a refusal leaves the membership unchanged.
+    Create one with `genesis`, `from_leaves` or `fork`. A method that returns a refusal leaves the
+    membership unchanged. `_EpochLeaf` describes the fields that it stores.
     """
 
-    __slots__ = (
-        "_must_end",
-        "_must_renew",
-        "_next_cache",
-        "_root",
-        "_slots_by_key_id",
-        "_validators_min",
-        "_vote_owed_ms",
-        "approvals",
-        "epoch",
-        "has_ended",
-        "is_locked",
-        "join_requests",
-        "members",
-        "start_ms",
-        "validator_slots",
-    )
-
-    def __init__(self, members: Sequence[Member], epoch_leaf: _EpochLeaf) -> None:
-        """Build a membership from its records. Callers use `genesis`, `from_leaves` or `fork`."""
-        self.members = tuple(members)
-        self.epoch = epoch_leaf.epoch
-        self.start_ms = epoch_leaf.start_ms
-        """The block time at which the epoch started."""
-        self.validator_slots = epoch_leaf.validator_slots
-        """The slots of this epoch's validators, sorted by consensus key."""
-        self.join_requests = epoch_leaf.join_requests
-        self._vote_owed_ms = epoch_leaf.vote_owed_ms
-        self._validators_min, self._must_end = epoch_leaf.validators_min, bool(epoch_leaf.must_end)
-        self._must_renew = bool(epoch_leaf.must_renew)
-        self.approvals = epoch_leaf.approvals
-        """The approvals of open motions, oldest first. Some may have expired."""
-        self.is_locked = bool(epoch_leaf.locked)
-        """True while the table admits no new members."""
-        self.has_ended = bool(epoch_leaf.ended)
-        """True after the terminal seal. No later block is valid."""
-        self._root: Digest | None = None
-        # Cache: the members it was computed from, the next validators, and whether they differ from
-        # the current ones.
-        self._next_cache: tuple[tuple[Member, ...], tuple[int, ...], bool] | None = None
-        self._slots_by_key_id: dict[KeyId, int] = {
-            key_id(member.identity): slot for slot, member in enumerate(self.members)
-        }
+    members: tuple[Member, ...]
+    _slots_by_key_id: dict[KeyId, int]
+    validator_slots: tuple[int, ...]
+    """The slots of this epoch's validators, sorted by consensus key."""
+    _validators_min: int
+    epoch: int = 0
+    start_ms: int = 0
+    join_requests: tuple[JoinRequest, ...] = ()
+    _vote_owed_ms: int = 0
+    approvals: tuple[Approval, ...] = ()
+    """The approvals of open motions, oldest first. Some may have expired."""
+    is_locked: bool = False
+    """True while the table admits no new members."""
+    _must_end: bool = False
+    has_ended: bool = False
+    """True once the table has ended, with the last block of its last epoch. No later block is
+    valid.
+    """
+    _must_renew: bool = False
+    _root: Digest | None = None
+    _next_cache: tuple[tuple[Member, ...], tuple[int, ...], bool] | None = None
+    """Member records, the next validators by them, and whether those differ from the current."""
 
     @classmethod
     def genesis(cls, members: Sequence[Member], validator_slots: Sequence[int]) -> "Membership":
         """Return the membership of epoch 0, with the given slots as validators."""
         ordered = sorted(validator_slots, key=lambda slot: members[slot].consensus_key)
-        validators_min = min(VALIDATORS_MIN, len(ordered))
-        return cls(members, _EpochLeaf(0, 0, tuple(ordered), (), 0, validators_min))
+        slots = {key_id(member.identity): slot for slot, member in enumerate(members)}
+        return cls(tuple(members), slots, tuple(ordered), min(VALIDATORS_MIN, len(ordered)))
 
     @classmethod
     def from_leaves(cls, leaves: Sequence[bytes]) -> "Membership":
@@ -383,27 +366,17 @@ class Membership:
         keys = sorted({records[slot].consensus_key for slot in slots if slot < len(records)})
         if not keys or len(keys) < len(slots) or keys != [records[s].consensus_key for s in slots]:
             raise DecodeError("the validators are not distinct members in the order of their keys")
-        return cls(records, epoch)
+        state: Membership = cls.genesis(records, slots)
+        state.epoch, state.start_ms = epoch.epoch, epoch.start_ms
+        state.join_requests, state.approvals = epoch.join_requests, epoch.approvals
+        state._vote_owed_ms, state._validators_min = epoch.vote_owed_ms, epoch.validators_min
+        state._must_end, state._must_renew = bool(epoch.must_end), bool(epoch.must_renew)
+        state.is_locked, state.has_ended = bool(epoch.locked), bool(epoch.ended)
+        return state
 
     def fork(self) -> "Membership":
         """Return a copy that can be changed without affecting this membership."""
-        clone: Membership = Membership.__new__(Membership)
-        clone.members, clone.validator_slots, clone.join_requests = (
-            self.members,
-            self.validator_slots,
-            self.join_requests,
-        )
-        clone.epoch, clone.start_ms = self.epoch, self.start_ms
-        clone._vote_owed_ms, clone._validators_min = self._vote_owed_ms, self._validators_min
-        clone.approvals, clone.is_locked = self.approvals, self.is_locked
-        clone._must_end, clone.has_ended = self._must_end, self.has_ended
-        clone._must_renew = self._must_renew
-        clone._root, clone._next_cache, clone._slots_by_key_id = (
-            self._root,
-            self._next_cache,
-            self._slots_by_key_id,
-        )
-        return clone
+        return msgspec.structs.replace(self)
 
     def leaves(self) -> tuple[bytes, ...]:
         """Return the leaves of the members tree: one per member, then the epoch leaf."""
@@ -526,10 +499,13 @@ class Membership:
         return None
 
     def vote_request_ms(self, slot: int) -> int:
-        """Return the earliest block time of a follower's vote request or a validator's renewal.
+        """Return the earliest block time at which the rate limits allow a member's next request.
 
-        Other members can use up the table's limit. It therefore applies neither to a member's first
-        request nor to a renewal, so that they can neither lock a newcomer out nor stop the dice.
+        For a follower that is a request to become a validator, and for a validator a `RenewEpoch`.
+
+        Each member has its own limit, and all members share a second one. The shared limit applies
+        neither to a member's first request nor to a `RenewEpoch`. Otherwise other members could use
+        it up to lock a newcomer out, or to block a new epoch that the dice need.
         """
         owed_ms = self.members[slot].vote_owed_ms
         member_ms = MEMBER_VOTE_REQUESTS.free_ms(owed_ms) if owed_ms else 0
@@ -722,7 +698,7 @@ class Membership:
         self.approvals = (*others, Approval(slot, motion, time_ms))
 
     def end(self) -> None:
-        """Make the terminal seal due, because a majority wants that or the game's time is over."""
+        """Mark the table as due to end, because a majority wants that or its time is over."""
         self._must_end, self._root = True, None
         self._drop_approvals(EndGame())
 
@@ -743,9 +719,11 @@ class Membership:
     # Absences and convictions.
 
     def _report_absent(self, slot: int, slots: Sequence[int]) -> None:
-        """Store the part of a member's report that counts, which is nothing for a follower.
+        """Store which other validators the member in `slot` reports as absent.
 
-        A validator that is in contact with a quorum cannot have lost more than f others.
+        Only the f lowest slots are kept, where f is the number of faults tolerated. A validator
+        that is in contact with a quorum cannot have lost contact with more. A follower's report is
+        stored as empty.
         """
         validators = self.validator_slots
         limit = faults_tolerated(len(validators)) if slot in validators else 0
@@ -754,9 +732,10 @@ class Membership:
         self._replace(slot, msgspec.structs.replace(member, reported_absent=tuple(absent[:limit])))
 
     def is_inactive(self, slot: int) -> bool:
-        """Return True if a quorum reports the validator as absent, or it was dropped for that.
+        """Return True if the member counts as absent.
 
-        A dropped member stays a follower until it asks to vote again.
+        A validator does while a quorum reports it as absent. A member that left the validator set
+        in that state does until it asks to vote again.
         """
         if slot not in self.validator_slots:
             return bool(self.members[slot].dropped)
@@ -776,11 +755,12 @@ class Membership:
     def next_validators(self) -> tuple[int, ...]:
         """Return the slots of the next validator set, in slot order, if the epoch ended now.
 
-        Convicted and removed validators are dropped. Inactive validators are dropped all together:
-        if the smaller set tolerates more additional failures, or if a departure would leave them
-        blocking the quorum. At most max(1, f) candidates are added, where f is the number of faults
-        that the remaining validators tolerate, so that established validators keep control. The
-        order of the candidates rotates with each epoch.
+        Convicted and removed validators are dropped. Inactive validators are either all kept or all
+        dropped. They are dropped if the smaller set can survive more further failures, or if
+        another validator's departure would leave no quorum without them. At most max(1, f)
+        candidates are added, where f is the number of faults that the remaining validators
+        tolerate, so that established validators keep control. The order of the candidates rotates
+        with each epoch.
 
         The result is empty if too few validators would remain, so that the table has to end.
         """
@@ -839,19 +819,20 @@ class Membership:
 
     @property
     def lacks_validators(self) -> bool:
-        """True if the table has ended because too few validators stayed, not by their decision."""
+        """True if the table ended for lack of validators, not by a vote or its time limit."""
         return self.has_ended and not self._must_end
 
     @property
     def is_ending(self) -> bool:
-        """True if the next seal is terminal: `end` was called, or too few validators stay."""
+        """True if the table ends with this epoch: `end` was called, or too few validators stay."""
         return self._must_end or not self._cached_next_validators()[1]
 
     def is_change_due(self, time_ms: int, *, in_play: bool) -> bool:
         """Return True if a validator change is due, which blocks new rolls until the epoch ends.
 
         If the epoch has bets or rolls (`in_play`), no change is due before `EPOCH_MS_MIN` has
-        passed. The end of the table is due at once, because it cannot be repeated.
+        passed, which limits how often changes interrupt play. Ending the table is due at once,
+        because it happens only once.
         """
         if self.is_ending:
             return True
@@ -860,9 +841,9 @@ class Membership:
     def seal(self, time_ms: int) -> None:
         """Start the next epoch: install its validators and keys.
 
-        Approvals and reports by members that are no longer validators are discarded, and so are
-        reports about them. A terminal seal keeps the validators, so that it is proven like any
-        other seal, and discards all approvals.
+        Approvals and absence reports by members that are no longer validators are discarded, and so
+        are reports about them. If the table is ending, all approvals are discarded, and the
+        validators stay the same so that the end can be proven like any other epoch change.
         """
         previous_slots = self.validator_slots
         self.has_ended = self.is_ending

@@ -4,7 +4,7 @@ Each action is decoded and its signature verified once, whether it arrives by go
 block. All limits are per player, so one player's flood cannot displace another player's actions.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Annotated, Protocol, TypeAlias
 
 import msgspec
@@ -38,11 +38,13 @@ OPERATIONS_PER_ACTION_MAX = 2_800
 limit.
 """
 ACTIONS_AHEAD_MAX = 16
-"""How many sequence numbers past a player's last final action are accepted. This covers what one
-block interval can require. It is also the limit of one player's actions in a block.
+"""How many sequence numbers past a player's last final action are accepted. That is more than a
+player needs between two blocks. It is also the limit of one player's actions in a block.
 """
 OPERATIONS_PER_BLOCK_MAX = 8_192
-"""Keeps the execution of a block near 40 ms on a laptop core, well below the view timeouts."""
+"""Maximum number of operations in a block. It keeps the block's execution near 40 ms on a laptop
+core, well below the view timeouts.
+"""
 
 
 AnyOperation: TypeAlias = Operation | MemberOperation
@@ -216,15 +218,18 @@ class Mempool:
     def _is_signed(self, parsed: Envelope, key: PublicKey) -> bool:
         return verify_envelope(self._verify, key, Domain.ACTION, self._chain_id, parsed)
 
-    def earliest_inclusion_ms(self, accounts: Sequence[Account]) -> int | None:
+    def earliest_inclusion_ms(
+        self, accounts: Sequence[Account], held_ms: Mapping[int, int]
+    ) -> int | None:
         """Return the earliest block time at which the rate limit allows a pending action.
 
-        Return None if no player's next action is pending.
+        `held_ms` has a further lower bound for some players. Return None if no player's next action
+        is pending.
         """
         if not self._by_envelope:
             return None
         free_ms = [
-            accounts[player].free_ms
+            max(accounts[player].free_ms, held_ms.get(player, 0))
             for player, pending in self._pending.items()
             if player < len(accounts) and accounts[player].seq + 1 in pending
         ]

@@ -26,8 +26,8 @@ from node.replica.mempool import (
 from node.replica.state import ChainContext, ChainState
 
 PREVIEWED_MAX = 16
-"""Maximum number of in-flight operations for which new ones are checked locally before signing. A
-person never has more, and each check costs as much as execution in a block. Above this limit,
+"""New operations are tried out locally before signing only while at most this many are pending. A
+person never has more, and each trial costs as much as execution in a block. Above this limit,
 invalid operations are refused by the block instead.
 """
 QUEUED_MAX = 65_536
@@ -164,8 +164,9 @@ class Outbox:
     def may_sign(self, player: int, tip: ChainState) -> bool:
         """Return True if a new action can be signed because no earlier one is still in flight.
 
-        A large action counts as in flight until it is final. Its submitters send their next
-        operations at that point, and these again share one action.
+        An action is in flight until a block contains it. A large action, as bots submit, stays in
+        flight until that block is final. Bots submit their next operations at that moment, so
+        waiting for it lets those operations share one action.
         """
         if tip.is_sealed or self._last_seq > tip.game.accounts[player].seq:
             return False

@@ -46,13 +46,15 @@ FOLLOWERS_TIME_DIVISOR = 4
 actions per second, and leaves 5/12 of the time if Byzantine validators flood as well.
 """
 FOLLOWER_CREDIT_US = 50_000
-"""Work that a quiet non-validator may cause before it has to take turns with busy ones."""
+"""CPU time that a non-validator which has been quiet may use before it has to take turns with the
+busy ones.
+"""
 MEASURED_US_MAX = 250_000
 """Limit on the measured time that is charged for one message. No message takes this long, so the
 node was suspended or not scheduled, and the sender must not be ignored for a multiple of that time.
 """
 BURST_MS = 250
-"""A peer can save up unused budget for this long."""
+"""A peer can save up the unused CPU budget of this many milliseconds for a later burst."""
 POSTPONED_FRAMES_MAX = 256
 """Maximum postponed frames per peer; further frames are dropped. A runtime that stops reading from
 a postponed peer never reaches this limit.
@@ -61,9 +63,11 @@ a postponed peer never reaches this limit.
 _SYNC_REQUESTS = frozenset(
     bytes((kind,)) for kind in (FrameType.GET_BLOCKS, FrameType.GET_ANCHOR, FrameType.GET_STATE)
 )
-"""The expensive requests. An honest peer repeats one only after giving up on the previous one."""
+"""Frame types of the requests that are expensive to answer. An honest peer repeats such a request
+only after giving up on the previous one.
+"""
 _FOLLOWERS = -1
-"""The account that all non-validators share. A validator's account is its slot."""
+"""Key of the budget that all non-validators share. The key of a validator's budget is its slot."""
 
 Frames: TypeAlias = Sequence[tuple[PeerId, bytes]]
 
@@ -84,20 +88,6 @@ class Stopwatch:
 
 class PeerBudget:
     """Charges each peer for the work that it causes, and postpones peers that are over budget."""
-
-    __slots__ = (
-        "_cost_multiplier",
-        "_load_block",
-        "_served_ms",
-        "_spent_until_us",
-        "_stopwatch",
-        "_turn_us",
-        "_used_us",
-        "_validators",
-        "_verify",
-        "postponed",
-        "total_us",
-    )
 
     def __init__(self, verify: Verify, load_block: LoadBlock, stopwatch: Stopwatch) -> None:
         """Wrap `verify` and `load_block` so that their cost is charged to the current peer."""
@@ -142,10 +132,11 @@ class PeerBudget:
         self.total_us += len(frame) * MALFORMED_KIB_US >> 10
 
     def charge_send(self, peer: int, frame: bytes, now_ms: int) -> None:
-        """Record the cost of a frame sent only to `peer`, which pays for it if it is a response.
+        """Record the cost of sending a frame to `peer`. Only a response is charged to its budget.
 
-        Nothing is a response while the peer's frames are postponed. Its debt therefore never
-        exceeds the work of one step, whatever other peers or this node's timers cause.
+        A frame is a response if a frame from `peer` was handled in the same millisecond. A peer
+        whose frames are postponed is therefore not charged, so other peers and this node's timers
+        cannot keep it over its budget.
         """
         work_us = MESSAGE_US + (len(frame) * KIB_US >> 10)
         self.total_us += work_us
@@ -194,7 +185,7 @@ class PeerBudget:
                 self._charge_follower(peer, work_us, now_ms)
 
     def _charge_follower(self, peer: int, work_us: int, now_ms: int) -> None:
-        """Charge work to the shared budget, and move the peer back in the order of service."""
+        """Charge work to the budget that all followers share, and move `peer` back in line."""
         since_us = max(self._spent_until_us[_FOLLOWERS], (now_ms - BURST_MS) * 1_000)
         self._spent_until_us[_FOLLOWERS] = since_us + work_us * FOLLOWERS_TIME_DIVISOR
         start_us = max(self._used_us.get(peer, 0), self._turn_us - FOLLOWER_CREDIT_US)

@@ -31,9 +31,9 @@ class Rebroadcaster:
     ) -> list[Send[PeerId]]:
         """Return messages that send `peer` each player's next action after state `tip`.
 
-        The actions are chosen as for a block at table time `clock_ms`. A player thus cannot have
-        this node repeat actions that no block may include, or crowd out another player's action.
-        If `peer` is None, the messages are broadcast.
+        The actions are chosen by the same rules as for a block with the timestamp `clock_ms`. A
+        player therefore cannot make this node resend actions that no block may include, or crowd
+        out another player's action. If `peer` is None, the messages are broadcast.
         """
         accounts, seqs = tip.game.accounts, tip.game.seqs()
         actions = self._mempool.next_actions(

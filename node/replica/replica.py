@@ -94,11 +94,13 @@ from node.replica.table_timers import TableTimers
 SNAPSHOT_BLOCKS = 1_000
 """Number of blocks between snapshots. A restart executes at most this many blocks again."""
 QUIET_BLOCKS = 50
-"""Within this many blocks of a snapshot, a restart takes less time than peers wait for a
-validator.
+"""The replica may be restarted while idle if its newest snapshot is fewer than this many blocks
+old. Executing them again takes less time than peers wait for a validator.
 """
 DEFER_MS_MAX = 50
-"""Maximum time for which a deferred record waits to be written together with a vote."""
+"""Maximum time for which a journal record that is not urgent waits, so that it can share a disk
+write with the next vote.
+"""
 _DEFERRABLE = frozenset({ActionLogged, CertificateLogged, FinalLogged})
 """Record types that may be written late. Losing them in a crash is safe, because either nothing has
 been confirmed yet or a quorum's stored votes imply them (PROTOCOL 9.1).
@@ -158,7 +160,8 @@ class Replica:
             setup: The table's genesis data and this node's keys.
             recovered: The journal contents, which are empty at the first start.
             load_block: Loads a stored block by hash.
-            signing_floor: How far this node may have signed votes that the journal lacks.
+            signing_floor: The last epoch and view in which this node may have signed a vote that is
+                missing from the journal.
         """
         self.setup = setup
         self.processor = MessageProcessor(setup.parse)
@@ -383,12 +386,19 @@ class Replica:
 
     @property
     def peers_in_epoch(self) -> tuple[int, ...]:
-        """The slots of the peers that have reported this epoch, and so hold the last seal."""
+        """The slots of the peers that are known to be in the current epoch.
+
+        These peers have the previous epoch's last block and its finalization.
+        """
         return tuple(self._epoch.reported_final_views())
 
     @property
     def is_caught_up(self) -> bool:
-        """True if a quorum of validators, which may include this node, is not ahead of it."""
+        """True if this node has finalized as much as a quorum of validators has reported.
+
+        The node counts toward that quorum if it is a validator. The result is False during state
+        sync.
+        """
         reported, final_view = self._epoch.reported_final_views(), self.engine.final.view
         level = [
             slot
@@ -462,8 +472,8 @@ class Replica:
         """Help this node and a peer in a different epoch to catch up with each other.
 
         A peer that is behind receives the certificate that ended its epoch. A peer that is ahead
-        receives this node's status. Either is repeated at most once per message delay, unless the
-        node that is behind has advanced by an epoch.
+        receives this node's status. Each peer gets at most one such message per estimated network
+        delay, unless the node that is behind has since advanced by an epoch.
         """
         lower_epoch = min(epoch, self._epoch.number)
         answered_epoch, next_ms = self._next_catch_up_ms.get(peer, (0, 0))
@@ -536,7 +546,10 @@ class Replica:
         )
 
     def _with_records(self, effects: list[ReplicaEffect], now: Now) -> list[ReplicaEffect]:
-        """Add a disk write to `effects` if one is due, and otherwise defer the new records."""
+        """Add a write of the new journal records to `effects`, or defer them if none is urgent.
+
+        Deferred records are written with the next urgent one, or after `DEFER_MS_MAX`.
+        """
         new_records, self._records = self._records, []
         self._deferred += new_records
         if self._flush_ms is None:
@@ -637,7 +650,10 @@ class Replica:
     # Epoch changes.
 
     def _enter_epoch(self, seal: BlockHash, state: ChainState, now: Now) -> None:
-        """Start the next epoch once this one's last block is final; keep its proof for laggards."""
+        """Start the next epoch, now that this one's last block, `seal`, is final.
+
+        The proof of the epoch change is stored for peers that are behind.
+        """
         previous, proof = self._epoch, self.engine.sealed
         assert proof is not None, "the engine must be sealed once the seal is final"
         number = previous.number
@@ -682,9 +698,13 @@ class Replica:
         final, is_disabled = self.final, bool(self.engine.sign_guard.disabled_reason)
         validator_slot = self.player if self.is_validator else None
         reporter = None if is_disabled else validator_slot
+        report = self._absence.due_report(final.membership, reporter, self.linked, now.mono_ms)
         for operation in (
-            self._timers.due_operation(final, validator_slot, self.engine.timing, now),
-            self._absence.due_report(final.membership, reporter, self.linked, now.mono_ms),
+            self._timers.due_operation(
+                self._epoch.execution, validator_slot, self.engine.timing, now
+            ),
+            # While a change waits for a roll, blocks could refuse this report again and again.
+            None if final.closed and final.membership.needs_new_epoch else report,
             None if is_disabled else self._recovery_operation(now),
         ):
             # One of each kind is enough, and a `SetVote` must not undo the player's own.
@@ -692,7 +712,10 @@ class Replica:
                 self._outbox.submit_internal(operation)
 
     def _recovery_operation(self, now: Now) -> SetVote | RenewEpoch | None:
-        """Return the next step toward voting and dealing again, if one is due (PROTOCOL 13.2)."""
+        """Return an operation that restores this node's ability to vote or deal, if one is due.
+
+        A node can lose that ability by being absent, or by losing its data or keys (PROTOCOL 13.2).
+        """
         final, player, guard = self.final, self.player, self.engine.sign_guard
         membership = final.membership
         if player is None or membership.has_ended or not membership.members[player].wants_vote:

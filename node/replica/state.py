@@ -38,7 +38,9 @@ from node.replica.genesis import rebuys_used
 from node.replica.membership import EPOCH_MS_MIN, Membership
 
 NO_SESSION = -1
-"""Session slot that marks a deadline as the end of the epoch rather than a game timer."""
+"""Placeholder that `ChainState.next_due` returns instead of a session slot if the next deadline is
+the end of the epoch, and not a session's timer.
+"""
 RECEIPTS_PER_LEAF = 64
 """Receipts per leaf of the receipts tree. This keeps proofs small and the number of hashes low."""
 _PLAIN = BlockFlag.PLAIN  # checked in every step, and Enum attribute access is slow
@@ -57,8 +59,8 @@ class BlockPosition(Record, frozen=True):
     """The height, view, time and flags of the block that produced a state.
 
     `leader_seed` determines the leader order in the block's epoch. It is the chain id in epoch 0,
-    and afterwards the hash of the previous epoch's last block. In the state after a seal, the
-    membership already belongs to the next epoch.
+    and afterwards the hash of the previous epoch's last block. In the state after an epoch's last
+    block, the membership is already that of the next epoch.
     """
 
     height: Uint
@@ -146,9 +148,9 @@ class ChainContext:
     verify: Verify
 
     def beacon_context(self, membership: Membership) -> BeaconContext:
-        """Return the beacon context for the membership's epoch.
+        """Return the chain id, epoch and validators that the dice beacon uses under `membership`.
 
-        Leader order is irrelevant to it.
+        The beacon does not depend on the order in which the validators lead.
         """
         validators = membership.validators(self.chain_id)
         return BeaconContext(self.chain_id, membership.epoch, validators, self.verify)
@@ -162,7 +164,7 @@ def genesis_state(context: ChainContext, membership: Membership) -> ChainState:
     for account, member in zip(game.accounts, membership.members, strict=True):
         account.rebuys = rebuys_used(context.params, member.nickname)
     beacon = BeaconState.genesis(context.beacon_context(membership))
-    return _state_without_result(position, {}, game, membership, beacon)
+    return assemble_state(position, {}, game, membership, beacon)
 
 
 def encode_snapshot(state: ChainState) -> bytes:
@@ -195,18 +197,21 @@ def decode_snapshot(data: bytes, context: ChainContext, *, is_trusted: bool = Fa
         slot for slots in closed.values() for slot in slots
     ):
         raise DecodeError("the pending rolls do not match the sessions in which betting is closed")
-    return _state_without_result(record.position, closed, game, membership, beacon)
+    return assemble_state(record.position, closed, game, membership, beacon)
 
 
-def _state_without_result(
+def assemble_state(
     position: BlockPosition,
     closed: dict[int, tuple[int, ...]],
     game: GameState,
     membership: Membership,
     beacon: BeaconState,
+    *,
+    result: BlockResult | None = None,
+    rolls: tuple[RollRecord, ...] = (),
 ) -> ChainState:
-    """Assemble a state with an empty block result, for when the real one is not available."""
-    result = BlockResult(position.height, position.time_ms, (), (), ())
+    """Return a state with its roots. Without the block's `result`, it gets an empty one."""
+    result = result or BlockResult(position.height, position.time_ms, (), (), ())
     return ChainState(
         position=position,
         game=game,
@@ -216,7 +221,7 @@ def _state_without_result(
         root=state_roots(position, closed, game, membership, beacon).root(),
         receipts_root=receipts_root(result),
         result=result,
-        rolls=(),
+        rolls=rolls,
     )
 
 
@@ -229,8 +234,9 @@ def open_epoch(state: ChainState, seal: Digest) -> ChainState:
 def tail_state(sealed: ChainState, parent: BlockHash, view: int, time_ms: int) -> ChainState:
     """Return the state after an empty block that follows the last block of an epoch.
 
-    Such a block keeps the contents and the root of `sealed`, the state after its `parent`. It has
-    the seal's hash as its receipts root, so that its header alone proves which seal it finalizes.
+    The epoch's last block is called its seal. `sealed` is the state after `parent`, and the empty
+    block keeps that state's contents and root. Its receipts root is the seal's hash, so that its
+    header alone proves which seal it finalizes.
     """
     seal = parent if sealed.position.flags == BlockFlag.SEAL else sealed.receipts_root
     position = BlockPosition(
@@ -274,7 +280,7 @@ def state_roots(
 
 
 def chain_digest(leaf: bytes) -> Digest:
-    """Hash the block position, sessions awaiting dice and bank, for the state root."""
+    """Return the hash of an encoded chain leaf (see `chain_leaf`), an input of the state root."""
     return digest("state/chain", leaf)
 
 

@@ -64,8 +64,8 @@ from node.replica.state import (
 )
 
 SYNC_LAG_BLOCKS = 2_000
-"""Lag at which a node starts state sync. This is two snapshot intervals, or about half a minute of
-block execution.
+"""Number of blocks by which a node must be behind to start state sync. This is two snapshot
+intervals, or about half a minute of block execution.
 """
 CHUNK_BYTES = 64 << 10
 """Maximum size of the leaves and Merkle paths in a chunk. A larger leaf gets its own chunk."""
@@ -75,12 +75,13 @@ SNAPSHOTS_SERVED = 2
 new one is taken.
 """
 FIRST_TURN_MS = 5_000
-"""Length of a peer's turn in the first round. It doubles with each round up to `TIMER_MS_MAX`, for
-the sake of slow links. It is also the shortest break between two rounds.
+"""Time that each peer gets to serve a snapshot in the first round of a download. It doubles with
+each round up to `TIMER_MS_MAX`, for the sake of slow links. It is also the shortest break between
+two rounds.
 """
 BREAK_DIVISOR = 4
-"""The break after a round lasts at least a quarter of the round. Block sync thus gets a fifth of
-the time, however many peers use up their turns.
+"""The break between two rounds of a download lasts at least the round's duration divided by this.
+Block sync runs during breaks, and thus gets a fifth of the time, however many peers are slow.
 """
 
 CHAIN, MEMBERS, ACCOUNTS, SESSIONS, BEACON, SEATS = range(6)
@@ -213,7 +214,7 @@ class StateServer:
         self._unproven = (state, [])
 
     def on_committed(self, header: bytes, certificate: bytes) -> None:
-        """Record a final block, and start serving the waiting snapshot if it is now proven.
+        """Record a final block, and start serving a new snapshot once its block is proven final.
 
         `certificate` is empty if the block was finalized through a descendant.
         """
@@ -371,7 +372,7 @@ class StateSync:
         return self._peer, self._request()
 
     def on_peer_up(self, peer: int) -> None:
-        """Repeat the open request if it was sent on a link that a new one has replaced."""
+        """Handle a new link to `peer`: resend any unanswered request sent over its old link."""
         if peer == self._peer:
             self._is_waiting = False
 
@@ -384,9 +385,10 @@ class StateSync:
         return frame(FrameType.GET_STATE, GetState(self._target.hash, tree, len(self._trees[tree])))
 
     def _start_turn_or_break(self, now_ms: int) -> None:
-        """Give the turn to a peer that has had none in this round, or else start the break.
+        """Choose the next peer to download from, or pause if all were tried in this round.
 
-        A peer that links during the break is still served. Reconnecting earns no second turn.
+        A peer that connects during the pause still gets its turn, unless it has had one in this
+        round.
         """
         peer = next((peer for peer in self._linked if peer not in self._asked), None)
         if peer is not None:
@@ -408,7 +410,10 @@ class StateSync:
         self._is_downloading = self._is_waiting = False
 
     def _end_break(self) -> None:
-        """Begin the next round, unless even the longest turns have brought no useful target."""
+        """Begin the next round of requests, or give up if no peer offers a snapshot far ahead.
+
+        The node gives up only after a round in which each peer had the maximum time.
+        """
         self.has_given_up = self._turn_ms == TIMER_MS_MAX and not self._is_far_ahead(self.height)
         self._asked, self.deadline_ms = {}, None
         self._turn_ms = min(2 * self._turn_ms, TIMER_MS_MAX)
@@ -419,9 +424,10 @@ class StateSync:
     def on_response(self, sender: int, message: Anchor | StateChunk | Blocks) -> str:
         """Process a response, and return an error message or "". Ignore an unexpected one.
 
-        An invalid response ends its sender's turn. Chunks count only from the peer that had the
-        latest turn, or another peer could make each of them obsolete by sending its first leaf.
-        They also count during the break, because on a slow link they may outlast the turn.
+        After an invalid response, the next peer is asked. Chunks are accepted only from the peer
+        that was asked last. Otherwise another peer could make each chunk useless by sending its
+        first leaf alone just before. They are also accepted during the break between rounds,
+        because on a slow link they may arrive late.
         """
         if self.block is not None:
             return ""
@@ -439,7 +445,8 @@ class StateSync:
     def _on_anchor(self, sender: int, anchor: Anchor) -> str:
         """Verify a peer's offer of a snapshot, and make the snapshot's block the download target.
 
-        The block is used only if it is far above `base`. Otherwise the peer's turn ends.
+        The block is used only if it is far above `base`, where this node's own chain stands.
+        Otherwise the peer loses its turn to serve a snapshot.
         """
         if sender != self._peer:
             return ""
@@ -485,9 +492,11 @@ class StateSync:
         return self._set_target(anchor.hash, proof, anchor.final)
 
     def _is_outdated(self, header: Header) -> bool:
-        """Return True if a snapshot is not above the trusted block, and so cannot be verified.
+        """Return True if an offered snapshot is no newer than the block that this node trusts.
 
-        That is no fault. The peer may be behind, or another peer's false height started the sync.
+        Such a snapshot cannot be verified, but its sender is not at fault. The sender may be
+        behind, or this node may have started to sync only because another peer claimed a false
+        height.
         """
         return header.height <= self._trusted.height
 

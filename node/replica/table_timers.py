@@ -6,6 +6,7 @@ Validators take turns, so that one tick per timer is normally enough.
 from consensus.protocol.effects import Now
 from consensus.protocol.timing import Timing, earliest
 from node.game.operations import Tick
+from node.replica.execution import Execution
 from node.replica.membership import SetVote
 from node.replica.mempool import AnyOperation
 from node.replica.state import NO_SESSION, ChainState
@@ -13,13 +14,16 @@ from node.replica.state import NO_SESSION, ChainState
 SCAN_INTERVAL_MS = 50
 """The game timers are scanned within this time after a block, and at most once per interval."""
 REQUEST_RETRY_MS = 2_000
-"""Minimum interval between automatic requests for a vote or a new epoch. One that waited for its
-rate limit can still be refused, because the leader's clock differs.
+"""Minimum interval between automatic requests for a vote or a new epoch. A request may need
+repeating even if it waited for its rate limit, because the leader's clock can differ.
 """
 
 
 class TableTimers:
-    """Decides when this node submits a tick, ends an epoch or makes a rate-limited request."""
+    """Decides when this node submits an operation by itself, because a timer has expired.
+
+    Such an operation applies a game timeout, ends an epoch, or makes a rate-limited request.
+    """
 
     def __init__(self) -> None:
         """Start with no operation submitted and no timer known."""
@@ -41,14 +45,14 @@ class TableTimers:
         self.deadline_ms = earliest(self.deadline_ms, now.mono_ms + SCAN_INTERVAL_MS)
 
     def due_operation(
-        self, final: ChainState, validator_slot: int | None, timing: Timing, now: Now
+        self, execution: Execution, validator_slot: int | None, timing: Timing, now: Now
     ) -> AnyOperation | None:
         """Return the operation that fires an expired timer, if it is this node's turn to send it.
 
         The same operation is returned at most once per final block. `validator_slot` is this node's
         member slot, or None for a follower, which leaves timers to the validators.
         """
-        self.deadline_ms = None
+        self.deadline_ms, final = None, execution.final
         if self._final is not final:
             if now.mono_ms < self._next_scan_ms:
                 self.deadline_ms = self._next_scan_ms
@@ -62,7 +66,12 @@ class TableTimers:
             return None
         (due_ms, session), validator_slots = self._due, final.membership.validator_slots
         turn = (validator_slots.index(validator_slot) - final.height) % len(validator_slots)
-        wait_ms = due_ms + 2 * turn * timing.delta_ms - timing.table_clock(now)
+        turn_ms, clock_ms = 2 * turn * timing.delta_ms, timing.table_clock(now)
+        wait_ms = due_ms + turn_ms - clock_ms
+        if wait_ms <= 0 and 0 <= session < len(final.game.sessions):
+            # Leaders would hold an early tick back, and this player's bets would wait behind it.
+            close_ms = execution.close_ms(execution.base, final.game.sessions[session], clock_ms)
+            wait_ms = close_ms + turn_ms - now.mono_ms
         if wait_ms > 0:
             self.deadline_ms = now.mono_ms + wait_ms
             return None
@@ -76,9 +85,11 @@ class TableTimers:
         return operation
 
     def may_request(self, allowed_ms: int, timing: Timing, now: Now) -> bool:
-        """Return True if a request that is allowed from block time `allowed_ms` on is due now.
+        """Return True if this node may now ask by itself for voting rights or for a new epoch.
 
-        Either way, `deadline_ms` covers the next attempt. Call this after `due_operation`.
+        `allowed_ms` is the block time from which the rate limit allows the request. Whatever the
+        result, `deadline_ms` is updated for the next attempt. Call this after `due_operation`,
+        because that method resets `deadline_ms`.
         """
         wait_ms = max(allowed_ms - timing.table_clock(now), self._next_request_ms - now.mono_ms)
         is_due = wait_ms <= 0

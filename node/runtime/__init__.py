@@ -1,1 +1,1 @@
-"""The running node: event loop around the replica, control API, statistics and logging."""
+"""The runtime of one table: the replica's event loop, events, limits and statistics."""

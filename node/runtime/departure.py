@@ -1,4 +1,4 @@
-"""Take a vote on arrival at a table, and hand it back before leaving (PROTOCOL 13.2).
+"""Become a validator on arrival at a table, and resign before leaving (PROTOCOL 13.2).
 
 This is the policy of one node, not a replicated rule. It waits for status reports from peers, which
 cause no event, so it polls while it has work to do.
@@ -28,7 +28,7 @@ FOLLOWER_WAIT_SECONDS = 3
 
 
 class Departure:
-    """Manages the local member's vote from the start of the node until the player leaves."""
+    """Requests and gives up this node's role as a validator, from startup until it leaves."""
 
     def __init__(
         self,
@@ -58,11 +58,11 @@ class Departure:
     async def request_vote(
         self, *, votes: bool, may_ask: Callable[[], bool] = lambda: True
     ) -> None:
-        """Once the node has caught up and `may_ask`, ask for a vote or give it up.
+        """Ask to become a validator if `votes`, and otherwise ask to stop being one.
 
-        A vote is not given up if that would end or stall the game. Returns when nothing is left to
-        do or a later call asks for the opposite. Raises `NoTableError` if the node stops during a
-        request.
+        This waits until the node has caught up and `may_ask` returns True. A vote is not given up
+        if that would end or stall the game. Returns when nothing is left to do or a later call asks
+        for the opposite. Raises `NoTableError` if the node stops during a request.
         """
         self.wants_vote = votes
         while self.wants_vote == votes and not (self.is_leaving or self._membership.has_ended):
@@ -110,8 +110,8 @@ class Departure:
     async def leave(self) -> bool:
         """Give up all seats and the vote, and wait until the table no longer needs this node.
 
-        A table without a quorum is left as it is. A request would stay pending there, and could end
-        the game when the player comes back.
+        If the table has no quorum, nothing is submitted. The request to leave would stay pending,
+        and could end the game when the player comes back and restores the quorum.
 
         Returns:
             False if the table has no quorum, or if `LEAVE_SECONDS_MAX` passed first.
@@ -140,7 +140,10 @@ class Departure:
         return not timeout.cancelled_caught
 
     def _next_operation(self) -> Leave | SetVote | None:
-        """Return the next step of leaving. Seats come first, because the vote may end the game."""
+        """Return the next operation that leaving requires, or None if there is none.
+
+        The player leaves their seats first, because giving up the vote may end the game.
+        """
         replica = self._replica()
         me, membership = replica.player, self._membership
         if me is None or membership.has_ended or membership.is_removed(me):
@@ -152,9 +155,10 @@ class Departure:
         return None
 
     def _has_handed_over(self) -> bool:
-        """Return True if this node has no vote, and the connected validators have the last seal.
+        """Return True if this node has no vote, and all connected validators are in its epoch.
 
-        Until then, this node may hold the only copy of the seal's finalization.
+        Until then, this node may hold the only copy of the certificate that ended the previous
+        epoch.
         """
         slots = self._membership.validator_slots
         is_needed = self._replica().player in slots and not self._membership.has_ended
@@ -166,7 +170,10 @@ class Departure:
         return all(slot in informed for slot in slots if self._is_up(slot))
 
     async def _try_submit(self, operation: AnyOperation) -> bool:
-        """Submit an operation, and return True unless it was refused."""
+        """Submit an operation, and return False if the table refused it.
+
+        Returns True if it succeeded, and also if no result arrived.
+        """
         try:
             (result,) = await self._submit((operation,))
         except NoTableError:

@@ -96,7 +96,7 @@ class StageChanged:
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """Event: sentences for the player. A warning also stays in `Notices.warnings`."""
+    """Event: a message to show to the player. A warning is also kept in `Notices.warnings`."""
 
     text: str
 
@@ -146,7 +146,10 @@ VIEW_EVENTS = (
     GroupChanged,
     StageChanged,
 )
-"""Events that change the table view. `BlockExecuted` adds nothing to its `BlockFinalized`."""
+"""The events that change the table view.
+
+`BlockExecuted` is left out, because the `BlockFinalized` of the same block already signals that.
+"""
 
 
 class EventSource(Protocol):

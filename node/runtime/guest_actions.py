@@ -3,7 +3,8 @@
 The node forwards these actions unchanged and cannot forge them. It returns the result once the
 action is finalized. It also caches each member's latest result, whichever node forwarded the
 action. A guest that loses its connection or switches to another node can therefore resend the
-action and get the result.
+action and get the result. The cache is in memory, so the result of an older action, or of one from
+before a restart or a state sync, is unknown. Such an action is never reported as dropped.
 """
 
 from collections import defaultdict
@@ -31,6 +32,10 @@ operations that move chips, so a guest could otherwise fill every node's disk.
 """
 FORWARDED_BYTES_BURST = 4 * FORWARDED_BYTES_MAX
 
+RESULT_UNKNOWN = (
+    "this node does not know the result; check the table to see whether your request went through"
+)
+
 Outcome: TypeAlias = tuple[int, tuple[Receipt, ...]]
 """The block height (0 if no block included the action) and a receipt for each operation."""
 
@@ -47,9 +52,9 @@ class _PendingAction:
 class GuestActions:
     """Tracks actions forwarded for guests until they are finalized.
 
-    It holds at most one action for each member and each sequence number that may execute next.
-    Only a member's latest request waits for a result. A guest could otherwise keep any number of
-    requests open with actions that never execute.
+    It holds at most one action per member and sequence number, and only for the numbers that may
+    execute next. Only a member's latest request waits for a result, because a guest could otherwise
+    keep any number of requests open with actions that never execute.
     """
 
     def __init__(self, wake: Callable[[], None]) -> None:
@@ -73,17 +78,14 @@ class GuestActions:
 
         Raises:
             OperatorError: The signer is over the rate limit, or the action was not finalized in
-                time or before the signer's next request. The caller may resend it.
+                time or before the signer's next request. The caller may resend it. With the code
+                `REFUSED`, this node cannot tell whether the action executes or has executed.
         """
         if action.seq <= final_seq:
-            seq, envelope, outcome = self._last_results.get(
-                action.player, (0, b"", _conflict_outcome(action))
-            )
-            return (
-                outcome
-                if seq == action.seq and action.is_same(envelope)
-                else _conflict_outcome(action)
-            )
+            if (last := self._last_results.get(action.player)) is None or last[0] != action.seq:
+                raise OperatorError(RESULT_UNKNOWN)
+            _, envelope, outcome = last
+            return outcome if action.is_same(envelope) else _conflict_outcome(action)
         key = (action.player, action.seq)
         pending = self._pending.get(key)
         if pending is None and action.seq <= final_seq + ACTIONS_AHEAD_MAX:
@@ -98,7 +100,8 @@ class GuestActions:
             self.queued.append(action.envelope)
             self._wake()
         if pending is None or not pending.action.is_same(action.envelope):
-            return _conflict_outcome(action)
+            # This node does not forward the action, but another one may have.
+            raise OperatorError(RESULT_UNKNOWN)
         if earlier := self._waits.get(action.player):
             earlier.cancel()
         with trio.move_on_after(RESULT_TIMEOUT_SECONDS) as self._waits[action.player]:
@@ -132,6 +135,6 @@ class GuestActions:
 
 
 def _conflict_outcome(action: Action) -> Outcome:
-    """Return the result for an action whose sequence number is used by a different action."""
+    """Return the result for an action whose sequence number a different, final action has."""
     receipt = Receipt(ReceiptCode.OTHER_DEVICE, (action.seq,))
     return 0, (receipt,) * len(action.operations)

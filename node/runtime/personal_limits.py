@@ -9,21 +9,20 @@ hours. A player who edits the node's files can bypass the limits.
 
 import logging
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, TypeVar
 
 import msgspec
 
-from node.errors import OperatorError, trying_to
+from node.errors import OperatorError
 from node.game.operations import bets_of
 from node.game.params import CHIPS_MAX
 from node.game.receipts import Receipt, ReceiptCode
 from node.replica.effects import Submission, SubmissionResult
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
-from node.storage.files import write_file
+from node.storage.files import read_if_present, write_file
 
 log = logging.getLogger(__name__)
 
@@ -94,7 +93,7 @@ class TableBalance:
 
 def read_limits(data_dir: Path) -> LimitSettings:
     """Read the limits in a data directory; no file means no limits. Raises `OperatorError`."""
-    return _read(data_dir / LIMITS_FILE, LimitSettings) or LimitSettings()
+    return _read(data_dir / LIMITS_FILE, LimitSettings)
 
 
 def write_limits(data_dir: Path, limits: LimitSettings) -> None:
@@ -108,14 +107,14 @@ class PersonalLimits:
     def __init__(self, data_dir: Path, closing_net: Callable[[bytes], int | None]) -> None:
         """Load the limits and the current day of play. Raises `OperatorError` on a bad file.
 
-        `closing_net` returns the player's net result at the earlier table with a chain id, less
-        the chips still at stake there, or None if that is not known.
+        `closing_net` takes the chain id of an earlier table. It returns the player's net result
+        there, less the chips still at stake, or None if that is not known.
         """
         self._closing_net = closing_net
         self._data_dir = data_dir
         self._loaded_mtime_ns = -1
         self._limits = LimitSettings()
-        self._day = _read(data_dir / DAY_FILE, Day) or Day()
+        self._day = _read(data_dir / DAY_FILE, Day)
         self.refresh()
 
     def refresh(self) -> None:
@@ -239,10 +238,10 @@ def _limit_text(limit: Limit, unit: str, wall_ms: int) -> str:
     return text
 
 
-def _read(path: Path, record_type: type[T]) -> T | None:
+def _read(path: Path, record_type: type[T]) -> T:
+    """Decode a JSON file, or return the default record if there is none."""
+    data = read_if_present(path, FILE_BYTES_MAX)
     try:
-        with trying_to(f"read {path}"), suppress(FileNotFoundError), path.open("rb") as stream:
-            return msgspec.json.decode(stream.read(FILE_BYTES_MAX), type=record_type)
+        return record_type() if data is None else msgspec.json.decode(data, type=record_type)
     except msgspec.DecodeError as error:
         raise OperatorError(f"{path} is damaged: {error}") from None
-    return None

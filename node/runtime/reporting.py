@@ -25,7 +25,10 @@ _CONNECTIONS = {
     PathRank.BLUETOOTH: "bluetooth",
     PathRank.DIRECT: "direct",
 }
-"""A forwarded link is missing here, because it describes itself: "through Ben"."""
+"""The word for each kind of path in `TableView.connections`.
+
+Forwarded links have no entry, because each has its own text, such as "through Ben".
+"""
 
 
 def table_view(

@@ -84,7 +84,7 @@ STEPS_WITHOUT_YIELD_MAX = 4
 """While input keeps arriving, the event loop yields to other tasks after this many steps."""
 ENTROPY_BYTES_MAX = 1024
 ROLLS_KEPT = 256
-"""Number of recent rolls kept for table views, across sessions; enough for a hundred."""
+"""The number of recent rolls kept for table views; enough for a hundred sessions."""
 SHUTDOWN_LINGER_SECONDS = 1
 """Delay before a discharged member closes its links, so that replies can be sent."""
 CHECKPOINT_WAITS_SECONDS = (0.1, 0.1, 0.3, 0.5)
@@ -191,9 +191,12 @@ class ProtocolRuntime:
         self.events = EventDispatcher() if events is None else events
         self.results = results
         self.members_changed = Watched(0)
-        """Counts the changes of the members, their join requests and the table's lock and end."""
+        """A counter that grows when the membership changes, so that tasks can wait for that.
+
+        It covers the members, the validators, the join requests, and locking or ending the table.
+        """
         self.is_suspended = False
-        """While True, frames from peers are discarded, so this node helps to finalize nothing."""
+        """While True, frames from peers are discarded, so this node takes no part in consensus."""
         self.halted: str | None = None
         """The reason why this node halted, or None if it has not."""
         self.bound_addresses: tuple[Address, ...] = ()
@@ -281,11 +284,11 @@ class ProtocolRuntime:
     async def forward(self, envelope: bytes) -> Outcome:
         """Forward an action that a member signed elsewhere, and return its finalized result.
 
-        The same envelope may safely be sent again.
+        The same envelope may be sent again, because it executes at most once.
 
         Raises:
             OperatorError: The action is invalid, contains membership operations, or was not
-                finalized before a timeout or shutdown.
+                finalized before a timeout or shutdown, or this node does not know its result.
         """
         action = self.replica.verify_action(envelope)
         if isinstance(action, str):
@@ -358,7 +361,10 @@ class ProtocolRuntime:
         return Now(monotonic_ms(), self._wall_ms())
 
     async def _event_loop(self) -> None:
-        """Drive the replica until it halts or its member is discharged. An exception stops it."""
+        """Drive the replica until it halts, or its member is removed and no longer needed.
+
+        An exception is logged, and ends the loop.
+        """
         try:
             now = self.now()
             self.counters.started_ms = now.mono_ms
@@ -428,7 +434,10 @@ class ProtocolRuntime:
 
     @property
     def _can_submit(self) -> bool:
-        """A newcomer's operations stay queued until its node has caught up with its admission."""
+        """True if operations are queued, and the local player is a member in the final state.
+
+        A newcomer's operations stay queued until its node has caught up with its admission.
+        """
         return bool(self.submissions.queued) and self.replica.player is not None
 
     def _handle_link_changes(self, now: Now) -> list[ReplicaEffect]:

@@ -8,6 +8,7 @@ but the node still starts.
 
 import logging
 from collections.abc import Sequence
+from copy import deepcopy
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -21,9 +22,9 @@ from node.errors import OperatorError
 from node.game.receipts import BlockResult, RollResult
 from node.game.rules import GameRules, derive_roll
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.statistics import FORMAT_VERSION, LifetimeCounts, RuntimeCounters, SavedStatistics
+from node.runtime.statistics import FORMAT_VERSION, RuntimeCounters, SavedStatistics
 from node.storage.config import DataDir
-from node.storage.files import write_file
+from node.storage.files import read_if_present, write_file
 from node.storage.store import Store
 from node.views.fairness import FairnessMeter
 from node.views.history import GameHistory
@@ -77,9 +78,7 @@ def load_statistics(
             rolls.extend(result.rolls)
     meter.add_all(outcomes_above(store, rules, meter_height))
     counters.fairness = meter
-    counters.baseline = msgspec.convert(
-        msgspec.to_builtins(counters.counts), LifetimeCounts, strict=False
-    )
+    counters.baseline = deepcopy(counters.counts)
     return RestoredStatistics(counters, tuple(rolls))
 
 
@@ -109,12 +108,10 @@ def read_history(data_dir: DataDir, chain_id: bytes) -> GameHistory | None:
 def _read(path: Path, chain_id: str, height: int) -> SavedStatistics | None:
     """Read the statistics file. Return None if it is missing, corrupt or does not match."""
     try:
-        with path.open("rb") as stream:
-            data = stream.read(FILE_BYTES_MAX + 1)
+        if (data := read_if_present(path, FILE_BYTES_MAX + 1)) is None:
+            return None
         saved = msgspec.json.decode(data, type=SavedStatistics)
-    except FileNotFoundError:
-        return None
-    except (OSError, msgspec.DecodeError) as error:
+    except (OperatorError, msgspec.DecodeError) as error:
         log.warning("statistics reset file=%s reason=%s", path, error)
         return None
     if (saved.version, saved.chain_id) != (FORMAT_VERSION, chain_id) or saved.height > height:

@@ -17,7 +17,10 @@ from node.views.fairness import FairnessMeter, MeterState
 from node.views.history import GameHistory
 
 _SUB_BUCKET_BITS = 4
-"""Each power of two is split into 16 buckets, so a quantile is at most 6% too high."""
+"""The bits of precision in a `LatencyHistogram`.
+
+Each power of two is split into 16 buckets, so a quantile is at most 6% too high.
+"""
 _BUCKETS = 64 << _SUB_BUCKET_BITS
 FAULT_NAMES_MAX = 64
 """Maximum number of distinct peer faults counted separately. The rest count as `other`."""

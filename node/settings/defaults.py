@@ -17,7 +17,10 @@ BUY_INS_PER_BANK = 100
 
 
 def default_bank(buy_in: int) -> int:
-    """Return the bank's chips. They grow with a large buy-in, so that they still cover the bets."""
+    """Return the chips that a new table's bank starts with.
+
+    They grow with a large buy-in, so that the bank can still cover the bets.
+    """
     return max(BANK_MIN, BUY_INS_PER_BANK * buy_in)
 
 
@@ -28,7 +31,11 @@ def stake_limits(options: msgspec.Struct) -> dict[str, StakeLimits]:
 
 
 def bet_limits(game: str, min_bet: int, max_bet: int) -> dict[str, StakeLimits]:
-    """Return every bet limit of a game, by name. Long shots keep their own lower limits."""
+    """Return the stake limits of each class of bets in a game, by the name of its rule.
+
+    The main bets get `min_bet` and `max_bet`. Classes with other default limits, such as the center
+    bets, keep those, but with a maximum of at most `max_bet`.
+    """
     own = stake_limits(OPTIONS[NUMBERS[game]]())
     main = next(iter(own.values()))
     return {

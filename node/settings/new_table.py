@@ -34,9 +34,15 @@ from node.settings.table_rules import format_rule_value, parse_params
 TABLE_SUFFIX = "'s table"
 """Follows the host's nickname in the default name of a table."""
 BUY_IN_MAX = 1_000_000_000
-"""Keeps the bank and all buy-ins of a full table far below `CHIPS_MAX`."""
+"""The largest buy-in that the form accepts.
+
+It keeps the bank and all buy-ins of a full table far below `CHIPS_MAX`.
+"""
 _TABLE_RULES_SHOWN = ("minutes", "rebuys_max", "join_rule")
-"""The rules of `GameParams` in the form. The pace sets the timers, and the rest is for servers."""
+"""The fields of `GameParams` that the New table form offers as rules.
+
+The timers follow from the chosen pace. The form leaves out the rules that few players need.
+"""
 _RULE_REFERENCE = re.compile(r" \(R\d+(, R\d+)*\)")
 
 
@@ -89,7 +95,11 @@ class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class RuleField:
-    """One of the form's other rules. `default` is "" for limits, which follow the table's."""
+    """A rule that the New table form offers besides the preset, the bet limits and the pace.
+
+    `default` is "" for a stake limit, because that follows from the table's minimum and maximum
+    bet.
+    """
 
     name: str
     label: str
@@ -140,7 +150,7 @@ def _fields(game: str) -> tuple[RuleField, ...]:
 
 
 def request_for(params: GameParams) -> TableRequest:
-    """Return the form that repeats a table's valid rules, as far as it has fields for them.
+    """Return a New table form that is filled in with the rules in `params`, as far as possible.
 
     The pace is the one closest to the table's time to bet.
     """

@@ -84,16 +84,13 @@ def changed_settings(old: GameParams, new: GameParams) -> list[str]:
 def _changed_rules(params: GameParams, rules: GameRules) -> dict[str, str]:
     """Return the text of each rule that is not the default, by name."""
     formats = OPTION_FORMATS[NUMBERS[rules.name]]
+    defaults = (
+        _TABLE_RULES | _default_options(rules.name) | _default_limits(rules.name, params.buy_in)
+    )
+    values = msgspec.structs.asdict(params) | msgspec.structs.asdict(rules.options)
     return {
         name: format_rule_value(name, value, formats)
-        for defaults, record in (
-            (_TABLE_RULES, params),
-            (
-                _default_options(rules.name) | _default_limits(rules.name, params.buy_in),
-                rules.options,
-            ),
-        )
-        for name, value in msgspec.structs.asdict(record).items()
+        for name, value in values.items()
         if name in defaults and value != defaults[name]
     }
 
@@ -104,7 +101,7 @@ def _default_options(game: str) -> dict[str, Any]:
 
 
 def _default_limits(game: str, buy_in: int) -> dict[str, StakeLimits]:
-    """Return a game's default bet limits by name. A tiny buy-in still pays for a minimum bet."""
+    """Return a game's default bet limits by name. The minimum bet is at most the buy-in."""
     return bet_limits(game, max(1, min(MIN_BET, buy_in)), MAX_BET)
 
 
@@ -186,23 +183,14 @@ def parse_params(
     """
     rules = house_rules(game, assignments, buy_in)
     bank = default_bank(buy_in) if bank is None else bank
-    table = {
-        name: value
-        for name, value in _parse_rules(game, assignments).items()
-        if name in _TABLE_RULES
-    }
-    return _game_params(buy_in, bank, table, encode_choice(NUMBERS[game], rules.options)), rules
-
-
-def _game_params(buy_in: int, bank: int, table: Mapping[str, object], rules: bytes) -> GameParams:
-    by_name = {**table, "buy_in": buy_in, "bank": bank, "rules": rules}
+    by_name = _parse_rules(game, assignments) | {"buy_in": buy_in, "bank": bank}
+    by_name["rules"] = encode_choice(NUMBERS[game], rules.options)
     defaults = msgspec.structs.asdict(GameParams())
-    values = [by_name.get(name, defaults[name]) for name in GameParams.__struct_fields__]
+    values = [by_name.get(name, default) for name, default in defaults.items()]
     try:
-        return convert_as(values, GameParams)
+        return convert_as(values, GameParams), rules
     except DecodeError as error:
-        names = GameParams.__struct_fields__
-        raise OperatorError(format_field_error(str(error), names, values)) from None
+        raise OperatorError(format_field_error(str(error), tuple(defaults), values)) from None
 
 
 def format_rule_value(name: str, value: object, formats: Mapping[str, OptionFormat]) -> str:

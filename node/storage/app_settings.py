@@ -1,4 +1,7 @@
-"""What a node keeps across restarts, so that open pages and its peers still reach it."""
+"""The app's stored settings, such as the ports and token that must survive a restart.
+
+With them, open browser pages and peers can still reach the restarted node.
+"""
 
 from typing import Annotated
 
@@ -43,7 +46,10 @@ class AppSettings(Record, frozen=True):
 
 
 def load_app_settings(data_dir: DataDir) -> AppSettings:
-    """Return the stored settings. If they are missing or damaged, the app only needs a new link."""
+    """Return the stored settings, or the defaults if the file is missing or damaged.
+
+    Losing the settings does little harm: the player only has to open the app's new URL.
+    """
     try:
         data = read_checksummed(data_dir.app_settings, _TAG, SETTINGS_BYTES_MAX)
         return convert_as(decode_as(data, tuple), AppSettings)  # A newer field has its default.

@@ -16,7 +16,8 @@ from node import system
 from node.storage.files import open_regular
 
 EXPANSION_MAX = 4
-"""Limit on the ratio of extracted bytes to archive bytes. A recording compresses about 3 to 2."""
+"""Limit on the ratio of extracted bytes to archive bytes. For a recording, the ratio is about 1.5.
+"""
 INDEX_BYTES_MAX = 1 << 20
 """Limit on an archive's list of files, which is held in memory. It fits over 10,000 names."""
 _INDEX_ENTRY_BYTES = 46

@@ -36,7 +36,9 @@ from transport.features import ignore_closing_connections
 
 CONFIG_BYTES_MAX = 64 << 10
 MARKER_BYTES_MAX = 4 << 20
-"""Limit for reading `DataDir.moved`: room for a path and about 100 bytes for each table."""
+"""Maximum size of the marker file that an export leaves behind (`DataDir.moved`). It has room for a
+path and about 100 bytes for each table.
+"""
 DEFAULT_LISTEN = "0.0.0.0:0"
 PORTS = range(20_000, 32_000)
 """Ports to choose from when the configured port is 0. They lie below the ephemeral range for
@@ -44,24 +46,30 @@ outgoing connections, so the port is likely to be free when the node restarts.
 """
 PORT_ATTEMPTS = 64
 SEAT_FILES = ("identity.key", "bitcraps.toml", "current.txt", "limits.json", "day.json")
-"""The files that move with a seat. The key is first, so that a partial import is recognizable."""
+"""The files of a data directory that `export` and `import` transfer to another computer. The key is
+first, so that a partial import is recognizable.
+"""
 SEAT_DIRS = ("tables", "results")
-"""The subdirectories that move with a seat."""
+"""The subdirectories of a data directory that `export` and `import` transfer."""
 LOCAL_FILES = (
     "lobby.txt", "moved.txt", "node.log", "node.log.1", "node.log.2", "node.log.3",
     "bitcraps-import", "bitcraps-setting-aside",
 )  # fmt: skip
-"""The other names that a node writes or deletes in its data directory, apart from the lock."""
+"""The files and directories that a node writes or deletes in its data directory, but does not
+export. The lock file and `APP_FILES` are not included.
+"""
 APP_LOG_FILE = "bitcraps-app.log"
 APP_FILES = ("bitcraps-app.bin", APP_LOG_FILE, "control.sock")
-"""The files of a running app. They do not move with a seat, and may precede the player."""
+"""The files that the app keeps in a data directory. They are not exported, and may exist before the
+directory has a player.
+"""
 TABLE_FILES = (
     "table.bin", "peers.bin", "store.db", "store.db-wal", "steps.bin", "sign.mark",
     "statistics.json", "internet.bin",
 )  # fmt: skip
-"""The files of a table directory that move with a seat."""
+"""The files of a table directory that `export` and `import` transfer."""
 LOCAL_TABLE_FILES = ("store.db-shm", "store.db-journal", "store.lock")
-"""The other files of a table directory, apart from the recording."""
+"""The files of a table directory that are not exported. The recording is not included."""
 CHAIN_ID_HEX = re.compile("[0-9a-f]{64}")
 
 
@@ -146,7 +154,7 @@ class DataDir:
 
     @property
     def setting_aside(self) -> Path:
-        """The path of the directory that collects the old player's files for a new player's start.
+        """The path of the directory into which `replace_player` moves the previous player's files.
 
         While it exists, no node may use the keys in this directory.
         """
@@ -175,7 +183,10 @@ class DataDir:
         return [found for found in map(self.table_dir, self.table_ids()) if found.table.exists()]
 
     def current(self) -> TableDir | None:
-        """Return `last_used`, or None if that table was deleted. Raises `OperatorError`."""
+        """Return the current table's directory, or None if there is none or it was deleted.
+
+        Raises `OperatorError` if the file that names the current table is unreadable or damaged.
+        """
         table_dir = self.last_used()
         return table_dir if table_dir is not None and table_dir.table.exists() else None
 
@@ -257,7 +268,8 @@ _TYPE_NAMES = {str: "a string", bool | None: "true or false", tuple[str, ...]: "
 def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
     """Raise `OperatorError` if a node in this directory would overwrite a file that is there now.
 
-    Call this before creating a seat, because names such as `lobby.txt` may be the user's own.
+    Call this before setting up a player in the directory, because the user may have a file of their
+    own there with a name that the node uses, such as `lobby.txt`.
     """
     for path in (data_dir.root / name for name in (*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES)):
         if path != ignore and os.path.lexists(path):

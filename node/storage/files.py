@@ -28,14 +28,18 @@ LOCK_RETRIES, LOCK_RETRY_SECONDS = 100, 0.002
 briefly, and that must not prevent a node from starting.
 """
 REDIRECT_FILE = "use-folder.txt"
-"""A file in a data directory that names another one to use instead. It needs no command line."""
+"""Name of a text file in a data directory that holds the path of another data directory to use
+instead. It lets a player move the directory without a command-line option.
+"""
 STATUS_BYTES_MAX = 1 << 16
 PROBE_RETRIES = 10
 """Retries when checking a lock, so that two processes that check it do not mistake each other for
 its holder.
 """
 _LOCKED_BYTE = b" "
-"""The first byte of a locked file. It carries nothing, because Windows lets no one else read it."""
+"""Filler for the first byte of a locked file. On Windows, the lock keeps other processes from
+reading that byte, so the content starts after it.
+"""
 
 
 def require_absent(path: Path) -> None:
@@ -113,15 +117,17 @@ def make_directory(path: Path) -> None:
 
 
 def restrict_directory(path: Path) -> None:
-    """Call `system.restrict_directory` for one of the node's own. Raises `OperatorError`."""
+    """Make one of the node's directories accessible only to this user. Raises `OperatorError`."""
     with trying_to(f"make {path} private"):
         system.restrict_directory(path)
 
 
 def require_private_disk(directory: Path, *, by_chmod: bool = False) -> None:
-    """Raise `OperatorError` if a data directory's disk fails `system.disk_keeps_private`.
+    """Raise `OperatorError` if the file system of `directory` cannot keep a file private.
 
-    A directory that cannot be written passes. Whatever needs to write there reports that.
+    The check creates a temporary file there, and passes it and `by_chmod` to
+    `system.disk_keeps_private`. If the file cannot be created, no error is raised: the caller's own
+    write will report that.
     """
     probe = directory / f".probe.{secrets.token_hex(4)}"
     with suppress(OSError), ExitStack() as cleanup:

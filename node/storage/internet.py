@@ -34,7 +34,9 @@ PUBLIC_STUN_SERVERS = {
 NO_PUBLIC_SERVERS_VARIABLE = "BITCRAPS_NO_PUBLIC_SERVERS"
 """If this environment variable is set, the built-in lists count as empty. The tests set it."""
 SERVERS_MAX = BROKERS_MAX
-"""Most relays, and most STUN servers. An invite names them all, and must fit a QR code."""
+"""Maximum number of relays, and also of STUN servers. An invite names them all, and must fit into a
+QR code.
+"""
 SERVER_CHARS_MAX = 128
 SETTINGS_BYTES_MAX = 4 << 10
 _TAG = "internet-settings"
@@ -92,7 +94,10 @@ class InternetSettings(Record, frozen=True):
 
 
 class InternetOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """A player's choices on the command line or in the configuration file. Empty means unset."""
+    """A player's options for internet play, from the command line or the configuration file.
+
+    A field that is None or empty has not been set.
+    """
 
     enabled: bool | None = msgspec.field(default=None, name="internet")
     relays: tuple[str, ...] = ()
@@ -214,7 +219,7 @@ def choose_internet(
 
 
 def public_hosts(configured: Sequence[str], internet: InternetSettings | None) -> Sequence[str]:
-    """Return the hosts to announce: those configured, or a wildcard that hides the real ones."""
+    """Return the hosts to announce to peers: `configured`, or 0.0.0.0 in relay-only mode."""
     return ("0.0.0.0",) if internet is not None and internet.relay_only else configured  # noqa: S104
 
 

@@ -159,8 +159,9 @@ def _vote_key(vote: VoteLogged) -> tuple[int, int, int]:
 def _drop_obsolete(records: Sequence[LogRecord]) -> Sequence[LogRecord]:
     """Drop the votes, certificates and own actions that a final block in `records` makes obsolete.
 
-    The newest vote is always kept, as in the store. View numbers restart in each epoch, but an
-    epoch change includes other record types, and then nothing is dropped.
+    The newest vote is always kept, as in the store. Nothing is dropped if `records` has a type that
+    the write-ahead log does not take. An epoch change always has one, so views of different epochs,
+    whose numbers restart, are never compared.
     """
     if not _can_use_wal(records):
         return records

@@ -6,10 +6,9 @@ agreement from one protocol cannot be replayed in another.
 
 import os
 import re
-from dataclasses import dataclass, field
 from importlib import metadata
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -43,7 +42,9 @@ PASSPHRASE_CHARS_MAX = 1024
 _FILE_TAG = "identity-file"
 _PLAIN, _SCRYPT = 0, 1
 _SCRYPT_COST = 2**15
-"""With r = 8, each passphrase guess takes 32 MiB and about 0.1 s (RFC 7914 section 2)."""
+"""The scrypt cost parameter N. With r = 8, each passphrase guess takes 32 MiB and about 0.1 s (RFC
+7914 section 2).
+"""
 
 
 class _KeyFile(Record, frozen=True):
@@ -54,45 +55,35 @@ class _KeyFile(Record, frozen=True):
     secret: Annotated[bytes, msgspec.Meta(min_length=SECRET_BYTES, max_length=48)]
 
 
-@dataclass(frozen=True, slots=True)
 class Keys:
     """The private keys that a node derives from its 32-byte master secret with HKDF (RFC 5869)."""
 
-    master: bytes = field(repr=False)
-    link_salt: bytes = field(default=b"", repr=False)
-    """Random for each use of a key file, so that two copies of the file have two link keys."""
-    identity: SigningKey = field(init=False, repr=False)
-    """Signs actions, join requests, acceptances and link handshakes."""
-    consensus: SigningKey = field(init=False, repr=False)
-    """Signs votes, acks, deal headers and reveals."""
-    dealing_secret: bytes = field(init=False, repr=False)
-    dealing_public: bytes = field(init=False)
-    """The X25519 public key to which dealers encrypt this node's shares."""
-    link_secret: bytes = field(init=False, repr=False)
-    """The Noise static key. A signature in each handshake binds it to the identity key."""
-    storage_secret: bytes = field(init=False, repr=False)
-    """The 64-byte AES-SIV key that encrypts the secrets in the journal."""
+    def __init__(self, master: bytes, link_salt: bytes = b"") -> None:
+        """Derive all keys from `master`, which must be exactly 32 bytes long.
 
-    def __post_init__(self) -> None:
-        """Derive all keys from `master`, which must be exactly 32 bytes long."""
-        assert len(self.master) == SECRET_BYTES, f"the master secret has {len(self.master)} bytes"
-        dealing = self._derive(b"dealing")
-        object.__setattr__(self, "identity", SigningKey(self._derive(b"identity")))
-        object.__setattr__(self, "consensus", SigningKey(self._derive(b"consensus")))
-        object.__setattr__(self, "dealing_secret", dealing)
-        object.__setattr__(
-            self,
-            "dealing_public",
-            X25519PrivateKey.from_private_bytes(dealing).public_key().public_bytes_raw(),
-        )
-        object.__setattr__(self, "link_secret", self._derive(b"link" + self.link_salt))
-        object.__setattr__(self, "storage_secret", self._derive(b"storage", 64))
+        `link_salt` goes into the key for link handshakes. It is random each time that a key file is
+        loaded, so that peers can tell two running copies of the file apart.
+        """
+        assert len(master) == SECRET_BYTES, f"the master secret has {len(master)} bytes"
+        self.master: Final = master
+        self.identity: Final = SigningKey(self._derive(b"identity"))
+        """Signs actions, join requests, acceptances and link handshakes."""
+        self.consensus: Final = SigningKey(self._derive(b"consensus"))
+        """Signs votes, acks, deal headers and reveals."""
+        self.dealing_secret: Final = self._derive(b"dealing")
+        dealing_key = X25519PrivateKey.from_private_bytes(self.dealing_secret)
+        self.dealing_public: Final = dealing_key.public_key().public_bytes_raw()
+        """The X25519 public key to which dealers encrypt this node's shares."""
+        self.link_secret: Final = self._derive(b"link" + link_salt)
+        """The Noise static key. A signature in each handshake binds it to the identity key."""
+        self.storage_secret: Final = self._derive(b"storage", 64)
+        """The 64-byte AES-SIV key that encrypts the secrets in the journal."""
 
     def _derive(self, purpose: bytes, size: int = 32) -> bytes:
         return HKDF(SHA256(), size, PROTOCOL_NAME, purpose).derive(self.master)
 
     def invite_secret(self, group: bytes, salt: bytes) -> bytes:
-        """Return the 16-byte secret in this node's invite to a group. A new salt replaces it."""
+        """Return the 16-byte secret in this node's invite to a group. Each salt gives another."""
         return self._derive(b"invite" + group + salt, 16)
 
     def sign_link(self, handshake_hash: bytes) -> bytes:

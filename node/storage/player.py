@@ -54,7 +54,8 @@ def player_config(
 ) -> Config:
     """Return the saved settings as the arguments override them, without writing anything.
 
-    A new player without `nickname` gets the user name, or what `ask_nickname` makes of it.
+    A new player without `nickname` gets the login name. If `ask_nickname` is given, it is called
+    with that suggestion, or with None if there is none, and returns the nickname.
 
     Raises:
         OperatorError: An argument or setting is invalid, or a new player would overwrite a file.
@@ -95,7 +96,7 @@ def _new_nickname(ask: Callable[[str | None], str] | None) -> str:
 def create_player(data_dir: DataDir, config: Config) -> Keys:
     """Store a new player's settings and keys. Raises `OperatorError`.
 
-    The keys are written last, because this can be repeated as long as no key exists.
+    The keys are written last. An interrupted call thus leaves no key file, and can be repeated.
     """
     if not data_dir.config.exists():
         write_config(data_dir, config.nickname, str(config.listen))

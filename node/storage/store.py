@@ -49,8 +49,9 @@ from node.storage.watermark import SigningWatermark, newest_vote
 STORE_FILE = "store.db"
 SCHEMA_VERSION = 6
 WAL_SCHEMA_VERSION = 7
-"""The same schema with a write-ahead log in front (`journal.py`). The separate version number locks
-out older programs, which would ignore the log.
+"""Schema version of a store that has a write-ahead log in front of it (`journal.py`). The tables
+are the same as in `SCHEMA_VERSION`, but the different number locks out older programs, which would
+ignore the log.
 """
 APPLICATION_ID = 0x42437270
 """ASCII "BCrp" in the database header, which identifies the file to BitCraps and to `file`."""
@@ -66,43 +67,8 @@ SNAPSHOTS_KEPT = 2
 ROW_HASH_BYTES = 16
 _SUM_MODULUS = 2 ** (8 * ROW_HASH_BYTES)
 _LOW_64_BITS = 2**64 - 1
+_SQL_TYPES = {int: "INTEGER", bytes: "BLOB"}
 
-_SCHEMA = (
-    "CREATE TABLE meta (name TEXT PRIMARY KEY, value BLOB, row_hash BLOB) WITHOUT ROWID",
-    "CREATE TABLE vote_log (epoch INTEGER, view INTEGER, kind INTEGER, digest BLOB, envelope BLOB,"
-    " position INTEGER, row_hash BLOB, PRIMARY KEY (epoch, view, kind)) WITHOUT ROWID",
-    "CREATE TABLE floors (epoch INTEGER, view INTEGER, position INTEGER, row_hash BLOB,"
-    " PRIMARY KEY (epoch)) WITHOUT ROWID",
-    "CREATE TABLE certificates (epoch INTEGER, view INTEGER, kind INTEGER, digest BLOB,"
-    " certificate BLOB, position INTEGER, row_hash BLOB, PRIMARY KEY (epoch, view, kind))"
-    " WITHOUT ROWID",
-    # The body is the last column, so that reading the other columns does not load its pages.
-    "CREATE TABLE blocks (height INTEGER, hash BLOB, view INTEGER, position INTEGER, row_hash BLOB,"
-    " header BLOB, body BLOB, PRIMARY KEY (height, hash)) WITHOUT ROWID",
-    "CREATE UNIQUE INDEX blocks_by_hash ON blocks (hash)",
-    "CREATE TABLE finals (height INTEGER, view INTEGER, hash BLOB, certificate BLOB,"
-    " position INTEGER, row_hash BLOB, PRIMARY KEY (height)) WITHOUT ROWID",
-    "CREATE TABLE snapshots (height INTEGER, hash BLOB, position INTEGER, row_hash BLOB,"
-    " state BLOB, PRIMARY KEY (height)) WITHOUT ROWID",
-    "CREATE TABLE own_actions (seq INTEGER, envelope BLOB, position INTEGER, row_hash BLOB,"
-    " PRIMARY KEY (seq)) WITHOUT ROWID",
-    "CREATE TABLE deal_certificates (epoch INTEGER, batch INTEGER, item BLOB, position INTEGER,"
-    " row_hash BLOB, PRIMARY KEY (epoch, batch)) WITHOUT ROWID",
-    "CREATE TABLE shares (epoch INTEGER, dealer INTEGER, batch INTEGER, deal BLOB,"
-    " position INTEGER, row_hash BLOB, shares BLOB, PRIMARY KEY (epoch, dealer, batch, deal))"
-    " WITHOUT ROWID",
-    "CREATE TABLE epoch_keys (epoch INTEGER, vote_seed BLOB, box_secret BLOB, position INTEGER,"
-    " row_hash BLOB, PRIMARY KEY (epoch)) WITHOUT ROWID",
-    "CREATE TABLE seals (epoch INTEGER, height INTEGER, hash BLOB, certificate BLOB,"
-    " step BLOB, position INTEGER, row_hash BLOB, PRIMARY KEY (epoch)) WITHOUT ROWID",
-    "CREATE TABLE fetched (part INTEGER, message BLOB, position INTEGER, row_hash BLOB,"
-    " PRIMARY KEY (part)) WITHOUT ROWID",
-    "CREATE TABLE evidence (slot INTEGER, proof BLOB, position INTEGER, row_hash BLOB,"
-    " PRIMARY KEY (slot)) WITHOUT ROWID",
-    "CREATE TABLE rolls (session INTEGER, number INTEGER, height INTEGER, proof BLOB,"
-    " position INTEGER, row_hash BLOB, PRIMARY KEY (session, number)) WITHOUT ROWID",
-    "CREATE INDEX rolls_by_height ON rolls (height)",
-)
 
 Values: TypeAlias = tuple[object, ...]
 Logged_co = TypeVar("Logged_co", bound=LogRecord, covariant=True)
@@ -117,37 +83,34 @@ class FinalBlock(NamedTuple):
     certificate: bytes
 
 
-@dataclass(frozen=True, slots=True)
 class _Table(Generic[Logged_co]):
     """Maps one record type to its SQLite table.
 
     `key` is the primary key. A second record with the same key must match the first in the
-    `immutable` columns, because a difference means that the node has contradicted itself.
+    `immutable` columns, because a difference means that the node has contradicted itself. The
+    `large` columns are stored last, so that reading the others does not load their pages.
     """
 
-    name: str
-    record: type[Logged_co]
-    key: tuple[str, ...]
-    immutable: tuple[str, ...] = ()
-    columns: tuple[str, ...] = field(init=False)
-    kinds: tuple[type, ...] = field(init=False)
-    values: Callable[[object], Values] = field(init=False)
-    insert: str = field(init=False)
-    select: str = field(init=False)
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        name: str,
+        record: type[Logged_co],
+        key: tuple[str, ...],
+        immutable: tuple[str, ...] = (),
+        large: tuple[str, ...] = (),
+    ) -> None:
         """Derive the columns and SQL statements from the fields of the record type."""
-        columns = self.record.__struct_fields__
-        names = ", ".join((*columns, "position", "row_hash"))
-        placeholders = ", ".join("?" * (len(columns) + 2))
-        conflict = "ON CONFLICT DO NOTHING"
-        insert = f"INSERT INTO {self.name} ({names}) VALUES ({placeholders}) {conflict}"  # noqa: S608
-        kinds = self.record.__annotations__
-        object.__setattr__(self, "columns", columns)
-        object.__setattr__(self, "kinds", tuple(kinds[column] for column in columns))
-        object.__setattr__(self, "values", attrgetter(*columns))
-        object.__setattr__(self, "insert", insert)
-        object.__setattr__(self, "select", f"SELECT {names} FROM {self.name}")  # noqa: S608
+        self.name, self.record, self.key, self.immutable = name, record, key, immutable
+        self.columns = columns = record.__struct_fields__
+        self.kinds = tuple(record.__annotations__[column] for column in columns)
+        self.values: Callable[[object], Values] = attrgetter(*columns)
+        kinds = dict(zip(columns, self.kinds, strict=True), position=int, row_hash=bytes)
+        names, placeholders = ", ".join(kinds), ", ".join("?" * len(kinds))
+        self.insert = f"INSERT INTO {name} ({names}) VALUES ({placeholders}) ON CONFLICT DO NOTHING"  # noqa: S608
+        self.select = f"SELECT {names} FROM {name}"  # noqa: S608
+        stored = (*key, *(column for column in kinds if column not in {*key, *large}), *large)
+        typed = ", ".join(f"{column} {_SQL_TYPES[kinds[column]]}" for column in stored)
+        self.create = f"CREATE TABLE {name} ({typed}, PRIMARY KEY ({', '.join(key)})) WITHOUT ROWID"
 
     def matches_stored(self, db: sqlite3.Connection, record: LogRecord) -> bool:
         """Return True if the stored row with this record's key has the same immutable columns."""
@@ -162,14 +125,14 @@ class _Table(Generic[Logged_co]):
 _VOTES = _Table("vote_log", VoteLogged, ("epoch", "view", "kind"), ("digest",))
 _FLOORS = _Table("floors", FloorLogged, ("epoch",), ("view",))
 _CERTIFICATES = _Table("certificates", CertificateLogged, ("epoch", "view", "kind"))
-_BLOCKS = _Table("blocks", BlockLogged, ("height", "hash"))
+_BLOCKS = _Table("blocks", BlockLogged, ("height", "hash"), large=("header", "body"))
 _FINALS = _Table("finals", FinalLogged, ("height",), ("hash",))
-_SNAPSHOTS = _Table("snapshots", SnapshotLogged, ("height",), ("hash",))
+_SNAPSHOTS = _Table("snapshots", SnapshotLogged, ("height",), ("hash",), large=("state",))
 _ACTIONS = _Table("own_actions", ActionLogged, ("seq",), ("envelope",))
 _DEAL_CERTIFICATES = _Table(
     "deal_certificates", DealCertificateLogged, ("epoch", "batch"), ("item",)
 )
-_SHARES = _Table("shares", SharesLogged, ("epoch", "dealer", "batch", "deal"))
+_SHARES = _Table("shares", SharesLogged, ("epoch", "dealer", "batch", "deal"), large=("shares",))
 _EPOCH_KEYS = _Table("epoch_keys", EpochKeysLogged, ("epoch",), ("vote_seed", "box_secret"))
 _SEALS = _Table("seals", SealLogged, ("epoch",), ("hash",))
 _FETCHED = _Table("fetched", FetchedLogged, ("part",), ("message",))
@@ -194,6 +157,13 @@ _EPOCH_SECRETS: tuple[_Table[LogRecord], ...] = (_DEAL_CERTIFICATES, _SHARES)
 _HISTORY: tuple[_Table[LogRecord], ...] = (_BLOCKS, _FINALS, _ROLLS)
 """Tables that are never pruned. Startup reads them from the height of the newest snapshot."""
 _TABLES: dict[type, _Table[LogRecord]] = {table.record: table for table in (*_WORKING, *_HISTORY)}
+_SCHEMA = (
+    "CREATE TABLE meta (name TEXT PRIMARY KEY, value BLOB, row_hash BLOB) WITHOUT ROWID",
+    *(table.create for table in _TABLES.values()),
+    "CREATE UNIQUE INDEX blocks_by_hash ON blocks (hash)",
+    "CREATE INDEX rolls_by_height ON rolls (height)",
+)
+"""A store must have exactly these statements, so changing a record needs a new schema version."""
 _MANIFEST = struct.Struct(f">4Q{3 * (len(_WORKING) + 2 * len(_HISTORY))}Q")
 """Encoded `_Manifest`: its four integers, then the row count and the high and low halves of each
 checksum.
@@ -245,7 +215,7 @@ class _Manifest:
     old: dict[str, _Checksum] = field(default_factory=lambda: _empty_checksums(_HISTORY))
 
     def add(self, table: _Table[LogRecord], height: int, row_hash: bytes) -> None:
-        """Add a row's hash to the store's checksum of recent rows, or of old rows below `base`."""
+        """Add a row's hash to its table's checksum. Rows below height `base` have their own."""
         self.position += 1
         (self.recent if height >= self.base else self.old)[table.name].add(row_hash)
 
@@ -628,8 +598,9 @@ class NodeStore(Store):
         self._failure = ""
 
     def raise_watermark(self, records: Sequence[LogRecord]) -> None:
-        """Raise the separately stored bound on views voted in, to cover the votes in `records`.
+        """Raise the signing watermark to cover the votes in `records`.
 
+        The watermark is a separate file with the highest view in which this node may have voted.
         Call this only after the records are durable, so that the journal always contains the vote
         for which the watermark was raised.
         """

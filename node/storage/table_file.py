@@ -78,7 +78,7 @@ def member_of(keys: Keys, nickname: str) -> MemberKeys:
 
 
 def sign_join(keys: Keys, chain_id: bytes, join: Join) -> bytes:
-    """Sign a join request for the table with this chain id, or for the result of `lobby_id_of`."""
+    """Sign a join request. `chain_id` is the id of a table, or of a lobby (`lobby_id_of`)."""
     return sign_envelope(keys.identity, Domain.JOIN, chain_id, encode(join))
 
 

@@ -14,7 +14,8 @@ from pathlib import Path
 from struct import Struct
 
 from node import system
-from node.errors import OperatorError, trying_to
+from node.errors import OperatorError
+from node.storage.files import read_if_present
 
 WAL_FILE = "steps.bin"
 WAL_BYTES = 1 << 20
@@ -104,9 +105,7 @@ def read_entries(data_dir: Path, position: int) -> Iterator[bytes]:
     Raises:
         OperatorError: The file cannot be read, or valid entries follow a corrupted one.
     """
-    path, content = data_dir / WAL_FILE, b""
-    with trying_to(f"read {path}"), suppress(FileNotFoundError), path.open("rb") as file:
-        content = file.read(WAL_BYTES)
+    content = read_if_present(path := data_dir / WAL_FILE, WAL_BYTES) or b""
     if (secret := _parse_secret(content)) is None:
         if any(content[: _FILE_HEADER.size]):
             raise OperatorError(f"{path} is damaged: its header is invalid. {_ADVICE}")

@@ -15,7 +15,6 @@ import logging
 import os
 import struct
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
@@ -24,6 +23,7 @@ from consensus.protocol.effects import FloorLogged, LogRecord, VoteLogged
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
 from node import system
 from node.errors import trying_to
+from node.storage.files import read_if_present
 
 log = logging.getLogger(__name__)
 
@@ -89,20 +89,31 @@ class SigningWatermark:
             self._write(*self.position)
 
     def retire(self) -> None:
-        """Durably prepare for the deletion of the store, in one write.
+        """Durably raise the watermark above all stored votes, before the store is deleted.
 
-        The watermark rises, which makes this state newer than every earlier export of the seat. A
-        copy stays a copy, and a damaged file becomes one, because it may have held a higher view.
+        If the node later rejoins the table, the watermark tells it that it has lost votes. The
+        higher watermark also marks this data directory as newer than every earlier export of it.
+
+        A watermark file that is marked as a copy makes the node check with its peers before it
+        votes. That mark is kept. A damaged file gets it too, because it may have held a higher
+        view.
         """
         (epoch, view), is_original = self.position, self.is_original and self.is_intact
         self._write(epoch, view + 1 + RESERVED_VIEWS, is_original=is_original)
 
     def mark_as_copy(self) -> None:
-        """Durably mark the data directory as a copy until the next vote, after a file was lost."""
+        """Durably mark the watermark as a copy, because the node may have lost votes.
+
+        The node then runs the recovery check with its peers before it votes. `raise_to` clears the
+        mark.
+        """
         self._write(*self.position, is_original=False)
 
     def mark_as_moved(self) -> None:
-        """Durably mark an imported file as the original, unless `mark_as_copy` wrote it."""
+        """Durably mark the signing watermark as not a copy, after `import` has moved it here.
+
+        A watermark that `mark_as_copy` has marked stays a copy.
+        """
         if self._slot is not None and self._slot.inode:
             self._write(*self.position)
 
@@ -128,9 +139,7 @@ class SigningWatermark:
         return SigningFloor(epoch, view)
 
     def _read(self) -> _Slot | None:
-        path, data = self._path, b""
-        with trying_to(f"read {path}"), suppress(FileNotFoundError), path.open("rb") as file:
-            data = file.read(2 * _SLOT_BYTES)
+        data = read_if_present(self._path, 2 * _SLOT_BYTES) or b""
         sectors = [data[offset : offset + _SLOT_BYTES] for offset in (0, _SLOT_BYTES)]
         slots = [slot for sector in sectors if (slot := self._parse(sector)) is not None]
         self.is_blank = not any(data)

@@ -52,7 +52,10 @@ from node.views.wording import join_names
 
 LINE_CHARS_MAX = 200
 ID_CHARS = 6
-"""How much of a request's id tells it from another of the same name."""
+"""The number of characters of a join request's id that a player types to choose it.
+
+That is needed only if several requests have the same name.
+"""
 SUGGESTION_CUTOFF = 0.7
 """Minimum `difflib` similarity for a "did you mean" hint: allows one typo, but not two."""
 _COMMAND_NAMES = (
@@ -326,7 +329,10 @@ def _verb_first(words: list[str]) -> list[str]:
 def parse_approval(
     name: str, view: TableView, *, restores: bool = False
 ) -> DecideRequest | Message:
-    """Like `parse_admit`, for the requests at a table."""
+    """Parse a command that approves `name`'s request to join the running table.
+
+    It is like `parse_admit`, but first checks for an ended game or a player who is already in.
+    """
     if view.ended:
         return Message("the game is over: whoever is waiting can join the next one")
     key = name_key(normalize_name(name))
@@ -368,7 +374,7 @@ def parse_admit(
 
 
 def _applicant_text(request: JoinRequestView) -> str:
-    """Return what tells a request from another of the same name."""
+    """Return a phrase that distinguishes a join request from others with the same name."""
     facts = (
         f"the {'phone' if request.guest else 'computer'} with {request.stack:,} chips",
         "without an invite" * request.uninvited,
@@ -400,11 +406,8 @@ def _hint(error: str, words: Sequence[str], view: TableView, rules: GameRules) -
         parsed = rules.parse_bet(corrected, board, bets)
         if isinstance(parsed, str):
             example = example_command(rules, board, bets, suggestion)
-            return (
-                f". Did you mean `{example}`?"
-                if example
-                else f". Did you mean {suggestion!r}? {parsed}"
-            )
+            advice = f"`{example}`?" if example else f"{suggestion!r}? {parsed}"
+            return f". Did you mean {advice}"
         refusals = [rules.check_bet(board, bets, key, chips) for key, chips in parsed]
         for refusal in filter(None, refusals):
             return f". Did you mean {suggestion!r}? {rules.describe(refusal)}"
@@ -542,15 +545,12 @@ def _reduce(key: BetKey, text: str, view: TableView, rules: GameRules) -> Comman
 def _call_bets(word: str, name: Sequence[str], view: TableView, rules: GameRules) -> Command:
     """Parse `on`, `off` or `default`, skipping any named bets that cannot be turned on or off."""
     working = {"default": 0, "on": 1, "off": 2}[word]
-    keys = (
-        tuple(view.own_bets) if _FILLER_WORDS.issuperset(name) else _match_bets(name, view, rules)
-    )
+    is_all = _FILLER_WORDS.issuperset(name)  # Here, `all` never means the bet of that name.
+    keys = tuple(view.own_bets) if is_all else _match_bets(name, view, rules)
     if not keys:
         return _no_such_bet(name, view)
     refusals = {key: rules.check_working(view.board, view.own_bets, key, working) for key in keys}
     callable_keys = [key for key in keys if refusals[key] is None]
     if not callable_keys:
-        return Message(
-            "; ".join(rules.describe(refusal) for refusal in refusals.values() if refusal)
-        )
+        return Message("; ".join(map(rules.describe, filter(None, refusals.values()))))
     return Play(tuple(Working(view.session, *key, working) for key in callable_keys))

@@ -31,7 +31,10 @@ UNWRAPPED_COLUMNS = 1 << 20
 
 
 class Keyboard:
-    """The `ReadLine` for standard input. Successive readers can share it without loss."""
+    """Reads lines from standard input, as a `ReadLine`.
+
+    The lobby and the tables use one instance in turn, so that no line is lost between them.
+    """
 
     def __init__(self) -> None:
         """Create a keyboard without input. Use `keyboard` to get one that reads."""

@@ -139,12 +139,10 @@ class Terminal:
                     elif await self._quit():
                         break
                     if sequential:
-                        with trio.move_on_after(COMMAND_TIMEOUT_SECONDS):
-                            await self._wait_until_idle()
+                        await self._wait_until_idle()
                 line = await read_line()
                 if not line:
-                    with trio.move_on_after(COMMAND_TIMEOUT_SECONDS):
-                        await self._wait_until_idle()
+                    await self._wait_until_idle()
                     break
             nursery.cancel_scope.cancel()
 
@@ -177,38 +175,29 @@ class Terminal:
             case Redraw():
                 self._draw()
             case Help(topic):
-                self._show(
-                    help_text(
-                        self._rules, topic, quit_help=self._quit_texts.help, width=self._width
-                    )
-                )
+                quit_help = self._quit_texts.help
+                self._show(help_text(self._rules, topic, quit_help=quit_help, width=self._width))
             case Message(text):
                 self._show(f"  {text}\n")
-            case Play() | WatchSession() | ListPlayers() | ShowStandings() if (
-                command in self._pending or line.lower() in self._view.pending
-            ):
-                self._show(f"  {line}: already pending, so it was not sent again\n")
-            case Play() | WatchSession() | ListPlayers() | ShowStandings() if (
-                len(self._pending) >= PENDING_MAX
-            ):
-                self._show(f"  {PENDING_MAX} commands are already pending; this one was not sent\n")
             case Play() | WatchSession() | ListPlayers() | ShowStandings():
-                self._pending[command] = line
-                nursery.start_soon(self._execute, line, command)
-                nursery.start_soon(self._report_delay, line, command)
+                if command in self._pending or line.lower() in self._view.pending:
+                    self._show(f"  {line}: already pending, so it was not sent again\n")
+                elif len(self._pending) >= PENDING_MAX:
+                    self._show(
+                        f"  {PENDING_MAX} commands are already pending; this one was not sent\n"
+                    )
+                else:
+                    self._pending[command] = line
+                    nursery.start_soon(self._execute, line, command)
+                    nursery.start_soon(self._report_delay, line, command)
             case Quit():
                 raise AssertionError("`run` handles Quit before dispatching")
-            case _ if command in self._pending:
-                pass
             case _:
-                self._pending[command] = line
-                nursery.start_soon(self._execute, line, command)
+                if command not in self._pending:
+                    self._pending[command] = line
+                    nursery.start_soon(self._execute, line, command)
 
-    async def _execute(
-        self,
-        line: str,
-        command: _RemoteCommand,
-    ) -> None:
+    async def _execute(self, line: str, command: _RemoteCommand) -> None:
         """Execute a command, and remove it from the pending commands when it finishes."""
         try:
             match command:
@@ -224,10 +213,8 @@ class Terminal:
                 case LetBack(name=name):
                     await self._node.call(command)
                     self._show(f"  {let_back_text(name)}\n")
-                case SetGuestSeats(seats=seats):
-                    self._show(
-                        f"  {guest_seats_text(await self._node.call(SetGuestSeats(seats)))}\n"
-                    )
+                case SetGuestSeats():
+                    self._show(f"  {guest_seats_text(await self._node.call(command))}\n")
                 case GetInvite() | ResetInvite():
                     reply = await self._node.call(command)
                     self._print(f"{reply.invite}\n")  # Wrapping would break it.
@@ -271,11 +258,15 @@ class Terminal:
             self._show(f"  {line}: {message}\n")
         if play.shows is not None and not refusals:
             await self._show_session(play.shows)
-        else:
-            await self._catch_up(max(answer.height for answer in answers))
+        elif self._view.height < max(answer.height for answer in answers):
+            await self._refresh()
 
     async def _quit(self) -> bool:
-        """Leave the table if `quit` does that here. Return False after a warning instead."""
+        """Carry out `quit`, and return True if the terminal should exit.
+
+        If `quit` also leaves the table and that would stall the other players, the first call only
+        prints a warning and returns False.
+        """
         if self._quit_texts.leaves_table:
             self._show("  Leaving the table...\n")
             self._is_quitting = True
@@ -297,10 +288,11 @@ class Terminal:
         return message
 
     async def _wait_until_idle(self) -> None:
-        """Wait until no command is pending, and no roll or next game is about to happen."""
-        while self._pending or _is_busy(self._view):
-            self._changed = trio.Event()
-            await self._changed.wait()
+        """Wait for pending commands, and for a roll or next game that is about to happen."""
+        with trio.move_on_after(COMMAND_TIMEOUT_SECONDS):
+            while self._pending or _is_busy(self._view):
+                self._changed = trio.Event()
+                await self._changed.wait()
 
     async def _follow(self, events: EventSource) -> None:
         while True:
@@ -312,11 +304,6 @@ class Terminal:
         self._shown_session = session
         self._view = await self._node.view(session)
         self._draw()
-
-    async def _catch_up(self, height: int) -> None:
-        """Refresh the view and print the changes, if the view is older than block `height`."""
-        if self._view.height < height:
-            await self._refresh()
 
     async def _refresh(self) -> None:
         """Fetch the current view and print the changes since the previous one."""

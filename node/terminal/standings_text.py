@@ -8,11 +8,15 @@ from datetime import UTC, datetime
 from node.errors import printable_line
 from node.group.report import ID_CHARS, StandingsReport
 from node.group.standings import Standings
+from node.views.wording import plural, signed
 
 KEY_CHARS = 8
 """The digits of the identity key that name a device."""
 TIME_MS_MAX = 253_402_300_799_000
-"""The end of the year 9999. Later times can only be forged, and cannot be formatted."""
+"""The latest time that is displayed: the end of the year 9999.
+
+A later time cannot be formatted, and occurs only in a forged result.
+"""
 _STATUS_TEXTS = {
     "open": "not ended",
     "superseded": "not ended; the group has moved on",
@@ -44,7 +48,7 @@ def standings_text(report: StandingsReport) -> str:
 
 
 def results_text(report: StandingsReport) -> str:
-    """Return one line for each result of the group, and what to do with those that wait."""
+    """Return one line per game result of the group, and a hint on confirming undecided ones."""
     lines = [
         f"{result.id}  {_date(result.time_ms)}  {printable_line(result.name)}: "
         f"{printable_line(result.trust)}"
@@ -58,8 +62,7 @@ def results_text(report: StandingsReport) -> str:
 def groups_text(report: StandingsReport) -> str:
     """Return one line for each group: its id, the name of its latest game, and its games."""
     return "".join(
-        f"{group.id[:ID_CHARS]}  {printable_line(group.name)} "
-        f"({group.games} game{'s' * (group.games != 1)})\n"
+        f"{group.id[:ID_CHARS]}  {printable_line(group.name)} ({plural(group.games, 'game')})\n"
         for group in report.groups
     )
 
@@ -93,7 +96,10 @@ def standings_csv(report: StandingsReport) -> str:
 
 
 def _csv_name(name: str) -> str:
-    """Return a name that starts no formula, even in a spreadsheet that splits cells at `;`."""
+    """Return a name escaped so that a spreadsheet does not run it as a formula.
+
+    That also holds for a spreadsheet that splits cells at `;`.
+    """
     cells = printable_line(name).split(";")
     return ";".join(cell if cell[:1].isalnum() else f"'{cell}" for cell in cells)
 
@@ -101,9 +107,9 @@ def _csv_name(name: str) -> str:
 def _standings_rows(totals: Standings, *, has_games: bool) -> Iterator[str]:
     rows = [("Player", "Games", "Buy-ins", "Stack", "Net")]
     for row in totals.players:
-        numbers = (f"{row.games:,}", f"{row.bought_in:,}", f"{row.stack:,}", _signed(row.net))
+        numbers = (f"{row.games:,}", f"{row.bought_in:,}", f"{row.stack:,}", signed(row.net))
         rows.append((printable_line(row.name), *numbers))
-    rows.append(("The bank", "", "", "", _signed(totals.bank)))
+    rows.append(("The bank", "", "", "", signed(totals.bank)))
     if totals.on_hold:
         rows.append(("On hold", "", "", "", f"{totals.on_hold:,}"))
     return _aligned([row if has_games else (row[0], *row[2:]) for row in rows])
@@ -113,10 +119,6 @@ def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
     for name, *numbers in rows:
         yield "  ".join(["", name.ljust(first), *map(str.rjust, numbers, widths)])
-
-
-def _signed(chips: int) -> str:
-    return f"{chips:+,}" if chips else "0"
 
 
 def _date(time_ms: int) -> str:

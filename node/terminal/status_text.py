@@ -69,7 +69,10 @@ def guest_seats_text(reply: GuestSeatsReply) -> str:
 
 
 def removal_texts(name: str, reply: RemoveReply, view: TableView) -> tuple[str, str]:
-    """Return what `remove NAME` has done at the table in `view`, and what else, or "" for none."""
+    """Return two sentences on the outcome of `remove NAME`, each of which may be "".
+
+    The first says what happened at the table in `view`. The second is about later games.
+    """
     key = name_key(normalize_name(name))
     slots = [slot for slot, player in enumerate(view.players) if name_key(player.name) == key]
     name = view.players[slots[-1]].name if slots else name
@@ -149,10 +152,8 @@ def waiting_changes(before: TableView, after: TableView) -> list[str]:
         messages.append(as_sentence(after.no_vote_text or "this node is voting again"))
     if after.clock_text != before.clock_text:
         messages.append(as_sentence(after.clock_text or "this computer's clock is correct again"))
-    if not messages and (after.quorum_shortfall, after.offline) != (
-        before.quorum_shortfall,
-        before.offline,
-    ):
+    is_same = after.quorum_shortfall == before.quorum_shortfall and after.offline == before.offline
+    if not (messages or is_same):
         # After `continue`, a player who seems offline may only have moved to the next game first.
         if after.quorum_shortfall and not after.next_game.has_agreed:
             messages.append(waiting_text(after.quorum_shortfall, after.offline))

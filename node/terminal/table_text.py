@@ -22,7 +22,7 @@ from node.terminal.status_text import (
 from node.views.diagnosis import pause_text
 from node.views.lobby import JoinRequestView
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
-from node.views.wording import fault_tolerance_text, join_names
+from node.views.wording import fault_tolerance_text, join_names, signed
 
 WIDTH = 78
 """Maximum width of the rendered table, in columns."""
@@ -79,23 +79,15 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
     """
     members = sum(not player.removed for player in view.players)
     tolerance = fault_tolerance_text(members, view.tolerated, len(view.voters))
-    parts = [
-        *_header(view, width),
-        *_board(view, width),
-        "",
-        *_players(view, width),
-        *_rolls(view, width),
-        *(_wrap_labeled("  pending  ", " · ".join(pending), width) if pending else ()),
-        *(() if view.ended or view.me < 0 else _wrap_labeled("  ", tolerance, width)),
-        *(line for text in member_notices(view) for line in _wrap_labeled("  ", text, width)),
-        *(
-            line
-            for text in view.next_game.move_notices
-            for line in _wrap_labeled("  ", text, width)
-        ),
-        *_wrap_labeled("  ", turn_text(view), width),
-        *(_wrap_labeled("  ", view.next_game.text, width) if view.next_game.text else ()),
-    ]
+    notices = [] if view.ended or view.me < 0 else [tolerance]
+    notices += [*member_notices(view), *view.next_game.move_notices]
+    notices += filter(None, (turn_text(view), view.next_game.text))
+    parts = [*_header(view, width), *_board(view, width), "", *_players(view, width)]
+    parts += _rolls(view, width)
+    if pending:
+        parts += _wrap_labeled("  pending  ", " · ".join(pending), width)
+    for text in notices:
+        parts += _wrap_labeled("  ", text, width)
     return "\n".join(line.rstrip() for line in parts) + "\n"
 
 
@@ -224,9 +216,8 @@ def wrap_lines(text: str, columns: int) -> str:
     lines = []
     for line in text.splitlines():
         indent = " " * (len(line) - len(line.lstrip()) + 2)
-        lines += textwrap.wrap(line, columns, subsequent_indent=indent, break_on_hyphens=False) or [
-            ""
-        ]
+        wrapped = textwrap.wrap(line, columns, subsequent_indent=indent, break_on_hyphens=False)
+        lines += wrapped or [""]
     return "\n".join(lines) + "\n"
 
 
@@ -270,13 +261,9 @@ def _players(view: TableView, columns: int) -> list[str]:
 
 def _chip_columns(players: Sequence[PlayerView]) -> list[str]:
     """Return the titles and then each player's stack and net result, in two aligned columns."""
-    rows = [("stack", "net"), *((f"{player.stack:,}", _signed(player.net)) for player in players)]
+    rows = [("stack", "net"), *((f"{player.stack:,}", signed(player.net)) for player in players)]
     stack_width, net_width = (max(map(len, column)) for column in zip(*rows, strict=True))
     return [f"{stack:>{stack_width}}  {net:>{net_width}}" for stack, net in rows]
-
-
-def _signed(chips: int) -> str:
-    return f"{chips:+,}" if chips else "0"
 
 
 def _bets_text(bets: Sequence[BetView]) -> str:
@@ -306,7 +293,7 @@ def render_roll(roll: RollView, names: Sequence[str], width: int = WIDTH) -> lis
         payouts = [paid for paid in roll.payouts if paid.player == index]
         results = [f"{paid.name} {_payout_text(paid)}".replace(" ", _NBSP) for paid in payouts]
         amounts = [paid.chips for paid in payouts if paid.chips]
-        net = f" (net{_NBSP}{_signed(sum(amounts))})" if len(amounts) > 1 else ""
+        net = f" (net{_NBSP}{signed(sum(amounts))})" if len(amounts) > 1 else ""
         if results:
             texts.append(f"{name}: {', '.join(results)}{net}")
     return _wrap_labeled(label, " · ".join(texts) or "no bet decided", width)
@@ -456,11 +443,8 @@ def help_text(
     else:
         example = f"{bets[0][0].split()[0]} 10"
         bet_usage = f"place a bet: name, then amount; `help bets` lists all {len(bets)}"
-        rows = [
-            (example, bet_usage),
-            *others,
-            ("help NAME", "explain one command, or what a bet pays"),
-        ]
+        help_usage = "explain one command, or what a bet pays"
+        rows = [(example, bet_usage), *others, ("help NAME", help_usage)]
     if not rows:
         return f"  unknown topic {topic!r}: `help` lists the commands, `help bets` the bets\n"
     column = max(len(word) for word, _ in rows)

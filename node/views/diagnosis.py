@@ -110,7 +110,7 @@ def clock_text(lead_ms: int) -> str:
 
 
 def stalling_text(names: str) -> str:
-    """Return what a player should know about a path on which links open and then stall."""
+    """Return advice for a player whose links to `names` connect but then carry no data."""
     return (
         f"the network between this computer and {names} connects but then loses the data, "
         "probably because it drops large packets: allow UDP on both computers, turn off any VPN, "
@@ -263,7 +263,10 @@ def _no_signing_floor(status: ReplicaStatus) -> Diagnosis | None:
 def _broken_path(
     status: ReplicaStatus, stalling: Sequence[int], waiting: Diagnosis
 ) -> Diagnosis | None:
-    """Blame the network if it cuts this node off from a quorum or from a member that it awaits."""
+    """Diagnose links that keep stalling, or return None if they do not hold up the table.
+
+    They hold it up if they cut this node off from a quorum, or from a member that it waits for.
+    """
     reachable = sum(slot not in stalling for slot in status.validator_slots)
     if reachable >= status.progress.q and not any(slot in stalling for slot in waiting.slots):
         return None
@@ -304,7 +307,7 @@ def _behind(status: ReplicaStatus) -> Diagnosis | None:
 
 
 def _lacks_quorum(status: ReplicaStatus) -> bool:
-    """Return True if the table would also wait for validators if this node had every block.
+    """Return True if too few validators take part, so catching up would not end the stall.
 
     Missing votes show this only once another validator has voted to nullify the current view.
     Until then, the others may have left that view without this node's knowledge.
@@ -325,11 +328,7 @@ def _missing_votes(status: ReplicaStatus) -> Diagnosis | None:
         return None
     view = _stuck_view(progress, n)
     silent = tuple(index for index in view.missing_validators(n) if index != progress.own_index)
-    offline = [
-        index
-        for index, slot in enumerate(status.validator_slots)
-        if status.is_connected and not status.is_connected(slot)
-    ]
+    offline = [*map(status.validator_slots.index, _offline(status, status.validator_slots))]
     if n - len(offline) < progress.q:
         silent = tuple(map(ValidatorIndex, sorted({*silent, *offline})))
     if n - len(silent) >= progress.q:
@@ -349,9 +348,9 @@ def _missing_votes(status: ReplicaStatus) -> Diagnosis | None:
 
 
 def _lost_votes_note(status: ReplicaStatus, missing: Sequence[int]) -> str:
-    """Return a message suffix if a restore explains why votes are missing, else "".
+    """Return a message suffix if a restored data directory explains missing votes, else "".
 
-    A peer's claim is shown only about that peer, and only if its vote is missing anyway.
+    A peer's report of a restored directory is mentioned only if that peer's own vote is missing.
     """
     if status.lacks_key:
         return "; this node's data directory is too old to have its current voting key"
@@ -378,14 +377,13 @@ def _stuck_view(progress: EngineProgress, n: int) -> ViewProgress:
 
 
 def _votes_text(status: ReplicaStatus, view: ViewProgress, missing: Sequence[int]) -> str:
+    names = [status.names[slot] for slot in status.validator_slots]
+
     def slots(indices: Sequence[int]) -> str:
-        return (
-            ",".join(status.names[status.validator_slots[index]] for index in indices) or "nobody"
-        )
+        return ",".join(names[index] for index in indices) or "nobody"
 
     return (
-        f"epoch {status.final.membership.epoch} view {view.view} of leader "
-        f"{status.names[status.validator_slots[view.leader]]}: "
+        f"epoch {status.final.membership.epoch} view {view.view} of leader {names[view.leader]}: "
         f"block {'received' if view.proposed else 'missing'}, "
         f"notarize {slots(view.notarize)}, nullify {slots(view.nullify)}, finalize "
         f"{slots(view.finalize)}, need {status.progress.q}, "
@@ -414,7 +412,10 @@ def _missing_shares(status: ReplicaStatus) -> Diagnosis | None:
 
 
 def _unsettled_roll(status: ReplicaStatus) -> Diagnosis | None:
-    """Diagnose a closed roll at a node without a vote, which may not see whose shares it needs."""
+    """Diagnose a roll that waits for its dice, at a node that is not a validator.
+
+    Such a node may not know whose shares are missing, so the message names nobody.
+    """
     if status.progress.own_index is not None or not status.final.closed:
         return None
     player = "the roll is waiting for the dice shares of the voting nodes"
@@ -423,7 +424,7 @@ def _unsettled_roll(status: ReplicaStatus) -> Diagnosis | None:
 
 
 def _missing_dealings(status: ReplicaStatus) -> Diagnosis | None:
-    """Diagnose bets that are waiting because too few validators have dealt secrets for a roll."""
+    """Diagnose a table that cannot roll because too few validators have dealt dice secrets."""
     state, q = status.final, status.progress.q
     if not state.game.has_bets() or state.beacon.can_close() or state.beacon.pending:
         return None
@@ -450,29 +451,19 @@ def _missing_dealings(status: ReplicaStatus) -> Diagnosis | None:
 def _consensus_in_progress(status: ReplicaStatus) -> Diagnosis | None:
     if not status.progress.active:
         return None
-    view = status.progress.current
+    view, slots = status.progress.current, status.validator_slots
+    missing = [slots[index] for index in view.missing_validators(len(slots))]
     return Diagnosis(
         cause=Cause.CONSENSUS,
         player="the nodes are confirming the next block: this takes a moment",
-        developer=_votes_text(
-            status,
-            view,
-            [
-                status.validator_slots[index]
-                for index in view.missing_validators(len(status.validator_slots))
-            ],
-        ),
+        developer=_votes_text(status, view, missing),
     )
 
 
 def _no_quorum_connected(status: ReplicaStatus) -> Diagnosis | None:
     """Diagnose a node that is connected to fewer than a quorum of validators."""
     n, q = len(status.validator_slots), status.progress.q
-    offline = (
-        ()
-        if status.is_connected is None
-        else tuple(slot for slot in status.validator_slots if not status.is_connected(slot))
-    )
+    offline = _offline(status, status.validator_slots)
     if n - len(offline) >= q:
         return None
     connected = n - len(offline)
@@ -515,7 +506,7 @@ def _waiting_for_player(status: ReplicaStatus) -> Diagnosis:
     subject = "a player"
     if slot is not None and status.final.membership.members[slot].guest:
         subject = f"{status.names[slot]}, who plays from a browser"
-    elif slot is not None and status.is_connected is not None and not status.is_connected(slot):
+    elif slot is not None and _offline(status, [slot]):
         subject = f"{status.names[slot]}, who is not connected to this node"
     return Diagnosis(
         cause=Cause.PLAYERS,
@@ -549,9 +540,12 @@ def _names(status: ReplicaStatus, slots: Sequence[int]) -> str:
     return join_names([status.names[slot] for slot in slots]) or "nobody"
 
 
+def _offline(status: ReplicaStatus, slots: Sequence[int]) -> tuple[int, ...]:
+    """Return those of the members in `slots` that are known to be disconnected."""
+    return tuple(slot for slot in slots if status.is_connected and not status.is_connected(slot))
+
+
 def _disconnected_note(status: ReplicaStatus, slots: Sequence[int]) -> str:
     """Return a parenthesized list of the given members that are known to be disconnected."""
-    if status.is_connected is None:
-        return ""
-    offline = [slot for slot in slots if not status.is_connected(slot)]
+    offline = _offline(status, slots)
     return f" (not connected to this node: {_names(status, offline)})" if offline else ""

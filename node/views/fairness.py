@@ -17,12 +17,13 @@ shows that nobody chose it.
 
 import math
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from fractions import Fraction
 
 import msgspec
 
 from node.game.rules import GameRules
+from node.views.wording import plural
 
 ALARM_LOG10 = 6
 """The alarm fires at evidence of 10^6 to 1, which fair dice reach at one table in a million."""
@@ -117,7 +118,10 @@ class FairnessMeter:
         return self._state.log_peak >= ALARM_LOG10 * math.log(10)
 
     def _log_evidence(self) -> float:
-        """Return the natural logarithm of the learners' mean capital."""
+        """Return the natural logarithm of the evidence that the dice are biased.
+
+        The evidence is the mean capital of the hypothetical bettors in the module docstring.
+        """
         logs = self._state.log_capitals
         largest = max(logs)
         return largest + math.log(sum(math.exp(log - largest) for log in logs) / len(logs))
@@ -128,10 +132,7 @@ class FairnessMeter:
 
     def restore(self, state: MeterState) -> bool:
         """Continue from a saved state; return False and change nothing if it is invalid."""
-        if (len(state.counts), len(state.log_capitals)) != (
-            len(self._weights),
-            len(PRIOR_STRENGTHS),
-        ):
+        if len(state.counts) != len(self._weights) or len(state.log_capitals) != len(self._priors):
             return False
         if min(state.counts) < 0 or not all(map(math.isfinite, state.log_capitals)):
             return False
@@ -165,9 +166,7 @@ def chi_square(counts: Sequence[int], weights: Sequence[int]) -> Fraction:
     if not total:
         return Fraction(0)
     # This is the sum of (observed - expected)^2 / expected, expanded.
-    squares = Fraction(0)
-    for count, weight in zip(counts, weights, strict=True):
-        squares += Fraction(count * count, weight)
+    squares = sum(Fraction(n * n, weight) for n, weight in zip(counts, weights, strict=True))
     return squares * Fraction(sum(weights), total) - total
 
 
@@ -192,17 +191,9 @@ def chi_square_tail(statistic: Fraction, degrees: int) -> float:
 
 def fairness_to_dict(fairness: Fairness) -> dict[str, object]:
     """Return a fairness report as a JSON-serializable dict, with the exact fraction as a string."""
-    return {
-        "rolls": fairness.rolls,
+    return asdict(fairness) | {
         "chi_square": float(fairness.chi_square),
         "chi_square_exact": str(fairness.chi_square),
-        "degrees": fairness.degrees,
-        "p_value": fairness.p_value,
-        "meaningful_from": fairness.meaningful_from,
-        "evidence_log10": fairness.evidence_log10,
-        "peak_log10": fairness.peak_log10,
-        "alarm_log10": fairness.alarm_log10,
-        "alarm": fairness.alarm,
         "outcomes": {
             outcome.name: {"count": outcome.count, "expected": outcome.expected}
             for outcome in fairness.outcomes
@@ -231,8 +222,7 @@ def verdict_text(fairness: Fairness) -> str:
             "million"
         )
     return (
-        f"nothing unusual in {fairness.rolls:,} roll{'s' * (fairness.rolls != 1)} "
-        "(evidence of bias "
+        f"nothing unusual in {plural(fairness.rolls, 'roll')} (evidence of bias "
         f"{10**fairness.evidence_log10:.2g}, peak {10**fairness.peak_log10:.2g}, alarm at "
         f"10^{fairness.alarm_log10})"
     )

@@ -14,7 +14,7 @@ from node.game.shared_state import SharedState
 SAMPLES_MAX = 256
 """The limit of the bankroll samples: about one for every two pixels of a chart."""
 CHARTED_PLAYERS_MAX = 64
-"""Only the players in this many first slots have their bankroll sampled."""
+"""Bankrolls are sampled only for the players whose slot is below this number."""
 MARKS_MAX = 64
 """The limit of the recorded rebuys, and of the recorded gaps. Later ones are left out."""
 
@@ -78,8 +78,8 @@ class GameHistory(msgspec.Struct, kw_only=True):
 
         Args:
             block: The block's result.
-            game: The state after exactly this block. A node that catches up no longer has it. The
-                net results then follow the payouts.
+            game: The state after exactly this block, or None if the node no longer has it because
+                it is catching up. With None, the players' net results are updated from the payouts.
         """
         if block.height <= self.height:
             return
@@ -92,7 +92,7 @@ class GameHistory(msgspec.Struct, kw_only=True):
                 self._sample(game if roll is block.rolls[-1] else None)
 
     def skip_to(self, height: int) -> None:
-        """Record a gap if blocks up to `height` were not added."""
+        """Advance the history to `height`, and record a gap if that skips any blocks."""
         if height > self.height:
             self.height = height
             self.hands.clear()

@@ -62,7 +62,11 @@ class Agreement:
 
 @dataclass(frozen=True, slots=True)
 class LobbyPlayer:
-    """A player in a lobby. The host gets the id of their `request`, to decline it, and its note."""
+    """A player in a lobby.
+
+    Only the host gets `request`, the id with which it can decline the player's join request, and
+    `note`, a warning such as "on a new device".
+    """
 
     name: str
     kind: Literal["computer", "phone"]

@@ -9,9 +9,11 @@ from node.views.wording import join_names
 
 @dataclass(frozen=True, slots=True)
 class OfferView:
-    """Another table of the group: its computers, the viewer's stack there, and its house or "".
+    """Another table of the group, which the viewer can ask to join.
 
-    `is_asking` is True while this node waits to be admitted there.
+    `names` are the players whose computers are at it, and `stack` is the viewer's opening stack
+    there. `house` is the name of its only validator, or "" if it has several. `is_asking` is True
+    while this node waits to be admitted there.
     """
 
     names: tuple[str, ...]
@@ -21,7 +23,7 @@ class OfferView:
 
     @property
     def text(self) -> str:
-        """The sentences that tell a terminal's user about the table."""
+        """The sentences that offer this table to a player in the terminal."""
         names = join_names(self.names)
         if self.is_asking:
             return f"Waiting for {names} to let you in."
@@ -34,11 +36,12 @@ class OfferView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NextGameView(Agreement):
-    """The way from a table that has stopped to the next one. Players are given by name.
+    """The state of the agreement on the game after a stopped table. Players are given by name.
 
     Attributes:
         is_possible: The table has ended or is stalled, so `continue` and `new game` are accepted.
-        reason: Why the table is stuck, or has ended without a decision to, as a clause, or "".
+        reason: A clause on why the table is stuck, or why it ended although nobody chose to end it.
+            Otherwise "".
         absent: The validators to which this node has no link.
         offer: The id of the terms with the most support, or "" if nobody has proposed any.
         terms: A description of these terms, or "" if rules and stacks stay the same.
@@ -67,7 +70,7 @@ class NextGameView(Agreement):
 
     @property
     def move_notices(self) -> tuple[str, ...]:
-        """The sentences that tell a terminal's user what the move has changed."""
+        """The sentences that tell a terminal's user what changed in the move to the new table."""
         unlocked = "The new table is unlocked, so that players can return. Type `lock` to lock it."
         return (*self.cashed_out, unlocked) if self.was_locked else self.cashed_out
 

@@ -92,7 +92,7 @@ class PlayerView:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether the player can hold up the roll for the whole betting time."""
+        """True if the roll may have to wait for this player, who is seated and not yet ready."""
         return self.seated and not (self.ready or self.stays_ready or self.sits_out)
 
 
@@ -300,7 +300,7 @@ Carried: TypeAlias = Mapping[str, tuple[int, int]]
 
 
 class PlayerViews:
-    """Builds the players of successive views, and reuses those that have not changed.
+    """Builds the `PlayerView`s of successive table views, and reuses the unchanged ones.
 
     A view thus costs little more at a table with many former members (`bench.former_members`).
     """
@@ -511,16 +511,11 @@ def sessions_of(state: GameState) -> Iterator[SessionView]:
 
 def _session_of(state: GameState, player: int) -> int:
     """Return the slot of the player's first session, else of the first open session, else -1."""
-    open_slots = [slot for slot, session in enumerate(state.sessions) if session is not None]
-    for slot in open_slots:
-        if _seat_of(state.sessions[slot], player) is not None:
+    sessions = {slot: each for slot, each in enumerate(state.sessions) if each is not None}
+    for slot, session in sessions.items():
+        if player in session.seat_of and session.seats[session.seat_of[player]] is not None:
             return slot
-    return open_slots[0] if open_slots else -1
-
-
-def _seat_of(session: GameSession | None, player: int) -> Seat | None:
-    index = None if session is None else session.seat_of.get(player)
-    return None if session is None or index is None else session.seats[index]
+    return min(sessions, default=-1)
 
 
 def _with_seat(player: PlayerView, seat: Seat, rules: GameRules, reserved: int) -> PlayerView:

@@ -4,7 +4,10 @@ from collections.abc import Sequence
 
 
 def name_at(names: Sequence[str], slot: int | None) -> str:
-    """Return the nickname at `slot`. A node can hear from a member before it knows the name."""
+    """Return the nickname at `slot`, or "a new player" if it is not known.
+
+    A node can receive messages from a member before it knows their name.
+    """
     return names[slot] if slot is not None and slot < len(names) else "a new player"
 
 
@@ -19,6 +22,11 @@ def plural(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
+def signed(chips: int) -> str:
+    """Return a net result, such as `+1,200`, `-5` or `0`."""
+    return f"{chips:+,}" if chips else "0"
+
+
 def fault_tolerance_text(members: int, tolerated: int, validators: int | None = None) -> str:
     """Return a sentence on how many players can go offline without pausing play (PROTOCOL 5).
 
@@ -30,16 +38,10 @@ def fault_tolerance_text(members: int, tolerated: int, validators: int | None = 
     if validators is not None and validators != members:
         if validators == 1:
             return "Only one player votes: the game pauses if that player goes offline."
+        voters = f"{validators} of {members} players vote"
         if tolerated == 0:
-            return (
-                f"{validators} of {members} players vote: the game pauses if any of them goes "
-                "offline."
-            )
-        count = "1 of them" if tolerated == 1 else f"{tolerated} of them"
-        return (
-            f"{validators} of {members} players vote: "
-            f"the game continues with up to {count} offline."
-        )
+            return f"{voters}: the game pauses if any of them goes offline."
+        return f"{voters}: the game continues with up to {tolerated} of them offline."
     if members == 1:
         return "You are alone at this table, so the game never waits for anyone else."
     if tolerated == 0:

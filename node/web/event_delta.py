@@ -1,7 +1,8 @@
 """Delta encoding of a guest link's events (PROTOCOL 14.7). `static/lib/link.js` decodes it.
 
-An event repeats large values, such as the table's descriptor and the recent rolls. At a table of
-eight, their last copy has already left zlib's window of 32 KiB (`bench.guest_feed`).
+Events repeat large values, such as the table's descriptor and the recent rolls. Compression alone
+does not remove them: at a table of eight, the previous copy is already outside zlib's window of 32
+KiB (measured by `bench.guest_feed`).
 """
 
 from typing import Any
@@ -9,11 +10,13 @@ from typing import Any
 import msgspec
 
 SAME = "\0"
-"""Stands for the earlier value at this position. In a list, an offset to the index may follow. No
+"""The marker for a value that equals the one at the same position in the previous event.
+
+In a list, a number may follow, which is added to the item's index to find the earlier value. No
 string in an event starts with a control character.
 """
 SHORT_STRING_CHARS = 16
-"""Strings up to this length, like numbers, are cheaper to repeat."""
+"""Strings up to this length are always sent in full, like numbers, because that is cheaper."""
 OFFSET_MAX = 4
 """How far a list is searched for an item that has moved toward the front."""
 

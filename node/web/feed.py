@@ -30,12 +30,7 @@ from node.lifecycle.node import AtTable, Node, Starting, Stopped
 from node.lifecycle.open_table import OpenTable
 from node.network.site_link import internet_notice, site_link
 from node.replica.effects import BlockExecuted, DiceRevealed
-from node.runtime.events import (
-    VIEW_EVENTS,
-    EventSource,
-    StageChanged,
-    WarningsChanged,
-)
+from node.runtime.events import VIEW_EVENTS, EventSource, StageChanged, WarningsChanged
 from node.settings.table_rules import rule_settings
 from node.views.table import TableView
 from node.web.proofs import BlockReply, TableProofs
@@ -158,12 +153,12 @@ class FieldEncoder:
     """Encodes values as JSON, and each object only once, however many viewers get it."""
 
     def __init__(self) -> None:
-        """Start without any values. The encoder keeps those that it has seen alive."""
+        """Create an empty cache. It holds a reference to each value until `forget_unused`."""
         self._encoded: dict[int, tuple[object, msgspec.Raw]] = {}
         self._earlier: dict[int, tuple[object, msgspec.Raw]] = {}
 
     def forget_unused(self) -> None:
-        """Forget the values that no viewer has got since the previous call."""
+        """Drop the cached encodings that no browser has needed since the previous call."""
         self._earlier, self._encoded = self._encoded, {}
 
     def changes(
@@ -213,7 +208,8 @@ class TableFeed:
         node: The node.
         guest_address: The address of the node's guest server, or "" if it is not running.
         guest_networks: The `local_networks` on which that server listens.
-        backs_up: The member for whose phones that server has opened unasked, or "".
+        backs_up: If that server opened by itself as a fallback for another member's phones, that
+            member's name; otherwise "".
     """
 
     def __init__(self, node: Node) -> None:
@@ -301,7 +297,10 @@ class TableFeed:
         return self._state_of(table, _build_view(table, member), member)
 
     def _shared_view(self, table: OpenTable, member: bytes) -> TableView:
-        """Return a viewer's view for the latest update. Members get copies of the owner's."""
+        """Return the table as `member` sees it, cached until the next update.
+
+        A member's view is derived from that of the node's owner, whose key here is `b""`.
+        """
         if (table, member) not in self._views:
             copy = table.view_as(self._shared_view(table, b""), member) if member else None
             self._views[table, member] = copy or _build_view(table, member)

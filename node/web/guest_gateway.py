@@ -44,26 +44,40 @@ NEWCOMERS = "internet"
 """The `Request.address` of every remote guest who has not proven the key of a seat."""
 NEWCOMER_LINKS_MAX = 24
 SEAT_LINKS_MAX = 3
-"""Links of one seated guest. Beyond either limit, a new link evicts the least recently used."""
+"""The most links of one seated guest. `NEWCOMER_LINKS_MAX` applies to all other guests together.
+
+Beyond either limit, a new link evicts the least recently used.
+"""
 STREAMS_MAX = 2
-"""Event streams per link: the app's and the table's. With the limits on links, newcomers get as
-many as one IP address, and a seated guest as many as one browser.
+"""The most event streams on one link: one for the app's state, and one for the table's.
+
+With the limits on links, all newcomers together get as many streams as one IP address gets from the
+guest server, and a seated guest as many as one browser.
 """
 REQUESTS_MAX = 16
 """Open requests per link. A link with more is closed, because refusals would need memory too."""
 HANDSHAKES_PER_SECOND = 4
-"""Per caller. Each costs a key exchange, a signature and a publish."""
+"""The rate limit on each caller's handshakes.
+
+Each handshake costs a key exchange, a signature and a publish.
+"""
 HELLO_REPLIES_MAX = 4
 """How often the reply to one handshake is published. A stranger can replay the first message."""
 LINK_IDS_KEPT = 4_096
 """Number of used link ids that are remembered, so that a replayed handshake opens no link."""
 PUBLISHES_PER_SECOND = 16
 PUBLISHES_BURST = 7
-"""Per broker. Together with the rate, this stays below 25 publishes in any second."""
+"""The burst allowance of the rate limit on publishes to one broker.
+
+Together with `PUBLISHES_PER_SECOND`, it stays below 25 publishes in any second.
+"""
 RECEIVES_PER_SECOND = 1_000
-"""Per broker. It bounds the CPU time that a flood of the topic takes."""
+"""The rate at which messages from one broker are read.
+
+It bounds the CPU time that a flood of the topic takes.
+"""
 RECEIVE_COST_BYTES = 1 << 10
-"""A message counts once more toward that rate for each multiple of this size."""
+"""A received message counts once more toward `RECEIVES_PER_SECOND` per this many bytes."""
 RECORD_BYTES_MAX = 32 << 10
 """Maximum size of a guest's datagram, and of the data that the node compresses at a time."""
 PUBLISH_BYTES_MAX = 3_900
@@ -103,7 +117,7 @@ def guest_topic(secret: bytes, identity: bytes) -> str:
 
 @dataclass(slots=True)
 class _Caller:
-    """The limits that all links of one caller share."""
+    """The rate limits shared by all links of one seated guest, or by all other links together."""
 
     requests: TokenBucket = field(
         default_factory=lambda: TokenBucket(REQUESTS_PER_SECOND, REQUESTS_BURST)
@@ -125,7 +139,7 @@ class GuestLink:
         """The guest key that the link has proven, if any."""
         self.handshake_hash = handshake_hash
         self.publisher = publisher
-        """Where the task waits that publishes to this link's broker."""
+        """Wakes the task that publishes to this link's broker, when the link has output."""
         self.requests: dict[int, trio.CancelScope] = {}
         self.streams: set[int] = set()
         self.received_at = trio.current_time()
@@ -147,7 +161,10 @@ class GuestLink:
         return self._owes_reply or self._owes_record or bool(self._output or self._compressed)
 
     def send_reply(self) -> None:
-        """Schedule the handshake's reply, unless the guest has it or has had enough chances."""
+        """Schedule the handshake reply for publishing.
+
+        This does nothing once the guest has sent a record, or after `HELLO_REPLIES_MAX` replies.
+        """
         if not self._received and self._replies < HELLO_REPLIES_MAX:
             self._replies += 1
             self._owes_reply = True
@@ -166,7 +183,11 @@ class GuestLink:
         self.send_record()
 
     def decrypt(self, sequence: int, record: bytes) -> bytes | None:
-        """Return the next frame. Forged and repeated records are ignored, and a gap closes."""
+        """Decrypt a record from the guest and return its frame, or None if it is not accepted.
+
+        Forged and repeated records are ignored. A gap in the sequence numbers closes the link, and
+        so does a frame that is too short.
+        """
         if sequence < self._received or self.is_closing:
             return None
         try:
@@ -193,7 +214,7 @@ class GuestLink:
             await self._drained.park()
 
     def next_datagram(self) -> bytes:
-        """Return the next datagram. That of a closing link has an empty record."""
+        """Return the next datagram to publish. An empty record tells the guest of a close."""
         if self._owes_reply and not self.is_closing:
             self._owes_reply = False
             return HANDSHAKE.to_bytes(4) + self._reply
@@ -286,7 +307,10 @@ class Gateway:
             failures += 1
 
     async def _publish(self, session: BrokerSession, publisher: trio.lowlevel.ParkingLot) -> None:
-        """Publish the links' output. Callers take turns, and so do the links of each caller."""
+        """Publish the guest links' pending data to the broker, at a limited rate.
+
+        The connected devices take turns, and so do the links of each device.
+        """
         budget = TokenBucket(PUBLISHES_PER_SECOND, PUBLISHES_BURST)
         while True:
             await budget.pace()
@@ -341,14 +365,20 @@ class Gateway:
         link.send_reply()
 
     def _proven_key(self, proof: bytes, handshake_hash: bytes) -> bytes:
-        """Return the key in a proof if it has signed the hash, otherwise `b""`."""
+        """Return the guest's key from `proof`, or `b""` if the proof is invalid.
+
+        A proof is a public key, followed by its signature of `handshake_hash`.
+        """
         key, signature = proof[:KEY_BYTES], proof[KEY_BYTES:]
         return (
             key if signature and self._credentials.verify(key, handshake_hash, signature) else b""
         )
 
     def _set_key(self, link: GuestLink, key: bytes) -> None:
-        """Assign a link to the caller with this key, and evict links beyond that caller's limit."""
+        """Record a guest's key for a link, and close that guest's least recently used excess links.
+
+        All keys that have no seat share one limit on links.
+        """
         link.key, address = key, self._address(key)
         limit = NEWCOMER_LINKS_MAX if address == NEWCOMERS else SEAT_LINKS_MAX
         others = sorted(
@@ -427,7 +457,10 @@ def _parse_request(kind: int, content: bytes, address: str) -> Request:
 
 
 async def _stream_events(link: GuestLink, request_id: int, stream: EventStream) -> None:
-    """Send events one at a time, so that a link which waits for its turn skips old states."""
+    """Send the events of a stream to a guest, each only once the previous one has been taken.
+
+    A link that must wait for its turn to publish on the relay thus skips outdated table states.
+    """
     encoder = EventEncoder()
     await link.send(request_id, EVENT, b"")
     async with aclosing(stream.events) as events:

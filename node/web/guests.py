@@ -52,7 +52,10 @@ PORTS = range(7777, 7877)
 because browser storage is tied to the origin and open pages reconnect to that port.
 """
 REPORT_LIFETIME_SECONDS = 10
-"""How long the guests' report is reused without a new block. Other games' results can change."""
+"""How long the game report for guests is cached while there is no new block.
+
+It expires because the results of the group's other games can change.
+"""
 DEFAULT_GUEST_SEATS = 16
 """Number of guest seats unless the owner chooses one."""
 KEY_BYTES = 32
@@ -69,14 +72,17 @@ class Guest(Visitor):
     is_remote: bool
 
     def viewer(self, key: str) -> bytes:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return the key, or `ANONYMOUS` if it is invalid; never the owner's empty key."""
+        """Decode the hexadecimal identity key that a guest claims, or return `ANONYMOUS`.
+
+        The result is never the empty key, which would select the owner's view.
+        """
         with suppress(ValueError):
             if len(identity := bytes.fromhex(key)) == KEY_BYTES:
                 return identity
         return ANONYMOUS
 
     def slow_request_turn(self) -> AbstractAsyncContextManager[None]:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Take turns with the other guests."""
+        """Return a context that lets only one guest at a time run an expensive request."""
         return self.server.slow_request_turn(self.address)
 
     async def game_report(self, _result: str) -> GameReport:  # type: ignore[explicit-override]  # typing.override is 3.12
@@ -85,7 +91,9 @@ class Guest(Visitor):
 
 
 class GuestServer(BaseServer):
-    """Admits guests, shows them the table and forwards their actions, during one activity.
+    """Admits guests (players in a browser), shows them the table and forwards their actions.
+
+    It serves them until the node returns to the app's Home screen.
 
     Attributes:
         address: The `host:port` that guests open, or "" while the server is closed.
@@ -164,7 +172,11 @@ class GuestServer(BaseServer):
         group.set_guest_seats(seats or group.desk.guest_seats or DEFAULT_GUEST_SEATS)
 
     async def open_unasked(self, host: str) -> None:
-        """Like `open`, for the phones of the member `host` if there is one. Tell the player."""
+        """Start the guest server without a request from the player, and tell the player so.
+
+        `host` names the member whose guests can switch to this server if that member's computer
+        fails, or is "".
+        """
         if self.address.value:
             return
         await self.open()
@@ -191,7 +203,11 @@ class GuestServer(BaseServer):
         self._announce(f"{self._lan_host()}:{self._port}")
 
     def _lan_host(self) -> str:
-        """Return the chosen or else best address as the host of a URL, or raise `OperatorError`."""
+        """Return this computer's address for phones, as the host part of a URL.
+
+        It is that of the chosen network interface, or else of the best one. Raises `OperatorError`
+        if there is no network.
+        """
         if not (networks := local_networks()):
             raise OperatorError(
                 "phones need Wi-Fi, and this computer is not connected to a network"
@@ -269,10 +285,11 @@ class GuestServer(BaseServer):
             await trio.sleep(ADDRESS_POLL_SECONDS)
 
     async def _serve_remote_guests(self) -> None:
-        """Run the gateway of a group with internet play, starting when a guest may need it.
+        """Serve guests through the group's relays, if it has any, as soon as a guest may need that.
 
-        That is at once if there is a site, and otherwise once the table has a guest, whose page may
-        switch to this node.
+        If the guest page is published on a website, phones can arrive at any time, so the gateway
+        starts at once. Otherwise it starts when the table has a guest, whose page may switch to
+        this node.
         """
         node, group = self._node, self._group
         await node.stage.wait_for(
@@ -314,8 +331,9 @@ class GuestServer(BaseServer):
     def allows_origin(self, origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Accept pages from an IP address on the local network, so that guests can fail over.
 
-        Such a page may come from a computer that is gone, or that has moved. Whoever serves it
-        could also call this server directly.
+        Any local address is accepted, because the guest may have loaded the page from a computer
+        that has since left or changed its address. This grants no new access, because whoever
+        serves such a page could also call this server directly.
         """
         with suppress(ValueError):
             return is_on_local_network(parse_address(origin.removeprefix("http://")).host)

@@ -32,7 +32,7 @@ CONNECTIONS_MAX = 128
 CONNECTIONS_PER_BROWSER = 6
 """The number of connections that a browser opens to one server."""
 CONNECTIONS_PER_ADDRESS = 8 * CONNECTIONS_PER_BROWSER
-"""Eight people may share an IP address."""
+"""The most connections from one IP address. Eight people may share an address."""
 REQUEST_TIMEOUT_SECONDS = 10
 """Time allowed from a request's first byte to its last, so slow clients cannot hold connections."""
 IDLE_TIMEOUT_SECONDS = 60
@@ -173,7 +173,7 @@ class HttpServer:
         """Create the server.
 
         Args:
-            handler: Returns the response to a request. It must not raise.
+            handler: Returns the response to a request. If it raises, the connection is closed.
             now_ms: A monotonic clock.
             is_rate_limited: Whether a request counts toward its address's rate limit. Any other
                 request must cost `handler` about as little as a refusal.
@@ -225,11 +225,12 @@ class HttpServer:
     def _make_room_for(self, address: str) -> None:
         """Evict one connection if a new one from `address` would exceed a limit.
 
-        The victim comes from `address` if that is at its limit, and otherwise from the address with
-        the most connections. If no address has more than a browser needs, it comes from any.
+        The candidates are the connections of `address` if it is at its limit, and otherwise those
+        of the address with the most. If no address has more than one browser needs, all connections
+        are candidates.
 
-        It is the oldest idle connection, unless most are busy. Event streams and slow requests
-        could otherwise fill the server, and leave a browser's new connections to evict each other.
+        The oldest idle candidate is evicted, or the oldest busy one if most are busy. Busy ones are
+        not exempt, because event streams and slow requests could then fill the server.
         """
         counts = Counter(connection.address for connection in self._connections)
         candidates = self._connections

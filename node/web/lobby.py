@@ -135,7 +135,7 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
 
 @lru_cache(maxsize=1)
 def _terms(encoded_params: bytes) -> str:
-    """Return a summary of valid rules."""
+    """Return one line with the main rules in encoded `GameParams`, which must be valid."""
     params = decode_params(encoded_params)
     return table_summary(params, valid_rules(params.rules))
 

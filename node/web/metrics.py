@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import trio
-from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
@@ -15,7 +15,7 @@ from prometheus_client.registry import Collector
 from node.clock import monotonic_ms
 from node.control.control import NodeAccess
 from node.control.requests import GetDiagnosis, GetStatus
-from node.errors import OperatorError
+from node.errors import OperatorError, trying_to
 from node.runtime.events import BlockFinalized
 from node.views.diagnosis import Cause
 from node.web.http import WRONG_HOST, HttpServer, Request, Response, is_local_host
@@ -36,7 +36,8 @@ COUNTERS = {
 }
 """Help text of each counter, by its key in the node's status.
 
-Counters of `RuntimeStatistics` accumulate across restarts; link counters cover the current run.
+`commits` and the counters of frames and bytes cover the current run. The others accumulate across
+restarts.
 """
 GAUGES = {
     "height": "Height of the last finalized block",
@@ -49,7 +50,7 @@ LATENCIES = {"0.5": "latency_p50_us", "0.9": "latency_p90_us", "0.99": "latency_
 _HEALTHY_CAUSES = frozenset({Cause.PLAYERS.value, Cause.CONSENSUS.value})
 _TRANSIENT_CAUSES = frozenset({Cause.VOTES.value, Cause.SHARES.value, Cause.DEALINGS.value})
 STALL_TIMEOUT_SECONDS = 3
-"""Waiting for votes or shares is normal; it is unhealthy only if it lasts this long."""
+"""How long the table may wait for votes or shares before `/health` reports a stall."""
 
 
 async def serve_metrics(
@@ -67,25 +68,19 @@ async def serve_metrics(
         if not is_local_host(request.headers.get("host", "")):
             return WRONG_HOST
         try:
-            return await route(request)
+            match request.method, request.path:
+                case "GET", "/metrics":
+                    metrics = render_metrics(await node.call(GetStatus()))
+                    return Response(200, metrics, CONTENT_TYPE_PLAIN_0_0_4)
+                case "GET", "/health":
+                    return await check_health(node)
+                case _:
+                    return Response(404, b"not found: try /metrics or /health\n")
         except OperatorError as error:
             return Response(503, f"{error}\n".encode())
 
-    async def route(request: Request) -> Response:
-        match request.method, request.path:
-            case "GET", "/metrics":
-                return Response(
-                    200, render_metrics(await node.call(GetStatus())), CONTENT_TYPE_PLAIN_0_0_4
-                )
-            case "GET", "/health":
-                return await check_health(node)
-            case _:
-                return Response(404, b"not found: try /metrics or /health\n")
-
-    try:
+    with trying_to(f"serve metrics on port {port}"):
         (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
-    except OSError as error:
-        raise OperatorError(f"cannot serve metrics on port {port}: {error.strerror}") from None
     server = HttpServer(handle, now_ms=monotonic_ms)
     task_status.started(listener.socket.getsockname()[1])
     await trio.serve_listeners(server.handle, [listener])
@@ -113,9 +108,7 @@ async def check_health(node: NodeAccess) -> Response:
 
 def render_metrics(status: dict[str, Any]) -> bytes:
     """Render a node's status in the Prometheus text format."""
-    registry = CollectorRegistry()
-    registry.register(_Snapshot(status))
-    return generate_latest(registry)
+    return generate_latest(_Snapshot(status))
 
 
 class _Snapshot(Collector):

@@ -103,7 +103,7 @@ class CallOperation(_ForRoll, frozen=True, tag="call"):
 class ReadyOperation(_ForRoll, frozen=True, tag="ready"):
     """Declare that the player has finished betting for the next roll.
 
-    With `stay`, turn on or off instead that the player stays ready for every roll.
+    With `stay` true, the player instead stays ready for every roll. With `stay` false, that ends.
     """
 
     stay: bool | None = None
@@ -149,15 +149,12 @@ class ResumeOperation(_Named, frozen=True, tag="resume"):
     """Resume play after a pause."""
 
 
-_SessionOperation: TypeAlias = (
+NamedOperation: TypeAlias = (
     SitOperation | LeaveOperation | BetOperation | BetsOperation | TakeDownOperation
     | CallOperation | ReadyOperation | RollOperation | PassDiceOperation | FinishSessionOperation
-)  # fmt: skip
-_TableOperation: TypeAlias = (
-    OpenSessionOperation | RebuyOperation | EndGameOperation | LockOperation | UnlockOperation
+    | OpenSessionOperation | RebuyOperation | EndGameOperation | LockOperation | UnlockOperation
     | PauseOperation | ResumeOperation
 )  # fmt: skip
-NamedOperation: TypeAlias = _SessionOperation | _TableOperation
 OperationsRequest: TypeAlias = (
     NamedOperation
     | Annotated[tuple[NamedOperation, ...], Meta(min_length=1, max_length=OPERATIONS_MAX)]
@@ -176,16 +173,12 @@ def to_protocol(operation: NamedOperation, rules: GameRules, default_session: in
     Raises:
         OperatorError: The operation names a bet that the game does not have.
     """
-    if isinstance(operation, _InSession):
-        session = default_session if operation.session is None else operation.session
-        roll = operation.roll if isinstance(operation, _ForRoll) else 0
-        return game.for_roll(_session_operation(operation, rules, session), roll)
-    return _table_operation(operation, rules)
+    named = operation.session if isinstance(operation, _InSession) else None
+    translated = _translate(operation, rules, default_session if named is None else named)
+    return game.for_roll(translated, operation.roll if isinstance(operation, _ForRoll) else 0)
 
 
-def _session_operation(
-    operation: _SessionOperation, rules: GameRules, session: int
-) -> AnyOperation:
+def _translate(operation: NamedOperation, rules: GameRules, session: int) -> AnyOperation:
     match operation:
         case SitOperation():
             return game.Sit(session)
@@ -210,10 +203,6 @@ def _session_operation(
             return game.PassDice(session)
         case FinishSessionOperation():
             return game.Finish(session)
-
-
-def _table_operation(operation: _TableOperation, rules: GameRules) -> AnyOperation:
-    match operation:
         case OpenSessionOperation():
             return game.CreateSession(NUMBERS[rules.name])
         case RebuyOperation():

@@ -138,7 +138,10 @@ class TableProofs:
         return BlockReply(result.height, self.descriptor, epoch_steps, block.hex(), rolls)
 
     async def prove_latest_roll(self) -> None:
-        """Bring `latest` up to date. If that fails, each page requests the proof itself."""
+        """Store the proof of the newest block with a roll in `latest`, for all browsers to share.
+
+        If that fails, each browser requests the proof itself.
+        """
         newest = next((result for result in reversed(self._results.values()) if result.rolls), None)
         if newest is not None:
             with suppress(OperatorError):

@@ -91,7 +91,7 @@ class GetOdds(Request, frozen=True):
 
 @lru_cache(maxsize=ODDS_KEPT)
 def _odds_of(rules: GameRules, offer: CatalogEntry) -> OddsReply:
-    """Return a bet's odds. Computing them can take a second for bets on a whole hand."""
+    """Return a bet's odds. This can take a second if the bet lasts for a shooter's whole hand."""
     figures = entry_statistics(rules, offer)
     return OddsReply(offer.name, _percent(figures.edge), _percent(figures.win))
 
@@ -206,7 +206,8 @@ class JoinReply:
 
     Attributes:
         status: `seated` in the lobby, `waiting` for an approval, `refused`, or `done` if the phone
-            is a member or has withdrawn. After `moved`, the page signs again for its next state.
+            is a member or has withdrawn. `moved` means that the node has gone to another lobby or
+            table, so the page must sign a new request for that one.
         refused: The reason for a refusal, or "".
     """
 
@@ -252,7 +253,8 @@ class JoinAsGuest(Request, frozen=True):
 class ForwardAction(Request, frozen=True):
     """Forward an action that a guest has signed (PROTOCOL 11.8), and wait until it is final.
 
-    The request is idempotent: a resent action executes once and gets the same reply.
+    A resent action executes at most once. It gets the same reply if the node still has its result,
+    and otherwise the error `refused`, which means that it may or may not have executed.
     """
 
     envelope: bytes
@@ -271,7 +273,10 @@ class ForwardAction(Request, frozen=True):
 
 @ROUTES.add("GET /failover-frame", callers=Callers.GUESTS, media_type="text/html")
 class GetFailoverFrame(Request, frozen=True):
-    """Get an empty document whose policy allows requests to all of the table's guest servers."""
+    """Get an empty page through which a phone can reach the other guest servers of the table.
+
+    Its Content Security Policy allows requests to all of them, for when this server fails.
+    """
 
     async def handle(self, caller: Guest) -> Response:
         servers = guest_servers((await caller.node.at_table()).runtime)

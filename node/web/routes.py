@@ -49,7 +49,10 @@ class Visitor(Caller):
     """The number of open streams of `app`. A hidden tab closes its stream."""
 
     def viewer(self, _key: str) -> bytes:
-        """Return the feed's key for a viewer who claims an identity key in hexadecimal."""
+        """Return the key under which the feed builds this viewer's state; `b""` for the owner.
+
+        The argument is the hexadecimal identity key that the request claims. Only `Guest` uses it.
+        """
         return b""
 
     def slow_request_turn(self) -> AbstractAsyncContextManager[None]:
@@ -83,7 +86,11 @@ class BaseServer(ABC):
         """Return True if pages from `origin` may make cross-origin API requests."""
 
     async def handle_request(self, request: Request) -> Response | EventStream:
-        """Check the Host and Origin headers, then serve a file or an API route. Never raises."""
+        """Check the Host and Origin headers, then serve a file or an API route.
+
+        An `OperatorError` becomes an error response. Any other exception is a bug. Unless a
+        subclass answers it, `HttpServer` logs it and closes only that connection.
+        """
         host = request.headers.get("host", "")  # HTTP/1.0 does not require the header.
         if not is_local_host(host):
             return WRONG_HOST
@@ -143,25 +150,20 @@ class BaseServer(ABC):
             return Response(405, headers=(("Allow", "GET, HEAD"),))
         if request.path.startswith("/%23"):  # A messenger has percent-encoded the link's `#`.
             return Response(302, headers=(("Location", request.path.replace("%23", "#", 1)),))
-        query = query_parameters(request)
-        if request.path == "/guests.svg" and (link := query.get("link")):
-            # The request must contain the link, because that holds a secret.
-            if secrets.compare_digest(link.encode(), self.feed.site_link.encode()):
-                return Response(200, _qr_svg(link), CONTENT_TYPES[".svg"])
-        elif request.path == "/guests.svg" and self.feed.guest_address:
-            # Anyone can request this file, so it contains the invite only if the request does.
-            invite = query.get("invite", "")
-            link = guest_link(
-                self.feed.guest_address, invite if self.is_guest_invite(invite) else ""
-            )
+        if request.path == "/guests.svg" and (link := self._qr_link(query_parameters(request))):
             return Response(200, _qr_svg(link), CONTENT_TYPES[".svg"])
         return static_response(request) or Response(404, b"not found\n")
 
-    def is_guest_invite(self, invite: str) -> bool:
-        """Return True if `invite` is the secret of this node's invite."""
-        return bool(invite) and secrets.compare_digest(
-            invite.encode(), self.feed.guest_invite.encode()
-        )
+    def _qr_link(self, query: dict[str, str]) -> str:
+        """Return the link for the phones' QR code, or "".
+
+        Anyone can request the code, so the link contains a secret only if `query` already has it.
+        """
+        feed, invite = self.feed, query.get("invite", "")
+        if link := query.get("link"):
+            return link if secrets.compare_digest(link.encode(), feed.site_link.encode()) else ""
+        is_known = secrets.compare_digest(invite.encode(), feed.guest_invite.encode())
+        return feed.guest_address and guest_link(feed.guest_address, invite if is_known else "")
 
 
 def _match_path(template: str, path: str) -> dict[str, str] | None:

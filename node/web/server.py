@@ -58,8 +58,9 @@ async def listen_again(
 ) -> tuple[trio.SocketListener, str]:
     """Return the page's listener and token, which are the previous ones if possible.
 
-    If the previous port is taken, the token changes too, because an open tab has sent it there.
-    `port` and `option` are as for `listen_on_loopback`.
+    If the previous port is taken, the token changes too, because an open browser tab may have sent
+    the old token to the program that now has that port. `port` and `option` are as for
+    `listen_on_loopback`.
     """
     saved, listener = load_app_settings(data_dir), None
     is_recent = 0 <= wall_clock_ms() - saved.used_ms < TOKEN_IDLE_MS_MAX
@@ -98,7 +99,11 @@ class OwnerServer(BaseServer):
         await trio.serve_listeners(server.handle, [listener])
 
     async def handle_api(self, request: Request) -> Response | EventStream:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Serve an API route. After a bug, the page must not claim that the program has ended."""
+        """Serve an API route, and answer an unexpected exception with an error response.
+
+        Simply closing the connection would mislead the player, because the web page would then
+        report that the program has ended.
+        """
         try:
             return await super().handle_api(request)
         except Exception as error:  # noqa: BLE001  # The page shows it.

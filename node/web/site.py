@@ -16,7 +16,9 @@ _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
     "manifest-src 'self'; connect-src wss:; base-uri 'none'; form-action 'none'"
 )
-"""A static server sends no such header, so this goes into a `meta` tag. That cannot forbid framing,
+"""The Content Security Policy of the static site.
+
+A static server sends no such header, so it goes into a `meta` tag. That cannot forbid framing,
 which `lib/site.js` checks instead.
 """
 _HEAD = f"""<html lang="en" data-site>

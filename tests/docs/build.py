@@ -39,7 +39,7 @@ SETTINGS = {
 def navigation() -> Iterator[str]:
     """Yield one table of contents for each section of the documentation's index."""
     yield "```{toctree}\n:hidden:\n\nOverview <docs/index.md>\n```"
-    index = (ROOT / "docs/README.md").read_text("utf-8")
+    index = (ROOT / "docs/README.md").read_text("utf-8").replace("README.md", "index.md")
     for title, section in re.findall(r"^## (.*)\n((?:(?!## ).*\n)*)", index, re.MULTILINE):
         links = re.findall(r"^- \[(.*?)\]\((.*?\.md)\)", section, re.MULTILINE)
         entries = [f"{name.replace('`', '')} <{normpath(f'docs/{path}')}>" for name, path in links]

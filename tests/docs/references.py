@@ -37,7 +37,7 @@ def command_reference() -> Iterator[str]:
         "[its own reference](netsim.md)."
     )
     root = click.Context(commands, info_name="bitcraps")
-    for title, names in COMMAND_GROUPS:
+    for title, names in COMMAND_GROUPS.items():
         yield f"## {title}"
         for name in names:
             yield from _command(commands.commands[name], name, root)

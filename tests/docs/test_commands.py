@@ -24,6 +24,8 @@ from packaging.requirements import Requirement
 
 from node.storage.config import DataDir, write_config
 from tests.docs.markdown import find_commands
+from tests.fork_server import run_module
+from tests.node.analysis.recordings import HEALTHY_SCENARIO, record_scenario
 from tests.node.processes import ROOT, TIMEOUT_SECONDS, run_checked, start, wait_until
 
 DOCUMENTS = {path.name: path for path in (ROOT / "README.md", *ROOT.glob("docs/tutorials/*.md"))}
@@ -67,7 +69,7 @@ class Terminal:
 
 
 class Reader:
-    """Runs `bitcraps` command lines as named players, each with their own default data directory.
+    """Runs command lines. Each named player has their own default data directory.
 
     Attributes:
         executed: The command lines so far.
@@ -90,10 +92,22 @@ class Reader:
         }
         return arguments, environment
 
-    def run(self, player: str, line: str) -> str:
-        """Run a command that must succeed, and return its standard output."""
+    def run(self, player: str, line: str, code: int = 0) -> str:
+        """Run a command that must exit with `code`, and return its standard output."""
         arguments, environment = self._prepare(player, line)
-        return run_checked(*arguments, code=0, cwd=self.directory, **environment)[0]
+        return run_checked(*arguments, code=code, cwd=self.directory, **environment)[0]
+
+    def run_netsim(self, line: str) -> str:
+        """Run `netsim` commands that `&&` joins, as a shell would. Return the last one's output."""
+        self.executed.append(line)
+        output = ""
+        for command in line.split(" && "):
+            words = shlex.split(command)
+            argv = [next(self.directory.glob(word)) if "*" in word else word for word in words]
+            result = run_module(argv, cwd=self.directory, variables={"PYTHONPATH": ROOT})
+            assert result.returncode == 0, result.stdout + result.stderr
+            output = result.stdout
+        return output
 
     def start(self, player: str, line: str) -> Terminal:
         """Start a command that keeps running, in a pseudo-terminal if this system has them."""
@@ -126,6 +140,21 @@ def open_app(reader: Reader, player: str = "anna", line: str = "bitcraps") -> No
     link = reader.start(player, line).read(r"http://\S+(?=\s)")
     with urlopen(link, timeout=TIMEOUT_SECONDS) as page:
         assert b"<title>BitCraps" in page.read()
+
+
+def follow_readme(reader: Reader) -> None:
+    report = reader.run_netsim("netsim run nodes --seed 1 && netsim report runs/nodes-1-*")
+    assert "nodes, seed 1" in (reader.directory / report.strip()).read_text("utf-8")
+
+    pause = '[[fault]]\nkind = "pause"\nat = "2s"\nfor = "12s"\nnodes = [2, 3]\n'
+    record_scenario(HEALTHY_SCENARIO.replace("9s", "15s") + pause, reader.directory)
+    for number, name in enumerate(("anna", "ben", "carla", "dev")):
+        (reader.directory / f"node-{number}").rename(reader.directory / name)
+    summary = reader.run("elena", "bitcraps log anna ben carla dev", code=1)
+    assert re.findall(r"lost 1\d s +(\S+)", summary) == ["pause", "pause"], summary
+    assert "the table finalized no block" in summary
+
+    open_app(reader, "elena")
 
 
 def open_two_apps(reader: Reader) -> None:
@@ -197,7 +226,7 @@ def play_in_the_terminal(reader: Reader) -> None:
 
 
 WALKTHROUGHS: dict[str, Callable[[Reader], None]] = {
-    "README.md": open_app,
+    "README.md": follow_readme,
     "first-game.md": open_app,
     "play-with-friends.md": open_two_apps,
     "play-in-the-terminal.md": play_in_the_terminal,

@@ -67,7 +67,7 @@ async def fill_blocks(node: RestartableNode, count: int) -> None:
 async def play(node: RestartableNode) -> None:
     """Run a pass-line bot on a node until cancelled."""
     rules = rules_of(node.table)
-    strategy = STRATEGIES[CRAPS]["pass"].make(rules, 0)
+    strategy = STRATEGIES[CRAPS]["pass"](rules, 0)
     async with await node.client() as client:
         await Bot(client, strategy, rules, pace_seconds=60, ready_timeout_seconds=60).run(None)
 

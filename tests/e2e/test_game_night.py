@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Locator, Page, ViewportSize, expect
 
+from tests.node.processes import wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, App, running_app
 
 pytestmark = pytest.mark.extended
@@ -140,14 +141,19 @@ def bet(player: Player, name: str) -> None:
 
 def play_one_roll(players: Sequence[Player]) -> None:
     """Everyone presses the gold button for the first roll of a game. All have a Pass bet."""
-    shooters = []
+
+    def shooters() -> list[Player]:
+        text = re.compile("Done|[Rr]oll")
+        labels = (player.page.locator("#primary strong", has_text=text) for player in players)
+        pairs = zip(players, labels, strict=True)
+        return [player for player, label in pairs if "Done" not in label.inner_text()]
+
+    # A page that does not show the others' bets yet can still expect its own player to shoot.
+    wait_until(lambda: len(shooters()) == 1)
+    (shooter,) = shooters()
     for player in players:
-        label = player.page.locator("#primary strong", has_text=re.compile("Done|[Rr]oll"))
-        if "Done" in label.inner_text():
+        if player is not shooter:
             player.press("Done betting")
-        else:
-            shooters.append(player)
-    (shooter,) = shooters
     shooter.press("Roll the dice.*Everyone is ready")
     for player in players:
         player.page.locator("#history button").first.wait_for()

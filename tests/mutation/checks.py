@@ -5,7 +5,8 @@ or a refusal, or by raising. Each operand of an `or` counts as a separate check.
 operand of an `and` that a predicate returns.
 
 Some functions drop or filter their input without an error, which looks like any other branch. These
-*filters* are listed by name, and each of their conditions is a check.
+*filters* are listed by name, and each of their conditions is a check. That includes the operands of
+an `and` that a filter stores in a variable named `is_...`.
 """
 
 # mypy: disable-error-code="explicit-override"
@@ -13,6 +14,7 @@ Some functions drop or filter their input without an error, which looks like any
 
 import ast
 from collections.abc import Collection, Sequence
+from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -96,13 +98,25 @@ class _Instrumenter(ast.NodeTransformer):
             node.test = self._split(node.test, rejects=True)
         elif self._is_in_filter:
             leaves = isinstance(node.body[-1], ast.Return | ast.Continue | ast.Break)
-            node.test = self._split(node.test, rejects=leaves or _reads_as_rejection(node.test))
+            rejects = leaves or _appends_message(node.body[-1]) or _reads_as_rejection(node.test)
+            node.test = self._split(node.test, rejects=rejects)
         return node
 
     def visit_IfExp(self, node: ast.IfExp) -> ast.AST:
         self.generic_visit(node)
         if self._is_in_filter:
-            node.test = self._split(node.test, rejects=_reads_as_rejection(node.test))
+            rejects = _is_rejection(node.body) or _reads_as_rejection(node.test)
+            node.test = self._split(node.test, rejects=rejects)
+        return node
+
+    def visit_Assign(self, node: ast.Assign) -> ast.AST:
+        self.generic_visit(node)
+        match node.targets, node.value:
+            case [ast.Name(id=name)], ast.BoolOp(op=ast.And()) if name.startswith("is_"):
+                if self._is_in_filter:
+                    node.value = self._split(node.value, rejects=False)
+            case _:
+                pass
         return node
 
     def visit_comprehension(self, node: ast.comprehension) -> ast.AST:
@@ -148,7 +162,8 @@ class _Instrumenter(ast.NodeTransformer):
                 return self._wrap(test, rejects=rejects)
 
     def _wrap(self, test: ast.expr, *, rejects: bool) -> ast.expr:
-        name = f"{self._path} {'.'.join(self._scope)}: {ast.unparse(test)}"
+        condition = ast.unparse(_Unwrapper().visit(deepcopy(test)))
+        name = f"{self._path} {'.'.join(self._scope)}: {condition}"
         duplicates = sum(check.partition(" #")[0] == name for check in self.checks)
         self.checks.append(f"{name} #{duplicates + 1}" if duplicates else name)
         self.functions.update(self._scope[-1:])
@@ -157,11 +172,28 @@ class _Instrumenter(ast.NodeTransformer):
         return ast.Call(method, [ast.Constant(self.checks[-1]), test], [])
 
 
+class _Unwrapper(ast.NodeTransformer):
+    """Removes the probe calls from a condition that contains other checks."""
+
+    def visit_Call(self, node: ast.Call) -> ast.AST:
+        self.generic_visit(node)
+        return node.args[1] if ast.unparse(node.func).startswith("_probe.") else node
+
+
 def _reads_as_rejection(test: ast.expr) -> bool:
     """Return True for a condition such as `a or b`, `size > LIMIT` or `a != b`."""
     match test:
         case ast.BoolOp(op=ast.Or()) | ast.Compare(ops=[ast.Gt() | ast.GtE() | ast.NotEq()]):
             return True
+        case _:
+            return False
+
+
+def _appends_message(statement: ast.stmt) -> bool:
+    """Return True for a statement such as `problems.append("too large")`."""
+    match statement:
+        case ast.Expr(value=ast.Call(func=ast.Attribute(attr="append"), args=[value])):
+            return _is_rejection(value)
         case _:
             return False
 

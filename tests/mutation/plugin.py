@@ -14,7 +14,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Generator, Sequence
+from collections.abc import Collection, Generator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from importlib.machinery import ModuleSpec, SourceFileLoader
@@ -125,7 +125,7 @@ class _Worker:
     is_failed: bool = False
     is_unfinished: bool = False
     _is_baseline_valid: bool = False
-    _slow: list[tuple[float, pytest.Item]] = field(default_factory=list)
+    _slow: dict[pytest.Item, float] = field(default_factory=dict)  # With their seconds.
 
     def _untried(self, item: pytest.Item) -> list[str]:
         """Return the live mutants that a test may kill."""
@@ -149,14 +149,22 @@ class _Worker:
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         self.is_failed |= session.testsfailed > 0  # Errors during collection.
-        for item in session.items:
-            if self._untried(item) and self._has_time():
-                self._run_test(item)
-            if item is session.items[-1] or time.monotonic() > self.halfway:
-                self._slow.sort(key=lambda entry: entry[0])
-                while self._slow:
-                    self._run_mutants(*self._slow.pop(0))
+        for argument in session.config.args:  # `conftest.py` has put the slowest files first.
+            items = [item for item in session.items if item.nodeid.partition("::")[0] == argument]
+            for item in items:
+                if self._untried(item) and self._has_time():
+                    self._run_test(item)
+                if time.monotonic() > self.halfway:
+                    self._run_slow(session.items)
+            # Later, each mutant would have to set up the module's fixtures again.
+            self._run_slow([item for item in items if _has_module_fixture(item)])
+        self._run_slow(session.items)
         return True
+
+    def _run_slow(self, items: Collection[pytest.Item]) -> None:
+        """Run the postponed tests among `items` against mutants, fastest first."""
+        for item in sorted(self._slow.keys() & items, key=self._slow.__getitem__):
+            self._run_mutants(self._slow.pop(item), item)
 
     def _run_test(self, item: pytest.Item) -> None:
         """Run a test on the intact code, and then against mutants unless it is slow."""
@@ -169,7 +177,7 @@ class _Worker:
         if self._is_baseline_valid:
             self.results.add(item.nodeid, fired=sorted(_PROBE.fired))
             if seconds > QUICK_SECONDS:
-                self._slow.append((seconds, item))
+                self._slow[item] = seconds
             else:
                 self._run_mutants(seconds, item)
 
@@ -213,6 +221,11 @@ def pytest_configure(config: pytest.Config) -> None:
         "mutants", settings.get_profile("repeatable"), phases=(Phase.explicit, Phase.generate)
     )
     settings.load_profile("mutants")
+
+
+def _has_module_fixture(item: pytest.Item) -> bool:
+    definitions = item._fixtureinfo.name2fixturedefs.values()  # type: ignore[attr-defined, unused-ignore]
+    return any(fixture.scope == "module" for fixtures in definitions for fixture in fixtures)
 
 
 def _switch_module(item: pytest.Item) -> None:

@@ -15,7 +15,8 @@ class Area(NamedTuple):
 
     Attributes:
         modules: The path of each module, with the names of its filters (see `checks`).
-        tests: The test files that kill their mutants. They must run the code in the test process.
+        tests: The test files that kill their mutants, cheapest first. They must run the code in
+            the test process.
     """
 
     modules: Mapping[str, tuple[str, ...]]
@@ -81,13 +82,17 @@ AREAS = {
             "tests/node/replica/test_epoch_change.py",
             "tests/node/replica/test_replica.py",
             "tests/node/replica/test_own_votes.py",
+            "tests/simulated/test_time_attacks.py",
+            "tests/node/group/test_evidence.py",
             "tests/simulated/test_state_sync.py",
         ),
     ),
     "game": Area(
         {
+            "node/game/game_clock.py": (),
             "node/game/session.py": (),
             "node/game/shared_state.py": (),
+            "node/game/stakes.py": (),
             "node/game/state.py": (),
         },
         (
@@ -101,6 +106,8 @@ AREAS = {
             "tests/node/game/test_craps_table.py",
             "tests/node/game/test_treasury.py",
             "tests/node/game/test_state.py",
+            "tests/node/game/test_readiness.py",
+            "tests/node/group/test_evidence.py",
         ),
     ),
     "moderation": Area(
@@ -128,30 +135,141 @@ AREAS = {
         (
             "tests/node/group/test_evidence.py",
             "tests/node/group/test_result_store.py",
+            "tests/node/group/test_score.py",
             "tests/node/lifecycle/test_result_exchange.py",
             "tests/node/game/test_cash_out.py",
         ),
     ),
     "admission": Area(
         {
-            "node/admission/desk.py": ("expire", "requests", "unattended", "due_approvals"),
-            "node/admission/lobby.py": (),
-            "node/admission/peers.py": (),
-            "node/admission/presence.py": (),
-            "node/admission/roster.py": ("approve",),
-            "node/lifecycle/group.py": (),
-            "node/lifecycle/table_place.py": (),
-            "node/network/group_links.py": (),
+            "node/admission/desk.py": (
+                "receive",
+                "expire",
+                "_refusal",
+                "_declined_text",
+                "_make_room",
+                "requests",
+                "unattended",
+                "approves_unasked",
+                "due_approvals",
+                "_table_refusal",
+                "_request_of",
+            ),
+            "node/admission/peers.py": ("add", "_add", "serve", "_read", "_receive"),
+            "node/admission/roster.py": (
+                "knows",
+                "has_computer",
+                "is_removed",
+                "approve",
+                "forget",
+            ),
+            "node/lifecycle/group.py": (
+                "_open_session",
+                "_known_name",
+                "advertisement",
+                "_receive_computer",
+                "_may_watch",
+                "_take_seat",
+                "_address",
+                "_is_own_request",
+            ),
+            "node/lifecycle/table_place.py": ("_known_name", "_present", "_members_for", "_offers"),
         },
         (
             "tests/node/admission/test_desk.py",
-            "tests/node/admission/test_lobby.py",
-            "tests/node/admission/test_applicants.py",
+            "tests/node/admission/test_roster.py",
             "tests/node/admission/test_peers.py",
+            "tests/node/admission/test_places.py",
+            "tests/node/admission/test_applicants.py",
+            "tests/node/admission/test_guest_admission.py",
+            "tests/node/admission/test_versions.py",
+            "tests/node/admission/test_lobby_joining.py",
             "tests/node/lifecycle/test_group.py",
+            "tests/node/lifecycle/test_group_attacks.py",
             "tests/node/lifecycle/test_trust.py",
             "tests/node/lifecycle/test_next_game.py",
             "tests/node/lifecycle/test_rejoining.py",
+        ),
+    ),
+    "lobby": Area(
+        {
+            "node/admission/lobby.py": (
+                "step",
+                "_is_outdated",
+                "_list",
+                "_missing",
+                "_unsigned",
+                "_make_draft",
+                "_acceptable_params",
+                "_differences",
+                "offer",
+                "hosting_situation",
+                "with_valid_terms",
+                "has_rules",
+                "people_after",
+                "_consents",
+                "_draft_of",
+                "_params_for",
+            ),
+            "node/admission/presence.py": (),
+            "node/lifecycle/seating.py": ("_arrivals", "_presence_for", "_adopt_relays"),
+            "node/lifecycle/stored_tables.py": (),
+            "node/replica/genesis.py": (),
+            "node/storage/table_file.py": (),
+        },
+        (
+            "tests/node/admission/test_lobby.py",
+            "tests/node/replica/test_genesis.py",
+            "tests/node/admission/test_places.py",
+            "tests/node/admission/test_lobby_joining.py",
+            "tests/node/admission/test_applicants.py",
+            "tests/node/lifecycle/test_group_attacks.py",
+        ),
+    ),
+    "handshake": Area(
+        {
+            "node/network/address_book.py": (),
+            "node/network/invite.py": ("_decode_invite", "_decode_body"),
+            "node/network/mesh.py": ("_accept",),
+            "node/network/peer.py": ("refuse_new_link",),
+            "transport/base.py": (),
+            "transport/endpoint.py": ("_handle", "_evict_half_open", "_make_room_for"),
+            "transport/framing.py": (),
+            "transport/link.py": (),
+            "transport/noise.py": (),
+            "transport/udp/connection.py": ("_receive_welcome", "_process_datagram"),
+        },
+        (
+            "tests/transport/test_base.py",
+            "tests/node/replica/test_genesis.py",
+            "tests/node/network/test_address_book.py",
+            "tests/transport/test_noise.py",
+            "tests/transport/test_framing.py",
+            "tests/transport/test_link.py",
+            "tests/transport/test_tcp.py",
+            "tests/transport/udp/test_connection.py",
+            "tests/node/network/test_mesh.py",
+        ),
+    ),
+    "proofs": Area(
+        {
+            "node/proofs/audit.py": (),
+            "node/proofs/bet_outcome.py": ("find",),
+            "node/proofs/block_proof.py": (),
+            "node/proofs/prover.py": (),
+            "node/proofs/receipt.py": (),
+            "node/proofs/replay.py": (),
+            "node/proofs/verifier.py": (),
+            "node/replica/epoch_change.py": (),
+        },
+        (
+            "tests/node/proofs/test_forged_chains.py",
+            "tests/node/proofs/test_forged_proofs.py",
+            "tests/node/proofs/test_bet_outcome.py",
+            "tests/node/proofs/test_receipt_proofs.py",
+            "tests/node/proofs/test_operation_proofs.py",
+            "tests/node/proofs/test_prover.py",
+            "tests/node/proofs/test_proofs.py",
         ),
     ),
     "guests": Area(
@@ -168,9 +286,11 @@ AREAS = {
             "node/web/guests.py": ("viewer", "visitor"),
             "node/web/requests.py": (),
             "node/web/routes.py": ("handle_request", "_route"),
+            "node/web/static_files.py": (),
             "node/runtime/guest_actions.py": ("forward", "on_block_executed"),
         },
         (
+            "tests/node/web/test_static_files.py",
             "tests/node/web/test_gateway.py",
             "tests/node/web/test_guest_server.py",
             "tests/node/web/test_waiting_list.py",
@@ -291,6 +411,37 @@ REASONS: Mapping[str, str] = {
     ),
     "node/replica/execution.py Execution.has_work: bool(items)": (
         "an optimization: the next operand is also false for no items"
+    ),
+    (
+        "node/web/guests.py GuestServer.game_report: "
+        "(report := self._recent_report(table)) is not None"
+    ): "an optimization: the check is repeated once it is the guest's turn",
+    "node/admission/desk.py Desk.due_approvals: me is None": "None is no validator's slot either",
+    "node/admission/lobby.py _params_for: bank < 0": (
+        "parameters with a negative bank cannot be decoded, so their descriptor is invalid"
+    ),
+    "node/lifecycle/group.py OpenGroup._open_session: self.place is None": (
+        "only a place opens links"
+    ),
+    "node/lifecycle/group.py Place.decide: venue is None": "without a venue, there is no request",
+    "node/lifecycle/table_place.py TablePlace._members_for: member is None": (
+        "the desk has just found the member"
+    ),
+    (
+        "node/lifecycle/table_place.py TablePlace._members_for: "
+        "not runtime.book.addresses_of(newcomer.identity)"
+    ): ("the address book also keeps the addresses that it has"),
+    "node/lifecycle/table_place.py TablePlace._offers: peer.is_member": (
+        "a member's link names this table, at which this node has been"
+    ),
+    "node/lifecycle/seating.py HostedLobby._presence_for: room is None": (
+        "each step updates the room first"
+    ),
+    "node/proofs/block_proof.py prove_block: stored is None": (
+        "a block that is not stored has no proof of finality either"
+    ),
+    "node/proofs/replay.py _next_epoch: isinstance(next_epoch, str)": (
+        "executing the blocks has already validated every key"
     ),
 }
 """Checks whose mutants no test kills, each with the reason. These mutants are not run."""

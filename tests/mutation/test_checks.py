@@ -31,6 +31,13 @@ def drop(sizes):
     if 7 in kept:
         return None
     return kept
+
+def object_to(size):
+    problems = []
+    is_allowed = size > 1 and size != 5
+    if size in {3}:
+        problems.append("three")
+    return "too large" if size == 9 else problems or is_allowed
 '''
 NAMES = [
     "m.py judge: size > 9",
@@ -43,6 +50,10 @@ NAMES = [
     "m.py drop: size",
     "m.py drop: len(kept) > 2",
     "m.py drop: 7 in kept",
+    "m.py object_to: size > 1",
+    "m.py object_to: size != 5",
+    "m.py object_to: size in {3}",
+    "m.py object_to: size == 9",
 ]
 
 
@@ -59,6 +70,10 @@ NAMES = [
         (7, "drop", ([0, 1],), [1], [0, 1]),
         (8, "drop", ([1, 2, 3],), [2, 3], [1, 2, 3]),
         (9, "drop", ([7],), None, [7]),
+        (10, "object_to", (0,), False, True),
+        (11, "object_to", (5,), False, True),
+        (12, "object_to", (3,), ["three"], True),
+        (13, "object_to", (9,), "too large", True),
     ],
 )
 def test_mutation_probe_records_a_check_that_fires_and_disabling_it_accepts_the_input(
@@ -68,7 +83,7 @@ def test_mutation_probe_records_a_check_that_fires_and_disabling_it_accepts_the_
     original_result: object,
     mutant_result: object,
 ) -> None:
-    tree, checks = instrument("m.py", SOURCE, ["drop"])
+    tree, checks = instrument("m.py", SOURCE, ["drop", "object_to"])
     assert checks == NAMES
     probe = Probe()
     module: dict[str, Any] = {"Refusal": str, "_probe": probe}

@@ -211,7 +211,7 @@ def _invariants() -> Iterator[str]:
     yield _wrap(
         "Each violation message starts with the name of the rule that failed. Some rules belong to "
         "one tier or to a stress test. The numbered ones come from the "
-        "[specification](../protocol.md#71-safety)."
+        "[specification](../protocol/consensus.md#71-safety)."
     )
     names = sorted(RULES)
     yield _table(("Rule", "Requirement"), ((f"`{name}`", RULES[name]) for name in names))

@@ -11,7 +11,7 @@ from node.errors import DirectoryInUseError, OperatorError
 from node.storage.files import lock_data_dir
 from node.system import count_cores
 from tests.release.plan import STEPS
-from tests.release.report import GUIDE, format_report, judge, write_report
+from tests.release.report import GUIDE, format_total, judge, read_rows, write_rows
 from tests.release.runner import (
     EXIT_UNFINISHED,
     ResultStore,
@@ -49,6 +49,8 @@ def select_steps(steps: Sequence[Step], only: str | None) -> list[Step]:
 def check_release(root: Path, steps: Sequence[Step], options: argparse.Namespace) -> int:
     """Run the pending jobs of the selected steps, and report the results.
 
+    A step is left out if its row in the testing guide says that it has passed on the same code.
+
     Returns:
         0 if all selected steps have passed, 1 if one has failed, and otherwise `EXIT_UNFINISHED`.
 
@@ -60,7 +62,14 @@ def check_release(root: Path, steps: Sequence[Step], options: argparse.Namespace
         raise OperatorError(f"commit or remove these changes first: {', '.join(changed[:5])}")
     commit = git(root, "rev-parse", "--short=10", "HEAD").strip()
     store = ResultStore(root, options.directory, steps)
-    for step in selected:
+    recorded = read_rows(root)
+    passed = {
+        name: row
+        for name, row in recorded.items()
+        if row.status == "passed" and row.code_hash == store.hashes.get(name)
+    }
+    pending = [step for step in selected if step.name not in passed]
+    for step in pending:
         for program in step.programs:
             if store.pending_jobs(step) and not shutil.which(program):
                 raise OperatorError(f"step {step.name} needs {program}; put it on the PATH")
@@ -72,15 +81,20 @@ def check_release(root: Path, steps: Sequence[Step], options: argparse.Namespace
         ) from None
     print(f"Results and logs are in {store.directory}", flush=True)
     with lock:
-        run_jobs(store, selected, count_cores(), options.seconds)
-    statuses = set()
+        run_jobs(store, pending, count_cores(), options.seconds)
+    current = {step.name: passed.get(step.name) or judge(store, step, commit) for step in steps}
     for step in selected:
-        status, text = judge(store, step)
-        statuses.add(status)
-        print(f"{step.name:13} {status:11} {text}")
-    if not options.no_report and any(map(store.read, steps)):
-        write_report(root, format_report(store, steps, commit))
+        print(f"{step.name:13} {current[step.name].status:11} {current[step.name].text}")
+    print(format_total([current[step.name] for step in selected]))
+    if not options.no_report:
+        # The row of an earlier commit stays until its step has finished on this one.
+        rows = [
+            recorded.get(name, row) if row.status == "unfinished" else row
+            for name, row in current.items()
+        ]
+        write_rows(root, steps, rows)
         print(f"Wrote the results to {GUIDE}")
+    statuses = {current[step.name].status for step in selected}
     if "failed" in statuses:
         return 1
     return EXIT_UNFINISHED if "unfinished" in statuses else 0

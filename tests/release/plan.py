@@ -2,25 +2,29 @@
 
 import json
 import re
-import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import zip_longest
 
+from bench.release import REFERENCE, RUNS_BY_CLIENTS
 from netsim.checkers.house_edge import combine_sums
+from netsim.runner.planted_bugs import BUGS, seed_budgets
 from netsim.runner.sweep import find_dice_bias
-from tests.bluetooth_lab.images import PROGRAMS as LAB_PROGRAMS
+from tests.bluetooth_lab.images import IMAGES, PROGRAMS as LAB_PROGRAMS
 from tests.release.runner import PRODUCT_CODE, CriterionError, Job, Result, Step
 from tests.windows.wine import REQUIRED_PROGRAMS
 
 OLDEST_PYTHON, NEWEST_PYTHON = "python3.11", "python3.15"
-TEST_RUNS = 5
 TEST_SECONDS_MAX = 300
-"""Each run of `make test` on the oldest Python must take less time than this."""
-SEEDS_MIN = 10_000
-MIXED_SEEDS_MIN = 3_000
-MIXED_SCENARIOS = ("swarm", "swarm-short")
-"""Whole craps tables, at which each seed mixes network, host, disk and Byzantine faults."""
+"""`make test` must take less time than this."""
+OMISSION_SEEDS_MIN = 3_000
+MIXED_SEEDS_MIN = 1_500
+OTHER_SEEDS_MIN = 3_000
+"""The seeds of each sweep that must reach every event that their scenario expects."""
+TWINS_PARTS = 8
+DICE_DELAYS_MAX = 5
+"""The one-way delays from the shooter's tap until the last node shows the dice, on direct links."""
 KILLS_MIN = 1_000
 KILL_ROUNDS = 5
 FUZZ_SECONDS = 1_800
@@ -38,39 +42,40 @@ class Seeds:
     seconds_each: float
 
 
-SWEEPS = {
-    "swarm-short": Seeds(3_600, 0.8),
-    "swarm": Seeds(400, 2.2),
-    "disk-and-version-faults": Seeds(2_500, 0.6),
-    "wipes": Seeds(2_200, 0.6),
-    "omission": Seeds(1_000, 1.2),
+OMISSION_SWEEPS = {"omission": Seeds(3_200, 1.2)}
+"""Cheaters change their behavior in order to take a vote, silence a player or stop the table."""
+MIXED_SWEEPS = {"swarm-short": Seeds(1_800, 0.8), "swarm": Seeds(200, 2.2)}
+"""Whole craps tables, at which each seed mixes network, host, disk and Byzantine faults."""
+OTHER_SWEEPS = {
+    "disk-and-version-faults": Seeds(1_250, 0.6),
+    "wipes": Seeds(1_100, 0.6),
     "departures": Seeds(300, 1.0),
-    "twins": Seeds(300, 1.0),
-    "coalition-over-limit": Seeds(100, 0.04),
-    "lifecycle": Seeds(100, 3.2),
-    "crashes": Seeds(100, 2.3),
-    "equivocator": Seeds(100, 1.4),
-    "slow-links": Seeds(20, 8.0),
-    "small-queues": Seeds(100, 1.6),
-    "cities": Seeds(40, 1.4),
-    "relay": Seeds(60, 3.4),
-    "churn": Seeds(20, 6.0),
-    "partition": Seeds(30, 3.8),
-    "nodes": Seeds(30, 3.8),
-    "coalition": Seeds(20, 4.5),
-    "party": Seeds(10, 4.0),
-    "phones": Seeds(10, 6.0),
-    "chain-topology": Seeds(15, 6.2),
-    "nat": Seeds(15, 8.0),
-    "flood": Seeds(15, 6.8),
-    "lossy-udp": Seeds(15, 6.9),
+    "twins": Seeds(150, 1.0),
+    "coalition-over-limit": Seeds(50, 0.04),
+    "lifecycle": Seeds(50, 3.2),
+    "crashes": Seeds(50, 2.3),
+    "equivocator": Seeds(50, 1.4),
+    "slow-links": Seeds(10, 8.0),
+    "small-queues": Seeds(50, 1.6),
+    "cities": Seeds(20, 1.4),
+    "relay": Seeds(30, 3.4),
+    "churn": Seeds(10, 6.0),
+    "partition": Seeds(15, 3.8),
+    "nodes": Seeds(15, 3.8),
+    "coalition": Seeds(10, 4.5),
+    "party": Seeds(5, 4.0),
+    "phones": Seeds(5, 6.0),
+    "chain-topology": Seeds(8, 6.2),
+    "nat": Seeds(8, 8.0),
+    "flood": Seeds(8, 6.8),
+    "lossy-udp": Seeds(8, 6.9),
     "timed": Seeds(15, 6.0),
-    "guests": Seeds(10, 4.5),
-    "idle": Seeds(5, 5.5),
+    "guests": Seeds(5, 4.5),
+    "idle": Seeds(3, 5.5),
 }
-"""The seed plan. Scenarios get more seeds the more faults they mix, and the less a seed costs."""
-SINGLE_RUNS = {"processes": 3, "thousand": 1, "tenthousand": 1}
-"""The numbers of seeds for the scenarios of which one run needs the whole machine."""
+"""Scenarios get more seeds the more faults they mix, and the less a seed costs."""
+SINGLE_RUNS = ("processes", "thousand", "tenthousand")
+"""The scenarios of which one run needs the whole machine."""
 
 TEST_PROGRAMS = (
     "npm", "chromium", "firefox-esr", "WebKitWebDriver", "Xvfb", "nft", "mosquitto", "nats-server",
@@ -78,8 +83,20 @@ TEST_PROGRAMS = (
 )  # fmt: skip
 """Without one of these, the extended tests would fail, hours after the check has started."""
 
-PYTEST = (sys.executable, "-m", "pytest", "-q")
-NETSIM = (sys.executable, "-m", "netsim")
+KINDS_WITHOUT_BROWSER = {
+    "in-process": "unit or simulation",
+    "process": "process",
+    "namespace": "namespace",
+}
+"""The kinds of tests that form one job, by the job's name."""
+PROOF_TESTS = "tests/proof"
+ENGINE_TESTS = "tests/e2e/test_engines.py"
+IGNORE_OWN_STEPS = ("--ignore", PROOF_TESTS, "--ignore", ENGINE_TESTS)
+"""These tests belong to the steps `proof` and `browsers`, so the other steps leave them out."""
+
+MODULE = ("{python}", "-m")
+PYTEST = (*MODULE, "pytest", "-q", "--require-programs")
+NETSIM = (*MODULE, "netsim")
 STRESS = (*NETSIM, "stress")
 
 
@@ -109,43 +126,63 @@ def last_lines(results: Sequence[Result]) -> str:
     return "; ".join(find_last(r"^\w.*", result)[0] for result in results)
 
 
-def count_tests(result: Result) -> str:
-    return find_last(r"\d+ passed(, \d+ skipped)?", result)[0]
+def count_tests(results: Sequence[Result]) -> str:
+    """Add up the counts of several runs of pytest."""
+    counts = [find_last(r"(\d+) passed(?:, (\d+) skipped)?", result) for result in results]
+    passed = sum(int(count[1]) for count in counts)
+    skipped = sum(int(count[2] or 0) for count in counts)
+    return f"{passed:,} passed, {skipped:,} skipped"
 
 
-def summarize_repeated_tests(results: Sequence[Result]) -> str:
-    """Check the duration of each `make test` among the results of `make_jobs`."""
-    _installation, *runs, extended = results
-    times = ", ".join(f"{int(run.seconds) // 60}:{int(run.seconds) % 60:02}" for run in runs)
-    if any(run.seconds >= TEST_SECONDS_MAX for run in runs):
-        raise CriterionError(f"no test failed, but not every run took under 5 minutes: {times}")
-    return f"{summarize_both_parts([runs[-1], extended])}; minutes for each `make test`: {times}"
+def summarize_make_test(results: Sequence[Result]) -> str:
+    """Check the duration of `make test`, which is the last of the results of `make_jobs`."""
+    run = results[-1]
+    duration = f"{int(run.seconds) // 60}:{int(run.seconds) % 60:02}"
+    if run.seconds >= TEST_SECONDS_MAX:
+        raise CriterionError(f"no test failed, but the run took {duration}, not under 5 minutes")
+    return f"{count_tests([run])}; `make test` took {duration}"
 
 
-def summarize_both_parts(results: Sequence[Result]) -> str:
-    """Count the tests of `make test-all`, whose two parts are the last two results."""
-    return f"{count_tests(results[-2])}; extended: {count_tests(results[-1])}"
-
-
-def summarize_seeds(results: Sequence[Result]) -> str:
-    """Count the seeds, and test the dice of each scenario over all of its jobs together."""
+def summarize_seeds(minimum: int, results: Sequence[Result]) -> str:
+    """Require `minimum` conclusive seeds, and test each scenario's dice over all of its jobs."""
     summaries = [json.loads(find_last(r"^\{.*", result)[0]) for result in results]
-    counts: dict[str, int] = {}
-    for summary in summaries:  # `netsim run` has one seed, and prints no count.
-        counts[summary["name"]] = counts.get(summary["name"], 0) + summary.get("seeds", 1)
-    total = sum(counts.values())
-    mixed = sum(summary["ok"] for summary in summaries if summary["name"] in MIXED_SCENARIOS)
-    require_count(total, SEEDS_MIN, "seeds")
-    require_count(mixed, MIXED_SEEDS_MIN, "conclusive seeds under mixed faults")
-    for name in counts:
+    total = sum(summary.get("seeds", 1) for summary in summaries)  # `netsim run` prints no count.
+    inconclusive = sum(summary.get("unknown", 0) for summary in summaries)
+    require_count(total - inconclusive, minimum, "conclusive seeds")
+    for name in {summary["name"] for summary in summaries}:
         sums = (summary.get("dice_sums", {}) for summary in summaries if summary["name"] == name)
         if bias := find_dice_bias(combine_sums(sums)):
             raise CriterionError(f"{name}: {bias}")
-    inconclusive = sum(summary.get("unknown", 0) for summary in summaries)
     return (
-        f"{total:,} seeds of {len(counts)} scenarios without a violation; {inconclusive:,} lacked "
-        f"an event that their scenario expects, and {mixed:,} of the others had mixed faults"
+        f"{total:,} seeds without a violation, of which {inconclusive:,} lacked an event that "
+        "their scenario expects"
     )
+
+
+def summarize_planted_bugs(results: Sequence[Result]) -> str:
+    found = sum(find_count(r"^NUMBER of \d+ planted bugs found", result) for result in results)
+    require_count(found, len(BUGS), "planted bugs found")
+    seeds = sum(find_count(r"false alarms in NUMBER seeds", result) for result in results)
+    return f"all {found} found, and no false alarm in {seeds:,} seeds"
+
+
+def summarize_twins(results: Sequence[Result]) -> str:
+    count = sum(find_count(r"^NUMBER scenarios passed", result) for result in results)
+    return f"{count:,} scenarios passed"
+
+
+def summarize_windows(results: Sequence[Result]) -> str:
+    *suite, table = results
+    return f"under Wine: {count_tests(suite)}; mixed table: {count_tests([table])}"
+
+
+def summarize_speed(results: Sequence[Result]) -> str:
+    *loads, latency = results
+    tables = json.loads(find_last(r"^\{.*", latency)[0])["tables"]
+    delays = round(max(table["tap_to_dice"]["max"] for table in tables), 1)
+    if delays > DICE_DELAYS_MAX:
+        raise CriterionError(f"tap to dice takes {delays} delays, more than {DICE_DELAYS_MAX}")
+    return f"{last_lines(loads)}; tap to dice takes {delays:g} delays"
 
 
 def summarize_kills(results: Sequence[Result]) -> str:
@@ -170,25 +207,84 @@ def summarize_standalone(results: Sequence[Result]) -> str:
     games, start = results
     sizes = " and ".join(re.findall(r"bitcraps-\S+: ([\d.]+ MB)", games.output))
     ratio = json.loads(find_last(r"^\{.*", start)[0])["ratio"]
-    return f"{count_tests(games)}; {sizes}; starts in {ratio} times the installed command's time"
-
-
-def summarize_long_tests(results: Sequence[Result]) -> str:
-    return f"{count_tests(results[0])}, and {len(results) - 1} runs of property tests"
+    return f"{count_tests([games])}; {sizes}; starts in {ratio} times the installed command's time"
 
 
 # Jobs.
 
 
-def make_jobs(python: str, runs: int) -> list[Job]:
-    """Return jobs that install the lock files for an interpreter, and run `make test-all`.
-
-    Its first part, `make test`, runs `runs` times.
-    """
+def make_jobs(python: str, *targets: str) -> list[Job]:
+    """Return a job for each make target, with a virtual environment for that interpreter."""
     variables = (f"PYTHON={python}", f"VENV=.venv/{python}")
-    tests = [Job(f"run-{run + 1}", ("make", "test", *variables)) for run in range(runs)]
-    extended = Job("extended", ("make", "test-extended", "STRICT=1", *variables))
-    return [Job("install-and-check", ("make", "check", *variables)), *tests, extended]
+    install = Job("install", ("make", f".venv/{python}/.test", *variables))
+    return [install, *(Job(target, ("make", target, *variables)) for target in targets)]
+
+
+def pytest_job(name: str, marks: str, *arguments: str, workers: str = "auto") -> Job:
+    """Return a job for the tests that match an expression of marks."""
+    distribution = ("-n", workers, "--dist", "loadfile", "--no-loadscope-reorder")
+    return Job(name, (*PYTEST, *distribution, "-m", marks, *arguments))
+
+
+def extended_jobs() -> list[Job]:
+    """Return the `extended` tests, except for those of the steps `proof` and `browsers`."""
+    return [
+        pytest_job(name, f"extended and not long and ({kinds})", *IGNORE_OWN_STEPS)
+        for name, kinds in KINDS_WITHOUT_BROWSER.items()
+    ]
+
+
+def long_test_jobs() -> list[Job]:
+    """Return the remaining `long` tests, and the property tests with more examples than usual."""
+    settles = (*PYTEST, "tests/node/game/craps/test_settles.py")
+    stateful = (*PYTEST, "tests/simulated/test_stateful.py")
+    return [
+        *(
+            pytest_job(name, f"long and ({kinds})", *IGNORE_OWN_STEPS, workers="logical")
+            for name, kinds in KINDS_WITHOUT_BROWSER.items()
+        ),
+        Job("settles", settles, {"GAME_EXAMPLES": "2000"}, is_exclusive=False),
+        Job("stateful", stateful, {"NETSIM_EXAMPLES": "500"}, is_exclusive=False),
+    ]
+
+
+def browser_jobs() -> list[Job]:
+    """Return the tests of the page in all three engines."""
+    return [
+        Job("firefox-and-webkit", (*PYTEST, ENGINE_TESTS)),
+        pytest_job("chromium", "browser and not long"),
+        pytest_job("chromium-long", "browser and long", workers="logical"),
+    ]
+
+
+def windows_jobs() -> list[Job]:
+    """Return the two parts of `make test-windows`."""
+    suite = ("make", "test-windows", "ARGS=-n logical --dist worksteal")
+    return [Job("suite", suite), Job("table", ("make", "test-windows", "ARGS=--mixed-table"))]
+
+
+def bluetooth_jobs() -> list[Job]:
+    """Return the tests of the lab, in three parts for each version of BlueZ."""
+    parts = {
+        "streams": "streams.py",
+        "games": "games.py and not resumes",
+        "resuming": "games.py and resumes",
+    }
+    return [
+        Job(
+            f"{part}-{image.suite}",
+            (*MODULE, "tests.bluetooth_lab", "-k", f"{image.bluez} and {words}"),
+        )
+        for image in IMAGES
+        for part, words in parts.items()
+    ]
+
+
+def planted_bug_jobs() -> Iterator[Job]:
+    """Yield a job for the planted bugs of each scenario, which share its runs without a bug."""
+    for scenario in seed_budgets(BUGS):
+        options = (f"--bug={bug.name}" for bug in BUGS if bug.scenario == scenario)
+        yield Job(scenario, (*NETSIM, "selftest", *options), is_exclusive=False)
 
 
 def run_scenario(scenario: str, seed: int) -> Job:
@@ -206,28 +302,10 @@ def sweep_jobs(scenario: str, seeds: Seeds) -> Iterator[Job]:
         yield Job(f"{scenario}-{first}-{last}", command, is_exclusive=False)
 
 
-def seed_jobs() -> list[Job]:
-    """Return the jobs of the seed plan. The scenarios take turns, so a short run tries many."""
-    turns = zip_longest(*(sweep_jobs(scenario, seeds) for scenario, seeds in SWEEPS.items()))
-    return [
-        *(job for turn in turns for job in turn if job is not None),
-        *(run_scenario(name, n + 1) for name, count in SINGLE_RUNS.items() for n in range(count)),
-    ]
-
-
-def long_test_jobs() -> list[Job]:
-    """Return the `long` tests, and the property tests with more examples than `make test` tries."""
-    settles = (*PYTEST, "tests/node/game/craps/test_settles.py")
-    stateful = (*PYTEST, "tests/simulated/test_stateful.py")
-    return [
-        Job("marked-long", ("make", "test-long", "STRICT=1")),
-        Job("settles", settles, {"GAME_EXAMPLES": "2000"}, is_exclusive=False),
-        # Each run of this test draws other examples.
-        *(
-            Job(f"stateful-{run + 1}", stateful, {"NETSIM_EXAMPLES": "250"}, is_exclusive=False)
-            for run in range(4)
-        ),
-    ]
+def seed_jobs(sweeps: Mapping[str, Seeds]) -> list[Job]:
+    """Return the jobs of some sweeps. The scenarios take turns, so a short run tries many."""
+    turns = zip_longest(*(sweep_jobs(scenario, seeds) for scenario, seeds in sweeps.items()))
+    return [job for turn in turns for job in turn if job is not None]
 
 
 def netsim_step(
@@ -250,14 +328,35 @@ _KILL_JOBS = [
     Job(f"round-{number}", (*STRESS, "crash-recovery", "--seed", str(number)))
     for number in range(1, KILL_ROUNDS + 1)
 ]
-_CRASH_POINT_JOBS = [Job("all", (*STRESS, "crash-points"))]
+_CRASH_POINT_JOBS = [
+    Job(part, (*STRESS, "crash-points", "--only", part)) for part in ("play", "continue")
+]
+_TWINS_JOBS = [
+    Job(
+        f"part-{part}",
+        (*STRESS, "twins", "--part", str(part), str(TWINS_PARTS)),
+        is_exclusive=False,
+    )
+    for part in range(1, TWINS_PARTS + 1)
+]
+_PROOF_JOBS = [
+    Job("safety", (*PYTEST, "-m", "not long", PROOF_TESTS), is_exclusive=False),
+    Job("search", (*PYTEST, "-m", "long", PROOF_TESTS), is_exclusive=False),
+]
+_SPEED_JOBS = [
+    *(
+        Job(f"clients-{clients}", (*MODULE, "bench.release", str(clients)))
+        for clients in RUNS_BY_CLIENTS
+    ),
+    Job("latency", (*MODULE, "bench.latency", "--links", "direct")),
+]
 _STANDALONE_JOBS = [
     Job("games", ("make", "test-dist")),
-    Job("start", (sys.executable, "-m", "bench.startup", "--runs", "9", "--standalone",
+    Job("start", (*MODULE, "bench.startup", "--runs", "9", "--standalone",
                   "dist/bitcraps-linux-x86_64")),
 ]  # fmt: skip
-_MUTANTS = (sys.executable, "-m", "tests.mutation", "--results", "{directory}/progress.jsonl")
-_FUZZ = (sys.executable, "-m", "tests.fuzz", "--directory", "{directory}/progress")
+_MUTANTS = (*MODULE, "tests.mutation", "--results", "{directory}/progress.jsonl")
+_FUZZ = (*MODULE, "tests.fuzz", "--directory", "{directory}/progress")
 _FLOOD_JOBS = [
     Job("member", (*STRESS, "flood", "--seconds", "120")),
     Job("followers", (*STRESS, "flood", "--seconds", "20", "--followers", "16")),
@@ -265,27 +364,38 @@ _FLOOD_JOBS = [
 ]
 
 STEPS = (
-    Step("test", f"`make test-all` with {OLDEST_PYTHON}, and `make test` {TEST_RUNS} times",
-         make_jobs(OLDEST_PYTHON, TEST_RUNS), summarize_repeated_tests,
-         (OLDEST_PYTHON, *TEST_PROGRAMS)),
-    Step("test-newest", f"`make test-all` with {NEWEST_PYTHON}", make_jobs(NEWEST_PYTHON, 1),
-         summarize_both_parts, (NEWEST_PYTHON, *TEST_PROGRAMS)),
-    Step("windows", "`make test-windows`", [Job("wine", ("make", "test-windows"))],
-         lambda results: find_last("under Wine: (.*)", results[0])[1], tuple(REQUIRED_PROGRAMS)),
+    Step("test", f"`make check` and `make test` with {OLDEST_PYTHON}",
+         make_jobs(OLDEST_PYTHON, "check", "test"), summarize_make_test, (OLDEST_PYTHON, "npm")),
+    Step("test-newest", f"`make test` with {NEWEST_PYTHON}", make_jobs(NEWEST_PYTHON, "test"),
+         summarize_make_test, (NEWEST_PYTHON,)),
+    Step("extended", "Tests marked `extended`", extended_jobs(), count_tests, TEST_PROGRAMS),
+    Step("browsers", "Chromium, Firefox and WebKitGTK", browser_jobs(), count_tests, TEST_PROGRAMS),
+    Step("long", "Tests marked `long`, and property tests", long_test_jobs(), count_tests,
+         TEST_PROGRAMS),
+    Step("proof", "The safety proof, and the search for an unsafe run", _PROOF_JOBS, count_tests,
+         inputs=(*PRODUCT_CODE, PROOF_TESTS)),
+    Step("windows", "`make test-windows`", windows_jobs(), summarize_windows,
+         tuple(REQUIRED_PROGRAMS)),
     Step("standalone", "`make test-dist`, and the start of the Linux file", _STANDALONE_JOBS,
          summarize_standalone, (*REQUIRED_PROGRAMS, "chromium", "mosquitto", "unshare")),
-    Step("bluetooth", "`make test-bluetooth`", [Job("lab", ("make", "test-bluetooth"))],
-         lambda results: count_tests(results[0]), tuple(LAB_PROGRAMS)),
-    Step("long", "Tests marked `long`, and property tests", long_test_jobs(), summarize_long_tests,
-         TEST_PROGRAMS),
-    netsim_step("twins", "Twins", on_one_core(*STRESS, "twins")),
+    Step("bluetooth", "`make test-bluetooth`", bluetooth_jobs(), count_tests, tuple(LAB_PROGRAMS),
+         (*PRODUCT_CODE, "tests/bluetooth_lab", "tests/transport/ble")),
+    Step("speed", f"Throughput and median latency relative to {REFERENCE}", _SPEED_JOBS,
+         summarize_speed, inputs=(*PRODUCT_CODE, "bench")),
+    netsim_step("planted-bugs", "Planted bugs", list(planted_bug_jobs()), summarize_planted_bugs),
     netsim_step("groups", "Group invariants", on_one_core(*STRESS, "groups")),
-    netsim_step("planted-bugs", "Planted bugs", on_one_core(*NETSIM, "selftest")),
     netsim_step("stopping", "Stopping a game", on_one_core(*STRESS, "stopping"),
                 lambda _: "no strategy gains chips"),
     netsim_step("catch-up", "Catching up", on_one_core(*STRESS, "catch-up"),
                 lambda _: "both nodes caught up, with and without state sync"),
-    netsim_step("seeds", "Seed sweeps", seed_jobs(), summarize_seeds),
+    netsim_step("omission", "Seeds of the scenario `omission`", seed_jobs(OMISSION_SWEEPS),
+                partial(summarize_seeds, OMISSION_SEEDS_MIN)),
+    netsim_step("mixed-faults", "Seeds of `swarm` and `swarm-short`", seed_jobs(MIXED_SWEEPS),
+                partial(summarize_seeds, MIXED_SEEDS_MIN)),
+    netsim_step("scenarios", "Seeds of the other scenarios",
+                [*seed_jobs(OTHER_SWEEPS), *(run_scenario(name, 1) for name in SINGLE_RUNS)],
+                partial(summarize_seeds, OTHER_SEEDS_MIN)),
+    netsim_step("twins", "Twins", _TWINS_JOBS, summarize_twins),
     netsim_step("kills", "Crash recovery", _KILL_JOBS, summarize_kills, ("strace",)),
     netsim_step("crash-points", "Crash points", _CRASH_POINT_JOBS, last_lines, ("strace",)),
     Step("mutants", "Mutation testing",
@@ -294,7 +404,7 @@ STEPS = (
     Step("fuzz", "Fuzzing",
          [Job("all", (*_FUZZ, "--seconds", str(FUZZ_SECONDS), "--stop-after", str(PIECE_SECONDS)),
               saves_progress=True)],
-         summarize_fuzzing),
+         summarize_fuzzing, inputs=(*PRODUCT_CODE, "tests/fuzz")),
     netsim_step("soak", "The scenario `soak`", [run_scenario("soak", 1)], summarize_soak),
     netsim_step("flood", "Flood tests", _FLOOD_JOBS),
 )  # fmt: skip

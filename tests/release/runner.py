@@ -13,6 +13,7 @@ import re
 import shlex
 import signal
 import subprocess
+import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -31,8 +32,8 @@ EXIT_UNFINISHED = 3
 """The exit code of a command that has saved its progress and must be run again."""
 EXIT_HUNG = 124
 """The exit code that is stored for a command that did not end, as in `timeout`."""
-JOB_SECONDS_MAX = 2 * 3_600
-"""A command that runs longer counts as hung, and fails. The longest takes about half an hour."""
+JOB_SECONDS_MAX = 3_600
+"""A command that runs longer counts as hung, and fails. The longest takes about 20 minutes."""
 STOP_SECONDS = 10
 """How long a command may take to exit after SIGTERM, before it is killed."""
 POLL_SECONDS = 0.02
@@ -67,7 +68,8 @@ class Job:
 
     Attributes:
         name: Unique within the step, and usable as a file name.
-        command: The arguments. `{directory}` stands for the step's directory of results.
+        command: The arguments. `{directory}` stands for the step's directory of results, and
+            `{python}` for this interpreter. The step's hash is thus the same in every clone.
         environment: Additional environment variables.
         is_exclusive: The command uses all cores or depends on real time, so it runs alone.
             Otherwise it gets one core.
@@ -142,15 +144,18 @@ def describe_machine() -> str:
 
 
 class ResultStore:
-    """The results for the current code of the repository `root`, below `directory`."""
+    """The results for the current code of the repository `root`, below `directory`.
+
+    `hashes` has the `hash_step` of each step at the start, by the step's name.
+    """
 
     def __init__(self, root: Path, directory: Path, steps: Sequence[Step]) -> None:
         self.root, self.directory = root, directory.resolve()
-        self._hashes = {step.name: hash_step(root, step) for step in steps}
+        self.hashes = {step.name: hash_step(root, step) for step in steps}
 
     def log_path(self, step: Step, job: Job) -> Path:
         """Return the file to which a job's command writes its output."""
-        return self.directory / step.name / self._hashes[step.name] / f"{job.name}.log"
+        return self.directory / step.name / self.hashes[step.name] / f"{job.name}.log"
 
     def _result_path(self, step: Step, job: Job) -> Path:
         return self.log_path(step, job).with_suffix(".json")
@@ -176,12 +181,19 @@ class ResultStore:
 
     def require_unchanged_code(self, step: Step) -> None:
         """Raise `OperatorError` if one of the step's input files has changed since the start."""
-        if hash_step(self.root, step) != self._hashes[step.name]:
+        if hash_step(self.root, step) != self.hashes[step.name]:
             changed = ", ".join(uncommitted_files(self.root)[:5]) or "a new commit"
             raise OperatorError(
                 f"the code changed during the check ({changed}), so the running jobs do not count; "
                 "undo the change to resume, or start again on the new code"
             )
+
+    def add_seconds(self, step: Step, job: Job, seconds: float) -> float:
+        """Count one more run of a job that saves its progress, and return the time of all runs."""
+        path = self.log_path(step, job).with_suffix(".seconds")
+        total = seconds + (float(path.read_bytes()) if path.exists() else 0)
+        write_file(path, str(total).encode(), replace=True)
+        return total
 
     def write(self, step: Step, job: Job, code: int, seconds: float) -> None:
         """Store the result of a job whose command has ended."""
@@ -198,7 +210,10 @@ class _RunningJob:
         self.step, self.job = step, job
         log_path = store.log_path(step, job)
         log_path.parent.mkdir(parents=True, exist_ok=True)
-        command = [part.replace("{directory}", str(log_path.parent)) for part in job.command]
+        command = [
+            part.replace("{directory}", str(log_path.parent)).replace("{python}", sys.executable)
+            for part in job.command
+        ]
         inherited = {key: text for key, text in os.environ.items() if key not in REMOVED_VARIABLES}
         self._started = time.monotonic()
         with log_path.open("wb", buffering=0) as log:
@@ -299,6 +314,8 @@ def _finish_job(store: ResultStore, running: _RunningJob, waiting: deque[tuple[S
     if code is None:
         return False
     store.require_unchanged_code(step)
+    if job.saves_progress:
+        seconds = store.add_seconds(step, job, seconds)
     if job.saves_progress and code == EXIT_UNFINISHED:
         waiting.appendleft((step, job))
         status = "to be continued"

@@ -3,7 +3,9 @@
 import json
 import os
 import re
+import shutil
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 import click
@@ -15,10 +17,11 @@ from netsim.runner.sweep import parse_seeds
 from netsim.scenario.schema import list_builtin_scenarios
 from netsim.stress.commands import stress
 from node.errors import OperatorError
+from node.system import count_cores
 from tests.node.processes import ROOT, wait_until
 from tests.release import plan
 from tests.release.__main__ import check_release, parse_arguments
-from tests.release.report import BEGIN_MARKER, END_MARKER, GUIDE
+from tests.release.report import BEGIN_MARKER, END_MARKER, GUIDE, read_rows
 from tests.release.runner import CriterionError, Job, Result, ResultStore, Step, git, run_jobs
 
 pytestmark = [pytest.mark.process, pytest.mark.posix("the release check needs Git and a shell")]
@@ -63,17 +66,63 @@ def check(root: Path, steps: Sequence[Step], *arguments: str) -> int:
 
 def test_results_survive_a_commit_of_markdown_but_not_a_commit_of_code(root: Path) -> None:
     steps = [step_of(shell("a", "echo 7 things"))]
+    tested = git(root, "rev-parse", "--short=10", "HEAD").strip()
     assert check(root, steps) == 0
-    head = commit(root)  # This commits the table.
+    commit(root)  # This commits the table.
     assert check(root, steps) == 0
     assert started(root) == ["a"]
     guide = (root / GUIDE).read_text()
-    assert re.match(rf"before\n.*\n\n.* commit {head} on \d{{4}}-\d\d-\d\d, on ", guide)
-    assert guide.endswith(f"| suite | Title | passed | 7 things |\n\n{END_MARKER}after\n")
+    assert re.match(r"before\n.*\n\n1 of 1 steps have passed. The finished steps took 0 h", guide)
+    assert re.search(rf"\| suite \| Title \| {tested} <!--.*--> \| \d{{4}}-\d\d-\d\d \|", guide)
+    assert guide.endswith(f"| 0 | passed | 7 things |\n\n{END_MARKER}after\n")
     (root / "code.py").write_text("2")
     commit(root)
     assert check(root, steps) == 0
     assert started(root) == ["a", "a"]
+
+
+def test_each_row_keeps_its_commit_until_its_step_has_finished_on_other_code(root: Path) -> None:
+    steps = [
+        step_of(shell("a"), name="first"),
+        step_of(shell("b", "grep 1 code.py"), name="second"),
+    ]
+
+    def rows() -> list[tuple[str, str]]:
+        return [(row.commit, row.status) for row in read_rows(root).values()]
+
+    old = git(root, "rev-parse", "--short=10", "HEAD").strip()
+    assert check(root, steps) == 0
+    (root / "code.py").write_text("2")
+    new = commit(root)
+    assert check(root, steps, "--only", "first") == 0
+    assert rows() == [(new, "passed"), (old, "passed")]
+    assert check(root, steps, "--seconds", "0") == 3  # The old row does not pass the new code.
+    assert check(root, steps) == 1
+    assert rows() == [(new, "passed"), (new, "failed")]
+
+
+def test_another_clone_repeats_only_the_steps_that_have_not_passed(root: Path) -> None:
+    steps = [step_of(shell("a"), name="first"), step_of(shell("b", "exit 1"), name="second")]
+    assert check(root, steps) == 1
+    commit(root)
+    shutil.rmtree(root.parent / "results")
+    git(root.parent, "clone", root.name, "clone")
+    assert check(root.parent / "clone", steps) == 1
+    assert started(root) == ["a", "b", "b"]
+
+
+def test_time_of_a_step_counts_every_run_of_a_job_and_only_the_cores_that_it_used(
+    root: Path,
+) -> None:
+    pieces, light = shell("a", saves_progress=True), shell("b", is_exclusive=False)
+    step = step_of(pieces, light)
+    store = ResultStore(root, root.parent / "results", [step])
+    store.log_path(step, pieces).parent.mkdir(parents=True)
+    store.log_path(step, light).write_text("done")
+    store.write(step, light, 0, 60 * count_cores())
+    store.add_seconds(step, pieces, 3_600)
+    assert check(root, [step]) == 0
+    assert "took 1 h 1 min." in (root / GUIDE).read_text()
 
 
 def test_netsim_step_starts_again_for_other_product_code_or_commands_but_not_for_other_tests(
@@ -134,7 +183,9 @@ def test_options_limit_the_jobs_and_the_report_shows_the_rest_as_unfinished(root
     assert check(root, steps, "--only", "second") == 0
     assert check(root, steps, "--seconds", "0") == 3
     assert started(root) == ["b"]
-    assert "| first | Title | unfinished | 0 of 1 jobs done |" in (root / GUIDE).read_text()
+    assert (
+        "| first | Title |  |  |  | unfinished | 0 of 1 jobs done |" in (root / GUIDE).read_text()
+    )
     with pytest.raises(OperatorError, match="no step 'third'; choose from first, second"):
         check(root, steps, "--only", "third")
 
@@ -198,13 +249,14 @@ SLIGHTLY_BIASED = (150, *[100] * 35)
 @pytest.mark.parametrize(
     ("summarize", "results", "reason"),
     [
-        (plan.summarize_seeds, [sweep_result("swarm", 9_999)], "9,999 seeds, but 10,000"),
-        (plan.summarize_seeds, [sweep_result("swarm", 10_000, unknown=7_001)],
-         "2,999 conclusive seeds under mixed faults"),
-        (plan.summarize_seeds, [sweep_result("swarm", 2_000, SLIGHTLY_BIASED)] * 5,
+        (partial(plan.summarize_seeds, 3_000), [sweep_result("swarm", 10_000, unknown=7_001)],
+         "2,999 conclusive seeds, but 3,000"),
+        (partial(plan.summarize_seeds, 1), [sweep_result("swarm", 2_000, SLIGHTLY_BIASED)] * 5,
          "swarm: unfair"),
-        (plan.summarize_repeated_tests, [result_of("9 passed", time) for time in (1, 299, 300, 1)],
-         "under 5 minutes: 4:59, 5:00"),
+        (plan.summarize_make_test, [result_of("9 passed", 300)], "took 5:00, not under 5 minutes"),
+        (plan.summarize_planted_bugs, [result_of("2 of 2 planted bugs found")], "2 planted bugs"),
+        (plan.summarize_speed, [result_of('{"tables": [{"tap_to_dice": {"max": 5.1}}]}')],
+         "5.1 delays"),
         (plan.summarize_fuzzing, [result_of("fuzzed 9 targets for 1799 of 1800 s")], "1,799 sec"),
         (plan.summarize_kills, [result_of("done")], "did not print its counts"),
     ],
@@ -229,9 +281,9 @@ def test_plan_runs_every_builtin_scenario_and_enough_distinct_seeds() -> None:
                 pass
     assert seeds.keys() == set(list_builtin_scenarios())
     assert all(len(set(numbers)) == len(numbers) for numbers in seeds.values())
-    del seeds["soak"]  # It is a step of its own.
-    results = [sweep_result(name, len(numbers)) for name, numbers in seeds.items()]
-    assert "without a violation" in plan.summarize_seeds(results)
+    assert len(seeds["omission"]) >= plan.OMISSION_SEEDS_MIN
+    assert sum(len(seeds[name]) for name in plan.MIXED_SWEEPS) >= plan.MIXED_SEEDS_MIN
+    assert sum(len(seeds[name]) for name in plan.OTHER_SWEEPS) >= plan.OTHER_SEEDS_MIN
 
 
 def test_plan_has_valid_netsim_arguments_and_runs_every_stress_test() -> None:

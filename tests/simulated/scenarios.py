@@ -14,7 +14,7 @@ from netsim.byzantine.consensus_attacks import (
     Adversary,
     Equivocator,
     ForkingLeader,
-    Strategy,
+    HonestStrategy,
     read_vote,
 )
 from netsim.checkers.invariants import InvariantViolationError
@@ -79,12 +79,12 @@ def _schedule_partition(table: CounterCluster, rng: random.Random, until_ms: int
 
 
 def adversary_factories(
-    strategies: Mapping[int, Callable[[], Strategy]],
+    strategies: Mapping[int, Callable[[], HonestStrategy]],
 ) -> dict[int, Callable[[AdversaryContext], SimulatedNode]]:
     """Return an adversary factory for each host, each with its own strategy instance."""
 
     def factory_for(
-        strategy: Callable[[], Strategy],
+        strategy: Callable[[], HonestStrategy],
     ) -> Callable[[AdversaryContext], SimulatedNode]:
         return lambda context: Adversary(context, strategy())
 

@@ -239,3 +239,20 @@ def test_new_validator_that_enters_the_epoch_first_needs_no_answer_from_a_cheate
     table.run_until(lambda: all(replica.final.membership.epoch for replica in table.replicas))
     wait(table, 1_000)
     assert table.replicas[4].engine.sign_guard.journal_is_complete
+
+
+def test_return_of_a_validator_whose_drop_waits_for_a_roll_causes_no_stream_of_blocks() -> None:
+    table = idle_table(5)
+    table.network.should_drop = lambda _from, _to, data: data[0] == FrameType.REVEAL
+    while not table.replicas[0].final.closed:
+        table.play_turn(500)
+    table.network.crash(4)
+    wait(table, REPORTED_MS)
+    assert table.replicas[0].final.membership.is_inactive(4)
+    table.network.boot(4)
+    height = table.replicas[0].final.height
+    wait(table, 1_000)
+    assert table.replicas[0].final.height < height + 10
+    table.network.should_drop = lambda _from, _to, _data: False
+    table.run_until(lambda: table.replicas[0].final.membership.epoch == 2)
+    assert table.validator_slots == [0, 1, 2, 3, 4]

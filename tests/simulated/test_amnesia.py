@@ -20,7 +20,7 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import NO_DIGEST, FrameType, VoteKind, frame, vote_payload
 from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS, NO_SIGNING_FLOOR, SigningFloor
-from netsim.byzantine.twins import PartitionSchedule, TwinPair, _make_second_twin
+from netsim.byzantine.twins import PartitionSchedule, TwinPair
 from netsim.cluster.counter_cluster import AdversaryContext, CounterCluster
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.host import Disk
@@ -379,7 +379,7 @@ def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(
     def make_twins(context: AdversaryContext) -> TwinPair:
         schedule = PartitionSchedule((), range(4))
         schedule.healed = True
-        pairs.append(TwinPair(context, _make_second_twin(context), schedule))
+        pairs.append(TwinPair(context, schedule))
         return pairs[-1]
 
     table = CounterCluster(4, seed, adversaries={twin_index: make_twins})

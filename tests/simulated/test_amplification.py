@@ -131,7 +131,7 @@ def test_silent_address_of_a_member_does_not_delay_dialing_its_next_address() ->
 
 def test_round_has_one_address_per_network_and_the_others_take_turns() -> None:
     first = ["192.0.2.1:1", "[2001:db8::1]:1", "a.example:1"]
-    second = ["192.0.2.2:1", "[2001:db8::2]:1", "b.example:1"]
+    second = ["192.0.2.2:1", "[2001:db8::2]:1", "broker.example:1"]
     schedule = DialSchedule()
     rounds = [schedule.take_due(first + second, now, are_announced=True) for now in (0, 29, 30)]
     assert rounds == [first, [], second]

@@ -17,20 +17,21 @@ from netsim.byzantine.consensus_attacks import (
     DraftEquivocator,
     Equivocator,
     ForkingLeader,
+    HonestStrategy,
     RandomVoter,
     SelectiveProposer,
     Silent,
-    Strategy,
     SyncLiar,
     VoteWithholder,
 )
-from netsim.cluster.counter_cluster import CHAIN_ID, AdversaryContext, CounterCluster
+from netsim.cluster.counter_app import CHAIN_ID
+from netsim.cluster.counter_cluster import AdversaryContext, CounterCluster
 from tests.cases import long_cases
 from tests.simulated.scenarios import schedule_increments, schedule_random_faults
 
 SEEDS = [0, *long_cases(1, 2, 3)]
 
-SEED_LABELS: dict[Callable[[], Strategy], str] = {
+SEED_LABELS: dict[Callable[[], HonestStrategy], str] = {
     DraftEquivocator: "Drafter",
     SelectiveProposer: "Selective",
     VoteWithholder: "Withholder",
@@ -40,7 +41,7 @@ SEED_LABELS: dict[Callable[[], Strategy], str] = {
 }
 """The label that seeds a strategy's random runs, if it is not the class name."""
 
-STRATEGIES: dict[Callable[[], Strategy], str] = {
+STRATEGIES: dict[Callable[[], HonestStrategy], str] = {
     Silent: "",
     Equivocator: "TWO_NOTARIZE",
     DraftEquivocator: "lacks its leader's vote",
@@ -58,7 +59,9 @@ The fault shows that the attack was actually carried out.
 """
 
 
-def adversary_factory(strategy: Callable[[], Strategy]) -> Callable[[AdversaryContext], Adversary]:
+def adversary_factory(
+    strategy: Callable[[], HonestStrategy],
+) -> Callable[[AdversaryContext], Adversary]:
     return lambda context: Adversary(context, strategy())
 
 
@@ -67,7 +70,7 @@ def adversary_factory(strategy: Callable[[], Strategy]) -> Callable[[AdversaryCo
 @pytest.mark.parametrize("n", [4, 7])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_f_byzantine_validators_cannot_fork_or_stall_cluster(
-    strategy: Callable[[], Strategy], n: int, seed: int
+    strategy: Callable[[], HonestStrategy], n: int, seed: int
 ) -> None:
     rng = random.Random(f"{SEED_LABELS.get(strategy, strategy.__name__)} {n} {seed}")
     byzantine = rng.sample(range(n), (n - 1) // 3)

@@ -6,7 +6,7 @@ import pytest
 
 from consensus.protocol.messages import FrameType
 from consensus.simplex.double_sign_guard import SigningFloor
-from consensus.vss.dealing import BATCH
+from consensus.vss.dealing import BATCH, FIRST_BATCH
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica.membership import EPOCH_MS_MIN, RenewEpoch, SetVote
 from tests.simulated.test_absence import LAN, wait
@@ -54,7 +54,7 @@ def test_dice_do_not_run_out_after_two_of_four_validators_were_restored() -> Non
         table.play(len(table.rolls) + 10, limit_ms=120_000)
         assert may_vote(table, host)
     assert table.replicas[0].final.membership.epoch == 0, "there are still enough secrets"
-    table.play(BATCH + 5, limit_ms=300_000)
+    table.play(FIRST_BATCH + BATCH + 5, limit_ms=300_000)
     assert table.replicas[0].final.membership.epoch == 1
     assert table.validator_slots == [0, 1, 2, 3]
 

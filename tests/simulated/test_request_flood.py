@@ -10,7 +10,7 @@ from consensus.protocol.messages import DealMessage, FrameType, frame
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
-from netsim.stress.flood import FloodRun, measure_message_flood
+from netsim.stress.flood import FloodRun
 from netsim.tiers.core import CoreTierRun
 from node.errors import OperatorError
 from node.game.operations import CreateSession
@@ -95,9 +95,10 @@ def test_cheaters_that_replay_a_validators_deal_header_do_not_mute_it(
 
 @pytest.mark.process
 @pytest.mark.long
-def test_node_processes_keep_finalizing_blocks_during_block_request_flood() -> None:
+def test_node_processes_keep_finalizing_blocks_during_block_request_flood(tmp_path: Path) -> None:
     """The rates depend on the load of the machine, so only `make soak` compares them."""
-    baseline_rate, flooded_rate = measure_message_flood(FLOOD_SECONDS, [FrameType.GET_BLOCKS])
+    measure = FloodRun(tmp_path).measure_message_flood
+    baseline_rate, flooded_rate = trio.run(measure, FLOOD_SECONDS, [FrameType.GET_BLOCKS])
     assert min(baseline_rate, flooded_rate) > 0
 
 

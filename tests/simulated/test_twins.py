@@ -4,12 +4,14 @@ These tests run a sample of the scenarios. `make twins` runs all of them.
 """
 
 import pytest
+from click.testing import CliRunner
 
 import consensus.protocol.validators
 import netsim.checkers.invariants
 from consensus.simplex.engine import Engine
 from netsim.byzantine.twins import run_scenario, sample, scenarios
 from netsim.checkers.invariants import InvariantViolationError
+from netsim.stress.commands import stress
 from tests.cases import long_cases
 
 
@@ -69,3 +71,14 @@ def test_duplicated_key_scenarios_detect_finalize_vote_in_nullified_view(
     monkeypatch.setattr(Engine, "_try_finalize", finalize_ignoring_nullify)
     with pytest.raises(InvariantViolationError, match=r"I2|G2"):
         run_sample(60)
+
+
+def test_parts_divide_the_scenarios_and_a_part_beyond_the_last_is_refused() -> None:
+    def run_part(number: int) -> str:
+        return (
+            CliRunner().invoke(stress, ["twins", "--sample=3", "--part", str(number), "2"]).output
+        )
+
+    assert run_part(1).startswith("2 scenarios passed")
+    assert run_part(2).startswith("1 scenarios passed")
+    assert "there is no part 3 of 2" in run_part(3)

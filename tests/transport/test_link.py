@@ -12,6 +12,7 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
+from node.storage.keystore import Keys
 from tests.transport.links import (
     STRANGER,
     TABLE,
@@ -128,7 +129,7 @@ REFUSALS = {
     ),
     "connection to a copy": (
         LinkEnd(credentials(A)),
-        LinkEnd(credentials(replace(A, link_salt=b"copy"))),
+        LinkEnd(credentials(Keys(A.master, b"copy"))),
         (LinkFault.COPY, LinkFault.COPY),
     ),
     "claim to be a copy": (
@@ -405,6 +406,23 @@ async def test_tiny_records_that_complete_no_frame_are_rate_limited_like_pings(
     start = trio.current_time()
     assert await right.receive() == [bytes(1_000)]
     assert trio.current_time() - start >= 1
+
+
+async def test_burst_of_pings_ends_direct_reading_so_that_it_is_rate_limited() -> None:
+    left, right = (await open_link_pair()).links
+    for pings, continues in ((1, True), (2, False)):
+        record = left._sending.encrypt(b"", NO_COUNT + join_frames([b""] * pings))
+        assert right._deliver_directly(lambda _: True, [record]) == continues
+
+
+async def test_closed_link_writes_nothing() -> None:
+    pair = await open_link_pair()
+    left, _ = pair.links
+    await left.aclose()
+    assert not left.send_nowait([b"x"])
+    with pytest.raises(LinkClosed):
+        await left.send([b"x"])
+    assert pair.left.counters.writes == 0
 
 
 async def test_both_ends_of_a_link_rekey_at_the_same_record(

@@ -15,7 +15,7 @@ from node.system import IS_WINDOWS
 from tests.transport.links import STRANGER, TABLE, A, B, accept_any, credentials
 from transport import endpoint
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused
-from transport.endpoint import HALF_OPEN_PER_NETWORK_MAX, LinkListener, dial
+from transport.endpoint import HALF_OPEN_PER_NETWORK_MAX, LinkListener, dial, dial_first
 from transport.framing import join_frames
 from transport.link import Link
 from transport.stream_carrier import StreamCarrier
@@ -220,6 +220,26 @@ async def test_unfinished_handshakes_are_limited_across_all_subnets(
         for stream in streams:
             await stream.aclose()
         await wait_until(lambda: counters.faults.total() == len(streams))
+
+
+async def test_subnet_at_its_handshake_limit_evicts_no_connection_of_another(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(endpoint, "HALF_OPEN_PER_NETWORK_MAX", 1)
+    async with running_listener() as (address, counters):
+        streams = []
+        for subnet in (1, 2, 2):
+            streams.append(await trio.open_tcp_stream(*address, local_address=f"127.0.{subnet}.1"))
+            await trio.testing.wait_all_tasks_blocked(0.02)
+        await wait_closed(streams[1])
+        assert counters.faults == {LinkFault.TOO_MANY: 1}
+        for stream in streams:
+            await stream.aclose()
+
+
+async def test_dial_without_any_address_is_refused() -> None:
+    with pytest.raises(LinkRefused, match="no address was given"):
+        await dial_first([], connect)
 
 
 async def test_non_member_links_are_limited_and_members_can_still_connect(

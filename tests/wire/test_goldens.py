@@ -186,7 +186,7 @@ def test_network_frame_types_are_rejected_by_the_replica_frame_parser(
 
 
 def test_protocol_document_lists_every_frame_type_with_its_number() -> None:
-    text = (ROOT / "docs/protocol.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/protocol/consensus.md").read_text(encoding="utf-8")
     listed = dict(re.findall(r"^\| (\d+) \| `([A-Z_]+)` \|", text, re.MULTILINE))
     numbers = {str(frame_type.value): frame_type.name for frame_type in FrameType}
     assert listed == numbers

@@ -51,13 +51,19 @@ START_SECONDS = 30
 CONNECT_TIMEOUT_SECONDS = 20
 """Limit for connecting to a device, discovering its services and reading from it."""
 QUERY_SECONDS = 15
-"""A scan for tables starts no further read after this long, because a device can stall each."""
+"""Time after which a scan for tables stops reading table information from further devices. Each
+read can take until its timeout, so unresponsive devices could otherwise prolong the scan.
+"""
 TABLE_DEVICES_MAX = 64
 """Maximum number of devices that a scan for tables remembers, because an attacker can fake many."""
 DISCONNECTS_PER_DEVICE_MAX = 4
-"""Limits the `bleak` clients that wait for the end of a device's last link. Each has a socket."""
+"""Maximum number of `bleak` clients for one device. A client holds a socket until the device's last
+link has ended, even if its own use is over.
+"""
 NO_SIGNAL_DBM = -127
-"""The signal strength that `bleak` reports for a device that is only remembered, not heard."""
+"""The signal strength that `bleak` reports for a device that is in the system's cache, but from
+which no advertisement has been received in this scan.
+"""
 
 _UNAVAILABLE = "Bluetooth is unavailable: "
 _UNAVAILABLE_MESSAGES = {
@@ -137,7 +143,8 @@ class Bluetooth:
     async def _scanner(self) -> AsyncIterator[BleakScanner]:
         """Scan until the context exits.
 
-        The start is not cancelled. BlueZ would go on scanning, and refuse all later scans.
+        Starting the scan is shielded from cancellation, because BlueZ would otherwise go on
+        scanning and refuse all later scans.
         """
         async with self._adapter_lock:
             scanner = BleakScanner()
@@ -185,8 +192,9 @@ class Bluetooth:
     async def scan_tables(self) -> list[bytes]:
         """Scan for 5 s and return the table information of each node in range that has some.
 
-        Only a device with a new advertisement is connected to and read, which takes up to 40 s
-        more for all together. Dials take turns with these reads, and open links stay open.
+        The information is cached, and is read only from devices whose advertisement is new or whose
+        last read failed. These reads can add up to 40 s in total. They take turns with dials, and
+        do not disturb open links.
         """
         known = self._table_infos
         found = await self._thread.call(self._scan(lambda d: bool(d.checksum), TABLE_DEVICES_MAX))
@@ -322,7 +330,8 @@ def _advice_for(error: BleakBluetoothNotAvailableError) -> str:
 async def _read(client: BleakClient, uuid: str) -> tuple[BleakGATTService, bytes]:
     """Read a characteristic, and return its service and its value.
 
-    After BlueZ was killed, `bleak` still lists the services that it knew. Reading from them fails.
+    Every service with this characteristic is tried, because `bleak` still lists stale services
+    after BlueZ was killed, and reading from those fails.
     """
     for service in client.services:
         if (characteristic := service.get_characteristic(uuid)) is not None:

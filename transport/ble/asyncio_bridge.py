@@ -13,7 +13,7 @@ from contextlib import suppress
 import trio
 
 from transport.asyncio_thread import AsyncioThread
-from transport.base import PathInfo
+from transport.base import MonitoredPath, PathInfo
 from transport.ble.chunking import WINDOW_CHUNKS, ChunkProtocol
 
 log = logging.getLogger(__name__)
@@ -168,13 +168,14 @@ class BleConnection:
             loop.call_soon_threadsafe(loop.call_later, seconds, self.close)
 
 
-class ChunkStream(trio.abc.AsyncResource):
-    """Byte stream for trio tasks over one Bluetooth LE connection."""
+class ChunkStream(trio.abc.AsyncResource, MonitoredPath):
+    """Byte stream for trio tasks over one Bluetooth LE connection.
+
+    It is not probed, because the Bluetooth link layer detects a lost peer itself.
+    """
 
     path = PathInfo("bluetooth", starts_over_bluetooth=True)
     """Round-trip time and loss are unknown, because chunks are not acknowledged immediately."""
-    idle_seconds = 0.0
-    """Always 0, because the Bluetooth link layer detects a lost peer itself."""
 
     def __init__(self, connection: BleConnection) -> None:
         """Take ownership of `connection`."""
@@ -186,13 +187,6 @@ class ChunkStream(trio.abc.AsyncResource):
         self._changed = trio.Event()
         connection.on_change = self._process_incoming
         self._process_incoming()
-
-    async def wait_unresponsive(self) -> None:
-        """Wait forever, because the Bluetooth link layer detects a lost peer itself."""
-        await trio.sleep_forever()
-
-    def send_probe(self) -> None:
-        """Do nothing, because the Bluetooth link layer checks that the peer is reachable."""
 
     async def receive_some(self) -> bytes:
         """Wait for data and return it, or return empty bytes once the peer has disconnected."""

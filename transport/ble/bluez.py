@@ -26,7 +26,9 @@ from transport.ble.gatt import LINK_UUIDS, NAME_UUID, SLOT_UUID, TABLE_INFO_UUID
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 10
-"""Pause after a failure that no signal may end, such as too many advertisements of programs."""
+"""Delay before a failed registration with BlueZ is retried. No D-Bus signal reports the end of some
+failures, such as other programs using all of the adapter's advertisements.
+"""
 ADVERTISING_INTERVAL_MS = 100, 150
 """Least and greatest interval. BlueZ 5.66 ignores them, and uses the 1.28 s of Linux."""
 
@@ -75,8 +77,9 @@ def _gatt_objects(root: str, service_uuid: str) -> dict[str, dict[str, Propertie
 class BluezServer:
     """Publishes the GATT services of one adapter. All methods run in the asyncio thread.
 
-    A service stays registered without a listener, until another service has one. Its last streams
-    can thus finish, and the centrals need not discover it again when a table follows its lobby.
+    A service stays registered after its last listener is removed, until a different service gets a
+    listener. Its open streams can thus finish, and connected devices need not discover it again
+    when a lobby turns into a table.
     """
 
     def __init__(self, thread: AsyncioThread, devices: dict[str, ConnectedDevice]) -> None:
@@ -96,7 +99,11 @@ class BluezServer:
     async def remove_listener(
         self, service_uuid: str, listener: Callable[[BleConnection], None]
     ) -> None:
-        """Undo `add_listener`. Return when the adapter's settings are as the user made them."""
+        """Undo `add_listener`, and wait until any registration in progress has finished.
+
+        A registration briefly changes the adapter's `Discoverable` setting, which must be restored
+        before the program exits.
+        """
         service = self._service(service_uuid)
         service.listeners.remove(listener)
         if not service.listeners:

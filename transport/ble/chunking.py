@@ -6,7 +6,9 @@ Enhanced ATT spreads chunks over several channels, so sequence numbers restore t
 """
 
 CHUNK_BYTES_MAX = 495
-"""Fills two radio packets. BlueZ 5.63 to 5.68 silently drops a write of more than 510 bytes."""
+"""Maximum size of a chunk, chosen to fill two radio packets. BlueZ 5.63 to 5.68 silently drops a
+write of more than 510 bytes.
+"""
 HEADER_BYTES = 2
 WINDOW_CHUNKS = 8
 """Maximum number of unacknowledged data chunks. Reading half as many triggers an ACK."""
@@ -17,20 +19,6 @@ _SEQUENCE_MODULUS = 256
 
 class ChunkProtocol:
     """One end of a chunked byte stream with sliding-window flow control, without I/O."""
-
-    __slots__ = (
-        "_acked",
-        "_consumed",
-        "_consumed_reported",
-        "_early",
-        "_is_finished",
-        "_payload_bytes",
-        "_ready",
-        "_received",
-        "_sent",
-        "_unsent",
-        "has_ended",
-    )  # fmt: skip
 
     def __init__(self, chunk_bytes: int) -> None:
         """Create an endpoint that sends chunks of up to `chunk_bytes` bytes, capped at 495."""

@@ -67,7 +67,11 @@ class ConnectedCentrals:
 
     @property
     def service_data(self) -> bytes:
-        """The name, followed by 2 bytes of a checksum of the table information if there is any."""
+        """The data in this service's Bluetooth advertisement.
+
+        It is the node's 8-byte name, followed by 2 bytes of a checksum of the table information if
+        there is any.
+        """
         checksum = zlib.crc32(self.table_info).to_bytes(4)[2:] if self.table_info else b""
         return UUID(self.service_uuid).bytes[-NAME_BYTES:] + checksum
 
@@ -108,7 +112,9 @@ class ConnectedCentrals:
     def on_unsubscribed(self, slot: int) -> None:
         """Close the connection in `slot`, whose characteristic has lost its last subscriber.
 
-        A central subscribes before it writes. Until then, the one that left was another device.
+        A connection that has received nothing yet stays open. The reason is that a connecting
+        device (the central) subscribes before its first write, so until then the subscriber that
+        left may have been another device.
         """
         if (connection := self._slots.get(slot)) is not None and connection.has_received:
             connection.close()

@@ -1,4 +1,6 @@
-"""Format of a publish: signed by its sender and encrypted for the group (PROTOCOL 14.6).
+"""Format of a publish, the MQTT message that a node sends to its group (PROTOCOL 14.6).
+
+A publish is signed by its sender and encrypted for the group.
 
 The encryption hides everything but the size from the broker, and lets a node discard a stranger's
 message cheaply. The signature keeps those who know the group's secret from forging each other's
@@ -34,17 +36,19 @@ _SIGNATURE_BYTES = 64
 
 
 def stream_address(identity: bytes, stream_id: bytes) -> bytes:
-    """Return the destination of segments for the node `identity`, which chose `stream_id`.
+    """Return the 8-byte address to which peers send the segments of one stream of a node.
 
-    The identity is part of it because anyone can copy an id. A peer's signed segments for the
-    copy would otherwise be valid for the original stream too.
+    `identity` is that node's identity key, and `stream_id` the id that it chose for the stream.
+
+    The address covers the identity because another node can copy a stream id. Segments that a peer
+    signs for that node would otherwise be valid for the original stream too.
     """
     return sha256(identity + stream_id).digest()[:STREAM_ID_BYTES]
 
 
 @dataclass(frozen=True, slots=True)
 class Segment:
-    """The state of one stream at its sender, with the next bytes of the stream."""
+    """The part of a publish that belongs to one stream: its next bytes and an acknowledgment."""
 
     flags: int
     destination: bytes

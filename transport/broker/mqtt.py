@@ -35,9 +35,13 @@ RECEIVE_QUEUE_MESSAGES_MAX = 16
 """Reading pauses while this many messages wait for `receive`."""
 READ_BYTES_PER_SECOND = 4 << 20
 ITEM_COST_BYTES = 1 << 10
-"""Charge for each read, WebSocket frame and MQTT packet, so that tiny ones are limited too."""
+"""Bytes counted against `READ_BYTES_PER_SECOND` for each read, WebSocket frame and MQTT packet, in
+addition to its size. This also limits a flood of tiny ones.
+"""
 TEST_SECONDS = 15
-"""Interval between test messages. They stand in for pings, and keep a NAT's mapping."""
+"""Interval at which the client publishes a message to itself, to test that the broker delivers.
+These messages replace MQTT pings, and keep a NAT mapping open.
+"""
 ADDRESS_POLL_SECONDS = 1
 """Interval between checks that the connection's local address is still the one in use."""
 CLOSE_TIMEOUT_SECONDS = 0.2
@@ -69,7 +73,7 @@ def _encode_string(text: str) -> bytes:
 
 
 def _connect_packet(url: BrokerUrl) -> bytes:
-    """Return a CONNECT packet with a random client id, which links no two connections."""
+    """Return a CONNECT packet. Its client id is random, so it does not identify this node."""
     flags = _CLEAN_SESSION | (_HAS_USER if url.user else 0) | (_HAS_PASSWORD if url.password else 0)
     header = _encode_string("MQTT") + bytes((4, flags)) + (4 * TEST_SECONDS).to_bytes(2, "big")
     fields = filter(None, (os.urandom(11).hex(), url.user, url.password))

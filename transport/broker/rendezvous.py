@@ -46,43 +46,61 @@ __all__ = ["SECRET_BYTES", "BrokerStatus", "Rendezvous"]
 log = logging.getLogger(__name__)
 
 PUBLISHES_PER_SECOND, PUBLISH_BURST = 15, 8
-"""Pacing: at most 24 publishes and a test message per second. Some brokers allow only 25."""
+"""Rate limit for this node's MQTT messages. It allows at most 24 in any second, plus the client's
+test message, because some brokers allow only 25.
+"""
 COALESCE_SECONDS = 0.004
 """Delay before a publish, so that the copies of a broadcast for all peers share it."""
 PUBLISH_DATA_BYTES_MAX = 32 << 10
-"""Stream data in one publish. With the headers of all segments, it fits into a payload."""
+"""Maximum stream data in one MQTT message. With the headers of all segments, it stays below the
+payload limit.
+"""
 SMALL_DATA_BYTES_MAX = 3 << 10
-"""The same limit for a broker that is slow with large publishes.
+"""Maximum stream data in one MQTT message while a broker is slow to deliver large ones.
 
-Over WebSocket, mosquitto 2.0.11 pauses for 100 ms after each 4 KiB of a packet, and every node of
-the group waits behind it. Small publishes are not the default, because they double the count.
+Over WebSocket, mosquitto 2.0.11 pauses for 100 ms after each 4 KiB of a packet, which delays every
+node of the group. Small messages are not the default, because twice as many are needed.
 """
 SLOW_ECHO_SECONDS, SMALL_SECONDS = 0.5, 30
-"""After a large publish whose echo takes the first time, publishes are small for the second."""
+"""If a broker takes over `SLOW_ECHO_SECONDS` to return a large message to this node, messages are
+limited to `SMALL_DATA_BYTES_MAX` for the next `SMALL_SECONDS`.
+"""
 UNECHOED_BYTES_MAX = 64 << 10
-"""No stream data is sent to a broker that has not yet echoed this much."""
+"""Publishing to a broker pauses while this many published bytes have not come back from it."""
 ECHO_SECONDS = 1
-"""A broker whose echo is this late is replaced. With a heartbeat, that takes under 3 s."""
+"""If a broker has not returned this node's own message after this long, the node switches to
+another broker. Together with the heartbeat interval, that detects a silent broker within 3 s.
+"""
 ECHO_TIMEOUT_SECONDS = 4
-"""A connection whose echo is this late is closed and opened again."""
+"""If a broker has not returned this node's own message after this long, the node reconnects."""
 SWITCH_SECONDS = 2
-"""Minimum interval between changes of broker for loss, which several peers report at once."""
+"""Minimum interval between switches to another broker because a peer reports lost messages. Several
+peers usually report the same loss.
+"""
 RECONNECT_SECONDS_MIN, RECONNECT_SECONDS_MAX = 0.25, 30
 """Bounds of the backoff between connections to one broker."""
 OFFLINE_RECONNECT_SECONDS = 2
-"""Upper bound of that backoff while no broker is connected."""
+"""Longest delay between attempts to connect to a broker while none is connected."""
 RECEIVED_PER_SECOND, RECEIVED_BURST = 2_000, 200
 """Reading from a broker pauses above this rate of messages. A table of 8 sends at most 192."""
 SIGNATURE_COST, SEGMENT_COST = 3, 1 / 16
-"""Further charges against that rate, for a signature, and for each segment or stream."""
+"""Extra cost, in messages counted against `RECEIVED_PER_SECOND`, of verifying a signature and of
+processing one segment or stream.
+"""
 STREAMS_PER_PEER_MAX = 3
-"""Incoming streams of one identity. A new one ends the oldest, which a restart left behind."""
+"""Maximum number of incoming streams from one identity. A further one ends the oldest, which is
+probably left over from before the peer restarted.
+"""
 NON_MEMBER_STREAMS_MAX = 64
-"""Incoming streams of all non-members together. It is above what a `LinkListener` keeps open."""
+"""Maximum number of incoming streams from all non-members together. It exceeds the number of links
+that a `LinkListener` keeps open for them.
+"""
 REQUESTS_MAX = 64
-"""Unconfirmed requests from members, and as many from others. A new one replaces the oldest."""
+"""Maximum number of streams that members have requested but not yet confirmed. Non-members have a
+separate limit of the same size. A further request replaces the oldest.
+"""
 SEEN_REQUESTS_MAX = 4_096
-"""Number of past requests that are stored, so that their replays cause no publish."""
+"""Number of past stream requests that are remembered, so that a replayed one gets no response."""
 
 
 class BrokerStatus(NamedTuple):
@@ -98,7 +116,7 @@ class BrokerStatus(NamedTuple):
 
 @dataclass(eq=False, slots=True)
 class _Broker:
-    """One broker, with the publishes that it has not echoed yet."""
+    """The connection to one broker, and the published messages that it has not yet echoed back."""
 
     index: int
     url: BrokerUrl
@@ -108,14 +126,20 @@ class _Broker:
     failed_at: float = -math.inf
     unechoed: deque[bytes] = field(default_factory=deque)
     waiting_since: float = math.inf
-    """When the latest echo arrived or the oldest of `unechoed` was sent, whichever is later."""
+    """Since when this node has waited for the broker to return the oldest message in `unechoed`.
+    The wait starts when that message is sent, or when the previous one returns if that is later.
+    """
     echo_seconds: float = 0
     is_late: bool = False
     slow_until: float = -math.inf
 
     @property
     def late_at(self) -> float:
-        """When the next echo becomes late. A slow network gets twice its usual time."""
+        """The time by which the broker must return this node's oldest outstanding message.
+
+        It is allowed `ECHO_SECONDS`, or twice what the previous message took if that is longer. The
+        result is infinity if nothing is outstanding or the broker already counts as late.
+        """
         allowed_seconds = max(ECHO_SECONDS, 2 * self.echo_seconds)
         return math.inf if self.is_late else self.waiting_since + allowed_seconds
 
@@ -131,7 +155,10 @@ class _Broker:
         self.unechoed.append(payload)
 
     def accept_echo(self, payload: bytes) -> bool:
-        """Return True if `payload` is an awaited echo. Earlier ones are then no longer awaited."""
+        """Return True if `payload` is one of this node's own messages, returned by the broker.
+
+        That message and all earlier ones then no longer count as outstanding.
+        """
         if payload not in self.unechoed:
             return False
         while self.unechoed.popleft() != payload:
@@ -195,11 +222,6 @@ class Rendezvous:
             BrokerStatus(broker.url, broker.session is not None, broker in in_use, broker.error)
             for broker in self._brokers
         )
-
-    @property
-    def stream_count(self) -> int:
-        """The number of streams, including those that are being opened or closed."""
-        return len(self._streams)
 
     async def run(self, on_incoming: Callable[[StreamCarrier, bytes], Awaitable[None]]) -> None:
         """Stay connected to the brokers until cancelled, which ends all streams.
@@ -275,7 +297,7 @@ class Rendezvous:
         return min(usable, key=lambda broker: broker.failed_at, default=None)
 
     def _fail_over(self, broker: _Broker) -> None:
-        """Prefer all other brokers to `broker`, and repeat what may have been lost there."""
+        """Prefer all other brokers to the failed `broker`, and resend the data sent through it."""
         for stream in self._streams.values():
             if self._route(stream) is broker:
                 stream.resend()
@@ -310,7 +332,10 @@ class Rendezvous:
     async def _use_session(
         self, broker: _Broker, session: BrokerSession, accept: Callable[[BrokeredStream], None]
     ) -> None:
-        """Receive until the echo times out. Raises `BrokerError` if the connection is lost."""
+        """Process a broker's messages until it stops returning this node's own messages in time.
+
+        Raises `BrokerError` if the connection is lost.
+        """
         log.info("relay connected url=%s", broker.url)
         broker.session, broker.error, broker.scope = session, None, trio.CancelScope()
         self.tried.set()
@@ -338,7 +363,11 @@ class Rendezvous:
     def _handle_payload(
         self, broker: _Broker, payload: bytes, accept: Callable[[BrokeredStream], None]
     ) -> float:
-        """Process a received message, and return its further cost against the rate limit."""
+        """Process a message from a broker, and return its extra cost against the rate limit.
+
+        The cost is in the unit of `RECEIVED_PER_SECOND`. It is added to the 1 that every message
+        costs.
+        """
         if broker.accept_echo(payload):
             self._wake()
             return 0
@@ -386,7 +415,10 @@ class Rendezvous:
                 self._remove(stream)
 
     def _stream_for_request(self, peer: bytes, remote_id: bytes) -> BrokeredStream | None:
-        """Return the stream for a request, which may be new. Return None for a finished one."""
+        """Return the stream for a peer's connection request, and create it if the request is new.
+
+        Return None if the request is a repeat and its stream has already closed.
+        """
         if (address := self._seen_requests.get(peer + remote_id)) is not None:
             return self._streams.get(address)
         is_member = self.is_member(peer)
@@ -453,7 +485,7 @@ class Rendezvous:
         return [b for b in self._brokers if b.session is not None and b.has_room]
 
     def _due_at(self) -> float:
-        """Return the time of the next publish."""
+        """Return the time at which this node must next publish to a broker, or infinity."""
         due_at = math.inf
         if targets := self._targets():
             for stream in self._streams.values():

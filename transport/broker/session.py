@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Protocol
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import unquote, urlsplit
 
 from transport.base import Address, parse_address
 
@@ -21,7 +21,7 @@ PAYLOAD_BYTES_MAX = 64 << 10
 
 
 class Obstacle(enum.Enum):
-    """What stopped a connection before it reached the broker, which may therefore be working."""
+    """The step at which a connection failed before it reached the broker: DNS, proxy or TCP."""
 
     DNS = enum.auto()
     PROXY = enum.auto()
@@ -53,14 +53,6 @@ class BrokerUrl:
         """The host, followed by the port unless that is the default for the scheme."""
         address = str(Address(self.host, self.port))
         return address.removesuffix(":443" if self.is_secure else ":80")
-
-    @property
-    def text(self) -> str:
-        """The complete URL, with the user and password, as `parse_broker_url` accepts it."""
-        if not self.user:
-            return str(self)
-        login = f"{quote(self.user, safe='')}:{quote(self.password, safe='')}"
-        return str(self).replace("://", f"://{login.removesuffix(':')}@", 1)
 
     def __str__(self) -> str:  # type: ignore[explicit-override]  # typing.override is 3.12
         path = "" if self.path == "/" else self.path

@@ -23,14 +23,20 @@ WINDOW_BYTES = 64 << 10
 HEARTBEAT_SECONDS = 1.8
 """Longest interval between the publishes of a node that has a stream."""
 SILENCE_SECONDS = HEARTBEAT_SECONDS + 0.8
-"""A peer that has sent nothing for this long has missed a heartbeat."""
+"""If a peer has sent nothing for this long, its heartbeat is overdue, and this node requests a
+retransmission.
+"""
 ACKNOWLEDGMENT_SECONDS = HEARTBEAT_SECONDS + 1.2
-"""Data that a live peer has not acknowledged after this long counts as lost or held back."""
+"""Data counts as lost or delayed by the broker if the peer keeps publishing, but has not
+acknowledged the data after this long.
+"""
 RESEND_SECONDS = 0.5
 """Minimum interval between retransmissions, and between requests for them."""
 OPEN_TIMEOUT_SECONDS = 5
 OPEN_RETRY_SECONDS = 1
-"""Delay before the first repetition of a request for a stream. The second is after 3 s."""
+"""Delay before an unanswered request to open a stream is repeated. The second repetition follows
+3 s after the original request.
+"""
 LINGER_SECONDS = 4
 """How long a closed stream still tries to deliver its last data."""
 PING_BYTES = 2 * LENGTH_PREFIX_BYTES + COUNT_BYTES + TAG_BYTES
@@ -60,7 +66,9 @@ class BrokeredStream:
         self.address = stream_address(identity, self._local_id)
         self.is_incoming = remote_id is not None
         self.is_established = False
-        """True once the peer has sent to `address`, which a replayed publish cannot do."""
+        """True once the peer has sent a segment to this end's random `address`. That proves that
+        the peer is live, because a replayed message cannot contain the address.
+        """
         self.expires_at = now + OPEN_TIMEOUT_SECONDS
         self.brokers: set[int] = set()
         """Indices of the brokers through which the peer is known to be reachable."""
@@ -93,14 +101,17 @@ class BrokeredStream:
         return trio.current_time() - self._received_at
 
     async def wait_unresponsive(self) -> None:
-        """Wait until the peer is silent for so long that another broker has been tried too."""
+        """Wait until the peer has been silent for twice `SILENCE_SECONDS`.
+
+        By then, a retransmission has been requested on every broker without success.
+        """
         received_at = None
         while received_at != self._received_at:
             received_at = self._received_at
             await trio.sleep_until(received_at + 2 * SILENCE_SECONDS)
 
     def send_probe(self) -> None:
-        """Do nothing, because the peer sends heartbeats."""
+        """Do nothing. No probe is needed, because the peer sends heartbeats anyway."""
 
     async def wait_established(self) -> None:
         """Wait until the peer has answered, or the stream has ended."""
@@ -145,7 +156,7 @@ class BrokeredStream:
         await trio.lowlevel.checkpoint()
 
     def close(self) -> None:
-        """Close as `aclose` does, without a checkpoint."""
+        """Close as `aclose` does, but without yielding to other tasks."""
         if not self._is_closed:
             self._is_closed = True
             linger = LINGER_SECONDS if self.is_established else 0

@@ -27,9 +27,11 @@ RTO_SECONDS_MIN = 0.03
 RTO_SECONDS_MAX = 1.0
 """Limit of the retransmission timeout and its backoff, unless the RTT itself is that long."""
 LONG_QUEUE_SECONDS = 0.1
-"""A path whose packets queue for this long is too slow for any redundant bytes."""
+"""Queueing delay above which a path counts as too slow for redundant copies of data."""
 UNQUEUED_RTT_SECONDS_MAX = 0.8
-"""No distance explains a longer RTT. It shows a queue that has outlasted the minimum RTT."""
+"""Longest RTT that distance alone can cause. A longer one indicates a queue, even if the queue has
+lasted so long that the minimum RTT includes it.
+"""
 
 
 class CongestionController:
@@ -37,21 +39,6 @@ class CongestionController:
 
     All times are seconds on a monotonic clock.
     """
-
-    __slots__ = (
-        "_credit",
-        "_credit_at",
-        "_in_slow_start",
-        "_min_rtt",
-        "_min_rtt_at",
-        "_recent_rtts",
-        "_reduced_at",
-        "_rtt_variation",
-        "bytes_in_flight",
-        "is_queueing",
-        "smoothed_rtt",
-        "window",
-    )  # fmt: skip
 
     def __init__(self, now: float) -> None:
         """Start in slow start, with the initial window and no RTT sample."""

@@ -52,7 +52,9 @@ LINGER_SECONDS = 5
 LINGERING_MAX = 64
 """Maximum number of closed streams of a listener that still wait for acknowledgments."""
 FLOOD_PAUSE_FACTOR = 3
-"""Flood protection: after a full batch, the listener pauses for this multiple of its work time."""
+"""After the listener has processed a full batch of datagrams, it pauses for this multiple of the
+time that the batch took. This limits the CPU time that a flood can take.
+"""
 
 
 class DatagramStream(trio.abc.AsyncResource):
@@ -468,8 +470,8 @@ class UdpListener:
     async def query_stun(self, server: Address) -> stun.Binding | None:
         """Ask a STUN server at which address it sees the listening port.
 
-        The server's IP address is kept for as long as it responds. A peer that waits for the result
-        would give up during a slow lookup.
+        The server's IP address is cached until it stops responding, because a DNS lookup can take
+        longer than a peer waits during hole punching.
 
         Returns:
             None if `stun.ATTEMPTS_MAX` requests get no valid response.

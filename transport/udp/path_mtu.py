@@ -14,7 +14,8 @@ DATAGRAM_BYTES_MIN = 256
 """The smallest datagram size. Headers take about a quarter of it."""
 DATAGRAM_SIZES = (DATAGRAM_BYTES_MIN, 512, 1024, DATAGRAM_BYTES_MAX)
 CONFIRMATIONS = 8
-"""Echoes of the current size, with none of a larger one, after which the path counts as limited.
+"""Number of answered probes of the current size, with no larger probe answered, after which the
+path is known to drop larger datagrams.
 
 If half of all probes are lost at random, a wrong verdict has a probability of about 1 in 6,000.
 """
@@ -33,7 +34,7 @@ class PathMtu:
 
     @property
     def limit(self) -> int:
-        """The datagram size if probes have shown that larger ones are dropped, otherwise 0."""
+        """The datagram size in use, if probes have shown that the path drops larger ones, or 0."""
         return self.datagram_bytes if self._confirmations >= CONFIRMATIONS else 0
 
     def fall_back(self) -> None:

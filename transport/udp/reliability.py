@@ -40,12 +40,15 @@ RESPONSE_TIMEOUT_SECONDS = 15.0
 UNRESPONSIVE_SECONDS = 0.6
 """Minimum wait before a peer counts as unresponsive. A paused process may respond this late."""
 FALSE_ALARM_PROBABILITY = 1e-6
-"""A peer counts as unresponsive once packet loss explains its silence with a lower probability."""
+"""A silent peer counts as unresponsive once the probability that packet loss alone explains its
+silence is below this value.
+"""
 ASSUMED_LOSS_MIN, ASSUMED_LOSS_MAX = 0.1, 0.55
 """Bounds on the round-trip loss rate that is assumed when detecting an unresponsive peer.
 
-Any path may suddenly start to lose the minimum. A path that loses more than the maximum is unusable
-for play. The maximum is also assumed until enough datagrams have been received for an estimate.
+At least the minimum is assumed, because any path may suddenly start to lose that much. A path that
+loses more than the maximum is unusable for play. The maximum is also assumed until enough datagrams
+have been received for an estimate.
 """
 BACKLOG_BYTES = 256 << 10
 """A writer blocks when the send buffer exceeds the congestion window by this many bytes."""
@@ -56,7 +59,7 @@ PERSISTENT_CONGESTION_TIMEOUTS = 3
 SEND_TIMES_MAX = 4096
 """Maximum number of send timestamps kept for RTT samples. A full window has fewer datagrams."""
 REORDER_WINDOW = 32
-"""A datagram counts as lost once this many later packet numbers have passed.
+"""A missing datagram counts as lost once a packet number that is this much higher has arrived.
 
 The loss rate is averaged over the same number of datagrams.
 """
@@ -139,11 +142,6 @@ class ReliableStream:
     def is_fully_acked(self) -> bool:
         """True if the peer has acknowledged all written data."""
         return not self._send_buffer
-
-    @property
-    def has_ready(self) -> bool:
-        """True if in-order data is available to `read`."""
-        return self._incoming.has_ready
 
     @property
     def has_ended(self) -> bool:

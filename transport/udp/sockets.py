@@ -147,9 +147,10 @@ class UdpSocket:
 
 
 class BorrowedSocket:
-    """A stream's use of its listener's socket, on systems where sockets cannot share a port.
+    """Stand-in for a stream's own socket, on systems where sockets cannot share a port.
 
-    It only sends. The listener receives the stream's datagrams and forwards them.
+    It sends through the listener's socket, and receives nothing. The listener receives the stream's
+    datagrams and passes them to the stream.
     """
 
     def __init__(self, owner: UdpSocket) -> None:
@@ -158,7 +159,7 @@ class BorrowedSocket:
         self._woken = trio.Event()
 
     async def wait_readable(self) -> None:
-        """Wait until `wake` or `close` is called."""
+        """Wait until `wake` or `close` is called, because this socket never receives datagrams."""
         self._woken = trio.Event()
         await self._woken.wait()
 

@@ -15,7 +15,9 @@ MAGIC_COOKIE = bytes.fromhex("2112a442")
 TRANSACTION_BYTES = 12
 ATTEMPTS_MAX = 3
 RETRANSMIT_SECONDS = 0.5
-"""The initial timeout of RFC 8489, section 6.2.1. It does not double, because a peer is waiting."""
+"""Interval between retransmissions of a request: the initial timeout of RFC 8489, section 6.2.1.
+Unlike there, it does not double, because a peer is waiting for the result.
+"""
 
 _HEADER = struct.Struct(f"!HH4s{TRANSACTION_BYTES}s")
 _ATTRIBUTE = struct.Struct("!HH")

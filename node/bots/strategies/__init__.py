@@ -7,7 +7,6 @@ count its calls.
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 
 from node.bots.strategies import craps, fuzz, sicbo
 from node.bots.strategies.moves import Strategy
@@ -20,48 +19,32 @@ StrategyFactory = Callable[[GameRules, int], Strategy]
 """Creates a strategy from the game's rules and a seed, which only random strategies use."""
 
 
-@dataclass(frozen=True, slots=True)
-class StrategyInfo:
-    """Registry entry for a strategy: a short description and the factory that creates it."""
-
-    description: str
-    make: StrategyFactory
-
-
 def _stateless(strategy: Strategy) -> StrategyFactory:
     return lambda _rules, _seed: strategy
 
 
-_ANY_GAME: Mapping[str, StrategyInfo] = {
-    "random": StrategyInfo("random legal bets, take-downs and calls", fuzz.RandomLegal),
-    "illegal": StrategyInfo("operations that must be rejected, for testing", fuzz.RandomIllegal),
+_ANY_GAME: Mapping[str, StrategyFactory] = {
+    "random": fuzz.RandomLegal,
+    "illegal": fuzz.RandomIllegal,
 }
-STRATEGIES: Mapping[int, Mapping[str, StrategyInfo]] = {
+STRATEGIES: Mapping[int, Mapping[str, StrategyFactory]] = {
     CRAPS: {
-        "pass": StrategyInfo("pass line with double odds", _stateless(craps.bet_pass)),
-        "place": StrategyInfo("place 6 and 8 while a point is on", _stateless(craps.bet_place)),
-        "dont": StrategyInfo("don't pass with laid odds", _stateless(craps.bet_dont)),
-        "field": StrategyInfo("field on every roll, and hard 6 and 8", _stateless(craps.bet_field)),
-        "come": StrategyInfo(
-            "pass, then come on every roll, all with odds", _stateless(craps.bet_come)
-        ),
-        "cross": StrategyInfo("iron cross: field and place 5, 6, 8", _stateless(craps.bet_cross)),
-        "hedge": StrategyInfo("pass line, hedged with any craps", _stateless(craps.bet_hedge)),
-        "martingale": StrategyInfo(
-            "pass line, doubled after each loss", lambda _rules, _seed: craps.Martingale()
-        ),
+        "pass": _stateless(craps.bet_pass),
+        "place": _stateless(craps.bet_place),
+        "dont": _stateless(craps.bet_dont),
+        "field": _stateless(craps.bet_field),
+        "come": _stateless(craps.bet_come),
+        "cross": _stateless(craps.bet_cross),
+        "hedge": _stateless(craps.bet_hedge),
+        "martingale": lambda _rules, _seed: craps.double_pass(),
         **_ANY_GAME,
     },
     SICBO: {
-        "small": StrategyInfo("small on every roll", _stateless(sicbo.bet_small)),
-        "numbers": StrategyInfo(
-            "three single numbers and a pair of them", _stateless(sicbo.bet_numbers)
-        ),
-        "totals": StrategyInfo("the middle totals, 9 to 12", _stateless(sicbo.bet_totals)),
-        "triples": StrategyInfo("big, hedged with any triple", _stateless(sicbo.bet_triples)),
-        "martingale": StrategyInfo(
-            "big, doubled after each loss", lambda _rules, _seed: sicbo.double_big()
-        ),
+        "small": _stateless(sicbo.bet_small),
+        "numbers": _stateless(sicbo.bet_numbers),
+        "totals": _stateless(sicbo.bet_totals),
+        "triples": _stateless(sicbo.bet_triples),
+        "martingale": lambda _rules, _seed: sicbo.double_big(),
         **_ANY_GAME,
     },
 }
@@ -88,7 +71,7 @@ def find_strategy(rules: GameRules, name: str, warn: Callable[[str], None]) -> S
     if is_strategy_file(name):
         return StrategyFile(name, craps.point_of if game == CRAPS else lambda _view: 0, warn)
     check_strategy(rules, name)
-    return STRATEGIES[game][name].make
+    return STRATEGIES[game][name]
 
 
 def check_strategy(rules: GameRules, name: str | None) -> None:

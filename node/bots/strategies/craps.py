@@ -1,6 +1,6 @@
 """Craps strategies. Every bet pays in whole chips, and odds stay within 3-4-5x."""
 
-from node.bots.strategies.moves import Doubler, Move, is_up, unless_up
+from node.bots.strategies.moves import Doubler, Move, Strategy, is_up, unless_up
 from node.game.craps.board import POINT
 from node.views.table import TableView
 
@@ -66,14 +66,12 @@ def bet_hedge(view: TableView) -> tuple[Move, ...]:
     return unless_up(view, f"pass {FLAT}", "anycraps 2")
 
 
-class Martingale:
-    """Strategy that bets the pass line and doubles the bet after each loss."""
+def double_pass() -> Strategy:
+    """Return a strategy that bets the pass line and doubles the bet after each loss."""
+    doubler = Doubler("pass", FLAT, MARTINGALE_BET_MAX)
 
-    def __init__(self) -> None:
-        """Start the progression at the base bet."""
-        self._doubler = Doubler("pass", FLAT, MARTINGALE_BET_MAX)
+    def bet(view: TableView) -> tuple[Move, ...]:
+        moves = doubler(view)  # It has to see every roll.
+        return () if point_of(view) else moves
 
-    def __call__(self, view: TableView) -> tuple[Move, ...]:
-        """Return the next pass line bet on a come-out roll, and no moves while a point is on."""
-        lines = self._doubler(view)
-        return () if point_of(view) else lines
+    return bet

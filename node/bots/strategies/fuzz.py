@@ -29,7 +29,10 @@ _NO_KIND = 255
 
 
 class _RandomStrategy:
-    """Base of the fuzzing strategies: a seeded generator and each bet's exactly paying unit."""
+    """Base class of the fuzzing strategies.
+
+    It holds a seeded random generator, and each bet's smallest stake that pays in whole chips.
+    """
 
     def __init__(self, rules: GameRules, seed: int) -> None:
         """Seed the generator and read the game's bet catalog."""

@@ -153,7 +153,8 @@ class FileStrategy:
     def __call__(self, view: TableView) -> tuple[Operation, ...]:
         """Return the operations for the next roll. Raises `StrategyError`.
 
-        A second call for the same roll repeats them only if the player's bets have not changed.
+        A second call for the same roll returns the same operations if the player's bets have not
+        changed, and otherwise none.
         """
         if self._decided_roll != (view.session, view.rolls):
             # A simulation keeps only the last roll, so `same bet` must not see more at a table.

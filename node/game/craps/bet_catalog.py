@@ -2,10 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
-from typing import Protocol
 
 from node.game.craps import bet_names
-from node.game.craps.bets import ALL_KEYS, CrapsBet, bet_key
+from node.game.craps.bets import ALL_KEYS, CrapsBet, bet_key, has_traveled
 from node.game.craps.board import (
     OPENING,
     POINT,
@@ -17,10 +16,8 @@ from node.game.craps.board import (
 )
 from node.game.craps.params import CrapsParams
 from node.game.craps.vig import VIG_KINDS, exact_vig_unit, minimum_stake_for_vig
-from node.game.rules import Bet, BetKey, Bets, Board, CatalogEntry, Exposure, Refusal
+from node.game.rules import Bet, BetKey, Board, CatalogEntry, GameRules
 
-TRAVELING_KINDS = (CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.TWICE_HARD)
-"""Bets that are made without a number, and that a roll then moves to one."""
 _DUPLICATE_ODDS = (CrapsBet.COME_ODDS, CrapsBet.DONT_COME_ODDS, CrapsBet.PUT_ODDS)
 """Odds that get no catalog entry, because they pay the same as pass and don't pass odds."""
 _NUMBERED_ODDS = {
@@ -31,36 +28,16 @@ _SYMMETRIC_KINDS = (CrapsBet.FIRE, CrapsBet.REPLAY, CrapsBet.ALL)
 """Bets that do not distinguish between mirrored numbers, such as 4 and 10."""
 
 
-class _Rules(Protocol):
-    """The part of `CrapsRules` that this module uses."""
-
-    @property
-    def params(self) -> CrapsParams: ...
-
-    def vig(self, key: BetKey, stake: int) -> int: ...
-
-    def exposure(self, board: Board, key: BetKey, working: int) -> Exposure: ...
-
-    def check_working(
-        self, board: Board, bets: Bets, key: BetKey, working: int
-    ) -> Refusal | None: ...
-
-
-def catalog_entries(rules: _Rules) -> Iterator[CatalogEntry]:
+def catalog_entries(rules: GameRules, params: CrapsParams) -> Iterator[CatalogEntry]:
     """Yield a catalog entry for each bet that the table offers, and for combination bets.
 
     Bets that can be called on or off are called on.
     """
-    params = rules.params
     for key, kind in ALL_KEYS.items():
-        if (
-            not params.allows(key)
-            or (key.number and kind in TRAVELING_KINDS)
-            or kind in _DUPLICATE_ODDS
-        ):
+        if not params.allows(key) or has_traveled(key) or kind in _DUPLICATE_ODDS:
             continue
         for board, name in _starting_boards(params, key):
-            bet = _minimum_bet(rules, board, key)
+            bet = _minimum_bet(rules, params, board, key)
             pays = bet_names.pays_text(params, key, board[POINT])
             yield CatalogEntry(name, pays, bet_names.rule_text(key), board, ((key, bet),))
     for name, parts in bet_names.COMBINATIONS.items():
@@ -69,11 +46,11 @@ def catalog_entries(rules: _Rules) -> Iterator[CatalogEntry]:
             yield CatalogEntry(name, "per part", bet_names.split_text(parts), OPENING, bets)
 
 
-def _minimum_bet(rules: _Rules, board: Board, key: BetKey) -> Bet:
+def _minimum_bet(rules: GameRules, params: CrapsParams, board: Board, key: BetKey) -> Bet:
     stake = rules.exposure(board, key, 0).unit
     if key.kind in VIG_KINDS:
         unit = exact_vig_unit(key, stake)
-        stake = -(-minimum_stake_for_vig(rules.params, key, stake) // unit) * unit
+        stake = -(-minimum_stake_for_vig(params, key, stake) // unit) * unit
     working = 1 if rules.check_working(board, {key: Bet(stake, 0)}, key, 1) is None else 0
     return Bet(stake, 0, working, rules.vig(key, stake))
 

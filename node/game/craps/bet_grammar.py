@@ -6,32 +6,29 @@ Any other word is reported as an error, so that no input is silently ignored.
 """
 
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 from typing import NamedTuple
 
 from node.game.parsing import invalid_amount_message, parse_amount
 
-_ALIASES: Mapping[str, str] = MappingProxyType(
-    {
-        "pass line": "pass", "passline": "pass", "line": "pass",
-        "dont pass": "dont", "dont pass line": "dont", "dontpass": "dont", "dont come": "dontcome",
-        "any seven": "any7", "any 7": "any7", "big red": "any7", "seven": "any7",
-        "any craps": "anycraps", "craps": "anycraps", "any": "anycraps",
-        "c&e": "ce", "c and e": "ce", "c & e": "ce", "c e": "ce", "craps eleven": "ce",
-        "ace deuce": "acedeuce", "acey deucey": "acedeuce", "snake eyes": "aces",
-        "eleven": "yo", "yoleven": "yo", "yo leven": "yo", "yo eleven": "yo",
-        "box cars": "boxcars", "twelve": "boxcars", "midnight": "boxcars",
-        "horn high": "hornhigh", "whirl": "world", "hi lo": "hilo", "high low": "hilo",
-        "hard way": "hard", "hardway": "hard", "hard ways": "hardways", "all hardways": "hardways",
-        "hop sevens": "sevens", "hop 7s": "sevens", "hopping sevens": "sevens",
-        "repeater": "repeat", "place to lose": "lose", "roller": "hot", "hot roller": "hot",
-        "lay odds": "lay", "dont odds": "lay", "dont pass odds": "lay", "dont come odds": "layodds",
-        "pass odds": "odds", "pass line odds": "odds", "come odds": "odds", "put odds": "putodds",
-        "behind": "odds", "full": "max", "maximum": "max", "double": "press",
-        "two way": "tip", "2 way": "tip", "dealer": "tip", "dealers": "tip",
-        "boys": "tip", "toke": "tip",
-    }
-)  # fmt: skip
+_ALIASES: Mapping[str, str] = {
+    "pass line": "pass", "passline": "pass", "line": "pass",
+    "dont pass": "dont", "dont pass line": "dont", "dontpass": "dont", "dont come": "dontcome",
+    "any seven": "any7", "any 7": "any7", "big red": "any7", "seven": "any7",
+    "any craps": "anycraps", "craps": "anycraps", "any": "anycraps",
+    "c&e": "ce", "c and e": "ce", "c & e": "ce", "c e": "ce", "craps eleven": "ce",
+    "ace deuce": "acedeuce", "acey deucey": "acedeuce", "snake eyes": "aces",
+    "eleven": "yo", "yoleven": "yo", "yo leven": "yo", "yo eleven": "yo",
+    "box cars": "boxcars", "twelve": "boxcars", "midnight": "boxcars",
+    "horn high": "hornhigh", "whirl": "world", "hi lo": "hilo", "high low": "hilo",
+    "hard way": "hard", "hardway": "hard", "hard ways": "hardways", "all hardways": "hardways",
+    "hop sevens": "sevens", "hop 7s": "sevens", "hopping sevens": "sevens",
+    "repeater": "repeat", "place to lose": "lose", "roller": "hot", "hot roller": "hot",
+    "lay odds": "lay", "dont odds": "lay", "dont pass odds": "lay", "dont come odds": "layodds",
+    "pass odds": "odds", "pass line odds": "odds", "come odds": "odds", "put odds": "putodds",
+    "behind": "odds", "full": "max", "maximum": "max", "double": "press",
+    "two way": "tip", "2 way": "tip", "dealer": "tip", "dealers": "tip",
+    "boys": "tip", "toke": "tip",
+}  # fmt: skip
 """Maps alternative bet names of up to three words to their keyword."""
 _ARTICLES = ("the", "a", "an", "my", "me", "please")
 _CHIPS = ("chip", "chips", "dollar", "dollars", "buck", "bucks")
@@ -43,12 +40,10 @@ _FILLERS = (
 )  # fmt: skip
 """Words that are ignored, except that some mark the number next to them as the amount."""
 _AND = ("and", "&")
-_NUMBER_WORDS: Mapping[str, int] = MappingProxyType(
-    {
-        "two": 2, "three": 3, "four": 4, "five": 5, "six": 6, "eight": 8, "nine": 9, "ten": 10,
-        "aces": 2, "acedeuce": 3, "any7": 7, "yo": 11, "boxcars": 12, "nickel": 5, "quarter": 25,
-    }
-)  # fmt: skip
+_NUMBER_WORDS: Mapping[str, int] = {
+    "two": 2, "three": 3, "four": 4, "five": 5, "six": 6, "eight": 8, "nine": 9, "ten": 10,
+    "aces": 2, "acedeuce": 3, "any7": 7, "yo": 11, "boxcars": 12, "nickel": 5, "quarter": 25,
+}  # fmt: skip
 _NO_DEALERS_MESSAGE = "there are no dealers here to tip: bet `yo 5` for yourself"
 
 

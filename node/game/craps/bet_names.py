@@ -1,64 +1,32 @@
 """Names, command syntax and help texts of the craps bets."""
 
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 
-from node.game.craps.bets import ALL_KEYS, HARD_NUMBERS, HORN_NUMBERS, POINTS, CrapsBet, bet_key
+from node.game.craps.bets import (
+    ALL_KEYS,
+    HARD_NUMBERS,
+    HORN_NUMBERS,
+    KINDS,
+    POINTS,
+    TRAVELING_KINDS,
+    CrapsBet,
+    bet_key,
+    has_traveled,
+)
 from node.game.craps.params import CrapsParams
-from node.game.craps.payouts import REPLAY_TIMES
+from node.game.craps.payouts import HOP_EASY, HOP_HARD, REPLAY_TIMES
 from node.game.craps.resolution import prizes
+from node.game.parsing import grouped_pays_text
 from node.game.rules import BetKey
 
-_KEYWORDS: Mapping[CrapsBet, str] = MappingProxyType(
-    {
-        CrapsBet.PASS: "pass",
-        CrapsBet.DONT_PASS: "dont",
-        CrapsBet.COME: "come",
-        CrapsBet.DONT_COME: "dontcome",
-        CrapsBet.PASS_ODDS: "odds",
-        CrapsBet.DONT_PASS_ODDS: "lay",
-        CrapsBet.COME_ODDS: "odds",
-        CrapsBet.DONT_COME_ODDS: "layodds",
-        CrapsBet.PLACE: "place",
-        CrapsBet.PLACE_LOSE: "lose",
-        CrapsBet.BUY: "buy",
-        CrapsBet.LAY: "lay",
-        CrapsBet.PUT: "put",
-        CrapsBet.PUT_ODDS: "putodds",
-        CrapsBet.BIG: "big",
-        CrapsBet.FIELD: "field",
-        CrapsBet.HARD: "hard",
-        CrapsBet.ANY_SEVEN: "any7",
-        CrapsBet.ANY_CRAPS: "anycraps",
-        CrapsBet.HORN: "",
-        CrapsBet.HOP: "hop",
-        CrapsBet.NEXT: "next",
-        CrapsBet.YES: "yes",
-        CrapsBet.NO: "no",
-        CrapsBet.REPEAT: "repeat",
-        CrapsBet.FIRE: "fire",
-        CrapsBet.SMALL: "small",
-        CrapsBet.TALL: "tall",
-        CrapsBet.ALL: "all",
-        CrapsBet.MUGGSY: "muggsy",
-        CrapsBet.HOT_ROLLER: "hot",
-        CrapsBet.TWICE_HARD: "twice",
-        CrapsBet.RIDE_LINE: "ride",
-        CrapsBet.REPLAY: "replay",
-        CrapsBet.DOUBLES: "doubles",
-    }
-)
-_HORN_KEYWORDS: Mapping[int, str] = MappingProxyType(
-    {2: "aces", 3: "acedeuce", 11: "yo", 12: "boxcars"}
-)
+_HORN_KEYWORDS: Mapping[int, str] = {2: "aces", 3: "acedeuce", 11: "yo", 12: "boxcars"}
 
 
 def kinds_by_word() -> Mapping[str, tuple[int, ...]]:
     """Return the kinds of bets that each command keyword can refer to."""
-    kinds: dict[str, tuple[int, ...]] = {"horn": (CrapsBet.HORN.value,)}
-    for kind, word in _KEYWORDS.items():
-        if word:
-            kinds[word] = (*kinds.get(word, ()), kind.value)
+    kinds: dict[str, tuple[int, ...]] = {}
+    for kind, info in KINDS.items():
+        kinds[info.keyword] = (*kinds.get(info.keyword, ()), kind.value)
     return kinds
 
 
@@ -69,112 +37,101 @@ def bet_name(key: BetKey) -> str:
         return _HORN_KEYWORDS[number]
     if kind == CrapsBet.HOP:
         return f"hop {number // 10} {number % 10}"
-    return f"{_KEYWORDS[kind]} {number}" if number else _KEYWORDS[kind]
+    return f"{KINDS[kind].keyword} {number}" if number else KINDS[kind].keyword
 
 
-SINGLE_WORD_BETS: Mapping[str, BetKey] = MappingProxyType(
-    {
-        bet_name(key): key
-        for key in ALL_KEYS
-        if key.kind != CrapsBet.HOP and (key.number == 0 or key.kind == CrapsBet.HORN)
-    }
-)
+SINGLE_WORD_BETS: Mapping[str, BetKey] = {
+    bet_name(key): key
+    for key in ALL_KEYS
+    if key.kind != CrapsBet.HOP and (key.number == 0 or key.kind == CrapsBet.HORN)
+}
 """Bets whose name is a single keyword."""
-NUMBERED_BETS: Mapping[str, CrapsBet] = MappingProxyType(
-    {
-        _KEYWORDS[kind]: kind
-        for key, kind in ALL_KEYS.items()
-        if key.number
-        and kind
-        not in {CrapsBet.HORN, CrapsBet.HOP, CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.TWICE_HARD}
-    }
-)
+NUMBERED_BETS: Mapping[str, CrapsBet] = {
+    KINDS[kind].keyword: kind
+    for key, kind in ALL_KEYS.items()
+    if key.number and kind not in {CrapsBet.HORN, CrapsBet.HOP, *TRAVELING_KINDS}
+}
 """Bets named by a keyword and a number. Bets that travel to their number are excluded."""
 _HORN = tuple(bet_key(CrapsBet.HORN, number) for number in HORN_NUMBERS)
-COMBINATIONS: Mapping[str, tuple[BetKey, ...]] = MappingProxyType(
-    {
-        "horn": _HORN,
-        "hornhigh": _HORN,
-        "world": (*_HORN, bet_key(CrapsBet.ANY_SEVEN, 0)),
-        "ce": (bet_key(CrapsBet.ANY_CRAPS, 0), bet_key(CrapsBet.HORN, 11)),
-        "hilo": (bet_key(CrapsBet.HORN, 2), bet_key(CrapsBet.HORN, 12)),
-    }
-)
+COMBINATIONS: Mapping[str, tuple[BetKey, ...]] = {
+    "horn": _HORN,
+    "hornhigh": _HORN,
+    "world": (*_HORN, bet_key(CrapsBet.ANY_SEVEN, 0)),
+    "ce": (bet_key(CrapsBet.ANY_CRAPS, 0), bet_key(CrapsBet.HORN, 11)),
+    "hilo": (bet_key(CrapsBet.HORN, 2), bet_key(CrapsBet.HORN, 12)),
+}
 """Combination bets, split into equal parts (R27). `hornhigh` doubles one part."""
-GROUPS: Mapping[str, tuple[BetKey, ...]] = MappingProxyType(
-    {
-        **COMBINATIONS,
-        "hardways": tuple(bet_key(CrapsBet.HARD, number) for number in HARD_NUMBERS),
-        "sevens": tuple(bet_key(CrapsBet.HOP, pair) for pair in (16, 25, 34)),
-    }
-)
+GROUPS: Mapping[str, tuple[BetKey, ...]] = {
+    **COMBINATIONS,
+    "hardways": tuple(bet_key(CrapsBet.HARD, number) for number in HARD_NUMBERS),
+    "sevens": tuple(bet_key(CrapsBet.HOP, pair) for pair in (16, 25, 34)),
+}
 """The combination bets, plus the keywords for all hardways and all hops that total 7."""
-SPREADS: Mapping[str, tuple[int, ...]] = MappingProxyType(
-    {"across": POINTS, "inside": (5, 6, 8, 9), "outside": (4, 5, 9, 10)}
-)
-"""Keywords that place several numbers for the same number of units each (R27)."""
+SPREADS: Mapping[str, tuple[int, ...]] = {
+    "across": POINTS,
+    "inside": (5, 6, 8, 9),
+    "outside": (4, 5, 9, 10),
+}
+"""For each keyword that makes place bets on several numbers at once, those numbers (R27).
 
-_SYNTAX: Mapping[str, str] = MappingProxyType(
-    {
-        **{word: f"{word} CHIPS" for word in (*SINGLE_WORD_BETS, *GROUPS, *SPREADS)},
-        **{word: f"{word} NUMBER CHIPS" for word in (*NUMBERED_BETS, "hornhigh")},
-        "odds": "odds [NUMBER] CHIPS",
-        "lay": "lay [NUMBER] CHIPS",
-        "hop": "hop DIE DIE CHIPS",
-    }
-)
+Each number gets the same multiple of its betting unit.
+"""
+
+_SYNTAX: Mapping[str, str] = {
+    **{word: f"{word} CHIPS" for word in (*SINGLE_WORD_BETS, *GROUPS, *SPREADS)},
+    **{word: f"{word} NUMBER CHIPS" for word in (*NUMBERED_BETS, "hornhigh")},
+    "odds": "odds [NUMBER] CHIPS",
+    "lay": "lay [NUMBER] CHIPS",
+    "hop": "hop DIE DIE CHIPS",
+}
 """The command syntax of each keyword."""
-NUMBERS_NEEDED: Mapping[str, int] = MappingProxyType(
-    {word: syntax.count(" NUMBER ") + syntax.count(" DIE") for word, syntax in _SYNTAX.items()}
-)
+NUMBERS_NEEDED: Mapping[str, int] = {
+    word: syntax.count(" NUMBER ") + syntax.count(" DIE") for word, syntax in _SYNTAX.items()
+}
 """The minimum count of numbers that each bet keyword requires."""
 
-_DESCRIPTIONS: Mapping[CrapsBet, str] = MappingProxyType(
-    {
-        CrapsBet.PASS: (
-            "wins on a come-out 7 or 11, loses on 2, 3 or 12; then needs the point before a 7"
-        ),
-        CrapsBet.DONT_PASS: (
-            "the opposite of pass: once a point is set, wins on a 7 before the point"
-        ),
-        CrapsBet.COME: "a pass bet made with the puck on; the next roll is its come-out",
-        CrapsBet.DONT_COME: "the opposite of come: wins on a 7 before its number",
-        CrapsBet.PASS_ODDS: "added to a pass bet after the point is set; wins with it",
-        CrapsBet.DONT_PASS_ODDS: "added to a don't pass bet after the point is set; wins with it",
-        CrapsBet.COME_ODDS: "added to a come bet on the number; wins with it",
-        CrapsBet.DONT_COME_ODDS: "added to a don't come bet on the number; wins with it",
-        CrapsBet.PLACE: "wins if the number rolls before a 7",
-        CrapsBet.PLACE_LOSE: "wins if a 7 rolls before the number",
-        CrapsBet.BUY: "wins if the number rolls before a 7; costs a vig",
-        CrapsBet.LAY: "wins if a 7 rolls before the number; costs a vig",
-        CrapsBet.PUT: "a pass bet on a number you choose",
-        CrapsBet.PUT_ODDS: "added to a put bet on the number; wins with it",
-        CrapsBet.BIG: "wins if the number rolls before a 7",
-        CrapsBet.FIELD: "one-roll bet",
-        CrapsBet.HARD: "wins if the number rolls as a pair before a 7 or the easy way",
-        CrapsBet.ANY_SEVEN: "one-roll bet on 7",
-        CrapsBet.ANY_CRAPS: "one-roll bet on 2, 3 or 12",
-        CrapsBet.HORN: "one-roll bet",
-        CrapsBet.HOP: "one-roll bet on these two dice",
-        CrapsBet.NEXT: "one-roll bet on the number",
-        CrapsBet.YES: "wins if the number rolls before a 7; always working",
-        CrapsBet.NO: "wins if a 7 rolls before the number; always working",
-        CrapsBet.REPEAT: (
-            "wins if the number repeats before any 7: 2 twice, 3 three times, up to 6 six times (8 "
-            "to 12 mirror this)"
-        ),
-        CrapsBet.FIRE: "pays by how many different points one shooter makes",
-        CrapsBet.SMALL: "wins if 2, 3, 4, 5 and 6 all roll before any 7",
-        CrapsBet.TALL: "wins if 8, 9, 10, 11 and 12 all roll before any 7",
-        CrapsBet.ALL: "wins if every small and tall number rolls before any 7",
-        CrapsBet.MUGGSY: "wins on a come-out 7, or on a 7 right after the point is set",
-        CrapsBet.HOT_ROLLER: "pays by how many rolls come before a 7",
-        CrapsBet.TWICE_HARD: "wins if the next two rolls are both hardways",
-        CrapsBet.RIDE_LINE: "pays by how many pass line wins one shooter rolls",
-        CrapsBet.REPLAY: f"wins if one shooter makes the same point {REPLAY_TIMES} times",
-        CrapsBet.DOUBLES: "pays by how many different doubles roll before a 7",
-    }
-)
+_DESCRIPTIONS: Mapping[CrapsBet, str] = {
+    CrapsBet.PASS: (
+        "wins on a come-out 7 or 11, loses on 2, 3 or 12; then needs the point before a 7"
+    ),
+    CrapsBet.DONT_PASS: ("the opposite of pass: once a point is set, wins on a 7 before the point"),
+    CrapsBet.COME: "a pass bet made with the puck on; the next roll is its come-out",
+    CrapsBet.DONT_COME: "the opposite of come: wins on a 7 before its number",
+    CrapsBet.PASS_ODDS: "added to a pass bet after the point is set; wins with it",
+    CrapsBet.DONT_PASS_ODDS: "added to a don't pass bet after the point is set; wins with it",
+    CrapsBet.COME_ODDS: "added to a come bet on the number; wins with it",
+    CrapsBet.DONT_COME_ODDS: "added to a don't come bet on the number; wins with it",
+    CrapsBet.PLACE: "wins if the number rolls before a 7",
+    CrapsBet.PLACE_LOSE: "wins if a 7 rolls before the number",
+    CrapsBet.BUY: "wins if the number rolls before a 7; costs a vig",
+    CrapsBet.LAY: "wins if a 7 rolls before the number; costs a vig",
+    CrapsBet.PUT: "a pass bet on a number you choose",
+    CrapsBet.PUT_ODDS: "added to a put bet on the number; wins with it",
+    CrapsBet.BIG: "wins if the number rolls before a 7",
+    CrapsBet.FIELD: "one-roll bet",
+    CrapsBet.HARD: "wins if the number rolls as a pair before a 7 or the easy way",
+    CrapsBet.ANY_SEVEN: "one-roll bet on 7",
+    CrapsBet.ANY_CRAPS: "one-roll bet on 2, 3 or 12",
+    CrapsBet.HORN: "one-roll bet",
+    CrapsBet.HOP: "one-roll bet on these two dice",
+    CrapsBet.NEXT: "one-roll bet on the number",
+    CrapsBet.YES: "wins if the number rolls before a 7; always working",
+    CrapsBet.NO: "wins if a 7 rolls before the number; always working",
+    CrapsBet.REPEAT: (
+        "wins if the number repeats before any 7: 2 twice, 3 three times, up to 6 six times (8 "
+        "to 12 mirror this)"
+    ),
+    CrapsBet.FIRE: "pays by how many different points one shooter makes",
+    CrapsBet.SMALL: "wins if 2, 3, 4, 5 and 6 all roll before any 7",
+    CrapsBet.TALL: "wins if 8, 9, 10, 11 and 12 all roll before any 7",
+    CrapsBet.ALL: "wins if every small and tall number rolls before any 7",
+    CrapsBet.MUGGSY: "wins on a come-out 7, or on a 7 right after the point is set",
+    CrapsBet.HOT_ROLLER: "pays by how many rolls come before a 7",
+    CrapsBet.TWICE_HARD: "wins if the next two rolls are both hardways",
+    CrapsBet.RIDE_LINE: "pays by how many pass line wins one shooter rolls",
+    CrapsBet.REPLAY: f"wins if one shooter makes the same point {REPLAY_TIMES} times",
+    CrapsBet.DOUBLES: "pays by how many different doubles roll before a 7",
+}
 
 
 def bet_help(params: CrapsParams) -> tuple[tuple[str, str], ...]:
@@ -184,7 +141,7 @@ def bet_help(params: CrapsParams) -> tuple[tuple[str, str], ...]:
         keys = [
             key
             for key in ALL_KEYS
-            if key.kind == kind and params.allows(key) and not _has_traveled(key)
+            if key.kind == kind and params.allows(key) and not has_traveled(key)
         ]
         if keys:
             rows += _help_rows(params, kind, keys)
@@ -206,10 +163,6 @@ def bet_help(params: CrapsParams) -> tuple[tuple[str, str], ...]:
     )
 
 
-def _has_traveled(key: BetKey) -> bool:
-    return key.number != 0 and key.kind in {CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.TWICE_HARD}
-
-
 def _help_rows(
     params: CrapsParams, kind: CrapsBet, keys: Sequence[BetKey]
 ) -> list[tuple[str, str]]:
@@ -225,26 +178,13 @@ def _help_rows(
         points = [(n, pays_text(params, keys[0], n)) for n in params.points]
     else:
         points = [(key.number, pays_text(params, key, 0)) for key in keys]
-    word = _KEYWORDS[kind]
+    word = KINDS[kind].keyword
     syntax = (
         _SYNTAX[word].replace("[NUMBER]", "NUMBER" if keys[0].number else "").replace("  ", " ")
     )
-    return [(syntax, f"{_grouped_pays_text(points, kind)}; {description}")]
-
-
-def _grouped_pays_text(pays: Sequence[tuple[int, str]], kind: CrapsBet) -> str:
-    """Format payouts, grouping the numbers that pay alike, such as `7:6 on 6 8`."""
-    numbers_by_payout: dict[str, list[int]] = {}
-    for number, text in pays:
-        numbers_by_payout.setdefault(text, []).append(number)
-    if len(numbers_by_payout) == 1:
-        return next(iter(numbers_by_payout))
     if kind == CrapsBet.HOP:
-        return ", ".join(
-            f"{text} {'hard' if numbers[0] % 11 == 0 else 'easy'}"
-            for text, numbers in numbers_by_payout.items()
-        )
-    return ", ".join(f"{text} on {' '.join(map(str, n))}" for text, n in numbers_by_payout.items())
+        return [(syntax, f"{HOP_HARD.text} hard, {HOP_EASY.text} easy; {description}")]
+    return [(syntax, f"{grouped_pays_text(points)}; {description}")]
 
 
 def split_text(parts: Sequence[BetKey]) -> str:

@@ -21,8 +21,8 @@ from node.game.craps.bets import (
     ALL_KEYS,
     FLAT_OF,
     HORN_NUMBERS,
+    KINDS,
     LAID_ODDS,
-    LIMIT_CLASSES,
     ODDS_OF,
     CrapsBet,
     LimitClass,
@@ -153,7 +153,7 @@ def _assign_stakes(
     name = " ".join((phrase.word or "place", *map(str, phrase.numbers)))
     is_split = phrase.word in GROUPS
     if chips is None:
-        if any(LIMIT_CLASSES.get(ALL_KEYS[key]) != LimitClass.CENTER for key in keys):
+        if any(KINDS[ALL_KEYS[key]].limit_class != LimitClass.CENTER for key in keys):
             if stake := first_accepted_stake(rules, board, bets, keys):
                 return f"{name} for how many chips? Type `{name} {stake}`"
             refusal = rules.check_bet(board, bets, keys[0], EXAMPLE_STAKES[0])

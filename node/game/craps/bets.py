@@ -7,7 +7,7 @@ don't come bet has number 0 in the come box, and takes its number when it travel
 
 from collections.abc import Mapping
 from enum import IntEnum
-from types import MappingProxyType
+from typing import NamedTuple
 
 from node.game.craps.dice import PAIRS
 from node.game.rules import BetKey
@@ -73,132 +73,78 @@ CRAPS_NUMBERS = (2, 3, 12)
 SMALL_NUMBERS = (2, 3, 4, 5, 6)
 TALL_NUMBERS = (8, 9, 10, 11, 12)
 
-FLAT_OF: Mapping[CrapsBet, CrapsBet] = MappingProxyType(
-    {
-        CrapsBet.PASS_ODDS: CrapsBet.PASS,
-        CrapsBet.DONT_PASS_ODDS: CrapsBet.DONT_PASS,
-        CrapsBet.COME_ODDS: CrapsBet.COME,
-        CrapsBet.DONT_COME_ODDS: CrapsBet.DONT_COME,
-        CrapsBet.PUT_ODDS: CrapsBet.PUT,
-    }
-)
+FLAT_OF: Mapping[CrapsBet, CrapsBet] = {
+    CrapsBet.PASS_ODDS: CrapsBet.PASS,
+    CrapsBet.DONT_PASS_ODDS: CrapsBet.DONT_PASS,
+    CrapsBet.COME_ODDS: CrapsBet.COME,
+    CrapsBet.DONT_COME_ODDS: CrapsBet.DONT_COME,
+    CrapsBet.PUT_ODDS: CrapsBet.PUT,
+}
 """The flat bet that each kind of odds requires, on the same number (R17)."""
-ODDS_OF: Mapping[int, CrapsBet] = MappingProxyType({flat: odds for odds, flat in FLAT_OF.items()})
+ODDS_OF: Mapping[int, CrapsBet] = {flat: odds for odds, flat in FLAT_OF.items()}
 LAID_ODDS = (CrapsBet.DONT_PASS_ODDS, CrapsBet.DONT_COME_ODDS)
 """Odds laid against a number. Their limit applies to the amount they can win (R18)."""
 
-LIMIT_CLASSES: Mapping[CrapsBet, LimitClass] = MappingProxyType(
-    {
-        **dict.fromkeys(
-            (CrapsBet.PASS, CrapsBet.DONT_PASS, CrapsBet.COME, CrapsBet.DONT_COME), LimitClass.LINE
-        ),
-        CrapsBet.PUT: LimitClass.LINE,
-        **dict.fromkeys(
-            (
-                CrapsBet.PLACE,
-                CrapsBet.PLACE_LOSE,
-                CrapsBet.BUY,
-                CrapsBet.LAY,
-                CrapsBet.BIG,
-                CrapsBet.YES,
-                CrapsBet.NO,
-            ),
-            LimitClass.NUMBER,
-        ),
-        CrapsBet.FIELD: LimitClass.FIELD,
-        **dict.fromkeys(
-            (
-                CrapsBet.HARD,
-                CrapsBet.ANY_SEVEN,
-                CrapsBet.ANY_CRAPS,
-                CrapsBet.HORN,
-                CrapsBet.HOP,
-                CrapsBet.NEXT,
-            ),
-            LimitClass.CENTER,
-        ),
-        **dict.fromkeys(
-            (
-                CrapsBet.REPEAT,
-                CrapsBet.FIRE,
-                CrapsBet.SMALL,
-                CrapsBet.TALL,
-                CrapsBet.ALL,
-                CrapsBet.MUGGSY,
-                CrapsBet.HOT_ROLLER,
-                CrapsBet.TWICE_HARD,
-                CrapsBet.RIDE_LINE,
-                CrapsBet.REPLAY,
-                CrapsBet.DOUBLES,
-            ),
-            LimitClass.FEATURE,
-        ),
-    }
-)
+TRAVELING_KINDS = (CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.TWICE_HARD)
+"""Bets that are made without a number, and that a roll then moves to one."""
+_HOP_NUMBERS = tuple(low * 10 + high for low, high in PAIRS)
 
-KIND_NAMES: Mapping[int, str] = MappingProxyType(
-    {
-        CrapsBet.PASS: "pass line",
-        CrapsBet.DONT_PASS: "don't pass",
-        CrapsBet.COME: "come",
-        CrapsBet.DONT_COME: "don't come",
-        CrapsBet.PASS_ODDS: "pass odds",
-        CrapsBet.DONT_PASS_ODDS: "don't pass odds",
-        CrapsBet.COME_ODDS: "come odds",
-        CrapsBet.DONT_COME_ODDS: "don't come odds",
-        CrapsBet.PLACE: "place",
-        CrapsBet.PLACE_LOSE: "place to lose",
-        CrapsBet.BUY: "buy",
-        CrapsBet.LAY: "lay",
-        CrapsBet.PUT: "put",
-        CrapsBet.PUT_ODDS: "put odds",
-        CrapsBet.BIG: "big 6 or 8",
-        CrapsBet.FIELD: "field",
-        CrapsBet.HARD: "hardway",
-        CrapsBet.ANY_SEVEN: "any seven",
-        CrapsBet.ANY_CRAPS: "any craps",
-        CrapsBet.HORN: "horn number",
-        CrapsBet.HOP: "hop",
-        CrapsBet.NEXT: "next",
-        CrapsBet.YES: "yes",
-        CrapsBet.NO: "no",
-        CrapsBet.REPEAT: "repeater",
-        CrapsBet.FIRE: "fire",
-        CrapsBet.SMALL: "small",
-        CrapsBet.TALL: "tall",
-        CrapsBet.ALL: "all",
-        CrapsBet.MUGGSY: "Muggsy's corner",
-        CrapsBet.HOT_ROLLER: "hot roller",
-        CrapsBet.TWICE_HARD: "twice hard",
-        CrapsBet.RIDE_LINE: "ride the line",
-        CrapsBet.REPLAY: "replay",
-        CrapsBet.DOUBLES: "different doubles",
-    }
-)
 
-_NUMBERS: Mapping[CrapsBet, tuple[int, ...]] = MappingProxyType(
-    {
-        CrapsBet.COME: (0, *CRAPLESS_POINTS),
-        CrapsBet.DONT_COME: (0, *POINTS),
-        CrapsBet.COME_ODDS: CRAPLESS_POINTS,
-        CrapsBet.DONT_COME_ODDS: POINTS,
-        CrapsBet.PLACE: CRAPLESS_POINTS,
-        CrapsBet.PLACE_LOSE: POINTS,
-        CrapsBet.BUY: CRAPLESS_POINTS,
-        CrapsBet.LAY: CRAPLESS_POINTS,
-        CrapsBet.PUT: CRAPLESS_POINTS,
-        CrapsBet.PUT_ODDS: CRAPLESS_POINTS,
-        CrapsBet.BIG: (6, 8),
-        CrapsBet.HARD: HARD_NUMBERS,
-        CrapsBet.HORN: HORN_NUMBERS,
-        CrapsBet.HOP: tuple(low * 10 + high for low, high in PAIRS),
-        CrapsBet.NEXT: TOTALS,
-        CrapsBet.YES: CRAPLESS_POINTS,
-        CrapsBet.NO: CRAPLESS_POINTS,
-        CrapsBet.REPEAT: CRAPLESS_POINTS,
-        CrapsBet.TWICE_HARD: (0, *HARD_NUMBERS),
-    }
-)
+class KindInfo(NamedTuple):
+    """The facts about one kind of bet that no house option changes.
+
+    Attributes:
+        keyword: The word with which a player makes the bet.
+        name: Its full name.
+        limit_class: None for odds, which are limited by their flat bet.
+        numbers: The numbers that its keys can have.
+    """
+
+    keyword: str
+    name: str
+    limit_class: LimitClass | None
+    numbers: tuple[int, ...] = (0,)
+
+
+KINDS: Mapping[CrapsBet, KindInfo] = {
+    CrapsBet.PASS: KindInfo("pass", "pass line", LimitClass.LINE),
+    CrapsBet.DONT_PASS: KindInfo("dont", "don't pass", LimitClass.LINE),
+    CrapsBet.COME: KindInfo("come", "come", LimitClass.LINE, (0, *CRAPLESS_POINTS)),
+    CrapsBet.DONT_COME: KindInfo("dontcome", "don't come", LimitClass.LINE, (0, *POINTS)),
+    CrapsBet.PASS_ODDS: KindInfo("odds", "pass odds", None),
+    CrapsBet.DONT_PASS_ODDS: KindInfo("lay", "don't pass odds", None),
+    CrapsBet.COME_ODDS: KindInfo("odds", "come odds", None, CRAPLESS_POINTS),
+    CrapsBet.DONT_COME_ODDS: KindInfo("layodds", "don't come odds", None, POINTS),
+    CrapsBet.PLACE: KindInfo("place", "place", LimitClass.NUMBER, CRAPLESS_POINTS),
+    CrapsBet.PLACE_LOSE: KindInfo("lose", "place to lose", LimitClass.NUMBER, POINTS),
+    CrapsBet.BUY: KindInfo("buy", "buy", LimitClass.NUMBER, CRAPLESS_POINTS),
+    CrapsBet.LAY: KindInfo("lay", "lay", LimitClass.NUMBER, CRAPLESS_POINTS),
+    CrapsBet.PUT: KindInfo("put", "put", LimitClass.LINE, CRAPLESS_POINTS),
+    CrapsBet.PUT_ODDS: KindInfo("putodds", "put odds", None, CRAPLESS_POINTS),
+    CrapsBet.BIG: KindInfo("big", "big 6 or 8", LimitClass.NUMBER, (6, 8)),
+    CrapsBet.FIELD: KindInfo("field", "field", LimitClass.FIELD),
+    CrapsBet.HARD: KindInfo("hard", "hardway", LimitClass.CENTER, HARD_NUMBERS),
+    CrapsBet.ANY_SEVEN: KindInfo("any7", "any seven", LimitClass.CENTER),
+    CrapsBet.ANY_CRAPS: KindInfo("anycraps", "any craps", LimitClass.CENTER),
+    CrapsBet.HORN: KindInfo("horn", "horn number", LimitClass.CENTER, HORN_NUMBERS),
+    CrapsBet.HOP: KindInfo("hop", "hop", LimitClass.CENTER, _HOP_NUMBERS),
+    CrapsBet.NEXT: KindInfo("next", "next", LimitClass.CENTER, TOTALS),
+    CrapsBet.YES: KindInfo("yes", "yes", LimitClass.NUMBER, CRAPLESS_POINTS),
+    CrapsBet.NO: KindInfo("no", "no", LimitClass.NUMBER, CRAPLESS_POINTS),
+    CrapsBet.REPEAT: KindInfo("repeat", "repeater", LimitClass.FEATURE, CRAPLESS_POINTS),
+    CrapsBet.FIRE: KindInfo("fire", "fire", LimitClass.FEATURE),
+    CrapsBet.SMALL: KindInfo("small", "small", LimitClass.FEATURE),
+    CrapsBet.TALL: KindInfo("tall", "tall", LimitClass.FEATURE),
+    CrapsBet.ALL: KindInfo("all", "all", LimitClass.FEATURE),
+    CrapsBet.MUGGSY: KindInfo("muggsy", "Muggsy's corner", LimitClass.FEATURE),
+    CrapsBet.HOT_ROLLER: KindInfo("hot", "hot roller", LimitClass.FEATURE),
+    CrapsBet.TWICE_HARD: KindInfo("twice", "twice hard", LimitClass.FEATURE, (0, *HARD_NUMBERS)),
+    CrapsBet.RIDE_LINE: KindInfo("ride", "ride the line", LimitClass.FEATURE),
+    CrapsBet.REPLAY: KindInfo("replay", "replay", LimitClass.FEATURE),
+    CrapsBet.DOUBLES: KindInfo("doubles", "different doubles", LimitClass.FEATURE),
+}
+
+KIND_NAMES: Mapping[int, str] = {kind: info.name for kind, info in KINDS.items()}
 
 
 def bet_key(kind: CrapsBet, number: int = 0) -> BetKey:
@@ -206,7 +152,12 @@ def bet_key(kind: CrapsBet, number: int = 0) -> BetKey:
     return BetKey(kind.value, number)
 
 
-ALL_KEYS: Mapping[BetKey, CrapsBet] = MappingProxyType(
-    {bet_key(kind, number): kind for kind in CrapsBet for number in _NUMBERS.get(kind, (0,))}
-)
+ALL_KEYS: Mapping[BetKey, CrapsBet] = {
+    bet_key(kind, number): kind for kind in CrapsBet for number in KINDS[kind].numbers
+}
 """The kind of every valid bet key under any house options, in key order."""
+
+
+def has_traveled(key: BetKey) -> bool:
+    """Return True for a bet that only a roll can put on its number."""
+    return key.number != 0 and key.kind in TRAVELING_KINDS

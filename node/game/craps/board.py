@@ -107,10 +107,10 @@ def different_doubles(board: Board) -> int:
 
 
 def board_caps(key: BetKey) -> Board:
-    """Return the highest value of each game state counter that matters to a bet, or 0.
+    """Return, for each counter on the board, the highest value that matters to the bet `key`.
 
-    Two boards that are equal after `project_board` with these caps treat the bet alike, now and
-    after any rolls.
+    The cap is 0 for a counter that the bet ignores. If two boards are equal after `project_board`
+    applies these caps, the bet fares the same on both, now and after any rolls.
     """
     caps = [0] * SIZE
     caps[POINT] = max(CRAPLESS_POINTS)

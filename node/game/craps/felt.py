@@ -5,8 +5,7 @@ from functools import lru_cache
 from math import lcm
 
 from node.game.craps import bet_names
-from node.game.craps.bet_catalog import TRAVELING_KINDS
-from node.game.craps.bets import ALL_KEYS, FLAT_OF, CrapsBet, bet_key
+from node.game.craps.bets import ALL_KEYS, FLAT_OF, CrapsBet, bet_key, has_traveled
 from node.game.craps.board import POINT
 from node.game.craps.params import VIG_EXACT
 from node.game.craps.payouts import PLACE
@@ -44,10 +43,13 @@ def box_labels(rules: CrapsRules, board: Board, bets: Bets) -> Iterator[BoxLabel
 
 @lru_cache(maxsize=32)
 def _labels_for_point(rules: CrapsRules, point: int) -> tuple[tuple[BoxLabel, BetKey | None], ...]:
-    """Return every label for a given point, each with the flat bet it requires, or None."""
+    """Return the label of each betting area while `point` is on (0 on a come-out roll).
+
+    Each is paired with the flat bet that a seat needs for the area to be shown, or None.
+    """
     labels = []
     for key, kind in ALL_KEYS.items():
-        if not rules.params.allows(key) or (key.number and kind in TRAVELING_KINDS):
+        if not rules.params.allows(key) or has_traveled(key):
             continue
         is_line_odds = kind in _LINE_ODDS
         flat = bet_key(FLAT_OF[kind], key.number) if kind in FLAT_OF else None

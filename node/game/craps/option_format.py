@@ -3,7 +3,6 @@
 import difflib
 import re
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 
 from node.game.craps.bet_names import kinds_by_word
 from node.game.craps.bets import KIND_NAMES, CrapsBet
@@ -83,6 +82,7 @@ def _normalize(name: str) -> str:
     return re.sub(r"[^a-z0-9]", "", name.lower())
 
 
-OPTION_FORMATS: Mapping[str, OptionFormat] = MappingProxyType(
-    {"odds": OptionFormat(read_odds, odds_text), "closed": OptionFormat(read_kinds, kinds_text)}
-)
+OPTION_FORMATS: Mapping[str, OptionFormat] = {
+    "odds": OptionFormat(read_odds, odds_text),
+    "closed": OptionFormat(read_kinds, kinds_text),
+}

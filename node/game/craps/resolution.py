@@ -5,7 +5,6 @@ Every bet is decided according to the puck before the roll (R8).
 
 from collections.abc import Mapping
 from enum import Enum
-from types import MappingProxyType
 from typing import NamedTuple
 
 from node.game.craps import payouts
@@ -13,6 +12,7 @@ from node.game.craps.bets import (
     CRAPS_NUMBERS,
     FLAT_OF,
     HARD_NUMBERS,
+    LAID_ODDS,
     POINTS,
     SMALL_NUMBERS,
     TALL_NUMBERS,
@@ -31,11 +31,15 @@ from node.game.craps.board import (
 from node.game.craps.params import CrapsParams
 from node.game.rules import BetKey, Board, Odds
 
-_ALL_NUMBERS = (*SMALL_NUMBERS, *TALL_NUMBERS)
+_NUMBERS_TO_ROLL = {
+    CrapsBet.SMALL: SMALL_NUMBERS,
+    CrapsBet.TALL: TALL_NUMBERS,
+    CrapsBet.ALL: (*SMALL_NUMBERS, *TALL_NUMBERS),
+}
 _POINT_BETS = frozenset(
     {CrapsBet.PASS, CrapsBet.DONT_PASS, CrapsBet.PASS_ODDS, CrapsBet.DONT_PASS_ODDS}
 )
-"""Bets whose number is the current point, and is not part of their key."""
+"""The bets that are on the current point. Their keys have the number 0."""
 _INACTIVE_WHEN_OFF = frozenset(
     {
         CrapsBet.PLACE,
@@ -114,10 +118,7 @@ def is_callable(params: CrapsParams, kind: int) -> bool:
     """Return True if this kind of bet can be called on or off (R17, R19, R21, R22, R25)."""
     if kind == CrapsBet.BIG:
         return bool(params.big_as_place)
-    return kind in FLAT_OF or kind in _CALLABLE_KINDS
-
-
-_CALLABLE_KINDS = (CrapsBet.PLACE, CrapsBet.PLACE_LOSE, CrapsBet.BUY, CrapsBet.LAY, CrapsBet.HARD)
+    return kind in FLAT_OF or kind in _INACTIVE_WHEN_OFF
 
 
 def is_working(params: CrapsParams, board: Board, kind: int, called: int) -> bool:
@@ -144,87 +145,51 @@ def decide(params: CrapsParams, key: BetKey, called: int, roll: CrapsRoll) -> Be
     kind, total = CrapsBet(key.kind), roll.total
     number = roll.point if kind in _POINT_BETS else key.number
     working = is_working(params, roll.before, kind, called)
+    _, odds = prizes(params, key, roll.point)[0]  # A bet with several payouts chooses its own.
+    number_first = _verdict(odds, wins=total == number, loses=total == 7)
+    seven_first = _verdict(odds, wins=total == 7, loses=total == number)
     match kind:
         case CrapsBet.PASS | CrapsBet.COME if number == 0:
             return _come(params, kind, total)
         case CrapsBet.DONT_PASS | CrapsBet.DONT_COME if number == 0:
             return _dont_come(params, kind, total)
-        case CrapsBet.PASS | CrapsBet.COME | CrapsBet.PUT:
-            return _number_first(number, total, payouts.EVEN)
-        case CrapsBet.DONT_PASS | CrapsBet.DONT_COME:
-            return _seven_first(number, total, payouts.EVEN)
-        case CrapsBet.PASS_ODDS | CrapsBet.COME_ODDS | CrapsBet.PUT_ODDS:
-            verdict = _number_first(number, total, payouts.TRUE_ODDS[number])
-            return verdict if working or verdict is NOTHING else RETURN
-        case CrapsBet.DONT_PASS_ODDS | CrapsBet.DONT_COME_ODDS:
-            verdict = _seven_first(number, total, payouts.LAY_ODDS[number])
-            return verdict if working or verdict is NOTHING else RETURN
         case _ if not working and kind in _INACTIVE_WHEN_OFF:
             return NOTHING
-        case CrapsBet.PLACE:
-            return _stay_up_on_win(_number_first(number, total, payouts.PLACE[number]))
-        case CrapsBet.BUY:
-            return _stay_up_on_win(_number_first(number, total, payouts.TRUE_ODDS[number]))
-        case CrapsBet.PLACE_LOSE:
-            return _seven_first(number, total, payouts.PLACE_LOSE[number])
-        case CrapsBet.LAY:
-            return _seven_first(number, total, payouts.LAY_ODDS[number])
-        case CrapsBet.BIG:
-            verdict = _number_first(number, total, payouts.EVEN)
-            return _stay_up_on_win(verdict) if params.big_as_place else verdict
-        case CrapsBet.YES:
-            return _number_first(number, total, payouts.YES[number])
-        case CrapsBet.NO:
-            return _seven_first(number, total, payouts.NO[number])
-        case CrapsBet.HARD:
-            if total == number and not roll.is_hard:
-                return LOSE
-            return _stay_up_on_win(_number_first(number, total, payouts.HARD[number]))
-        case (
-            CrapsBet.FIELD
-            | CrapsBet.ANY_SEVEN
-            | CrapsBet.ANY_CRAPS
-            | CrapsBet.HORN
-            | CrapsBet.HOP
-            | CrapsBet.NEXT
-        ):
-            odds = _one_roll(params, kind, number, roll)
-            return LOSE if odds is None else _win(odds)
-        case (
-            CrapsBet.SMALL
-            | CrapsBet.TALL
-            | CrapsBet.ALL
-            | CrapsBet.REPEAT
-            | CrapsBet.HOT_ROLLER
-            | CrapsBet.DOUBLES
-        ):
-            return _until_seven(params, kind, number, roll)
-        case CrapsBet.FIRE | CrapsBet.RIDE_LINE | CrapsBet.REPLAY:
-            return _until_seven_out(kind, roll)
-        case CrapsBet.MUGGSY:
-            return _muggsy(roll)
-        case CrapsBet.TWICE_HARD:
-            return _twice_hard(number, roll)
+        case _ if kind in FLAT_OF:
+            verdict = seven_first if kind in LAID_ODDS else number_first
+            return verdict if working or verdict is NOTHING else RETURN
+        case CrapsBet.PASS | CrapsBet.COME | CrapsBet.PUT | CrapsBet.YES:
+            return number_first
+        case CrapsBet.DONT_PASS | CrapsBet.DONT_COME:
+            return seven_first
+        case CrapsBet.PLACE_LOSE | CrapsBet.LAY | CrapsBet.NO:
+            return seven_first
+        case CrapsBet.BIG if not params.big_as_place:
+            return number_first
+        case CrapsBet.HARD if total == number and not roll.is_hard:
+            return LOSE
+        case CrapsBet.PLACE | CrapsBet.BUY | CrapsBet.BIG | CrapsBet.HARD:
+            return BetVerdict(BetEffect.WIN_AND_STAY, odds) if total == number else number_first
+        # One-roll bets (R9, R26).
+        case CrapsBet.FIELD:
+            return _field(params, total)
+        case CrapsBet.ANY_SEVEN:
+            return _win(odds) if total == 7 else LOSE
+        case CrapsBet.ANY_CRAPS:
+            return _win(odds) if total in CRAPS_NUMBERS else LOSE
+        case CrapsBet.HORN | CrapsBet.NEXT:
+            return _win(odds) if total == number else LOSE
+        case CrapsBet.HOP:
+            return _win(odds) if number == roll.low * 10 + roll.high else LOSE
+        case _:
+            return _side_bet(kind, number, odds, roll)
 
 
-def _number_first(number: int, total: int, odds: Odds) -> BetVerdict:
-    if total == number:
+def _verdict(odds: Odds, *, wins: bool, loses: bool) -> BetVerdict:
+    """Return the verdict of a bet that stays up until it wins or loses."""
+    if wins:
         return _win(odds)
-    return LOSE if total == 7 else NOTHING
-
-
-def _seven_first(number: int, total: int, odds: Odds) -> BetVerdict:
-    if total == 7:
-        return _win(odds)
-    return LOSE if total == number else NOTHING
-
-
-def _stay_up_on_win(verdict: BetVerdict) -> BetVerdict:
-    return (
-        verdict._replace(effect=BetEffect.WIN_AND_STAY)
-        if verdict.effect is BetEffect.WIN
-        else verdict
-    )
+    return LOSE if loses else NOTHING
 
 
 def _travel(kind: CrapsBet, total: int) -> BetVerdict:
@@ -256,73 +221,46 @@ def _dont_come(params: CrapsParams, kind: CrapsBet, total: int) -> BetVerdict:
     return _win(payouts.EVEN) if total in CRAPS_NUMBERS else LOSE
 
 
-def _one_roll(params: CrapsParams, kind: CrapsBet, number: int, roll: CrapsRoll) -> Odds | None:
-    """Return the payout of a one-roll bet, or None if it loses (R9, R26)."""
-    total = roll.total
-    wins, odds = False, payouts.EVEN
-    match kind:
-        case CrapsBet.FIELD:
-            if total in payouts.FIELD_EVEN:
-                return payouts.EVEN
-            return {2: Odds(params.field_2, 1), 12: Odds(params.field_12, 1)}.get(total)
-        case CrapsBet.ANY_SEVEN:
-            wins, odds = total == 7, payouts.ANY_SEVEN
-        case CrapsBet.ANY_CRAPS:
-            wins, odds = total in CRAPS_NUMBERS, payouts.ANY_CRAPS
-        case CrapsBet.HORN:
-            wins, odds = total == number, payouts.HORN[number]
-        case CrapsBet.HOP:
-            hard = roll.low == roll.high
-            wins = number == roll.low * 10 + roll.high
-            odds = payouts.HOP_HARD if hard else payouts.HOP_EASY
-        case _:
-            wins, odds = total == number, payouts.NEXT[number]
-    return odds if wins else None
+def _field(params: CrapsParams, total: int) -> BetVerdict:
+    if total in {2, 12}:
+        return _win(Odds(params.field_2 if total == 2 else params.field_12, 1))
+    return _win(payouts.EVEN) if total in payouts.FIELD_EVEN else LOSE
 
 
-def _until_seven(params: CrapsParams, kind: CrapsBet, number: int, roll: CrapsRoll) -> BetVerdict:
-    """Decide a side bet that ends on any seven, including a come-out seven (R28)."""
-    if roll.total == 7:
-        odds = None
-        if kind == CrapsBet.HOT_ROLLER:
-            odds = payouts.payout_for_count(payouts.HOT_ROLLER, roll.before[ROLLS])
-        elif kind == CrapsBet.DOUBLES:
-            odds = payouts.payout_for_count(payouts.DOUBLES, different_doubles(roll.before))
-        return LOSE if odds is None else _win(odds)
-    is_complete, odds = False, Odds(params.small_tall_pay, 1)
+def _side_bet(kind: CrapsBet, number: int, odds: Odds, roll: CrapsRoll) -> BetVerdict:
+    """Decide a side bet (R28). Some end on any seven, and some only with the shooter's hand."""
+    before, after, is_seven = roll.before, roll.after, roll.total == 7
     match kind:
-        case CrapsBet.SMALL:
-            is_complete = all_rolled(roll.after, SMALL_NUMBERS)
-        case CrapsBet.TALL:
-            is_complete = all_rolled(roll.after, TALL_NUMBERS)
-        case CrapsBet.ALL:
-            is_complete, odds = all_rolled(roll.after, _ALL_NUMBERS), Odds(params.all_pay, 1)
+        case CrapsBet.SMALL | CrapsBet.TALL | CrapsBet.ALL:
+            return _verdict(odds, wins=all_rolled(after, _NUMBERS_TO_ROLL[kind]), loses=is_seven)
         case CrapsBet.REPEAT:
-            is_complete = times_rolled(roll.after, number) == payouts.REPEAT_TIMES[number]
-            odds = payouts.REPEAT[number]
+            wins = times_rolled(after, number) == payouts.REPEAT_TIMES[number]
+            return _verdict(odds, wins=wins, loses=is_seven)
+        case CrapsBet.HOT_ROLLER:
+            return _by_count(kind, before[ROLLS]) if is_seven else NOTHING
+        case CrapsBet.DOUBLES:
+            return _by_count(kind, different_doubles(before)) if is_seven else NOTHING
+        case CrapsBet.RIDE_LINE:
+            return _by_count(kind, before[WINS]) if roll.is_seven_out else NOTHING
+        case CrapsBet.FIRE if different_points(after) == len(POINTS):
+            return _by_count(kind, len(POINTS))  # top prize, so pay immediately
+        case CrapsBet.FIRE:
+            return _by_count(kind, different_points(before)) if roll.is_seven_out else NOTHING
+        case CrapsBet.REPLAY:
+            # The bet comes down when it wins, so it cannot be paid again on a later roll.
+            wins = times_made(after, roll.point) == payouts.REPLAY_TIMES
+            return _verdict(odds, wins=wins, loses=roll.is_seven_out)
+        case CrapsBet.MUGGSY:
+            return _muggsy(roll)
         case _:
-            pass
-    return _win(odds) if is_complete else NOTHING
+            assert kind == CrapsBet.TWICE_HARD, f"no rule decides {kind.name}"
+            return _twice_hard(number, roll)
 
 
-def _until_seven_out(kind: CrapsBet, roll: CrapsRoll) -> BetVerdict:
-    """Decide a side bet that lasts until the end of the shooter's hand (R28)."""
-    if roll.is_seven_out:
-        odds = None
-        if kind == CrapsBet.FIRE:
-            odds = payouts.payout_for_count(payouts.FIRE, different_points(roll.before))
-        elif kind == CrapsBet.RIDE_LINE:
-            odds = payouts.payout_for_count(payouts.RIDE_LINE, roll.before[WINS])
-        return LOSE if odds is None else _win(odds)
-    if kind == CrapsBet.FIRE and different_points(roll.after) == len(POINTS):
-        return _win(payouts.FIRE[len(POINTS)])  # top prize, so pay immediately
-    # The bet comes down when it wins, so it cannot be paid again on a later roll.
-    made = times_made(roll.after, roll.point)
-    return (
-        _win(payouts.REPLAY)
-        if kind == CrapsBet.REPLAY and made == payouts.REPLAY_TIMES
-        else NOTHING
-    )
+def _by_count(kind: CrapsBet, count: int) -> BetVerdict:
+    """Decide a side bet that ends with this count: it wins the highest level that it reaches."""
+    reached = [odds for level, odds in _LEVEL_TABLES[kind].items() if level <= count]
+    return _win(reached[-1]) if reached else LOSE
 
 
 def _muggsy(roll: CrapsRoll) -> BetVerdict:
@@ -392,23 +330,19 @@ def prizes(params: CrapsParams, key: BetKey, point: int) -> tuple[tuple[str, Odd
             return (("", _BY_NUMBER[kind][number]),)
 
 
-_BY_NUMBER: Mapping[int, Mapping[int, Odds]] = MappingProxyType(
-    {
-        CrapsBet.PLACE: payouts.PLACE,
-        CrapsBet.PLACE_LOSE: payouts.PLACE_LOSE,
-        CrapsBet.HARD: payouts.HARD,
-        CrapsBet.HORN: payouts.HORN,
-        CrapsBet.NEXT: payouts.NEXT,
-        CrapsBet.YES: payouts.YES,
-        CrapsBet.NO: payouts.NO,
-        CrapsBet.REPEAT: payouts.REPEAT,
-    }
-)
-_LEVEL_TABLES: Mapping[int, Mapping[int, Odds]] = MappingProxyType(
-    {
-        CrapsBet.FIRE: payouts.FIRE,
-        CrapsBet.HOT_ROLLER: payouts.HOT_ROLLER,
-        CrapsBet.RIDE_LINE: payouts.RIDE_LINE,
-        CrapsBet.DOUBLES: payouts.DOUBLES,
-    }
-)
+_BY_NUMBER: Mapping[int, Mapping[int, Odds]] = {
+    CrapsBet.PLACE: payouts.PLACE,
+    CrapsBet.PLACE_LOSE: payouts.PLACE_LOSE,
+    CrapsBet.HARD: payouts.HARD,
+    CrapsBet.HORN: payouts.HORN,
+    CrapsBet.NEXT: payouts.NEXT,
+    CrapsBet.YES: payouts.YES,
+    CrapsBet.NO: payouts.NO,
+    CrapsBet.REPEAT: payouts.REPEAT,
+}
+_LEVEL_TABLES: Mapping[int, Mapping[int, Odds]] = {
+    CrapsBet.FIRE: payouts.FIRE,
+    CrapsBet.HOT_ROLLER: payouts.HOT_ROLLER,
+    CrapsBet.RIDE_LINE: payouts.RIDE_LINE,
+    CrapsBet.DOUBLES: payouts.DOUBLES,
+}

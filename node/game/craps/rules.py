@@ -16,12 +16,13 @@ from node.game.craps.bets import (
     ALL_KEYS,
     FLAT_OF,
     KIND_NAMES,
+    KINDS,
     LAID_ODDS,
-    LIMIT_CLASSES,
     ODDS_OF,
     CrapsBet,
     LimitClass,
     bet_key,
+    has_traveled,
 )
 from node.game.craps.board import (
     HAND_STARTED,
@@ -191,7 +192,10 @@ class CrapsRules:
         return bet_names.puck_labels(self.params, board[POINT])
 
     def board_key(self, board: Board) -> int:
-        """Return the point as the cache key, because most bets depend on no other game state."""
+        """Return the point, which is the only part of the board that most bets depend on.
+
+        Results are cached under this value; see `GameRules.board_key`.
+        """
         return board[POINT]
 
     def is_valid(self, board: Board, bets: Bets) -> bool:
@@ -275,9 +279,7 @@ class CrapsRules:
         """Return a `Refusal` if `amount` chips cannot be taken off a bet (R11 to R13, R23)."""
         bet = bets.get(key)
         if bet is None:
-            return (
-                Refusal(CrapsRefusal.NO_BET, tuple(key)) if key in ALL_KEYS else _unknown_bet(key)
-            )
+            return _missing_bet(key)
         if amount <= 0:
             return Refusal(CrapsRefusal.NOT_POSITIVE, (*key, amount))
         if amount > bet.stake:
@@ -302,11 +304,9 @@ class CrapsRules:
 
     def check_working(self, board: Board, bets: Bets, key: BetKey, working: int) -> Refusal | None:
         """Return a `Refusal` if the bet cannot be called on (1), off (2) or default (0)."""
-        del board  # Calls are allowed whenever betting is open (R17, R21).
+        # Calls are allowed whenever betting is open (R17, R21).
         if key not in bets:
-            return (
-                Refusal(CrapsRefusal.NO_BET, tuple(key)) if key in ALL_KEYS else _unknown_bet(key)
-            )
+            return _missing_bet(key)
         if not is_callable(self.params, key.kind):
             return Refusal(CrapsRefusal.NOT_CALLABLE, tuple(key))
         return None if working in {0, 1, 2} else Refusal(CrapsRefusal.NO_SUCH_CALL, (working,))
@@ -472,7 +472,7 @@ class CrapsRules:
 
     def bet_catalog(self) -> Sequence[CatalogEntry]:
         """Return every bet that this table offers, as input for the odds analyzer."""
-        return tuple(bet_catalog.catalog_entries(self))
+        return tuple(bet_catalog.catalog_entries(self, self.params))
 
     def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
         """Return the game state reduced to the parts that the bets in `keys` depend on."""
@@ -499,14 +499,13 @@ def rules_for(options: CrapsParams) -> CrapsRules:
 
 def _bet_limits(params: CrapsParams, key: BetKey) -> _BetLimits:
     kind = CrapsBet(key.kind)
-    if kind in FLAT_OF:
+    if (limit_class := KINDS[kind].limit_class) is None:
         return _BetLimits(_ALWAYS, 0, 1, 0)
-    moves_only = key.number and kind in {CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.TWICE_HARD}
     pays = [odds for _, odds in prizes(params, key, 0)]
     unit = lcm(*(odds.per for odds in pays))
-    limits = params.limits(LIMIT_CLASSES[kind])
+    limits = params.limits(limit_class)
     maximum, vig_minimum_stake = limits.maximum, 0
-    if LIMIT_CLASSES[kind] == LimitClass.FEATURE:
+    if limit_class == LimitClass.FEATURE:
         maximum = min(
             [maximum, *(params.prize_max * odds.per // odds.win for odds in pays if odds.win)]
         )
@@ -514,7 +513,7 @@ def _bet_limits(params: CrapsParams, key: BetKey) -> _BetLimits:
         if params.vig_rounding == VIG_EXACT:
             unit = exact_vig_unit(key, unit)
         vig_minimum_stake = minimum_stake_for_vig(params, key, unit)
-    window = _NEVER if moves_only else _WINDOWS.get(kind, _ALWAYS)
+    window = _NEVER if has_traveled(key) else _WINDOWS.get(kind, _ALWAYS)
     return _BetLimits(
         window, unit, -(-limits.minimum // unit) * unit, maximum // unit * unit, vig_minimum_stake
     )
@@ -547,8 +546,8 @@ def _odds_limit(params: CrapsParams, kind: CrapsBet, number: int) -> _OddsLimit:
     return _OddsLimit(times, per, (pays.per - 1) * params.odds_round_up, pays.per)
 
 
-def _unknown_bet(key: BetKey) -> Refusal:
-    return Refusal(CrapsRefusal.NO_SUCH_BET, tuple(key))
+def _missing_bet(key: BetKey) -> Refusal:
+    return Refusal(CrapsRefusal.NO_BET if key in ALL_KEYS else CrapsRefusal.NO_SUCH_BET, tuple(key))
 
 
 def _inexact(key: BetKey, total: int, unit: int) -> Refusal:

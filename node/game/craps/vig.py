@@ -10,7 +10,10 @@ from node.game.rules import BetKey
 
 VIG_KINDS = (CrapsBet.BUY, CrapsBet.LAY)
 VIG_SHARE_DIVISOR = 4
-"""The vig may be at most 1/4 of stake plus vig. More would exceed the 25% house edge limit."""
+"""The vig may be at most the stake plus the vig, divided by this number.
+
+A larger vig would exceed the limit of 25% on the house edge.
+"""
 
 
 def gross_win(key: BetKey, stake: int) -> int:

@@ -5,7 +5,6 @@ from collections.abc import Mapping
 from enum import IntEnum
 from itertools import combinations, combinations_with_replacement
 from math import factorial, prod
-from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
 from node.game import dice
@@ -51,22 +50,20 @@ _SIDES = tuple(range(1, SIDES + 1))
 _TOTALS = tuple(range(4, 18))
 """The totals that can be bet on. 3 and 18 are triples, which have their own bets."""
 _PAIRS = tuple(low * 10 + high for low, high in combinations(_SIDES, 2))
-_BET_INFO: Mapping[SicboBet, _BetInfo] = MappingProxyType(
-    {
-        SicboBet.SMALL: _BetInfo("small", "small", "a total of 4 to 10, except a triple"),
-        SicboBet.BIG: _BetInfo("big", "big", "a total of 11 to 17, except a triple"),
-        SicboBet.ODD: _BetInfo("odd", "odd", "an odd total, except a triple"),
-        SicboBet.EVEN: _BetInfo("even", "even", "an even total, except a triple"),
-        SicboBet.TOTAL: _BetInfo("total", "total", "the sum of the dice", _TOTALS),
-        SicboBet.NUMBER: _BetInfo(
-            "single", "single number", "the number on one, two or three dice", _SIDES
-        ),
-        SicboBet.DOUBLE: _BetInfo("double", "double", "the number on at least two dice", _SIDES),
-        SicboBet.PAIR: _BetInfo("pair", "pair of numbers", "both numbers on any two dice", _PAIRS),
-        SicboBet.TRIPLE: _BetInfo("triple", "triple", "the number on all three dice", _SIDES),
-        SicboBet.ANY_TRIPLE: _BetInfo("any", "any triple", "the same number on all three dice"),
-    }
-)
+_BET_INFO: Mapping[SicboBet, _BetInfo] = {
+    SicboBet.SMALL: _BetInfo("small", "small", "a total of 4 to 10, except a triple"),
+    SicboBet.BIG: _BetInfo("big", "big", "a total of 11 to 17, except a triple"),
+    SicboBet.ODD: _BetInfo("odd", "odd", "an odd total, except a triple"),
+    SicboBet.EVEN: _BetInfo("even", "even", "an even total, except a triple"),
+    SicboBet.TOTAL: _BetInfo("total", "total", "the sum of the dice", _TOTALS),
+    SicboBet.NUMBER: _BetInfo(
+        "single", "single number", "the number on one, two or three dice", _SIDES
+    ),
+    SicboBet.DOUBLE: _BetInfo("double", "double", "the number on at least two dice", _SIDES),
+    SicboBet.PAIR: _BetInfo("pair", "pair of numbers", "both numbers on any two dice", _PAIRS),
+    SicboBet.TRIPLE: _BetInfo("triple", "triple", "the number on all three dice", _SIDES),
+    SicboBet.ANY_TRIPLE: _BetInfo("any", "any triple", "the same number on all three dice"),
+}
 
 
 def weight_of(roll: SicboRoll) -> int:

@@ -24,7 +24,7 @@ import { warningList } from "./screens/manage/notices.js";
 import { endedScreen } from "./screens/manage/program.js";
 import { TEXT } from "./screens/manage/texts.js";
 import * as results from "./screens/results/results.js";
-import { arrangeBigScreen, connectBigScreen } from "./screens/table/big_screen.js";
+import { arrangeBigScreen } from "./screens/table/big_screen.js";
 import { connect, drawTable, updateModel } from "./screens/table/table.js";
 
 function draw() {
@@ -47,21 +47,21 @@ function draw() {
     patch($("overlay"), !ended && manage.renderOverlay(state));
   }
   refreshSheet();
-  keepAwake(!ended && app.stage !== "home" && !game?.hasEnded);
+  keepAwake(!ended && app.stage !== "home" && !game?.view.ended);
 }
 
 /** @param {App} next */
 function onApp(next) {
   const wasAtTable = app?.stage === "table";
   // A guest keeps the result until the host opens another table.
-  if (game?.hasEnded && !isOwner && ["home", "joining"].includes(next.stage)) return;
+  if (game?.view.ended && !isOwner && ["home", "joining"].includes(next.stage)) return;
   if (isTableScreen && next.stage === "home") return setTableScreen(false);
   // A reload drops everything that belongs to the table.
   if (wasAtTable && next.stage !== "table") return location.reload();
   setApp(next);
   if (!wasAtTable && next.stage === "table") {
     if (isBigScreen) arrangeBigScreen();
-    (hasControls ? connect : connectBigScreen)(followApp);
+    connect(followApp);
   }
   draw();
 }

@@ -59,8 +59,6 @@ declare global {
     earlyRoll?: { number: number; dice: number[]; outcome: Outcome } | null;
     verificationFailed?: boolean;
     shooterChange?: ShooterChange | null;
-    /** In `performance.now()` time. */
-    disconnectedAt?: number;
   }
   type Player = NodeGame["players"][number];
   type Roll = NodeGame["recentRolls"][number];

@@ -442,6 +442,18 @@ def test_vote_on_proposal_that_is_not_valid_yet_is_postponed_without_a_peer_faul
     assert harness.peer_faults() == []
 
 
+@pytest.mark.parametrize("step_ms", [1, 2])
+def test_only_the_earliest_child_of_a_block_from_the_future_gets_a_vote(step_ms: int) -> None:
+    """A cheater can confirm a fast clock until its block is notarized, and then deny that clock."""
+    harness = EngineHarness()
+    parent = harness.make_block(1, time_ms=WALL_MS + 3_600_000)
+    harness.receive_proposal(parent)
+    child = harness.make_block(2, parent, (), time_ms=parent.header.time_ms + step_ms)
+    harness.receive_proposal(child)
+    harness.advance()
+    assert ((NOTARIZE, 2) in harness.sent_votes()) == (step_ms == 1)
+
+
 def test_leader_holds_back_its_own_block_while_it_is_too_early() -> None:
     harness = EngineHarness(leads_view=1)
     valid_at_ms = harness.now_ms + 100

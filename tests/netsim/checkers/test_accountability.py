@@ -131,6 +131,7 @@ def test_checker_detects_evidence_that_is_never_included_in_a_block(
         "evidence-not-proposed",
         "evidence is never included in a block",
         lambda planter: planter.patch(EvidencePool, "pending", lambda *_args: ()),
+        "attribution",
         "cheat",
         2,
     )

@@ -5,6 +5,7 @@ These tests cover the bugs that are found quickly. `netsim selftest` covers all 
 
 import pytest
 
+from netsim.checkers.rules import RULES
 from netsim.runner.planted_bugs import (
     BUGS,
     Finding,
@@ -14,7 +15,6 @@ from netsim.runner.planted_bugs import (
     search_for_bug,
 )
 from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_SCENARIOS
-from netsim.runner.planted_rules import EXPECTED_RULES
 from netsim.runner.simulate import simulate
 from node.game.craps.bets import CrapsBet
 from node.game.craps.rules import CrapsRules, load_rules
@@ -83,7 +83,7 @@ def test_short_lifecycle_scenario_reaches_every_event_that_it_expects(name: str)
 
 def test_there_are_at_least_15_planted_bugs_with_unique_names() -> None:
     assert len({bug.name for bug in BUGS}) == len(BUGS) >= 15
-    assert EXPECTED_RULES.keys() == {bug.name for bug in BUGS}
+    assert {bug.rule for bug in BUGS} <= {*RULES, "digests", "unfair"}
 
 
 def test_bug_that_only_crashes_a_node_does_not_count_as_found() -> None:

@@ -16,14 +16,17 @@ from node.control.requests import AgreeToLobby, DecideRequest, RemovePlayer, Sta
 from node.errors import OperatorError
 from node.game.params import JoinRule, encode_params
 from node.lifecycle.node import NodeOptions
+from node.lifecycle.notices import WARNINGS_MAX
 from node.lifecycle.seating import NewTable
 from node.network.frames import ServiceFrame
 from node.network.invite import Invite, parse_invite
 from node.replica.genesis import MEMBERS_MAX, Join
 from node.replica.membership import Admit, SetLocked
+from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_accept, sign_join
 from tests.node.admission.lobbies import KEYS, RawPeer, visit
 from tests.node.lifecycle.groups import PARAMS, Party, Player, party, start, together
+from tests.node.lifecycle.test_result_keeper import until
 from transport.endpoint import NON_MEMBER_LINKS_MAX
 
 pytestmark = pytest.mark.slow
@@ -93,6 +96,41 @@ async def test_known_computer_that_claims_to_see_a_copy_only_causes_a_warning_in
         await mal.send()
         await place.stepped.wait_for(lambda _: not ann.node.notices.warnings)
         assert (ann.node.keys, await ann.node.place()) == (keys, place)
+
+
+@at_each_place
+async def test_invite_holder_with_copied_keys_hides_no_warning_and_blames_no_player(
+    tmp_path: Path, has_started: bool
+) -> None:
+    async with party(tmp_path) as group:
+        ann, invite = await open_place(group, has_started=has_started)
+        ann.node.notices.warn("real")
+        for name in ("Ann", *(f"p{number}" for number in range(WARNINGS_MAX))):
+            for program in (b"first", b"second", b"first"):
+                keys = Keys(name.encode().ljust(32), link_salt=program)
+                peer = await visit(group.nursery, invite, name, keys)
+                await peer.ask(invite)
+        real, copied = ann.node.notices.warnings
+        assert (real, copied.partition(",")[0]) == ("real", "Two computers are playing as p0")
+
+
+@at_each_place
+async def test_removed_key_and_strangers_keep_no_invited_computer_out(
+    tmp_path: Path, has_started: bool
+) -> None:
+    async with party(tmp_path) as group:
+        ann, invite = await open_place(group, has_started=has_started)
+        opened = (await ann.node.place()).group
+        opened.set_roster(opened.roster.remove([Entry(KEYS[1].identity.public_key, "Mal")]))
+        for number in range(NON_MEMBER_LINKS_MAX):
+            peer = await visit(group.nursery, invite, f"p{number}", None if number else KEYS[1])
+            if number:
+                await peer.link.send([bytes((ServiceFrame.RESULT,))])
+            else:
+                assert "has removed you" in await peer.ask(invite)
+        bob = await visit(group.nursery, invite, "Bob")
+        await until(lambda: bob.closed.is_set() or bob.latest.value is not None)
+        assert not bob.closed.is_set()
 
 
 @at_each_place

@@ -215,6 +215,19 @@ def test_lobby_of_a_closed_table_takes_computers_up_to_its_seats_and_no_phones(a
     assert "closed" in ann.ask("Gina", 1)
 
 
+def test_uninvited_computers_do_not_take_each_others_seats_in_a_lobby(ann: Clerk) -> None:
+    ann.changes = {"seats": 2}
+    assert ann.ask("Bob", invited=False) == ann.ask("Cy", invited=False) == ""
+
+
+def test_only_a_phone_asks_for_a_phones_seat_and_only_while_that_is_not_removed(ann: Clerk) -> None:
+    ann.table.seat_phone("Gina")
+    assert "already uses this name" in ann.ask("Gina#2")
+    membership = ann.table.membership
+    membership.members = (membership.members[0], structs.replace(membership.members[1], removed=1))
+    assert (ann.ask("Gina#2", 1), ann.requests[0].applicant.replaces) == ("", ())
+
+
 def test_request_waits_at_an_ended_table_and_is_dropped_at_the_next(ann: Clerk) -> None:
     ann.table.membership.has_ended = True
     ann.know(entry("Cy"))
@@ -286,6 +299,16 @@ def test_invited_phone_may_sleep_in_a_lobby_until_its_place_is_needed(ann: Clerk
     assert (ann.ask("late", 1), ann.listed) == ("", ["p0", *phones[2:], "late"])
 
 
+def test_declined_phone_that_sleeps_in_a_lobby_holds_no_name(ann: Clerk) -> None:
+    """It is no longer listed, so the host could not get rid of it."""
+    ann.changes = {"seats": 4}
+    assert ann.ask("Bob#2", 1) == ""
+    ann.desk.decide(ann.requests[0], approves=False)
+    ann.table.now_ms += LIFETIME_MS
+    assert (ann.ask("Bob"), ann.listed) == ("", ["Bob"])
+    assert "declined" in ann.ask("Bob#2", 1)
+
+
 # Approvals.
 
 GINA_PHONE = Roster((entry("Gina", 1),))
@@ -329,6 +352,27 @@ def test_computer_needs_a_click_by_a_majority_and_is_told_the_count() -> None:
         clerk.click()
         assert clerk.desk.view(clerk.venue, clerk.requests[0]).approved
     assert (table.settle(), ann.ask("Eve"), ann.listed) == (["Eve"], "seated", [])
+
+
+def test_applicant_is_not_told_the_approvals_of_another() -> None:
+    ann, _ = Table("Ann", "Bob").clerks
+    ann.ask("Cy")
+    ann.click()
+    assert ann.table.settle() == []
+    assert (ann.receive(signed("Cy")), ann.receive(signed("Dee"))) == (Answer(1, 2), Answer(0, 2))
+
+
+def test_admitted_request_frees_its_place_at_once(ann: Clerk) -> None:
+    ann.ask("Cy")
+    ann.click()
+    assert (ann.table.settle(), ann.desk.waiting) == (["Cy"], [])
+
+
+def test_click_ends_with_the_request(ann: Clerk) -> None:
+    ann.ask("Cy")
+    ann.desk.decide(ann.requests[0], approves=True)
+    ann.table.now_ms += LIFETIME_MS
+    assert (ann.ask("Cy"), ann.table.settle()) == ("", [])
 
 
 def test_click_does_not_cover_another_request_of_the_same_key(ann: Clerk) -> None:

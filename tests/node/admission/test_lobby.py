@@ -15,6 +15,7 @@ from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError
 from netsim.cluster.group_cluster import FRESH_TERMS, GROUP, GroupCluster, GroupNode, signed_request
 from node.admission.lobby import (
+    GRACE_MS,
     SCREENS_KEPT,
     Screen,
     Situation,
@@ -108,11 +109,80 @@ def signed(draft: Descriptor, *nodes: GroupNode) -> Table:
     return Table(draft, accepts, (("192.0.2.66:1",),) * len(accepts))
 
 
+def situation_of(node: GroupNode, **fields: Any) -> Situation:
+    """Return what a node at a stopped table knows, with fields that `GroupNode` never sets."""
+    present = Screen(computers=(node.own,))
+    situation = Situation(own=node.own, roster=node.roster, peers=node.heard, present=present)
+    return with_fields(situation, **fields)
+
+
 def barring(*nodes: GroupNode) -> bytes:
     return encode_params(GameParams(barred=tuple(key_id(node.identity) for node in nodes)))
 
 
 # Honest players.
+
+
+def test_only_the_host_publishes_a_draft_and_only_once_all_want_the_same_terms() -> None:
+    ann, bob = seated("Ann", "Bob")
+    ann.press(FRESH_TERMS)
+    bob.press(KEPT_TERMS)
+    settle(ann, bob)
+    assert consent_of(ann).draft == ()
+    bob.press(FRESH_TERMS)
+    for node in (bob, ann, bob):
+        ann.cluster.step(node)
+    assert consent_of(ann).draft
+    assert consent_of(bob).accept
+    assert consent_of(bob).draft == ()
+
+
+def test_host_is_not_named_before_it_has_had_time_to_draft() -> None:
+    ann, bob = seated("Ann", "Bob")
+    press(ann)
+    bob.press(FRESH_TERMS)
+    ann.cluster.step(bob)
+    early = bob.agreement.waiting_for
+    settle(bob)
+    assert (early, bob.agreement.waiting_for) == ((), ("Ann",))
+
+
+def test_node_that_may_not_sign_neither_signs_nor_blames_the_host() -> None:
+    ann, bob = seated("Ann", "Bob")
+    press(ann)
+    bob.press(FRESH_TERMS)
+    for node in (bob, ann, bob):
+        ann.cluster.step(node)
+    situation, now_ms = situation_of(bob, may_sign=False), ann.cluster.now_ms + GRACE_MS
+    bob.lobby.step(situation, now_ms)
+    assert (consent_of(bob).accept, bob.lobby.view(situation, now_ms).waiting_for) == (b"", ())
+
+
+def test_new_game_starts_without_the_rebuys_and_minutes_of_the_last() -> None:
+    (ann,) = seated("Ann")
+    ann.press(FRESH_TERMS)
+    table = ann.lobby.step(situation_of(ann, rebuys=((name_id("Ann"), 1),), minutes_played=5), 0)
+    assert table is not None
+    assert params_of(table) == GameParams()
+
+
+def test_click_at_a_stopped_table_stands_when_other_terms_are_offered() -> None:
+    ann, _ = seated("Ann", "Bob")
+    ann.press(FRESH_TERMS)
+    ann.lobby.step(situation_of(ann, present=Screen(terms=KEPT_TERMS, computers=(ann.own,))), 0)
+    assert consent_of(ann).terms == FRESH_TERMS
+
+
+@pytest.mark.parametrize(("buy_in", "stack"), [(1, CHIPS_MAX), (CHIPS_MAX, 1)])
+def test_no_table_is_drafted_whose_stacks_or_buy_ins_exceed_the_limit(
+    buy_in: int, stack: int
+) -> None:
+    ann, bob = seated("Ann", "Bob")
+    ann.stacks = {name_key("Ann"): stack, name_key("Bob"): stack}
+    terms = Terms("friday", encode_params(GameParams(buy_in=buy_in, bank=0)), 1)
+    assert validate_terms(terms) is None
+    press(ann, bob, terms=terms)
+    assert consent_of(ann).draft == ()
 
 
 def test_table_is_founded_with_the_last_click_and_not_before() -> None:
@@ -249,10 +319,7 @@ def test_forged_names_and_rebuys_in_a_result_do_not_spoil_the_next_descriptor() 
 
 
 def offered(node: GroupNode) -> Terms | None:
-    situation = Situation(
-        own=node.own, roster=node.roster, peers=node.heard, present=Screen(computers=())
-    )
-    offer = node.lobby.offer(situation)
+    offer = node.lobby.offer(situation_of(node))
     return None if offer is None else offer[0]
 
 
@@ -265,6 +332,22 @@ def test_tie_between_terms_shows_everyone_the_same_offer() -> None:
     bob.press(FRESH_TERMS)
     settle(ann, bob)
     founded(ann, bob)
+
+
+def test_own_terms_are_offered_and_those_of_a_player_who_is_left_out_are_not() -> None:
+    ann, _, mal = seated("Ann", "Bob", "Mal")
+    screen = ann.lobby.screen("")
+    assert screen is not None
+    ann.lobby.press(screen, FRESH_TERMS, GROUP, without=[mal.identity])
+    proposal = Presence(mal.own, consent=(Consent(KEPT_TERMS, GROUP, is_proposal=1),))
+    ann.heard[mal.identity] = proposal
+    assert offered(ann) == FRESH_TERMS
+
+
+def test_consent_to_a_new_game_under_another_name_is_dropped() -> None:
+    (ann,) = seated("Ann")
+    presence = Presence(ann.own, consent=(Consent(replace(FRESH_TERMS, name="saturday"), GROUP),))
+    assert with_valid_terms(presence, KEPT_TERMS) == Presence(ann.own)
 
 
 def test_terms_that_only_bots_still_agree_to_are_not_offered() -> None:
@@ -284,9 +367,11 @@ def test_terms_that_only_bots_still_agree_to_are_not_offered() -> None:
         Terms("friday", encode_params(GameParams(buy_in=CHIPS_MAX))),
         Terms("friday", encode_params(GameParams(rules=b"\xff"))),
         Terms("friday", encode_params(GameParams(barred=(bytes(8),)))),
+        Terms("friday", encode_params(GameParams(rebuys_used=((name_id("Ann"), 1),)))),
+        Terms("friday", encode_params(GameParams(minutes=5, minutes_played=1))),
         replace(KEPT_TERMS, continues=bytes(32)),
     ],
-    ids=["undecodable", "no buy-in", "too many chips", "rules", "barred", "another game"],
+    ids=["undecodable", "no buy-in", "chips", "rules", "barred", "rebuys", "minutes", "continued"],
 )
 def test_consent_to_invalid_terms_is_dropped(terms: Terms) -> None:
     (ann,) = seated("Ann")
@@ -436,6 +521,34 @@ def test_host_cannot_vote_alone_because_nobody_wants_to_vote() -> None:
     lie(mal, [ann], draft_for(mal, ann, voters=1))
     notes = "Mal's computer votes.", "Only Mal's computer votes, so Mal is the house."
     assert (consent_of(ann).accept, ann.agreement.notes) == (b"", notes)
+
+
+@pytest.mark.parametrize("host_votes", [0, 1])
+def test_player_is_not_made_to_vote_by_a_host_whose_computer_was_shown_as_voting(
+    host_votes: int,
+) -> None:
+    mal, ann = seated("Mal", "Ann")
+    ann.own = replace(ann.own, votes=0)
+    settle(ann)
+    press(ann)
+    lie(mal, [ann], draft_for(mal, ann), sender=replace(mal.own, votes=host_votes))
+    notes = () if host_votes else ("Ann's computer votes.",)  # No click accepts the first draft.
+    assert (consent_of(ann).accept, ann.agreement.must_confirm) == (b"", bool(notes))
+    assert set(notes) <= set(ann.agreement.notes)
+
+
+def test_friend_who_has_not_clicked_is_named_even_if_the_host_has_drafted() -> None:
+    mal, ann, bob = seated("Mal", "Ann", "Bob")
+    press(ann)
+    lie(mal, [ann], draft_for(mal, ann, bob))
+    assert ann.agreement.waiting_for == ("Bob",)
+
+
+def test_draft_without_a_friend_who_has_not_clicked_is_shown() -> None:
+    mal, ann, _ = seated("Mal", "Ann", "Bob")
+    press(ann)
+    lie(mal, [ann], draft_for(mal, ann))
+    assert ann.agreement.notes == ("Bob is left out.",)
 
 
 def test_host_is_named_if_its_draft_waits_for_an_absent_friend() -> None:
@@ -590,6 +703,7 @@ def hosted(*names: str) -> list[GroupNode]:
 def test_new_table_has_the_players_shown_at_start_and_puts_them_on_every_roster() -> None:
     nodes = ann, bob, host = hosted("Ann", "Bob", "Hal")
     assert ann.agreement.notes == ("New to you: Bob and Hal.",)
+    assert host.agreement.phones == ()
     press(*nodes, terms=None)
     founded(*nodes)
     assert {entry.name for entry in bob.roster.entries} == {"Ann", "Hal"}
@@ -602,6 +716,15 @@ def test_start_is_withdrawn_when_a_computer_leaves() -> None:
     host.cluster.partition([ann])
     settle(host)
     assert (host.agreement.has_agreed, host.agreement.computers) == (False, ("Bob", "Hal"))
+
+
+def test_start_does_not_wait_for_a_known_computer_that_arrives_after_it() -> None:
+    ann, bob, host = hosted("Ann", "Bob", "Hal")
+    host.approve([Entry.of(bob.own.member)])
+    screen = Screen(terms=FRESH_TERMS, computers=(ann.own, host.own))
+    host.lobby.press(screen, FRESH_TERMS, GROUP)
+    settle(host)
+    assert host.agreement.waiting_for == ("Ann",)
 
 
 def test_joiners_click_is_withdrawn_when_the_terms_change() -> None:

@@ -32,7 +32,7 @@ from node.network.frames import ServiceFrame
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of
 from tests.node.admission.lobbies import RawPeer, run_in_virtual_time
-from tests.transport.links import A, B, LinkEnd, credentials, open_link_pair
+from tests.transport.links import STRANGER, A, B, LinkEnd, credentials, open_link_pair
 
 pytestmark = pytest.mark.trio(run=run_in_virtual_time)
 
@@ -45,7 +45,8 @@ class Links:
     """Bob's links, which Ann dials. `changes` counts the reports to his node."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
-        self.peers = Peers(lambda _: False, lambda _: None, self._count)
+        self.known: set[bytes] = set()
+        self.peers = Peers(self.known.__contains__, lambda _: None, self._count)
         self.changes, self._nursery = 0, nursery
 
     def _count(self) -> None:
@@ -125,6 +126,54 @@ async def test_delayed_handshake_of_a_stopped_program_is_not_a_copy() -> None:
         assert not links.peers.check_copies()
 
 
+async def test_only_a_new_program_closes_links_and_only_those_of_other_programs_with_its_key() -> (
+    None
+):
+    async with open_links() as links:
+        _, other_key = await links.connect(master=STRANGER.master)
+        await links.connect("first")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(links.connect, "slow", 2)
+            await trio.sleep(1)
+            _, second = await links.connect("second")
+        *earlier, delayed = links.peers
+        assert earlier == [other_key, second]
+        _, newest = await links.connect("slow")
+        assert list(links.peers) == [other_key, delayed, newest]
+
+
+async def test_stranger_at_the_limit_closes_the_oldest_link_of_a_stranger_without_a_request(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("node.admission.peers.NON_MEMBER_LINKS_MAX", 5)
+    async with open_links() as links:
+
+        async def connect(name: str) -> Peer:
+            master = name.encode().ljust(32)
+            if name.startswith("friend"):
+                links.known.add(Keys(master).identity.public_key)
+            return (await links.connect(master=master))[1]
+
+        friend, asking, idle, *_ = [
+            await connect(name) for name in ("friend", "asking", "idle", "Mal", "Mal")
+        ]
+        asking.scope.deadline = math.inf
+        for name in ("friend 2", "Mal"):  # Mal's third link takes the place of her first.
+            await connect(name)
+            assert list(links.peers)[:3] == [friend, asking, idle]
+        await connect("late")
+        assert (list(links.peers)[:2], idle in links.peers) == ([friend, asking], False)
+
+
+async def test_known_computer_does_not_wait_for_the_turns_of_strangers() -> None:
+    async with open_links() as links, links.peers._strangers_turns._lock:
+        links.known.add(ANN.identity)
+        ann, peer = await links.connect()
+        await ann.send()
+        await trio.sleep(1)
+        assert peer.presence is not None
+
+
 async def test_copies_keep_their_links_and_count_until_one_has_gone() -> None:
     async with open_links() as links:
         first, _ = await links.connect("a")
@@ -177,6 +226,7 @@ async def test_flood_of_presences_is_read_at_the_limited_rate(presence: Presence
 INVALID_FRAMES = {
     "frame of a table": bytes((FrameType.PEER_ADDRS, 0)),
     "forwarding frame": bytes((ServiceFrame.FORWARDING,)),
+    "presence of another type": bytes((FrameType.PEER_ADDRS,)) + presence_frame(Presence(ANN))[1:],
     "garbage": bytes((ServiceFrame.PRESENCE, 0x80)),
     "presence of another key": presence_frame(Presence(BOB)),
     "unprintable name": presence_frame(Presence(Computer(replace(ANN.member, nickname="\x1b[J")))),

@@ -73,7 +73,7 @@ def play_bots(game_number: int, strategy_names: Sequence[str], rolls: int) -> In
     """Run one bot per strategy until `rolls` rolls are settled. Fail if play stalls."""
     game = InstantTable(game_number, len(strategy_names))
     strategies = [
-        STRATEGIES[game_number][strategy_name].make(game.rules, seed)
+        STRATEGIES[game_number][strategy_name](game.rules, seed)
         for seed, strategy_name in enumerate(strategy_names)
     ]
     last_bet_roll = dict.fromkeys(range(len(strategy_names)), -1)

@@ -132,20 +132,20 @@ def test_help_lists_a_complete_summary_of_each_command_in_order_of_use() -> None
     text = run("--help").stdout
     listed = re.findall(r"^  ([a-z][a-z-]*) +[A-Z].*[^.]\.$", text, re.MULTILINE)
     assert listed[:7] == ["app", "demo", "host", "join", "start", "play", "status"]
-    assert len(listed) == sum(len(names) for _, names in COMMAND_GROUPS)
+    assert len(listed) == sum(map(len, COMMAND_GROUPS.values()))
 
 
 @pytest.mark.process
 def test_every_command_is_in_exactly_one_help_group() -> None:
     from node.cli.main import COMMAND_GROUPS, commands
 
-    assert sorted(name for _, names in COMMAND_GROUPS for name in names) == sorted(
+    assert sorted(name for names in COMMAND_GROUPS.values() for name in names) == sorted(
         commands.commands
     )
     text = run("--help").stdout
-    for title, names in COMMAND_GROUPS:
+    for title, names in COMMAND_GROUPS.items():
         section = text.partition(f"\n{title}:\n")[2].partition("\n\n")[0]
-        assert tuple(line.split()[0] for line in section.splitlines()) == names
+        assert tuple(line.split()[0] for line in section.splitlines()) == tuple(names)
 
 
 def test_every_command_that_uses_a_data_dir_has_an_option_for_it() -> None:
@@ -282,7 +282,7 @@ def test_help_imports_no_command_and_no_library_but_click() -> None:
     report = run("--help", PYTHONVERBOSE=1).stderr
     imported = set(re.findall(r"^import '([\w.]+)'", report, re.MULTILINE))
     assert {name for name in imported if name.startswith("node.cli.")} == {
-        "node.cli.broken_pipe", "node.cli.exit_codes", "node.cli.main",
+        "node.cli.broken_pipe", "node.cli.main",
     }  # fmt: skip
     assert not imported & {"trio", "msgspec", "psutil", "consensus", "transport"}
 

@@ -11,6 +11,7 @@ import pytest
 import trio
 import trio.testing
 
+from node.app.requests import ROUTES
 from node.control import control_socket as control_module
 from node.control.control import Control, NodeAccess
 from node.control.control_socket import (
@@ -22,7 +23,7 @@ from node.control.control_socket import (
     open_control,
 )
 from node.control.local_socket import connect_local
-from node.control.requests import OPERATIONS_MAX, CloseTable, GetStatus, RemovePlayer
+from node.control.requests import OPERATIONS_MAX, CloseTable, GetStatus, RemovePlayer, ResetInvite
 from node.errors import (
     NodeEndedError,
     NoTableError,
@@ -434,3 +435,18 @@ async def test_client_reconnects_after_a_broken_connection_without_resubmitting(
             assert await events.receive() == EventsDropped(0)
         assert (await client.call(GetStatus()))["height"] == 0
         assert submitted_count(node) == 1
+
+
+async def test_client_repeats_only_a_request_that_reads(tmp_path: Path) -> None:
+    async with stalled_node(tmp_path), await open_control(tmp_path) as client:
+        await client._connection.aclose()
+        assert (await client.call(GetStatus()))["height"] == 0
+        await client._connection.aclose()
+        with pytest.raises(OperatorError, match="whether your request went through"):
+            await client.call(ResetInvite())
+
+
+def test_name_of_a_request_says_whether_it_only_reads() -> None:
+    for route in ROUTES:
+        if route.method:
+            assert route.request.__name__.startswith("Get") == (route.method == "GET"), route

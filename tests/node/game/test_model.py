@@ -407,7 +407,11 @@ class ReferenceModel:
             return True
         if self.now - table.window_start_ms >= PARAMS.betting_max_ms:
             table.close()
-            self.automatic_rolls += 1
+            self.automatic_rolls += all(
+                other.window_start_ms >= table.window_start_ms
+                for other in self.tables
+                if other and other.all_bets() and not other.closed
+            )
             return True
         return bool(absent) or is_late
 

@@ -124,6 +124,7 @@ def test_automatic_pauses_from_other_sessions_restart_a_window_only_once(
 ) -> None:
     for slot in (1, 2):
         game.expect_ok((1, CreateSession(GAME)), (1, Sit(slot)), (1, PlaceBet(slot, RIDE, 0, 1)))
+    game.roll(2)
     starts = []
     for _ in range(2):
         game.expect_ok((1, Tick(1)), (1, Tick(2)), ms=MAX_MS)
@@ -135,6 +136,13 @@ def test_automatic_pauses_from_other_sessions_restart_a_window_only_once(
         starts.append(session.since_ms)
     assert starts[0] == starts[1]
     game.expect_ok((0, Tick(0)))
+
+
+def test_automatic_rolls_that_overtake_an_older_window_do_not_pause(game: GameHarness) -> None:
+    for slot in (1, 2):
+        game.expect_ok((1, CreateSession(GAME)), (1, Sit(slot)), (1, PlaceBet(slot, RIDE, 0, 1)))
+    game.expect_ok((1, Tick(1)), (1, Tick(2)), (0, Tick(0)), ms=MAX_MS)
+    assert (game.closed, game.state.pause.automatic_rolls) == ((0, 1, 2), 1)
 
 
 def test_roll_ends_an_automatic_pause(game: GameHarness) -> None:

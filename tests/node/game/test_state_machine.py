@@ -12,7 +12,6 @@ from node.game.session import (
     GameSession,
     GuardContext,
     Phase,
-    SessionEffect,
     SessionEvent,
 )
 from node.game.state_machine import StateMachine, Transition
@@ -127,16 +126,16 @@ def test_session_performs_the_effects_of_a_transition_in_order() -> None:
     session.sit(4, 500)
     session.dice = 1
     context = GuardContext(session, 1, 900, can_close=True, params=GameParams())
-    # TAKE_DICE runs after MOVE_DICE, so it sees the new dice seat. SET_CALLER runs last.
+    # `take_dice` runs after `move_dice`, so it sees the new dice seat. `set_caller` runs last.
     session.perform(
         Transition(
             Phase.CLOSING,
             (),
-            (SessionEffect.MOVE_DICE, SessionEffect.TAKE_DICE, SessionEffect.SET_CALLER),
+            (GameSession.move_dice, GameSession.take_dice, GameSession.set_caller),
         ),
         context,
     )
     assert (session.phase, session.dice) == (Phase.CLOSING, 0)
     assert session.caller == 1
-    session.perform(Transition(Phase.CLOSED, (), (SessionEffect.CLEAR_CALLER,)), context)
+    session.perform(Transition(Phase.CLOSED, (), (GameSession.clear_caller,)), context)
     assert session.caller == NOBODY

@@ -4,11 +4,24 @@ import msgspec
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from node.game.operations import Leave, PlaceBet, Reduce, Roll, TakeDown, Working
+from consensus.encoding import Record
+from node.game.craps.bets import CrapsBet
+from node.game.operations import (
+    CreateSession,
+    Leave,
+    PlaceBet,
+    Reduce,
+    Roll,
+    Sit,
+    TakeDown,
+    Working,
+)
 from node.game.packed_vector import pack
 from node.game.params import GameParams
-from node.game.receipts import Posting, ReceiptCode, ReturnedBet, describe
+from node.game.receipts import Posting, Receipt, ReceiptCode, ReturnedBet, describe
+from node.game.registry import CRAPS
 from node.game.rules import BetKey
+from node.game.state import GameState
 from node.game.treasury import FIRST_STACK, LAYOUT
 from tests.node.game.tables import SHORT_TIMERS, GameHarness, count_chips
 from tests.node.game.tiny import ACE, FIELD, LAY, MOVE, OFF, RIDE, SIDE, SIDES, STAY, TinyGame
@@ -225,6 +238,14 @@ def test_members_who_are_not_playing_take_no_share_of_the_bank(seated: int, shar
     assert game.expect_refusal(0, PlaceBet(0, ACE, 0, 1)).values[1] == 400 // (seated + 2)
 
 
+def test_two_players_in_a_session_of_their_own_can_reserve_the_whole_bank() -> None:
+    """The threat model lists this limit of the per-player share."""
+    game = GameHarness(players=7, params=with_bank(400)).open_session(*range(5)).open_session(5, 6)
+    for player in 5, 6:
+        game.bet(player, ACE, 50, slot=1)
+    assert game.expect_refusal(0, PlaceBet(0, RIDE, 0, 1)).code == ReceiptCode.BANK_CANNOT_COVER
+
+
 def test_bank_shortfall_refunds_the_bet_that_just_won_rather_than_newer_bets() -> None:
     game = GameHarness(params=with_bank(15)).open_session(0, 1)
     game.bet(0, STAY, 6, 4)
@@ -254,6 +275,29 @@ def test_reserve_ratio_never_causes_the_refund_of_a_bet_that_did_not_win() -> No
     result = game.roll(2)
     assert result.returned == ()
     assert game.bets(0) == {(RIDE, 0): 30}
+
+
+def test_refusal_reports_no_negative_increase_while_the_reserve_is_short() -> None:
+    """A receipt has no negative integers (PROTOCOL 2), although this call lowers the worst case."""
+    state = GameState.genesis(GameParams(bank=630, reserve_bp=20_000), 1)
+
+    def play(*operations: Record, dice: tuple[int, int] | None = None) -> list[Receipt]:
+        state.begin_block(state.height + 1, state.time_ms + 1, can_close=True)
+        receipts = [state.apply(0, operation, at) for at, operation in enumerate(operations)]
+        for slot in state.end_block():
+            seeds = (number.to_bytes(32) for number in range(1_000))
+            state.settle(slot, next(seed for seed in seeds if state.dice_for(slot, seed) == dice))
+        return receipts
+
+    line, muggsy = PlaceBet(0, CrapsBet.PASS, 0, 1), PlaceBet(0, CrapsBet.MUGGSY, 0, 100)
+    accepted = play(Sit(0), CreateSession(CRAPS), Sit(1), line, muggsy, Roll(0), dice=(2, 2))
+    accepted += play(PlaceBet(1, CrapsBet.ANY_SEVEN, 0, 1), PlaceBet(1, CrapsBet.PLACE, 4, 5))
+    # The lost contract bet had offset this place bet, at twice the value that it adds to the bank.
+    accepted += play(PlaceBet(0, CrapsBet.PLACE, 6, 342), Roll(0), dice=(1, 1))
+    assert not any(receipt.code for receipt in accepted)
+    assert play(Working(1, CrapsBet.PLACE, 4, 1)) == [
+        Receipt(ReceiptCode.BANK_CANNOT_COVER, (0, 0))
+    ]
 
 
 def test_calling_a_bet_off_is_refused_if_the_bank_could_not_cover_the_new_exposure() -> None:

@@ -290,3 +290,36 @@ def test_merging_is_independent_of_order_and_repetition(
         return tables, counted([held for table in tables.values() for held in table], ME)
 
     assert merged(data.draw(st.permutations(results * 2))) == merged(results)
+
+
+def test_alias_must_be_a_valid_name(store: ResultStore) -> None:
+    with pytest.raises(OperatorError, match="name"):
+        store.set_alias(BOB.hex(), "two\x1blines")
+
+
+def test_only_an_own_result_brings_back_a_table_that_was_deleted_as_empty(
+    store: ResultStore,
+) -> None:
+    result = result_of("empty", {"me": 0})
+    store.mark_empty([result.summary.chain_id])
+    assert not store.add(result, VERIFIED, BOB)
+    assert store.add(result, OWN)
+
+
+@pytest.mark.parametrize(
+    ("own", "later", "buy_in", "counts"),
+    [
+        ({"me": 0}, {"me": 5}, 1_000, True),
+        ({"me": 0}, {"me": 5}, 2_000, False),
+        ({"me": 0}, {"bob": 5}, 1_000, False),
+        ({"bob": 0}, {"me": 0}, 1_000, True),
+        ({"bob": 0}, {"me": -5}, 1_000, False),
+    ],
+)
+def test_later_result_cannot_change_the_players_buy_in_drop_them_or_add_them_with_a_net(
+    store: ResultStore, own: dict[str, int], later: dict[str, int], buy_in: int, *, counts: bool
+) -> None:
+    result = result_of("second", later, height=3, buy_ins={"me": buy_in})
+    assert store.add(result_of("second", own, height=2), OWN)
+    store.add(result, VERIFIED, BOB)
+    assert (result in store.results(GROUP)) == counts

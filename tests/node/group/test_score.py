@@ -143,6 +143,33 @@ def test_later_result_counts_only_if_it_takes_no_more_than_the_players_bets(
     assert nets_of(store)["Ann"] == 60
 
 
+@pytest.mark.parametrize(
+    ("nets", "name", "buy_in"),
+    [
+        ({"Ann": 49}, "Zed", 1_000),
+        ({"Ann": 49, "ann/invented": -900}, "Ann", 1_000),
+        ({"Ann": 49, "ann/invented": 0}, "Ann", 0),
+    ],
+    ids=["her win under another name", "a namesake's loss", "a namesake's empty stack"],
+)
+def test_later_result_that_changes_what_counts_under_the_players_name_waits(
+    store: ResultStore, nets: dict[str, int], name: str, buy_in: int
+) -> None:
+    store.add(result_of("friday", {"Ann": 49, "Mal": 0}), Source.OWN, floor=1_049)
+    later = result_of("friday", nets | {"Mal": 0}, height=9, buy_ins={"ann/invented": buy_in})
+    ann, *others = later.summary.players
+    summary = replace(later.summary, players=(replace(ann, name=name), *others))
+    assert store.add(replace(later, summary=summary), Source.VERIFIED, key_of("Mal"))
+    assert (nets_of(store), states_of(store)) == ({"Ann": 49, "Mal": 0}, ["played", "waiting"])
+
+
+def test_later_result_counts_beside_an_earlier_device_of_the_player(store: ResultStore) -> None:
+    nets = {"Ann/lost": -7, "Ann": 49, "Mal": 0}
+    store.add(result_of("friday", nets), Source.OWN, floor=1_049)
+    store.add(result_of("friday", nets | {"Mal": 3}, height=9), Source.VERIFIED, key_of("Mal"))
+    assert nets_of(store) == {"Ann": 42, "Mal": 3}
+
+
 def test_keys_in_a_later_result_do_not_make_invented_games_count(store: ResultStore) -> None:
     store.add(result_of("friday", {"Ann": 49, "Mal": 0}), Source.OWN, floor=1_049)
     planted = result_of("friday", {"Ann": 49, "Mal": 0, "Puppet": 0}, height=9)

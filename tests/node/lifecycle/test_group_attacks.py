@@ -159,6 +159,25 @@ async def test_host_cannot_seat_a_joiner_at_other_rules_than_the_lobby_has_shown
         assert "other rules than its lobby showed" in await host.error()
 
 
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({"betting_min_ms": 2, "betting_max_ms": 1}, "betting_max_ms is 1"),
+        ({"bank": 0, "buy_in": 0}, "0 chips in total"),
+    ],
+)
+async def test_host_cannot_seat_a_joiner_at_a_table_whose_parameters_are_invalid(
+    tmp_path: Path, changes: dict[str, int], reason: str
+) -> None:
+    async with hostile_host(tmp_path) as host:
+        params = encode_params(replace(PARAMS, **changes))
+        table = build_signed_table([MAL], params, nonce=GROUP, nicknames=["Mal"])
+        await host.accept()
+        await host.peer.send(table=(table.record,), answer=(seat_at(table, host.joiner),))
+        assert reason in await host.error()
+        assert host.bob.node.table is None
+
+
 async def test_latecomer_at_a_continued_game_gets_its_buy_in_and_not_last_weeks_stack(
     tmp_path: Path,
 ) -> None:

@@ -1,7 +1,7 @@
 """The warnings that a node keeps for its player."""
 
 from node.lifecycle.notices import WARNINGS_MAX, Notices
-from node.runtime.events import EventDispatcher
+from node.runtime.events import EventDispatcher, Notice
 
 
 def test_warning_stands_until_each_topic_that_has_it_is_withdrawn() -> None:
@@ -21,6 +21,19 @@ def test_only_the_newest_warnings_are_kept() -> None:
     for text in texts:
         notices.warn(text)
     assert notices.warnings == texts[1:]
+
+
+def test_warnings_that_are_repeated_at_each_step_are_told_once_however_many_apply() -> None:
+    """Nine members who have removed the player each cause one."""
+    notices = Notices(events := EventDispatcher())
+    texts = tuple(map(str, range(WARNINGS_MAX + 1)))
+    with events.subscribe(Notice) as told:
+        for text in texts * 2:
+            notices.warn_about(("removed by", text), text)
+        for text in texts:
+            notices.warn(f"other {text}")
+        assert len([*told.drain()]) == 2 * len(texts)
+    assert notices.warnings[: len(texts)] == texts
 
 
 def test_only_the_warning_of_a_copy_outlasts_a_game() -> None:

@@ -25,7 +25,7 @@ from node.lifecycle.result_exchange import ResultExchange, ResultOffer
 from node.lifecycle.stored_tables import own_shares, store_admitted, store_new_table
 from node.network.address_book import AddressEntry, genesis_entries
 from node.offline.seat_export import export_seat, import_seat
-from node.offline.stored_games import delete_empty_games, delete_files
+from node.offline.stored_games import delete_empty_games, delete_files, list_games
 from node.recording.ring_buffer import RING_BYTES_MAX, RING_DIR
 from node.replica.membership import EndGame
 from node.storage.config import DataDir
@@ -317,3 +317,17 @@ def test_home_deletes_a_game_and_then_its_group(anna: DataDir) -> None:
         assert [identity for identity, _ in results.labels.aliases] == [carl.identity]
         assert app.call(f"app/groups/{kept['id']}/delete", {})["groups"] == []
         assert files_of(anna, other) == [WATERMARK_FILE]
+
+
+def test_table_cannot_continue_a_game_of_another_group(anna: DataDir) -> None:
+    """Its host could otherwise keep the player from resuming that game, or have it deleted."""
+    unfinished, other = add_table(anna), add_table(anna)
+    descriptor = replace(other.descriptor, continues=unfinished.chain_id)
+    hostile = Table(descriptor, (sign_accept(keys_of(anna), descriptor),), other.addresses)
+    store_new_table(anna, hostile)
+    add_result(anna, unfinished, Status.OPEN)
+    add_result(anna, hostile, Status.ENDED)
+    delete_empty_games(anna, results_of(anna))
+    games = {game.chain_id: game for game in list_games(anna, results_of(anna))}
+    assert games.keys() == {unfinished.chain_id, other.chain_id}
+    assert games[unfinished.chain_id].unfinished_table == unfinished

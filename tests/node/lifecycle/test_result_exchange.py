@@ -196,6 +196,13 @@ def test_offer_may_replace_an_unverified_result_but_not_an_own_one_of_other_rule
     assert node.exchange.wants(PEER, ResultOffer(summary.chain_id, 0, bytes(32))) == is_wanted
 
 
+def test_result_of_a_table_that_was_deleted_as_empty_is_not_wanted(tmp_path: Path) -> None:
+    store = ResultStore(tmp_path, OBSERVER)
+    exchange = ResultExchange(store, bytes(16), OBSERVER, lambda _: NOTHING_RECOVERED)
+    store.mark_empty([bytes(32)])
+    assert not exchange.wants(PEER, ResultOffer(bytes(32), 1, bytes(32)))
+
+
 def test_removed_key_exchanges_only_the_results_that_list_it(tmp_path: Path, game: Game) -> None:
     node, member = Node(tmp_path, game, 0, game.earlier), game.table.identity_of(1)
     group = game.earlier.summary.group

@@ -130,6 +130,7 @@ def test_address_announcement_with_any_flipped_bit_is_not_accepted() -> None:
             "no IPv6 address in its brackets",
         ),
         (make_announcement(addresses=["[fe80::1%\0]:7100"]), "no IPv6 address in its brackets"),
+        (make_announcement(addresses=["192.0.2.7:00000000099999"]), "a port of 0 to 65535"),
     ],
 )
 def test_invalid_address_announcement_returns_an_error_message(
@@ -165,7 +166,7 @@ def test_guest_server_address_is_announced_and_withdrawn_after_a_restart(tmp_pat
     "guest_address",
     ["192.0.2.7", "192.0.2.7:0", "192.0.2.7:65536", "192.0.2.7:07", "192.0.2.07:7", "a.test:7777",
      "1.2.3.4:7 http://a", " 1.2.3.4:7", "fd00::1:7", "[fd00::01]:7", "[1.2.3.4]:7",
-     "[fe80::1%a b;]:7"],
+     "[fe80::1%a b;]:7", "[::ffff:102:304]:7", "[::ffff:1.2.3.4]:7"],
 )  # fmt: skip
 def test_announced_guest_server_address_must_be_canonical_ip_and_port(guest_address: str) -> None:
     """Any other form could be used to direct a guest's browser to an unintended site."""
@@ -241,3 +242,9 @@ def test_unverified_member_numbers_are_kept_until_the_chain_assigns_those_number
     assert book.members[3:] == tuple(hints)
     book.set_members([*genesis_members, (b"x" * 32, "other")])
     assert book.members[3:] == ((b"x" * 32, "other"), hints[1])
+
+
+def test_oversized_announcement_is_not_decoded_and_a_stranger_has_announced_nothing() -> None:
+    book, body = make_book(), bytes(ANNOUNCEMENT_BYTES_MAX + 1)
+    assert str(len(body)) in str(book.receive_announcement(body, now=0.0))
+    assert not book.has_announced(bytes(32))

@@ -174,6 +174,26 @@ async def test_longer_route_over_bluetooth_is_refused_more_often_and_a_loop_alwa
     assert member.sent.pop()[0] == MEMBER
 
 
+async def test_responders_record_of_the_first_size_is_not_refused_as_a_new_connection() -> None:
+    member = await forwarder_between(through(b"left"), BLUETOOTH)
+    member.receive(Direction.FROM_RESPONDER, MEMBER, bytes(FIRST_RECORD_BYTES))
+    assert member.sent.pop()[0] == MEMBER
+
+
+async def test_open_connection_gets_a_later_record_of_the_first_size(member: Member) -> None:
+    for _ in range(2):
+        member.receive(OF_INITIATOR, MEMBER, bytes(FIRST_RECORD_BYTES))
+    ((_, carrier),) = member.forwarding.incoming
+    assert len(await carrier.receive_frames()) == 2
+
+
+async def test_request_over_bluetooth_for_a_key_without_a_link_is_only_tried() -> None:
+    member = Member(await link_on(BLUETOOTH), await link_on(BLUETOOTH))
+    for other in (STRANGER, MEMBER):
+        member.receive(TO_FORWARD, other, bytes(FIRST_RECORD_BYTES))
+    assert [recipient for recipient, _ in member.sent] == [member.link.peer, MEMBER]
+
+
 async def test_record_of_an_open_connection_is_forwarded_even_if_it_has_the_first_size() -> None:
     member = await forwarder_between(through(b"left"), BLUETOOTH)
     for record in (b"a record of an open connection", bytes(FIRST_RECORD_BYTES)):

@@ -12,10 +12,12 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
+from node.admission.peers import Peers
 from node.errors import OperatorError
 from node.network import backoff, mesh as mesh_module, peer as peer_module
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.channel import FRAME_COST_BYTES, INLINE_BYTES_MAX, Channel
+from node.network.forwarding import QUEUE_BYTES_MAX
 from node.network.mesh import OUTBOX_BYTES_MAX, Contact, Mesh
 from node.network.peer import INBOX_FRAMES_MAX, NEW_LINKS_BURST, PeerState
 from node.replica.effects import PeerId
@@ -397,6 +399,37 @@ async def test_invalid_connection_is_closed_and_counted_without_affecting_other_
 
 
 @pytest.mark.slow
+async def test_stranger_gets_a_group_link_unless_it_names_this_table() -> None:
+    async with running_meshes(1, start=[]) as ((peer,), nursery):
+        stranger, opened = Keys(b"s" * 32), trio.Event()
+        peer.configure(group_links=Peers(lambda _: False, lambda _: None, opened.set))
+        await nursery.start(peer.run)
+        assert await wait_for_close(await connect(stranger, peer)) == LinkFault.CLOSED
+        assert (opened.is_set(), peer.mesh.counters.faults[LinkFault.CRASHED]) == (False, 0)
+        group = peer.table.descriptor.group
+        link = await dial(peer.address, credentials_of(stranger), group, bool, Counters())
+        peer.raw_links.append(link)
+        await opened.wait()
+
+
+async def test_frame_is_sent_at_once_only_to_a_linked_member_with_a_short_queue() -> None:
+    async with running_meshes(3, start=[0, 1]) as (peers, _):
+        await peers[0].until_up(1)
+        mesh, (_, linked, absent) = peers[0].mesh, (p.keys.identity.public_key for p in peers)
+        assert not any(mesh.send_now(identity, b"x") for identity in (absent, bytes(32)))
+        assert not mesh.send_now(linked, bytes(QUEUE_BYTES_MAX + 1))
+        assert mesh.send_now(linked, b"x")
+        assert (mesh.is_up(99), mesh.is_slow(99)) == (False, False)
+
+
+async def test_node_with_a_public_address_is_hidden_from_nobody() -> None:
+    table, keys, ports = make_table(2)
+    own, other = (MeshPeer(table, keys[index], index, ports[index]) for index in range(2))
+    for peer, is_hidden in ((other, True), (own, False)):
+        own.set_addresses(peer, "1.1.1.1:7000")
+        assert own.mesh._is_hidden_from(own.mesh._peers[1]) == is_hidden
+
+
 async def test_flooding_peer_is_limited_by_its_inbox_and_does_not_starve_other_peers() -> None:
     async with running_meshes(3, start=[0]) as (peers, _nursery):
         peer, flooder, honest = peers

@@ -180,6 +180,12 @@ def provable_ends(history: BetHistory, bet_id: BetId) -> Iterator[BetEnd]:
                 roll_sequences.append((*rolls_so_far, roll))
 
 
+def test_bet_counts_as_taken_down_if_its_session_ends_in_the_same_block() -> None:
+    tracker = BetTracker(0, PlaceBet(0, CrapsBet.FIELD, 0, 5), BetId(7, 0))
+    tracker.check_end([ProvedSession(height=7, slot=0, session=None)])
+    assert end_of(tracker) == BetEnd(7, 0, is_taken_down=True)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("step", [7, *long_cases(1)])
 def test_exactly_one_final_outcome_of_each_bet_is_provable(history: BetHistory, step: int) -> None:

@@ -204,6 +204,11 @@ UNSIGNED_FORGERIES: dict[str, tuple[BundleForge, str]] = {
         lambda s: with_roll(s, dealings=s.roll_part(s.number + 1).dealings),
         "the dealings do not match the table's state",
     ),
+    "chain leaf of another roll": (
+        lambda s: with_roll(s, chain=s.roll_part(s.number + 1).chain),
+        "the dealings do not match the table's state",
+    ),
+    "secrets from another block": (lambda s: other_secrets(s)[0], "opened secrets are not in"),
     "session with another block's header": (
         lambda s: with_game(s, block=s.roll_part(s.number + 1).closed.block),
         "the subtree roots do not match the state root",
@@ -395,6 +400,10 @@ SIGNED_FORGERIES: dict[str, tuple[Callable[[ProofSamples], tuple[Bundle, bytes]]
     "session whose betting had not closed": (
         session_that_did_not_close,
         "betting in this session did not close",
+    ),
+    "session that had ended": (
+        lambda s: (with_game(s, session=with_fields(s.roll.closed.session, content=b"")), b""),
+        "the session had ended in block",
     ),
     "nickname with a newline": (nickname_with_newline, "^the player: nickname"),
     "invalid action signature": (invalid_signature, "the action was not signed by"),

@@ -45,7 +45,7 @@ from node.replica.epoch_change import EpochChange
 from node.replica.membership import EPOCH_MS_MIN, SetVote
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
-from node.storage.store import STORE_FILE, FinalBlock
+from node.storage.store import STORE_FILE, FinalBlock, _Manifest, _put_meta
 from tests.node.processes import ROOT, command, run_checked, table_root
 from tests.node.signed_table import SignedTable
 
@@ -384,38 +384,35 @@ def test_verification_is_refuted_if_the_expected_table_id_differs(
         audit_file(path, bytes(32))
 
 
-def change_record(kind: type[LogRecord], nth: int, **parts: Any) -> Change:
-    """Return a `Change` that replaces fields of the `nth` record of type `kind`."""
-    seen = 0
-
-    def change(record: LogRecord) -> LogRecord | None:
-        nonlocal seen
-        if not isinstance(record, kind):
-            return record
-        seen += 1
-        return msgspec.structs.replace(record, **parts) if seen == nth else record
-
-    return change
+def change_record(table: SignedTable, kind: type[LogRecord], nth: int, **parts: Any) -> Change:
+    """Return a `Change` that replaces fields of the table's `nth` record of type `kind`."""
+    target = [record for record in table.records if isinstance(record, kind)][nth - 1]
+    return lambda record: msgspec.structs.replace(record, **parts) if record is target else record
 
 
 @pytest.mark.slow
 @pytest.mark.simulation
 @pytest.mark.parametrize(
-    ("change", "match"),
+    ("kind", "nth", "parts", "match"),
     [
-        (change_record(RollLogged, 3, proof=b"other"), "stored proof of roll 3"),
-        (change_record(RollLogged, 3, number=99), "stored proof of roll 99"),
-        (change_record(SnapshotLogged, 2, state=b"other"), "snapshot"),
-        (change_record(SnapshotLogged, 2, hash=bytes(32)), "snapshot"),
-        (change_record(FinalLogged, 20, certificate=b"\x80"), "block 20: its certificate"),
+        (RollLogged, 3, {"proof": b"other"}, "stored proof of roll 3"),
+        (RollLogged, 3, {"number": 99}, "stored proof of roll 99"),
+        (SnapshotLogged, 2, {"state": b"other"}, "snapshot"),
+        (SnapshotLogged, 2, {"hash": bytes(32)}, "snapshot"),
+        (FinalLogged, 20, {"certificate": b"\x80"}, "block 20: its certificate"),
     ],
 )
 def test_audit_refutes_stored_rolls_snapshots_and_certificates_that_were_changed(
-    write_data_dir: DataDirWriter, played_table: SignedTable, change: Change, match: str
+    write_data_dir: DataDirWriter,
+    played_table: SignedTable,
+    *,
+    kind: type[LogRecord],
+    nth: int,
+    parts: dict[str, Any],
+    match: str,
 ) -> None:
-    # A `Change` counts the records that it has seen, so each can be used only once.
     with pytest.raises(RefutedError, match=match):
-        audit_data_dir(write_data_dir(change), None)
+        audit_data_dir(write_data_dir(change_record(played_table, kind, nth, **parts)), None)
 
 
 def with_final(chain: StoredChain, forged_height: int, final: FinalBlock) -> StoredChain:
@@ -495,6 +492,32 @@ def test_audit_is_inconclusive_if_the_newest_block_has_no_finalization(
 
     with pytest.raises(MissingError, match=f"block {played_table.chain.newest} is final"):
         audit_data_dir(write_data_dir(drop), None)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_audit_takes_no_finalization_from_a_block_that_it_has_not_verified(
+    played_table: SignedTable, tmp_path: Path
+) -> None:
+    """A forger adds a block with a false certificate, above the height that is replayed."""
+    records = list(played_table.records)
+    newest = [record for record in records if isinstance(record, FinalLogged)][-1]
+    block = next(r for r in records if isinstance(r, BlockLogged) and r.hash == newest.hash)
+    further = {"height": newest.height + 1, "hash": bytes(32)}
+    records[records.index(newest)] = msgspec.structs.replace(newest, certificate=b"")
+    records += (
+        msgspec.structs.replace(block, **further),
+        msgspec.structs.replace(newest, **further, certificate=b"forged"),
+    )
+    root = played_table.write(tmp_path / "node", records)
+    with closing(sqlite3.connect(DataDir(root).require_current().root / STORE_FILE)) as db:
+        (seal,) = db.execute("SELECT value FROM meta WHERE name = 'seal'").fetchone()
+        manifest = _Manifest.unpack(seal)
+        manifest.newest = newest.height
+        _put_meta(db, "seal", manifest.pack())
+        db.commit()
+    with pytest.raises(MissingError, match=f"block {newest.height} is final"):
+        audit_data_dir(root, None)
 
 
 def test_audit_of_an_empty_directory_is_inconclusive(tmp_path: Path) -> None:

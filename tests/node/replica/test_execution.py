@@ -34,6 +34,7 @@ from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.game.receipts import ReceiptCode
 from node.game.session import Phase
 from node.replica import mempool
+from node.replica.batch_wait import BATCH_WAIT_DELTAS, BUSY_STREAK
 from node.replica.execution import MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX, Execution, _Transition
 from node.replica.genesis import Join, MemberKeys
 from node.replica.membership import (
@@ -42,6 +43,7 @@ from node.replica.membership import (
     EndGame,
     Membership,
     Remove,
+    ReportAbsent,
     SetVote,
     new_member,
     request_id,
@@ -248,10 +250,26 @@ def test_rate_limited_action_does_not_trigger_a_new_block_until_the_limit_expire
     assert not execution.set_clocks(1, free_ms - 7, 1)
     assert not execution.has_work(validator.tip)
     assert execution.eligible_ms() == 8
+    assert not execution.set_clocks(7, free_ms - 1, 1)
     assert execution.set_clocks(8, free_ms, 1)
     assert execution.has_work(validator.tip)
     assert execution.eligible_ms() is None
     assert not execution.set_clocks(9, free_ms + 1, 1)
+
+
+def test_batching_delay_does_not_grow_when_the_table_clock_falls() -> None:
+    """A cheater can move the table clock at will between the honest clocks."""
+    leader, hour_ms = ExecutionHarness(4), 3_600_000
+    execution = leader.execution
+    for seq in range(1, BUSY_STREAK + 2):
+        leader.execute(*leader.build(sign_action(KEYS[0], CHAIN, 0, seq, [Ready(0)] * 4)))
+        execution.set_clocks(0, 2 * hour_ms, 50)
+        execution.has_work(leader.tip)
+    leader.pool.add(bet(1, 1))
+    assert not execution.has_work(leader.tip)
+    assert execution.set_clocks(10, hour_ms, 50)
+    assert not execution.has_work(leader.tip)
+    assert execution.eligible_ms() == BATCH_WAIT_DELTAS * 50
 
 
 @pytest.mark.parametrize("field", ["system", "actions"])
@@ -514,6 +532,26 @@ def test_roll_during_a_change_of_validators_is_refused_with_that_reason() -> Non
 
 
 @pytest.mark.parametrize(
+    ("cause", "undo"), [(SetVote(0), SetVote(1)), (ReportAbsent((7,)), ReportAbsent(()))]
+)
+@pytest.mark.parametrize("is_due", [False, True])
+def test_validator_can_call_off_a_change_of_validators_only_until_it_is_due(
+    cause: AnyOperation, undo: AnyOperation, is_due: bool
+) -> None:
+    validator = ExecutionHarness(8)
+    validator.execute(*validator.build(bet(0, 1)))
+    for player in range(1, 6):  # One report is missing from a quorum.
+        assert validator.apply(player, ReportAbsent((7,))) == ReceiptCode.DONE
+    assert validator.apply(6, cause) == ReceiptCode.DONE
+    action = sign_action(KEYS[6], CHAIN, 6, 2, (undo,))
+    assert validator.execute(*validator.build(action, time_ms=EPOCH_MS_MIN - (not is_due))) is None
+    final = validator.execution.final
+    ((_, _, (receipt,)),) = final.result.actions
+    expected = (ReceiptCode.VALIDATORS_CHANGING, 7) if is_due else (ReceiptCode.DONE, 8)
+    assert (receipt.code, len(final.membership.next_validators())) == expected
+
+
+@pytest.mark.parametrize(
     ("open_ms", "needed_ms"), [(2_999, 0), (3_000, 3_000), (14_999, 3_000), (15_000, 15_000)]
 )
 def test_validator_measures_the_betting_time_that_a_block_claims_on_its_own_clock(
@@ -528,6 +566,7 @@ def test_validator_measures_the_betting_time_that_a_block_claims_on_its_own_cloc
     state = execution.final
     execution._states[validator.tip] = replace(state, result=replace(state.result, closed=(0,)))
     assert execution.early_ms(validator.tip) == max(0, needed_ms - 100)
+    assert execution.close_ms(validator.tip, None, state.time_ms) == 0, "a slot without a session"
 
 
 def test_evidence_alone_is_no_work_and_an_ended_table_has_none() -> None:
@@ -541,3 +580,11 @@ def test_evidence_alone_is_no_work_and_an_ended_table_has_none() -> None:
     execution.final.membership.has_ended = True
     assert not execution.has_actions(execution.final)
     assert not execution.has_work(validator.tip)
+
+
+def test_second_action_with_a_pending_sequence_number_is_not_new() -> None:
+    pool, second = ExecutionHarness(4).pool, sign_action(KEYS[0], CHAIN, 0, 1, [Ready(0)])
+    pool.prune([0] * 4)
+    assert pool._is_new(second)
+    pool.add(bet(0, 1))
+    assert not pool._is_new(second)

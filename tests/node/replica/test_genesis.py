@@ -5,13 +5,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from consensus.crypto.signing import key_id, verify
+from consensus.crypto.signing import Domain, key_id, sign_envelope, verify
 from consensus.encoding import DecodeError, decode_as, encode
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.errors import OperatorError
 from node.game.params import CHIPS_MAX, GameParams, encode_params
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.replica.genesis import (
+    RULES_VERSION,
     Descriptor,
     Join,
     MemberKeys,
@@ -22,11 +23,15 @@ from node.replica.genesis import (
 from node.replica.membership import genesis_members, verify_join_request
 from node.storage.keystore import create_keys, load_keys
 from node.storage.table_file import (
+    Accept,
+    OtherVersionError,
     Table,
     is_accepted_by,
     load_table,
     member_of,
+    rules_of,
     save_table,
+    sign_accept,
     sign_join,
 )
 from node.system import privacy_problem
@@ -102,6 +107,88 @@ def test_table_signature_from_another_member_or_for_another_table_is_rejected() 
     assert "has an invalid signature" in (swapped.validate() or "")
     other = build_descriptor("saturday", bytes(16), MEMBERS, b"params")
     assert not is_accepted_by(valid.descriptor.members[0], other, valid.accepts[0])
+
+
+def test_acceptance_with_another_payload_is_rejected() -> None:
+    table = signed_table()
+    envelope = sign_envelope(
+        KEYS[0].identity, Domain.ACCEPT, table.chain_id, encode(Accept(bytes(32)))
+    )
+    assert not is_accepted_by(MEMBERS[0], table.descriptor, envelope)
+
+
+def test_invalid_table_is_rejected_in_a_file_with_a_valid_checksum(tmp_path: Path) -> None:
+    valid, path = build_signed_table(KEYS[:1], b"params"), tmp_path / "table.cbor"
+
+    def signed_with(**changes: object) -> Table:
+        descriptor = msgspec.structs.replace(valid.descriptor, **changes)
+        return Table(descriptor, (sign_accept(KEYS[0], descriptor),), valid.addresses)
+
+    for table, match in (
+        (Table(valid.descriptor, (), valid.addresses), "0 acceptances for 1 members"),
+        (Table(valid.descriptor, valid.accepts, ()), "acceptances for 1 members"),
+        (signed_with(name="two\nlines"), "invalid table: table name"),
+        (signed_with(people=("two\nlines",)), "invalid table: nickname"),
+        (signed_with(continues=b"short"), "the id of the continued game has 5 bytes"),
+    ):
+        save_table(path, table)
+        with pytest.raises(OperatorError, match=match):
+            load_table(path)
+    save_table(path, signed_with(version=RULES_VERSION + 1))
+    with pytest.raises(OtherVersionError, match="update BitCraps"):
+        load_table(path)
+
+
+def test_table_with_unknown_house_rules_is_an_error() -> None:
+    with pytest.raises(OperatorError, match="invalid house rules"):
+        rules_of(build_signed_table(KEYS[:1], encode_params(GameParams(rules=b"\xff"))))
+
+
+@pytest.mark.parametrize(
+    ("changes", "error"),
+    [
+        ({"nickname": "two\nlines"}, "nickname"),
+        ({"dealing_key": MEMBERS[0].dealing_key}, "two keys at the table are identical"),
+        ({"consensus_key": MEMBERS[0].identity}, "two keys at the table are identical"),
+    ],
+)
+def test_founder_with_an_invalid_name_or_another_founders_key_is_rejected(
+    changes: dict[str, object], error: str
+) -> None:
+    assert error in descriptor_error(MEMBERS[0], msgspec.structs.replace(MEMBERS[1], **changes))
+
+
+def test_new_game_with_used_minutes_is_rejected() -> None:
+    params = encode_params(GameParams(minutes=5, minutes_played=1))
+    error = validate_descriptor(build_descriptor("t", bytes(16), MEMBERS, params))
+    assert error == "a new game cannot start with used rebuys or minutes"
+
+
+@pytest.mark.parametrize(
+    ("changes", "error"),
+    [
+        ({"addresses": ()}, "neither an address nor a relay"),
+        ({"rendezvous": bytes(16)}, "its relays and their secret do not match"),
+        ({"addresses": ("nowhere",)}, "is not host:port"),
+        ({"host": bytes(32)}, "its host key is not a valid public key"),
+    ],
+)
+def test_invite_with_a_valid_checksum_and_an_invalid_field_is_rejected(
+    changes: dict[str, object], error: str
+) -> None:
+    with pytest.raises(OperatorError, match=error):
+        parse_invite(format_invite(msgspec.structs.replace(parse_invite(INVITE), **changes)))
+
+
+@pytest.mark.parametrize(("step", "advice"), [(-1, "ask the host to"), (1, "you need to")])
+def test_invite_for_other_rules_says_who_must_update(step: int, advice: str) -> None:
+    with pytest.raises(OperatorError, match=f"{advice} update BitCraps"):
+        parse_invite(INVITE.replace(INVITE_PREFIX, f"bitcraps{RULES_VERSION + step}:"))
+
+
+def test_link_for_phones_is_recognized_as_no_invite() -> None:
+    with pytest.raises(OperatorError, match="this link is for phones"):
+        parse_invite("http://192.0.2.7:7777/#invite=00")
 
 
 def test_table_descriptor_with_duplicate_unsorted_or_badly_named_members_is_rejected() -> None:

@@ -515,6 +515,9 @@ def test_ending_the_game_takes_recent_approvals_of_a_majority_of_validators() ->
     membership = Membership.from_leaves(membership.leaves())
     assert membership.apply(3, EndGame(), APPROVAL_MS) == DONE
     assert Membership.from_leaves(membership.leaves()).is_ending
+    membership.seal(NOW_MS)
+    assert (membership.has_ended, membership.lacks_validators) == (True, False)
+    assert not make_membership(4).lacks_validators
 
 
 def test_epoch_change_keeps_only_the_approvals_of_remaining_validators() -> None:
@@ -673,3 +676,21 @@ def test_removed_member_is_no_candidate_and_is_discharged_once_its_vote_is_not_n
         membership._replace(slot, replace(membership.members[slot], removed=1, wants_vote=1))
     assert [membership.is_discharged(slot) for slot in (3, 4, 5)] == [False, True, False]
     assert not membership._is_candidate(4)
+
+
+def test_snapshot_with_an_invalid_name_or_validator_list_is_refused() -> None:
+    valid = make_membership(2)
+    renamed = (replace(valid.members[0], nickname="two\nlines"), valid.members[1])
+    for forged, match in (
+        (replace(valid, members=renamed), "nickname"),
+        (replace(valid, validator_slots=()), "the validators are not|length"),
+        (replace(valid, validator_slots=(0, 9)), "the validators are not"),
+        (replace(valid, validator_slots=valid.validator_slots[::-1]), "the validators are not"),
+    ):
+        with pytest.raises(DecodeError, match=match):
+            Membership.from_leaves(forged.leaves())
+
+
+def test_next_key_of_small_order_is_refused_whatever_its_proof() -> None:
+    keys = NextKeys(1, bytes(32), bytes(32), NO_PROOF)
+    assert not has_valid_proof(keys, key_of("ann"), bytes(32), lambda *_signed: True)

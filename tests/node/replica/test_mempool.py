@@ -210,8 +210,9 @@ def test_earliest_inclusion_follows_the_rate_limit_of_players_with_a_next_action
     pool, _ = make_pool()
     for seq in (1, 2, 3):
         admit(pool, action(0, seq).envelope)
-    assert pool.earliest_inclusion_ms([Account(0, seq=2, owed_ms=BURST_ALLOWANCE_MS + 7)]) == 7
-    assert pool.earliest_inclusion_ms([Account(0, seq=3)]) is None
+    limited = [Account(0, seq=2, owed_ms=BURST_ALLOWANCE_MS + 7)]
+    assert [pool.earliest_inclusion_ms(limited, held) for held in ({}, {0: 6}, {0: 8})] == [7, 7, 8]
+    assert pool.earliest_inclusion_ms([Account(0, seq=3)], {}) is None
 
 
 def test_player_with_many_actions_leaves_room_in_each_block_for_other_players() -> None:

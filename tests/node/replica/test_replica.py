@@ -295,6 +295,7 @@ def test_game_timer_fires_at_once_when_a_clock_correction_makes_it_expire() -> N
     table = seated_cluster(players=4)
     table.submit(0, BET)
     table.settle()
+    table.network.run(table.network.now_ms + table.params.betting_min_ms)
     replica, now = table.replicas[0], table.network.clock(0)
     for peer in (1, 2, 3):  # This sends a status request, whose response includes the peer's clock.
         replica.peer_up(PeerId(peer), now)

@@ -7,7 +7,7 @@ import trio
 import trio.testing
 
 from consensus.crypto.signing import SigningKey
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.game.operations import Operation, Sit, TakeDown
 from node.game.receipts import DONE, BlockResult, ReceiptCode
 from node.replica.mempool import ACTIONS_AHEAD_MAX, Action, sign_action
@@ -24,15 +24,30 @@ def make_action(seq: int, operation: Operation) -> Action:
 async def test_action_finalized_through_another_node_returns_its_receipts_here_too() -> None:
     """A different action with a sequence number that is already used is refused."""
     guest_actions, action = GuestActions(lambda: None), make_action(7, Sit(0))
-    assert (await guest_actions.forward(action, final_seq=7))[0] == 0  # No result is cached yet.
     guest_actions.on_block_executed(
         BlockResult(12, 0, ((GUEST, 7, (DONE,)),), (), ()), [action.envelope]
     )
     assert await guest_actions.forward(action, final_seq=7) == (12, (DONE,))
-    for other in (make_action(7, TakeDown(0, 1, 0)), make_action(6, Sit(0))):
-        height, (receipt,) = await guest_actions.forward(other, final_seq=7)
-        assert (height, receipt.code) == (0, ReceiptCode.OTHER_DEVICE)
+    height, (receipt,) = await guest_actions.forward(make_action(7, TakeDown(0, 1, 0)), final_seq=7)
+    assert (height, receipt.code) == (0, ReceiptCode.OTHER_DEVICE)
     assert guest_actions.take() == []
+
+
+async def assert_result_is_unknown(actions: GuestActions, action: Action, final_seq: int) -> None:
+    with pytest.raises(OperatorError, match="whether your request went through") as error:
+        await actions.forward(action, final_seq)
+    assert error.value.code is ErrorCode.REFUSED  # A client would retry UNAVAILABLE forever.
+
+
+async def test_executed_action_whose_result_is_forgotten_is_not_reported_as_dropped() -> None:
+    running, restarted = GuestActions(lambda: None), GuestActions(lambda: None)
+    older, latest = make_action(6, Sit(0)), make_action(7, Sit(0))
+    for action in (older, latest):
+        result = BlockResult(action.seq, 0, ((GUEST, action.seq, (DONE,)),), (), ())
+        running.on_block_executed(result, [action.envelope])
+    await assert_result_is_unknown(running, older, final_seq=7)
+    await assert_result_is_unknown(restarted, latest, final_seq=7)
+    assert running.take() == restarted.take() == []
 
 
 async def test_only_the_latest_request_of_a_guest_waits(mock_clock: trio.abc.Clock) -> None:
@@ -78,8 +93,8 @@ async def test_action_is_forwarded_once_and_gets_only_its_own_receipts(
     rival, too_early = make_action(1, Sit(1)), make_action(ACTIONS_AHEAD_MAX + 1, Sit(0))
     with pytest.raises(OperatorError, match="send it again"):
         await guest_actions.forward(action, final_seq=0)
-    for refused in (rival, too_early):
-        assert (await guest_actions.forward(refused, final_seq=0))[0] == 0
+    for refused in (rival, too_early):  # Another node may have forwarded them.
+        await assert_result_is_unknown(guest_actions, refused, final_seq=0)
 
     async def finalize() -> None:
         await trio.testing.wait_all_tasks_blocked()

@@ -1,5 +1,6 @@
 """Settings for internet play: who may turn it on, which servers it uses, and what invites carry."""
 
+import base64
 import os
 from pathlib import Path
 
@@ -7,10 +8,11 @@ import msgspec
 import pytest
 import segno
 
+from consensus.encoding import digest, encode
 from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
 from node.lifecycle.seating import NewTable
-from node.network.invite import Invite, format_invite, parse_invite
+from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.network.mdns import parse_advertisement
 from node.storage.config import load_internet, parse_config
 from node.storage.internet import (
@@ -124,6 +126,19 @@ def test_invite_with_invalid_relays_is_refused(changes: dict[str, object], messa
     invite = msgspec.structs.replace(LAN_INVITE.with_internet(PRIVATE), **changes)
     with pytest.raises(OperatorError, match=message):
         parse_invite(format_invite(invite))
+
+
+@pytest.mark.parametrize("omitted", [1, 2, 3])
+def test_invite_that_omits_its_empty_internet_fields_is_refused(omitted: int) -> None:
+    def text_of(fields: tuple[object, ...]) -> str:
+        body = encode(fields)
+        data = len(body).to_bytes(2) + digest("invite", body)[:4] + body
+        return INVITE_PREFIX + base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+    fields = msgspec.structs.astuple(LAN_INVITE)
+    assert parse_invite(text_of(fields)) == LAN_INVITE
+    with pytest.raises(OperatorError, match="unsupported format: the record omits optional fields"):
+        parse_invite(text_of(fields[:-omitted]))
 
 
 @pytest.mark.slow

@@ -10,6 +10,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import fields
+from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import get_args
@@ -202,6 +203,11 @@ def test_blocks_and_rolls_can_be_looked_up_by_hash_height_and_number(journal: No
     assert journal.newest_roll() == roll(1, 2, session=5)
     journal.append([roll(11, 3)])
     assert journal.newest_roll() == roll(11, 3)
+
+
+def test_schema_changes_only_together_with_its_version() -> None:
+    digest = sha256("\n".join(sorted(store._SCHEMA)).encode()).hexdigest()[:16]
+    assert (store.WAL_SCHEMA_VERSION, digest) == (7, "1ec70ec910078279")
 
 
 def test_new_store_is_empty_and_accessible_only_to_its_owner(journal: NodeStore) -> None:

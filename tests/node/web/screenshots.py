@@ -6,8 +6,8 @@ The script runs four nodes and four scripted guests, and shows Anna's seat in a 
 import json
 import sys
 import tempfile
-from collections.abc import Mapping
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from urllib.request import urlopen
@@ -17,7 +17,7 @@ from playwright.sync_api import Page, sync_playwright
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from bench.web import ScriptedGuest, start_guest_server
-from node.app.demo_table import DemoPlan, open_table, prepare
+from node.app.demo_table import DemoPlan, NodeProcess, open_table, prepare
 from node.app.servers import GetLinks
 from node.control.control import NodeAccess
 from node.control.control_socket import open_control
@@ -27,6 +27,7 @@ from node.game.registry import CRAPS
 from node.replica.effects import BlockExecuted
 from node.replica.membership import Admit
 from node.storage.table_file import load_table
+from node.views.table import TableView
 
 SIZES = {"laptop": (1280, 800), "phone": (390, 844), "small-phone": (320, 640)}
 COMPUTERS = ("Anna", "Ben", "Carla", "Dev")
@@ -71,7 +72,7 @@ class Players:
         else:
             await self._nodes[name].submit(operations)
 
-    async def _bet(self) -> None:
+    async def bet(self) -> None:
         """Have everyone bet on Pass, or some on Come, and keep their extra bet up."""
         view = await self._node.view()
         line = CrapsBet.COME if view.board[0] else CrapsBet.PASS
@@ -81,20 +82,23 @@ class Players:
             if all((bet.kind, bet.number) != (kind, number) for bet in view.players[slot].bets):
                 await self._submit(slot, PlaceBet(0, kind, number, stake))
 
+    async def roll(self) -> TableView:
+        """End the betting, roll, and return Anna's view once the roll is settled."""
+        rolls = (await self._node.view()).rolls
+        for slot in range(len(EXTRA_BETS)):
+            await self._submit(slot, Ready(0))
+        async with self._node.watch(BlockExecuted) as blocks:
+            await self._submit((await self._node.view()).shooter, Roll(0))
+            while (view := await self._node.view()).rolls == rolls:
+                await blocks.receive()
+        return view
+
     async def play_until(self, *, has_point: bool) -> None:
-        """Roll until the puck is on or off. If it is on, place the bets for the next roll."""
+        """Roll until the puck is on or off."""
         view = await self._node.view()
         while view.rolls < ROLLS_MIN or bool(view.board[0]) != has_point:
-            await self._bet()
-            for slot in range(len(EXTRA_BETS)):
-                await self._submit(slot, Ready(0))
-            rolls = view.rolls
-            async with self._node.watch(BlockExecuted) as blocks:
-                await self._submit((await self._node.view()).shooter, Roll(0))
-                while (view := await self._node.view()).rolls == rolls:
-                    await blocks.receive()
-        if has_point:
-            await self._bet()
+            await self.bet()
+            view = await self.roll()
 
 
 def capture_all(directory: Path, address: str, players: Players) -> None:
@@ -112,6 +116,7 @@ def capture_all(directory: Path, address: str, players: Players) -> None:
         context = browser.new_context(color_scheme="dark")
         page, big_screen = context.new_page(), context.new_page()
         trio.from_thread.run(partial(players.play_until, has_point=True))
+        trio.from_thread.run(players.bet)
         page.goto(address)
         page.locator("#players .me").wait_for()
         capture(page, "point", *SIZES)
@@ -136,9 +141,12 @@ def capture_all(directory: Path, address: str, players: Players) -> None:
         browser.close()
 
 
-async def main(directory: Path, root: Path) -> None:
-    """Run the table with its data in `root`, and write the screenshots to `directory`."""
-    plan = DemoPlan(root=root, names=COMPUTERS, you=None, rolls=None, rules=RULES)
+@asynccontextmanager
+async def open_game(
+    root: Path, rules: tuple[str, ...] = RULES
+) -> AsyncIterator[tuple[str, Players, Sequence[NodeProcess]]]:
+    """Run the table with its data in `root`. Yield Anna's link, the players and the processes."""
+    plan = DemoPlan(root=root, names=COMPUTERS, you=None, rolls=None, rules=rules)
     processes = prepare(plan)
     data_dir = processes[0].data_dir
     for process in processes:
@@ -160,7 +168,12 @@ async def main(directory: Path, root: Path) -> None:
             for node in nodes.values():
                 await node.submit((Admit(guest.join, (await node.view()).buy_in, ()),))
             post_action(guest_link, guest.sign(Sit(0)))
-        players = Players(nodes, guests, guest_link)
+        yield address, Players(nodes, guests, guest_link), processes
+
+
+async def main(directory: Path, root: Path) -> None:
+    """Run the table with its data in `root`, and write the screenshots to `directory`."""
+    async with open_game(root) as (address, players, _):
         await trio.to_thread.run_sync(capture_all, directory, address, players)
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from consensus.encoding import Record, encode
 from netsim.cluster.genesis import build_signed_table
-from node.game.craps.bets import ALL_KEYS, FLAT_OF, LIMIT_CLASSES, CrapsBet, bet_key
+from node.game.craps.bets import ALL_KEYS, FLAT_OF, KINDS, CrapsBet, bet_key
 from node.game.craps.felt import combinations
 from node.game.craps.params import VIG_EXACT, VIG_NEAREST, VIG_UP, CrapsParams
 from node.game.craps.rules import CrapsRules
@@ -68,7 +68,8 @@ def limits_name(rules: GameRules, kind: int) -> str:
     if isinstance(options, SicboParams):
         limits, fields = _limits(options, SicboBet(kind)), msgspec.structs.asdict(options)
         return next(name for name, value in fields.items() if value is limits)
-    return "" if kind in FLAT_OF else LIMIT_CLASSES[CrapsBet(kind)].name.lower()
+    limit_class = KINDS[CrapsBet(kind)].limit_class
+    return "" if limit_class is None else limit_class.name.lower()
 
 
 def bet_row(rules: GameRules, key: BetKey) -> list[object]:

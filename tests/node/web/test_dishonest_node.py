@@ -70,10 +70,10 @@ class Liar:
                 yield json.dumps(state).encode()
             await trio.sleep(0.25)
 
-    def tell(self, forge: Forge) -> None:
-        """Change every state from now on, and wait until the page shows one."""
+    def tell(self, forge: Forge, shown: str = "") -> None:
+        """Change every state from now on, and wait for one. `shown` is its false table name."""
         self._lie = (self._lie[0] + 1, forge)
-        expect(self.page.locator("#bar")).to_contain_text(f"Lie {self._lie[0]}")
+        expect(self.page.locator("#bar")).to_contain_text(shown or f"Lie {self._lie[0]}")
 
     def signed_by(self, button: Locator) -> object:
         """Tap a button, and return the operation of the next action that the page has signed."""
@@ -164,6 +164,15 @@ def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
     assert hi_lo == PlaceBets(0, ((CrapsBet.HORN, 2, 2), (CrapsBet.HORN, 12, 2)), 1)
     page.keyboard.press("Escape")
 
+    # If this name were taken for attributes, a tap on it would sign that bet.
+    liar.tell(lambda state: state["view"].update(table={"data-bet": "anycraps"}), "[object Object]")
+    expect(page.locator("#bar [data-bet]")).to_have_count(0)
+
+    # The page stores these rules, and reads them on the join form of the group's next table.
+    liar.tell(lambda state: state.update(terms=5))
+    guest = page.evaluate_handle("import(new URL('lib/guest.js', location))")
+    assert guest.evaluate("(guest) => guest.changedTerms({terms: ['New']})") == ["New"]
+
     # The number 0 would stand for any roll.
     liar.tell(lambda state: state["view"].update(rolls=-1))
     assert liar.signed_by(page.get_by_role("button", name="Done betting")) == Ready(0, roll=1)
@@ -227,5 +236,28 @@ def test_page_shows_only_the_rolls_and_validators_that_it_has_verified(liar: Lia
 
     liar.replies.clear()
     liar.tell(change_dice)
+    expect(page.locator(".trust")).to_contain_text("Verification failed")
+    expect(page.locator("#history li[title]")).to_have_count(0)
+
+
+@pytest.mark.parametrize("lie", ["dice", "payouts"])
+def test_roll_whose_numbers_are_partly_text_fails_verification(liar: Liar, lie: str) -> None:
+    """The dice 1 and "1" would show as 11, and the player 0 would win what the player "0" loses."""
+
+    def forge(state: Any) -> None:
+        roll, me = state["view"]["recent_rolls"][-1], state["view"]["me"]
+        won = {"player": me, "name": "pass", "chips": 500, "stake": 5, "vig": 0}
+        lost = won | {"player": str(me), "chips": -500}
+        lies = {
+            "dice": [roll["dice"][0], str(roll["dice"][1])],
+            "payouts": [*roll["payouts"], won, lost],
+        }
+        roll[lie] = lies[lie]
+
+    page = liar.page
+    page.locator("#primary", has_text="on Pass").click()
+    page.locator("#primary", has_text="Roll the dice").click()
+    expect(page.locator("#history li")).to_have_attribute("title", re.compile(r"^Rolled by"))
+    liar.tell(forge)
     expect(page.locator(".trust")).to_contain_text("Verification failed")
     expect(page.locator("#history li[title]")).to_have_count(0)

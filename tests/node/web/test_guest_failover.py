@@ -123,7 +123,7 @@ def ask_to_restore(phone: Page, name: str) -> None:
 def wait_for_fallbacks(phone: Page, count: int) -> None:
     """Wait until the page can reach the guest servers of this many other computers."""
     store = phone.evaluate_handle("import('/lib/store.js')")
-    phone.wait_for_function(f"(store) => store.game?.guestServers.length > {count}", arg=store)
+    phone.wait_for_function(f"({{ game }}) => game?.view.guest_servers.length > {count}", arg=store)
     phone.wait_for_function(FRAME_IS_LOADED_JS)
 
 

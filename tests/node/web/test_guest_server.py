@@ -12,6 +12,7 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
+from consensus.crypto.signing import key_id
 from node.app.requests import ROUTES
 from node.app.servers import _neighboring_host
 from node.control.control import Control
@@ -27,7 +28,7 @@ from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.web.guests import ANONYMOUS, REPORT_LIFETIME_SECONDS
-from node.web.http import Response
+from node.web.http import EventStream, Response
 from node.web.routes import API
 from tests.node.lifecycle.groups import party
 from tests.node.web.guest_host import GuestHost, hosting_lobby, hosting_table, request_for
@@ -226,3 +227,55 @@ async def test_backlog_of_slow_requests_delays_another_address_by_at_most_one_tu
         await request_block(host, "10.0.0.2", 0)
         nursery.cancel_scope.cancel()
     assert answered.index("10.0.0.2") == turns
+
+
+async def test_guest_is_told_why_a_request_has_no_answer(tmp_path: Path) -> None:
+    async with hosting_lobby(tmp_path) as host:
+        assert b"the game has not started" in (await host.fetch(f"{API}/table")).body
+        await host.start_game()
+        for path, body, status, text in (
+            ("nothing", b"", 404, b"no such route"),
+            ("odds?bet=nothing", b"", 404, b"unknown bet"),
+            ("table", b"{}", 405, b"this route takes GET"),
+            ("let-back", b"{}", 403, b"only the player who runs this node"),
+        ):
+            response = await host.fetch(f"{API}/{path}", body)
+            assert (response.status, text in response.body) == (status, True), path
+
+
+async def test_reply_has_the_media_type_of_its_route_or_is_an_event_stream(host: GuestHost) -> None:
+    frame = await host.fetch(f"{API}/failover-frame")
+    assert frame.content_type == "text/html; charset=utf-8"
+    request = request_for(f"{API}/app", accept="text/event-stream")
+    assert isinstance(await host.server.handle_request(request), EventStream)
+
+
+async def test_only_a_phone_at_the_table_counts_as_seated(tmp_path: Path) -> None:
+    gus, eve = GUS.identity.public_key, EVE.identity.public_key
+    async with hosting_lobby(tmp_path) as host:
+        is_seated = host.server._is_seated
+        assert not is_seated(gus)
+        await host.start_game()
+        await host.join(GUS, "Gus")
+        assert host.server.visitor(request_for("/")).viewer(gus.hex()) == gus
+        keys = gus, eve, host.node.keys.identity.public_key
+        assert [*map(is_seated, keys)] == [True, False, False]
+        # As if Eve had found a key with the id of Gus's key.
+        host.table.runtime.replica.final.membership._slots_by_key_id[key_id(eve)] = 1
+        assert not is_seated(eve)
+        await host.table.place.remove("Gus")
+        assert not is_seated(gus)
+
+
+async def test_phones_need_an_open_port_on_a_connected_network(
+    host: GuestHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    networks = {"wlan0": "192.0.2.7"}
+    monkeypatch.setattr("node.web.guests.local_networks", lambda: networks)
+    for port, interface in ((0, "wlan0"), (7777, "eth0")):
+        monkeypatch.setattr(host.server, "_port", port)
+        with pytest.raises(OperatorError, match="serves no phones on"):
+            host.server.choose_network(interface)
+    networks.clear()
+    with pytest.raises(OperatorError, match="phones need Wi-Fi"):
+        host.server._lan_host()

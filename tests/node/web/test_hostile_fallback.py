@@ -170,7 +170,8 @@ def test_fallback_cannot_add_elements_or_addresses_to_the_page(
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     lose_host(phone, hostile)
     store = phone.evaluate_handle("import('/lib/store.js')")
-    assert "192.0.2.1" not in phone.content() + store.evaluate("(s) => `${s.game.guestServers}`")
+    servers = store.evaluate("({ game }) => `${game.view.guest_servers}`")
+    assert "192.0.2.1" not in phone.content() + servers
 
 
 def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
@@ -222,6 +223,24 @@ def test_page_refuses_the_descriptor_of_another_table(visit: Visit, hostile: Hos
     phone.wait_for_function(
         "({ game }) => /rules that are not/.test(game.connectionError)", arg=store
     )
+    expect(phone.locator("#bar")).to_contain_text("Friday")
+
+
+def test_page_takes_no_table_of_another_group_from_a_fallback(
+    visit: Visit, hostile: HostileServer
+) -> None:
+    """The page would otherwise sign for the fallback with the key of that group."""
+    phone = sit_down(visit, hostile.guest_url, "Hal")
+    expect(phone.locator("#bar")).to_contain_text("Friday")
+    phone.wait_for_function(FRAME_IS_LOADED_JS)
+    hostile.forge = lambda state: state.update(group="ab" * 16)
+    phone.route(f"{hostile.guest_url}api/**", lambda route: route.abort())
+    stream = f"http://{hostile.address}/api/v1/table?as=*"
+    with phone.expect_request(stream):
+        for is_hidden in (True, False):
+            phone.evaluate(SET_HIDDEN_JS, is_hidden)
+    with phone.expect_request(stream):  # The page has dropped the first stream, and tries again.
+        pass
     expect(phone.locator("#bar")).to_contain_text("Friday")
 
 

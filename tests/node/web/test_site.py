@@ -109,6 +109,20 @@ def test_other_links_cannot_hide_a_stored_key_by_filling_the_storage(
     shows(phone, "Open your host’s link.")
 
 
+def test_each_host_has_its_own_storage_of_limited_size(phone: Page, site: str) -> None:
+    link = dead_link(site)
+    storage = "(await import('./lib/storage.js')).localStorage"
+    read = f"async () => [{storage}.getItem('seat'), {storage}.getItem('large')]"
+    phone.goto(link)
+    phone.evaluate(f"async () => {storage}.setItem('seat', 'key')")
+    phone.evaluate(f"async () => {storage}.setItem('large', 'x'.repeat(32_000))")
+    assert phone.evaluate(read) == ["key", None]
+    other_host = phone.context.new_page()
+    other_host.goto(link.replace(INVITE.host.hex(), "ab" * 32))
+    shows(other_host, "Looking for the table…")
+    assert other_host.evaluate(read) == [None, None]
+
+
 def test_phone_with_an_old_link_waits_for_an_approval(
     phone: Page, site: str, mosquitto: Server, tmp_path: Path
 ) -> None:

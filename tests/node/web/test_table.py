@@ -20,7 +20,8 @@ SUBMIT_JS = """async (operations) =>
   (await import("/lib/api.js")).request("POST", "operations", operations)"""
 HAS_BETS_JS = """async (height) => {
   const store = await import("/lib/store.js");
-  while (store.game.height < height || store.game.rolling) await new Promise(requestAnimationFrame);
+  while (store.game.view.height < height || store.game.rolling)
+    await new Promise(requestAnimationFrame);
   return store.game.view.layout > 0;
 }"""
 """Waits for a block and for its roll, and returns true if bets remain."""

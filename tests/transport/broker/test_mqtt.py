@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import chain, repeat
 from pathlib import Path
+from urllib.parse import quote, urlsplit
 
 import pytest
 import trio
@@ -40,7 +41,8 @@ CONNACK = encode_packet(0x20, b"\0\0")
 )
 def test_url_round_trips_and_is_shown_without_its_password(text: str, shown: str) -> None:
     url = parse_broker_url(text)
-    assert (url.text, str(url)) == (text, shown)
+    login = f"{quote(url.user, safe='')}:{quote(url.password, safe='')}".removesuffix(":")
+    assert (login, str(url)) == (urlsplit(text).netloc.rpartition("@")[0], shown)
     assert "p@ss" not in repr(url)
 
 

@@ -408,7 +408,7 @@ async def test_insider_who_copies_a_stream_id_does_not_disturb_its_owner(
     for _ in range(3):
         await a.links[0].send([b"bet"])
         await b.expect(b"bet", 0.1)
-    assert b.rendezvous.stream_count == 2
+    assert len(b.rendezvous._streams) == 2
     for payload in (payload for _, client, payload in brokers[0].published if client == b.index):
         seen = insider.decrypt(payload)
         assert seen is not None
@@ -426,7 +426,7 @@ async def test_peer_that_exceeds_the_window_loses_its_stream(
         cipher = GroupCipher(SECRET, b.credentials)
         brokers[0].inject(cipher.encrypt(os.urandom(12), 100 + number, [segment]))
     await trio.sleep(0.1)
-    assert a.rendezvous.stream_count == 0
+    assert len(a.rendezvous._streams) == 0
 
 
 @pytest.mark.slow
@@ -444,7 +444,7 @@ async def test_requests_from_many_identities_do_not_keep_a_member_out(
             brokers[0].inject(payload)
     await trio.sleep(3)
     assert len(b.links) == 2
-    assert b.rendezvous.stream_count == 2 + limits.REQUESTS_MAX
+    assert len(b.rendezvous._streams) == 2 + limits.REQUESTS_MAX
 
 
 async def test_requests_displace_only_unconfirmed_ones_and_are_remembered_up_to_a_limit(
@@ -458,7 +458,7 @@ async def test_requests_displace_only_unconfirmed_ones_and_are_remembered_up_to_
         brokers[0].inject(request(keys, b))
     await link.send([b"bet"])
     await b.expect(b"bet", 1)
-    assert b.rendezvous.stream_count == 3 + 2 * limits.STREAMS_PER_PEER_MAX
+    assert len(b.rendezvous._streams) == 3 + 2 * limits.STREAMS_PER_PEER_MAX
     assert len(b.rendezvous._seen_requests) == 5
 
 
@@ -482,7 +482,7 @@ async def test_publish_for_other_nodes_costs_no_signature_check(
     session.inbox += [(0, request(Keys(b"o" * 32), a))] * (limits.RECEIVED_BURST // 2)
     session.sleep.cancel()
     await wait_all_tasks_blocked()
-    assert (session.inbox, b.rendezvous.stream_count) == ([], 1)
+    assert (session.inbox, len(b.rendezvous._streams)) == ([], 1)
 
 
 async def test_publish_fits_a_payload_however_many_streams_there_are(
@@ -506,7 +506,7 @@ async def test_one_identity_keeps_only_its_newest_streams(
     links = [await a.dial(b) for _ in range(10)]
     await links[-1].send([b"bet"])
     await b.expect(b"bet", 1)
-    assert b.rendezvous.stream_count == limits.STREAMS_PER_PEER_MAX
+    assert len(b.rendezvous._streams) == limits.STREAMS_PER_PEER_MAX
 
 
 @pytest.mark.slow

@@ -230,6 +230,7 @@ async def test_udp_listener_does_not_amplify_or_keep_state_for_unvalidated_addre
         for size in (0, 1, 7, 8, 15, 16, 17, 30, 60, 61, 300, DATAGRAM_BYTES_MAX - 1):
             datagram = kind + rng.randbytes(size)
             assert len(udp_listener._process_datagram(datagram, source)) <= len(datagram)
+    assert udp_listener._process_datagram(TO_SERVER + welcome[1:16], source) == b""
     with_cookie = TO_SERVER + welcome[1:17] + bytes(60)
     # the cookie was issued to a different address
     assert udp_listener._process_datagram(with_cookie, other_source) == RESET + welcome[1:17]
@@ -392,3 +393,33 @@ async def test_junk_datagrams_sent_to_the_listening_port_cause_no_loss_on_an_ope
             assert link.path.loss < 0.01
             await link.aclose()
             nursery.cancel_scope.cancel()
+
+
+async def test_stream_takes_no_data_while_it_is_full_or_after_it_has_ended() -> None:
+    streams: list[DatagramStream] = []
+    listener = UdpListener(Address("127.0.0.1", 0), lambda stream, _: streams.append(stream))
+    for nonce in (b"12345678", b"87654321"):
+        hello, source = (HELLO + nonce).ljust(WELCOME_BYTES), ("127.0.0.1", 5)
+        welcome = listener._process_datagram(hello, source)
+        listener._process_datagram(TO_SERVER + welcome[1:17] + bytes(60), source)
+    full, ended = streams
+    assert not all(full.send_nowait(bytes(1 << 16)) for _ in range(200))
+    assert not ended.is_lingering
+    full.abort()
+    ended.abort()
+    assert not ended.send_nowait(b"x")
+    with pytest.raises(trio.BrokenResourceError):
+        await ended.send_all(b"x")
+    await ended.aclose()
+    with pytest.raises(trio.ClosedResourceError):
+        await ended.send_all(b"x")
+    listener._socket.close()
+
+
+@pytest.mark.posix("reports a closed UDP port at once")
+async def test_closed_port_is_reported_as_refused() -> None:
+    with socket.socket(type=socket.SOCK_DGRAM) as closed:
+        closed.bind(("127.0.0.1", 0))
+        address = Address(*closed.getsockname())
+    with pytest.raises(ConnectionRefusedError):
+        await udp.connect(address)

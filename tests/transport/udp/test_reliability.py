@@ -269,7 +269,7 @@ def test_flow_control_blocks_the_sender_and_resumes_promptly_when_the_peer_reads
     started = path.now
     while received < 1_000_000:
         path.flush(1)
-        path.run(lambda: reader.has_ready)
+        path.run(lambda: reader._incoming.has_ready)
         received += len(reader.read(path.now))
     assert path.now - started < 0.5
 

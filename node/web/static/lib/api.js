@@ -1,6 +1,7 @@
 /** @file Client for the node's HTTP API and event stream (docs/api.md), with guest failover. */
 
 import { fromHex } from "../verify/proof.js";
+import { parseReceived } from "./dom.js";
 import { GuestLink } from "./link.js";
 import { INVITE_CHARS, isOnSite, linkedTable, linkFields } from "./site.js";
 import { localStorage, sessionStorage } from "./storage.js";
@@ -13,6 +14,9 @@ const HOST_CHECK_MS = 3_000; // After a failover, the interval between looks for
 
 /** Wait before a request is repeated. */
 export const retryDelay = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+
+/** @param {Response} response */
+const readJson = async (response) => parseReceived(await response.text());
 
 // Secrets arrive in the URL's fragment. They are saved so that a reload of the tab works.
 const fragment = isOnSite ? "" : location.hash.slice(1); // site.js reads a site's link.
@@ -190,7 +194,7 @@ async function hasLiveTable(url, chain) {
   try {
     /** @type {Decoded} */
     /** @type {PageState} */
-    const state = await (await fetchFrom(url, "table", { signal: timeout.signal })).json();
+    const state = await readJson(await fetchFrom(url, "table", { signal: timeout.signal }));
     const isCurrent = state.chain === chain || (state.group === group && !state.view.ended);
     return isCurrent && state.view.quorum_shortfall === 0;
   } catch {
@@ -212,20 +216,21 @@ function withKnownServers(state) {
  * Send a request to the server in use.
  *
  * @param {string} path
- * @param {RequestInit} options
+ * @param {RequestInit} [options]
  */
 function apiFetch(path, options) {
   /** @type {RequestInit} */
-  const defaults = { signal: server.requests.signal, redirect: "error" };
+  const defaults = { headers: AUTH_HEADERS, signal: server.requests.signal, redirect: "error" };
   return fetchFrom(server.url, path, { ...defaults, ...options });
 }
 
 /**
  * Guests add no headers, so their cross-origin requests need no CORS preflight.
  *
- * @returns {Record<string, string>}
+ * @type {Record<string, string>}
  */
-const authHeaders = () => (isOwner ? { Authorization: `Bearer ${secret}` } : {});
+const AUTH_HEADERS = isOwner ? { Authorization: `Bearer ${secret}` } : {};
+const STREAM_HEADERS = { ...AUTH_HEADERS, Accept: "text/event-stream" };
 
 /**
  * Proofs of the latest roll and its block from the event stream, by path.
@@ -248,18 +253,22 @@ function storePushedProof(proof) {
  * @template {string} Path
  * @param {M} method
  * @param {Path} path
- * @param {object} [body]
+ * @param {object} [body] Bytes are sent as they are, and anything else as JSON.
  * @returns {Promise<OrFailure<Reply<M, Path>>>}
  */
 export async function request(method, path, body) {
   if (path in pushedReplies) return pushedReplies[path];
   try {
-    const options = { method, headers: authHeaders(), body: body && JSON.stringify(body) };
-    return await (await apiFetch(path, options)).json();
+    const data = body instanceof Uint8Array ? /** @type {Bytes} */ (body) : JSON.stringify(body);
+    return await readJson(await apiFetch(path, { method, body: data }));
   } catch {
     return /** @type {OrFailure<Reply<M, Path>>} */ ({ error: "" });
   }
 }
+
+/** @param {string} name @param {string} href */
+export const saveAs = (name, href) =>
+  Object.assign(document.createElement("a"), { href, download: name }).click();
 
 /**
  * Let the browser save the reply to a GET as the file `name`. Resolves to null, or like `request`.
@@ -270,27 +279,10 @@ export async function request(method, path, body) {
  */
 export async function download(path, name) {
   try {
-    const response = await apiFetch(path, { headers: authHeaders() });
-    if (!response.ok) return await response.json();
-    const href = URL.createObjectURL(await response.blob());
-    Object.assign(document.createElement("a"), { href, download: name }).click();
+    const response = await apiFetch(path);
+    if (!response.ok) return await readJson(response);
+    saveAs(name, URL.createObjectURL(await response.blob()));
     return null;
-  } catch {
-    return { error: "" };
-  }
-}
-
-/**
- * POST a signed join request, and resolve like `request`. A fallback never gets the invite.
- *
- * @param {Bytes} body
- * @param {{chain: string, withdraw: string}} parameters
- * @returns {Promise<OrFailure<Api<"JoinReply">>>}
- */
-export async function postJoin(body, parameters) {
-  const query = new URLSearchParams({ ...parameters, invite: hasFailedOver() ? "" : guestInvite });
-  try {
-    return await (await apiFetch(`join?${query}`, { method: "POST", body })).json();
   } catch {
     return { error: "" };
   }
@@ -313,7 +305,7 @@ export async function postSigned(path, body, source) {
     if (source.url && source !== server) return [null, false];
     try {
       const response = await apiFetch(path, { method: "POST", body });
-      if (![429, 503].includes(response.status)) return [await response.json(), isFirstAttempt];
+      if (![429, 503].includes(response.status)) return [await readJson(response), isFirstAttempt];
     } catch {
       // Retry below, possibly at another server.
     }
@@ -347,6 +339,21 @@ function claimSeat(onReplaced) {
     // Some browsers block the channel along with site data. Hidden tabs still disconnect.
     return false;
   }
+}
+
+/**
+ * Return a function that aborts a stream after `ms`, unless it is called again before that.
+ *
+ * @param {AbortController} stream
+ * @returns {(ms: number) => void}
+ */
+function watchdog(stream) {
+  /** @type {Timer} */
+  let timer;
+  return (ms) => {
+    clearTimeout(timer);
+    timer = setTimeout(() => stream.abort(), ms);
+  };
 }
 
 /**
@@ -401,24 +408,15 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   for (;;) {
     while (isInactive()) await new Promise((resolve) => (wake = resolve));
     controller = new AbortController();
-    /** @type {Timer} */
-    let idleTimer;
     let hasState = false;
     const source = server;
-    /** @param {number} ms */
-    const abortAfter = (ms) => {
-      clearTimeout(idleTimer);
-      idleTimer = setTimeout(() => controller.abort(), ms);
-    };
+    const abortAfter = watchdog(controller);
     wake = () => abortAfter(RETRY_MS);
     try {
       abortAfter(FIRST_EVENT_TIMEOUT_MS);
-      const options = {
-        headers: { ...authHeaders(), Accept: "text/event-stream" },
-        signal: controller.signal,
-      };
+      const options = { headers: STREAM_HEADERS, signal: controller.signal };
       const response = await apiFetch(`table?as=${identity}`, options);
-      if (!response.ok) throw new Error((await response.json()).error);
+      if (!response.ok) throw new Error((await readJson(response)).error);
       // A server whose node is down sends only heartbeats, which must not prevent a failover.
       const onData = () => (hasState || !fallbacks.length) && abortAfter(IDLE_TIMEOUT_MS);
       await readEvents(response.body, onData, (/** @type {PageState} */ state) => {
@@ -438,7 +436,6 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
     } catch (/** @type {Decoded} */ error) {
       if (!isInactive()) onDisconnect(error.name === "Error" ? error.message : "");
     }
-    clearTimeout(idleTimer);
     controller.abort();
     if (isInactive() || source !== server || (!hasState && !tryNextServer())) continue;
     await new Promise((resolve) => {
@@ -466,12 +463,8 @@ export async function watchApp(onApp) {
   for (;;) {
     const stream = new AbortController();
     let isDone = false;
-    /** @type {Timer} */
-    let idleTimer;
-    const onData = () => {
-      clearTimeout(idleTimer);
-      idleTimer = setTimeout(() => stream.abort(), IDLE_TIMEOUT_MS);
-    };
+    const abortAfter = watchdog(stream);
+    const onData = () => abortAfter(IDLE_TIMEOUT_MS);
     /** @param {App} app */
     const onState = (app) => {
       lastApp = app;
@@ -483,8 +476,7 @@ export async function watchApp(onApp) {
     document.addEventListener("visibilitychange", () => stream.abort(), { signal });
     try {
       onData();
-      const headers = { ...authHeaders(), Accept: "text/event-stream" };
-      const response = await fetchFrom("", "app", { headers, signal });
+      const response = await fetchFrom("", "app", { headers: STREAM_HEADERS, signal });
       // The table screen explains why a request is refused.
       if (response.status === 401 || response.status === 404) onState(BARE_TABLE);
       else if (response.ok) await readEvents(response.body, onData, onState);
@@ -531,7 +523,7 @@ async function readEvents(body, onData, onState) {
     const updates = events.filter((event) => event.startsWith("data: "));
     for (const event of updates) {
       /** @type {{view?: Partial<TableView>}} */
-      const { view, ...rest } = JSON.parse(event.slice(6));
+      const { view, ...rest } = parseReceived(event.slice(6));
       if (view?.clock_ms) clockOffsetMs = view.clock_ms - performance.now();
       state = { ...state, ...rest, view: { ...state.view, ...view } };
     }

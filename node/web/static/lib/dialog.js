@@ -1,5 +1,6 @@
 /** @file Modal sheets, confirmations and brief messages. */
 
+import { primaryButton } from "./controls.js";
 import { $, h, patch } from "./dom.js";
 import { capitalize } from "./format.js";
 
@@ -74,22 +75,13 @@ export function confirm({ title, text, option, action, cancel = "Cancel" }) {
       dialog.close();
     };
     dialog.onclose = () => dialog.open || resolve(false);
-    drawConfirm = () =>
-      patch(
-        dialog,
-        h("header", h("h2", { id: "confirm-title" }, title)),
-        renderNotices(true),
-        h(
-          "div.body",
-          text && h("p", text),
-          option,
-          h(
-            "div.pair",
-            h("button.secondary", { onclick: answer(false), autofocus: true }, cancel),
-            h("button.primary", { onclick: answer(true) }, h("strong", action)),
-          ),
-        ),
-      );
+    const buttons = [
+      h("button.secondary", { onclick: answer(false), autofocus: true }, cancel),
+      primaryButton([action], { onclick: answer(true) }),
+    ];
+    const header = h("header", h("h2", { id: "confirm-title" }, title));
+    const body = h("div.body", text && h("p", text), option, h("div.pair", buttons));
+    drawConfirm = () => patch(dialog, header, renderNotices(true), body);
     drawConfirm();
     dialog.showModal();
   });

@@ -21,6 +21,20 @@ export class VNode {
 
 /** @typedef {VNode | (string & {tag?: undefined, id?: undefined})} Drawn An element or a text. */
 
+/** The class of the objects in a server's JSON. `h` takes only a plain object for properties. */
+class Received {}
+
+/**
+ * Parse JSON from a server, so that none of its objects can set the attributes of an element.
+ *
+ * @param {string} text
+ * @returns {Decoded}
+ */
+export const parseReceived = (text) =>
+  JSON.parse(text, (_key, value) =>
+    value?.constructor === Object ? Object.setPrototypeOf(value, Received.prototype) : value,
+  );
+
 /**
  * Anything but a `VNode` becomes text, so that JSON from a server cannot pose as an element.
  *
@@ -33,8 +47,8 @@ const flattenChildren = (children) =>
     .map((child) => (child instanceof VNode ? child : String(child)));
 
 /**
- * Create a virtual element: h("p.class", {id: "x"}, "text", [children]). Strings are never parsed
- * as markup, so player names cannot inject HTML.
+ * Create a virtual element: h("p.one two", {id: "x"}, "text", [children]). Strings are never
+ * parsed as markup, so player names cannot inject HTML.
  *
  * @param {string} tag
  * @param {[(Properties | Child)?, ...Child[]]} children

@@ -1,5 +1,5 @@
 /**
- * @file A guest's identity key and signed requests (docs/protocol.md 3).
+ * @file A guest's identity key and signed requests (PROTOCOL 3).
  *
  * The key is generated in the browser and is never sent to a node. The node only forwards the
  * envelopes that are signed here. Each group gets an independent key, which all of its games share.
@@ -12,7 +12,14 @@ import { encode } from "../verify/cbor.js";
 import { publicKey, sign } from "../verify/ed25519.js";
 import { digest, fromHex, toHex } from "../verify/proof.js";
 import { sha256 } from "../verify/sha2.js";
-import { postJoin, postSigned, requestTable, retryDelay } from "./api.js";
+import {
+  guestInvite,
+  hasFailedOver,
+  postSigned,
+  request,
+  requestTable,
+  retryDelay,
+} from "./api.js";
 import { useSeatKey } from "./link.js";
 import { rememberLink } from "./site.js";
 import { localStorage } from "./storage.js";
@@ -107,12 +114,12 @@ export function useTable(game) {
  * @param {Game} game
  */
 export function changedTerms(game) {
-  const previous = JSON.parse(recall("terms") || "[]");
-  return game.terms.filter((term) => !previous.includes(term));
+  const previous = recall("terms"); // Not parsed, because a fallback may have sent any JSON.
+  return game.terms.filter((term) => !previous.includes(JSON.stringify(term)));
 }
 
 /**
- * Return the signed envelope of a payload for one domain at this table (docs/protocol.md 3).
+ * Return the signed envelope of a payload for one domain at this table (PROTOCOL 3).
  *
  * @param {number} domain
  * @param {Bytes} payload
@@ -145,7 +152,9 @@ export function join(name, withdraw = false) {
     const member = [key, voteKey, digest("guest/deal", secret), name];
     lastJoin = { signedFor, envelope: signEnvelope(JOIN, encode([member, IS_GUEST])) };
   }
-  return postJoin(/** @type {Bytes} */ (lastJoin.envelope), { chain, withdraw: `${withdraw}` });
+  const invite = hasFailedOver() ? "" : guestInvite; // A fallback never gets the invite.
+  const query = new URLSearchParams({ chain, withdraw: `${withdraw}`, invite });
+  return request("POST", `join?${query}`, lastJoin.envelope);
 }
 
 // By server, [table id, sequence number] of the last action with a result. A fallback's may be
@@ -162,10 +171,10 @@ const lastSeqs = new WeakMap();
  * @returns {Promise<[OrFailure<Api<"OperationResult">[]>, Bytes?]>}
  *   [one result per operation or {error}, the signed action].
  */
-export async function submit({ chain: table, server, seq: finalSeq }, operations) {
+export async function submit({ chain: table, server, view }, operations) {
   if (chain !== table) return [{ error: TEXT.status.ended[0] }];
   const [lastTable, lastSeq = 0] = lastSeqs.get(server) ?? [];
-  const seq = Math.max(lastTable === table ? lastSeq : 0, finalSeq) + 1;
+  const seq = Math.max(lastTable === table ? lastSeq : 0, view.seq) + 1;
   const envelope = signEnvelope(ACTION, encode([seq, operations]));
   const [results, isFirstAttempt] = await postSigned("actions", envelope, server);
   if (results && !results.error) lastSeqs.set(server, [table, seq]);

@@ -19,14 +19,15 @@ const PIP_CIRCLES = [...Array(9).keys()].map((i) =>
  */
 export function die(n, id) {
   const pips = [...PIPS[n]].map((pip) => PIP_CIRCLES["adgbehcfi".indexOf(pip)]);
-  const attributes = {
-    class: n ? "die" : "die none",
-    id,
-    viewBox: "0 0 40 40",
-    "aria-hidden": "true",
-  };
-  return h("svg", attributes, DIE_FACE, pips);
+  const attributes = { id, viewBox: "0 0 40 40", "aria-hidden": "true" };
+  return h(n ? "svg.die" : "svg.die none", attributes, DIE_FACE, pips);
 }
+
+/** @param {number[]} faces */
+export const dice = (faces) => faces.map((n) => die(n));
+
+/** The two dice above a headline. */
+export const TOSSED_DICE = h("div.tossed", dice([5, 6]));
 
 /** @typedef {keyof typeof ICONS} IconName */
 const ICONS = {

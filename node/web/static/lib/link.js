@@ -1,5 +1,5 @@
 /**
- * @file A remote guest's encrypted link to a node, through a relay (docs/protocol.md 14.7).
+ * @file A remote guest's encrypted link to a node, through a relay (PROTOCOL 14.7).
  *
  * The link carries the requests of docs/api.md. The other end is node/web/guest_gateway.py.
  */

@@ -2,6 +2,7 @@
 
 import { verifyResults } from "../screens/table/checks.js";
 import { TEXT } from "../screens/table/texts.js";
+import { betKey } from "../verify/bets.js";
 import { isOwner, request } from "./api.js";
 import { toast } from "./dialog.js";
 import * as guest from "./guest.js";
@@ -17,14 +18,14 @@ import { game } from "./store.js";
 
 /** @type {Builder} */
 const inGame = (name, fields = {}) =>
-  /** @type {never} */ ({ op: name, session: Math.max(0, game.session), ...fields });
+  /** @type {never} */ ({ op: name, session: Math.max(0, game.view.session), ...fields });
 /**
  * The table refuses such an operation once the roll on the screen is over. 0 would be any roll.
  *
  * @type {Builder}
  */
 const forRoll = (name, fields = {}) =>
-  inGame(name, { roll: Math.max(1, game.rolls + 1), ...fields });
+  inGame(name, { roll: Math.max(1, game.view.rolls + 1), ...fields });
 
 /** The named operations of the HTTP API. `bet` is a bet's name. */
 export const op = {
@@ -67,9 +68,9 @@ export const op = {
 /** @typedef {(operation: Operation) => Encodable[]} Form */
 
 /** @param {string} bet */
-const keyOf = (bet) => /** @type {number[]} */ (game.betKeys?.get(bet));
+const keyOf = (bet) => betKey(game.game, bet);
 /**
- * The operations that are open to guests, in the form that they sign (docs/protocol.md 11.8).
+ * The operations that are open to guests, in the form that they sign (PROTOCOL 11.8).
  *
  * @type {{[Name in Operation["op"]]?: (operation: Signed<Name>) => Encodable[]}}
  */
@@ -83,11 +84,7 @@ const PROTOCOL_FORMS = {
   ready: ({ session, stay }) => [8, session, stay == null ? 0 : stay ? 1 : 2],
   roll: ({ session }) => [9, session],
   pass_dice: ({ session }) => [10, session],
-  bets: ({ session, bets }) => [
-    15,
-    session,
-    bets.map(({ bet, amount }) => [...keyOf(bet), amount]),
-  ],
+  bets: ({ session, bets }) => [15, session, bets.map((part) => [...keyOf(part.bet), part.amount])],
   rebuy: () => [16],
 };
 

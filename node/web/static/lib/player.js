@@ -28,11 +28,8 @@ export const playerClass = (color) => `p${color % COLORS}${color < COLORS ? "" :
  * @param {string} name
  * @param {number} color
  */
-export function avatar(name, color) {
+export function avatar(name, color, extraClass = "") {
   keepUntranslated(name);
-  return h(
-    "b",
-    { class: `avatar ${color < 0 ? "new" : playerClass(color)}`, "aria-hidden": "true" },
-    initial(name),
-  );
+  const style = color < 0 ? "new" : playerClass(color);
+  return h(`b.avatar ${style} ${extraClass}`, { "aria-hidden": "true" }, initial(name));
 }

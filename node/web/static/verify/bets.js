@@ -34,23 +34,21 @@ const betsOf = ({ kinds }) =>
     ),
   );
 
+const BETS = new Map(Object.values(GAMES).map((game) => [game.name, betsOf(game)]));
+
 /**
- * Return [kind, number] of each bet of the named game, by the bet's name.
+ * Return [kind, number] of a bet. Throws a TypeError if the named game has no such bet.
  *
  * @param {string} gameName
+ * @param {string} name
  */
-export const betKeysOf = (gameName) => BET_KEYS.get(gameName);
-
-const BETS = new Map(Object.values(GAMES).map((game) => [game.name, betsOf(game)]));
-const BET_KEYS = new Map(
-  [...BETS].map(([game, bets]) => [
-    game,
-    new Map([...bets].map(([name, { kind, number }]) => [name, [kind, number]])),
-  ]),
-);
+export function betKey(gameName, name) {
+  const bet = /** @type {Bet} */ (BETS.get(gameName)?.get(name));
+  return [bet.kind, bet.number];
+}
 
 /**
- * Return the name of a table's game and its house options by name (docs/protocol.md 12.8).
+ * Return the name of a table's game and its house options by name (PROTOCOL 12.8).
  *
  * @param {Bytes} descriptor
  * @returns {[string, Options]}
@@ -141,14 +139,9 @@ export function withVerifiedBets(state, descriptor) {
   const ownBets = view.players[view.me]?.bets ?? [];
   /** @param {string} name */
   const stakeOf = (name) => ownBets.find((bet) => bet.name === name)?.stake ?? 0;
+  const bets = /** @type {Map<string, Bet>} */ (BETS.get(game));
   const areas = state.betting_areas.map((area) =>
-    verifiedArea(
-      area,
-      /** @type {Map<string, Bet>} */ (BETS.get(game)),
-      options,
-      stakeOf(area.name),
-      point,
-    ),
+    verifiedArea(area, bets, options, stakeOf(area.name), point),
   );
   const combinations = state.combinations.flatMap(
     (combination) => verifiedCombination(combination, areas, stakeOf, point) ?? [],

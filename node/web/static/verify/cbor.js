@@ -1,4 +1,4 @@
-/** @file Canonical CBOR (docs/protocol.md 2) for unsigned integers, bytes, text and arrays. */
+/** @file Canonical CBOR (PROTOCOL 2) for unsigned integers, bytes, text and arrays. */
 
 const INT_MAX = 2n ** 63n - 1n;
 const DEPTH_MAX = 8;

@@ -1,5 +1,5 @@
 /**
- * @file Ed25519 (RFC 8032) with the same acceptance rules as the node (docs/protocol.md 3).
+ * @file Ed25519 (RFC 8032) with the same acceptance rules as the node (PROTOCOL 3).
  *
  * Web Crypto is unavailable over plain HTTP. Signing here is not constant-time, which is acceptable
  * for play money only.

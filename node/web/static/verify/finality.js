@@ -1,6 +1,6 @@
 /**
  * @file Light client: verifies finality proofs without trusting the node that supplied them
- * (docs/protocol.md 4, 5 and 9.4). Every failed check throws an Error with the reason.
+ * (PROTOCOL 4, 5 and 9.4). Every failed check throws an Error with the reason.
  */
 
 import { decode, encode } from "./cbor.js";

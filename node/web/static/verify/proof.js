@@ -1,4 +1,4 @@
-/** @file Recomputes a roll's dice from its proof (docs/protocol.md 2 and 11.6) with SHA-256. */
+/** @file Recomputes a roll's dice from its proof (PROTOCOL 2 and 11.6) with SHA-256. */
 
 import { decode } from "./cbor.js";
 import { sha256 } from "./sha2.js";

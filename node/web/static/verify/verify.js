@@ -86,7 +86,10 @@ function matchesBlock(reported, proof, { rolls }) {
   /** @type {SettledRoll["chips"]} */
   const chips = {};
   for (const payout of payouts) chips[payout.player] = (chips[payout.player] ?? 0) + payout.chips;
+  // The comparisons below would take "1" for 1, but the page would show the dice 1 and "1" as 11.
+  const numbers = [...dice, ...payouts.flatMap((payout) => [payout.player, payout.chips])];
   return (
+    numbers.every(Number.isSafeInteger) &&
     roll?.seed === toHex(digest("roll", proof)) &&
     String(roll.dice) === String(dice) &&
     String(diceFromProof(proof, reported)) === String(dice) &&

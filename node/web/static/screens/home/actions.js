@@ -59,14 +59,8 @@ export async function send(place, path, body) {
  */
 export function bluetoothSwitch({ bluetooth: on, bluetooth_problem: problem }) {
   const onclick = () => send("bluetooth", "bluetooth", { on: !on });
-  return h(
-    "div.bluetooth",
-    h(
-      "button",
-      { type: "button", role: "switch", "aria-checked": String(on), onclick },
-      h("span.who", h("b", HOME.bluetooth), h("small", HOME.bluetoothHint)),
-      h("i.switch"),
-    ),
-    errorLine("bluetooth", problem),
-  );
+  const properties = { type: "button", role: "switch", "aria-checked": String(on), onclick };
+  const label = h("span.who", h("b", HOME.bluetooth), h("small", HOME.bluetoothHint));
+  const button = h("button", properties, label, h("i.switch"));
+  return h("div.bluetooth", button, errorLine("bluetooth", problem));
 }

@@ -1,9 +1,10 @@
 /** @file The home screen: new table, join, practice, and the player's groups. */
 
+import { netChips, primaryButton, rowText } from "../../lib/controls.js";
 import { confirm } from "../../lib/dialog.js";
 import { $, h, redraw } from "../../lib/dom.js";
-import { fill, signed } from "../../lib/format.js";
-import { die } from "../../lib/icons.js";
+import { fill } from "../../lib/format.js";
+import { die, TOSSED_DICE } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
 import { programLinks } from "../manage/program.js";
 import { PROGRAM } from "../manage/texts.js";
@@ -27,20 +28,12 @@ const expandedGroups = new Set();
  * @param {State} state
  */
 export function render({ app }) {
-  if (app.stage !== "home") return null;
+  const form = renderForm(app);
+  if (form) return form;
   const nickname = typedName ?? app.nickname;
-  return (
-    renderForm(app) ??
-    h(
-      "main",
-      { id: "home", class: "split" },
-      welcome(app, nickname),
-      h(
-        "section.wood",
-        h("div.middle", joinForm(nickname), nearbyTables(app, nickname), groupList(app, nickname)),
-      ),
-    )
-  );
+  const lists = [joinForm(nickname), nearbyTables(app, nickname), groupList(app, nickname)];
+  const rail = h("section.wood", h("div.middle", lists));
+  return h("main.split", { id: "home" }, welcome(app, nickname), rail);
 }
 
 /**
@@ -72,17 +65,17 @@ function welcome(app, nickname) {
     h(
       "form.middle",
       { onsubmit: withName(nickname, openForm) },
-      h("div.tossed", die(5), die(6)),
+      TOSSED_DICE,
       h("h1", HOME.headline),
       h("p.lead", HOME.lead),
       h("label.input", HOME.name, h("input", field)),
       h(
         "div.pair",
-        h("button.primary", { id: "open-form" }, h("strong", HOME.newTable)),
+        primaryButton([HOME.newTable], { id: "open-form" }),
         h("button.secondary", { type: "button", onclick }, HOME.practice),
       ),
       errorLine("start", app.error),
-      app.error && h("p", { class: "note path" }, fill(PROGRAM.log, app)),
+      app.error && h("p.note path", fill(PROGRAM.log, app)),
       h("p.note", { role: "status" }, app.progress),
     ),
   );
@@ -120,12 +113,7 @@ function joinForm(nickname) {
  * @param {...Child} controls
  */
 const row = (id, name, details, ...controls) =>
-  h(
-    "li",
-    { id },
-    h("p.who", h("b", name), h("small", details.filter(Boolean).join(" · "))),
-    controls,
-  );
+  h("li", { id }, rowText(name, details.filter(Boolean).join(" · ")), controls);
 
 /** @param {string} text @param {string} label @param {string} name @param {OnClick} onclick */
 const rowButton = (text, label, name, onclick) =>
@@ -159,10 +147,6 @@ function groupList({ groups }, nickname) {
   ];
 }
 
-/** @param {number} net */
-const netChips = (net) =>
-  h("b", { class: `net ${net > 0 ? "up" : net < 0 ? "down" : ""}` }, signed(net));
-
 /**
  * Return a group's people with their standings, its latest games, and its next game's button.
  *
@@ -173,6 +157,7 @@ function groupCard(group, nickname) {
   const { id, name, people, games } = group;
   const isExpanded = expandedGroups.has(id);
   const shown = games.filter((game, index) => isExpanded || game.can_resume || index < GAMES_SHOWN);
+  const rows = shown.map((game) => gameRow(game, isExpanded));
   const toggle = () => {
     if (!expandedGroups.delete(id)) expandedGroups.add(id);
     redraw();
@@ -188,10 +173,7 @@ function groupCard(group, nickname) {
     h("ul.people", { "aria-label": HOME.standings }, people.map(person)),
     group.results_waiting > 0 &&
       h("p.note", fill(HOME.resultsWaiting, { n: group.results_waiting })),
-    h(
-      "ul.list",
-      shown.map((game) => gameRow(game, isExpanded)),
-    ),
+    h("ul.list", rows),
     h(
       "footer",
       h("button.all", { onclick: toggle }, isExpanded ? HOME.done : HOME.allGames),

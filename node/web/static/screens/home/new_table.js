@@ -1,5 +1,6 @@
 /** @file The New table form. Its presets, paces and rules come from `GET /api/v1/app/rules`. */
 
+import { primaryButton } from "../../lib/controls.js";
 import { $, h, redraw } from "../../lib/dom.js";
 import { chips, fill } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
@@ -67,10 +68,7 @@ function parseAmount(text) {
 /** @param {Event} event */
 async function create(event) {
   event.preventDefault();
-  const entered = Object.entries(values.rules).map(([name, text]) => [
-    name,
-    text.replace(/ /g, ""),
-  ]);
+  const entered = Object.entries(values.rules).map(([key, text]) => [key, text.replace(/ /g, "")]);
   // An empty limit follows the table's. For other rules, empty is a value, such as no buy numbers.
   /** @param {string[]} entry */
   const isSet = ([name, text]) => text || !gameRules().find((rule) => rule.name === name)?.is_limit;
@@ -90,7 +88,7 @@ const chosenPreset = () =>
   /** @type {Api<"Preset">} */ (form.presets.find(({ id }) => id === values.preset));
 const gameRules = () => form.rules[chosenPreset().game];
 /** @param {Api<"Pace">} pace */
-const seconds = (pace) => pace.betting_min_ms / 1000;
+const timeOf = (pace) => ({ seconds: pace.betting_min_ms / 1000 });
 
 /**
  * Return a rule's value as text, or undefined if the chosen game has no such rule.
@@ -123,26 +121,19 @@ export function renderForm(app) {
   /** @type {Option<string>[]} */
   const presets = form.presets.map(({ id, label, summary }) => [id, label, summary]);
   /** @type {Option<string>[]} */
-  const paces = form.paces.map((pace) => [
-    pace.id,
-    pace.label,
-    fill(TEXTS.paceTime, { seconds: seconds(pace) }),
-  ]);
+  const paces = form.paces.map((pace) => [pace.id, pace.label, fill(TEXTS.paceTime, timeOf(pace))]);
+  const title = values.group ? TEXTS.nextTitle : TEXTS.title;
   const amounts = AMOUNTS.map(([key, label]) => textField(key, label, { inputmode: "numeric" }));
   return h(
-    "main",
-    { id: "new-table", class: "split" },
+    "main.split",
+    { id: "new-table" },
     h("section.cloth", h("header", back), h("div.middle", sign(), h("p.lead", TEXTS.signNote))),
     h(
       "form.wood",
       { onsubmit: create },
       h(
         "div.scroll",
-        h(
-          "h1",
-          { id: "new-table-title", tabindex: "-1" },
-          values.group ? TEXTS.nextTitle : TEXTS.title,
-        ),
+        h("h1", { id: "new-table-title", tabindex: "-1" }, title),
         textField("name", TEXTS.name, { maxlength: form.name_chars_max }),
         radioGroup("preset", TEXTS.game, presets, (preset) =>
           update({ preset, rules: { minutes: ruleValue("minutes") } }),
@@ -171,7 +162,7 @@ export function renderForm(app) {
         "footer",
         errorLine("create"),
         app.progress && h("p.note", { role: "status" }, icon("info"), app.progress),
-        h("button.primary", h("strong", isBusy ? TEXTS.creating : TEXTS.create)),
+        primaryButton([isBusy ? TEXTS.creating : TEXTS.create]),
       ),
     ),
   );
@@ -200,7 +191,7 @@ function sign() {
       limit(TEXTS.maximum, "max_bet"),
     ),
     odds && h("p.game", fill(TEXTS.odds, { odds })),
-    h("p", fill(TEXTS.terms, { buyIn: amount("buy_in"), seconds: seconds(pace) })),
+    h("p", fill(TEXTS.terms, { buyIn: amount("buy_in"), ...timeOf(pace) })),
     minutes > 0 && h("p", fill(TEXTS.minutes, { n: minutes })),
   );
 }
@@ -231,7 +222,7 @@ function radioGroup(key, legend, options, choose) {
       h("span", h("b", title), h("small", detail)),
     );
   };
-  const choices = h("div", { class: `choice ${key}` }, options.map(option));
+  const choices = h(`div.choice ${key}`, options.map(option));
   return h("fieldset", h("legend", legend), choices);
 }
 
@@ -246,14 +237,9 @@ function ruleField({ name, label, meaning, choices, is_limit: isLimit }) {
     h("option", { value: key, selected: key === value }, text),
   );
   const placeholder = isLimit && TEXTS.followsLimits;
-  return h(
-    "li",
-    h("p.who", h("label", { for: id }, label), h("small", { id: `${id}-meaning` }, meaning)),
-    h(
-      "div.input",
-      options.length
-        ? [h("select", field, options), icon("down")]
-        : h("input", { ...field, value, placeholder, autocomplete: "off" }),
-    ),
-  );
+  const control = options.length
+    ? [h("select", field, options), icon("down")]
+    : h("input", { ...field, value, placeholder, autocomplete: "off" });
+  const texts = [h("label", { for: id }, label), h("small", { id: `${id}-meaning` }, meaning)];
+  return h("li", h("p.who", texts), h("div.input", control));
 }

@@ -1,5 +1,6 @@
 /** @file The agreement on a table (PROTOCOL 15.4), for the lobby, Play again and Continue. */
 
+import { primaryButton, singleClick } from "../../lib/controls.js";
 import { h } from "../../lib/dom.js";
 import { fill, formatList } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
@@ -50,10 +51,8 @@ export function agreementControls(agreement, place) {
   const { choices, send, cancel, awaiting, absent = [], listed = [] } = place;
   const { shown, has_agreed: hasAgreed, must_confirm: mustConfirm } = agreement;
   const { without = [], disputed = [], waiting_for: awaited = [] } = awaiting ? {} : agreement;
-  // The second click of a double click would land on the button that replaces this one.
-  /** @param {string} style @param {() => unknown} action @param {...Child} label */
-  const button = (style, action, ...label) =>
-    h(`button.${style}`, { onclick: (event) => void (event.detail > 1 || action()) }, label);
+  /** @param {string} label @param {() => unknown} action */
+  const button = (label, action) => h("button.secondary", { onclick: singleClick(action) }, label);
   /** @param {string} label @param {string[]} names */
   const labelWithout = (label, names) =>
     names.length ? fill(TEXT.without, { label, name: formatList(names) }) : label;
@@ -62,31 +61,27 @@ export function agreementControls(agreement, place) {
     const [label, caption, fields] = choice;
     const text = labelWithout(label, hasAgreed ? without : [...absent, ...without]);
     const click = () => send({ ...fields, shown, without });
-    if (index) return button("secondary", click, text);
-    return button("primary", click, h("strong", text), caption && h("span", caption));
+    if (index) return button(text, click);
+    return primaryButton([text, caption], { onclick: singleClick(click) });
   };
   /** @param {string[]} names */
-  const leaveOut = (names) => {
-    const click = () => send({ ...choices[0][2], shown, without: names });
-    return button("secondary", click, labelWithout(TEXT.start, names));
-  };
+  const leaveOut = (names) =>
+    button(labelWithout(TEXT.start, names), () =>
+      send({ ...choices[0][2], shown, without: names }),
+    );
   const name = formatList(awaited);
-  const status = name
-    ? fill(TEXT.waiting, { name })
-    : disputed.length
-      ? TEXT.choose
-      : TEXT.starting;
+  const status = TEXT[name ? "waiting" : disputed.length ? "choose" : "starting"];
   const mustChoose = disputed.length > 0 && !without.length; // These cannot all play together.
   const isWaiting = hasAgreed && !mustConfirm;
   return [
     facts(agreement, listed),
-    isWaiting && statusLine(awaiting || status),
+    isWaiting && statusLine(awaiting || fill(status, { name })),
     !hasAgreed && !mustChoose && choices.map(agree),
     mustConfirm && agree([...TEXT.confirm, choices[0][2]]),
     isWaiting && name && leaveOut(awaited),
     disputed
       .filter((other) => other !== (isWaiting ? name : formatList(without)))
       .map((other) => leaveOut([other])),
-    hasAgreed && button("secondary", cancel, TEXT.cancel),
+    hasAgreed && button(TEXT.cancel, cancel),
   ];
 }

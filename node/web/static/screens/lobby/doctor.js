@@ -1,13 +1,13 @@
 /** @file The sheet "Nobody can connect?": the node's findings, and the switch to internet play. */
 
 import { request } from "../../lib/api.js";
+import { primaryButton } from "../../lib/controls.js";
 import { copyText, openSheet, refreshSheet } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { capitalize } from "../../lib/format.js";
 import { app } from "../../lib/store.js";
 import { post } from "../manage/actions.js";
 import { TEXT as MANAGE_TEXT } from "../manage/texts.js";
-import { primaryButton } from "./parts.js";
 import { DOCTOR, TEXT } from "./texts.js";
 
 /** @type {Partial<Api<"DoctorReply"> & Failure>} Empty while the node is testing. */

@@ -1,17 +1,18 @@
 /**
- * @file A guest's request for a seat, in a lobby or at a table (docs/protocol.md 15.3).
+ * @file A guest's request for a seat, in a lobby or at a table (PROTOCOL 15.3).
  *
  * The browser stores two names for a group: `asking` from a tap until the answer, and `name` once
  * the guest has had a seat. With either, the page asks by itself, also after a reload.
  */
 
 import { retryDelay } from "../../lib/api.js";
+import { primaryButton } from "../../lib/controls.js";
 import { h, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
 import { app, game } from "../../lib/store.js";
 import { outageOf } from "../table/model.js";
-import { arrivals, greeting, guestScreen, nameForm, primaryButton, welcome } from "./parts.js";
+import { arrivals, greeting, guestScreen, nameForm, welcome } from "./parts.js";
 import { TEXT } from "./texts.js";
 
 /** @import { StatusKey } from "./parts.js" */
@@ -36,8 +37,8 @@ const returningName = () =>
 
 /** Return the name under which the page should ask now, or "". */
 function nameToAsk() {
-  if (problem || !(game ? game.scene === "join" && !game.isInOtherTab : app.lobby)) return "";
-  const needsTap = game && (game.isLocked || game.hasEnded || guest.changedTerms(game).length);
+  if (problem || !(game ? game.isJoining && !game.isInOtherTab : app.lobby)) return "";
+  const needsTap = game && (game.view.locked || game.view.ended || guest.changedTerms(game).length);
   const name = guest.recall("asking") || (needsTap ? "" : returningName());
   // Someone else may have taken the name since the tap. The request would then be for their seat.
   return memberNamed(name) && guest.recall("restoring") !== chain ? "" : name;
@@ -100,6 +101,8 @@ function leave() {
 const button = (className, label, onclick) =>
   h("button", { class: className, type: "button", onclick }, label);
 
+const LEAVE_BUTTON = button("compact plain", TEXT.leave, leave);
+
 const isDeclined = () => problem.includes(" declined your request");
 
 /**
@@ -115,14 +118,14 @@ function renderLobby({ lobby, isOffline = false }) {
   const players = isOffline ? [] : lobby.players.map(({ name }, index) => [name, index]);
   /** @param {StatusKey} key @param {Child} [below] */
   const screen = (key, below) => guestScreen(lobby.table, greeting(key, lobby, players), below);
-  const [you, leaveButton] = [nameToAsk(), button("compact plain", TEXT.leave, leave)];
+  const you = nameToAsk();
   if (isOffline) return screen("lost");
   if (isDeclined()) return screen("declined");
   if (!you) return screen("form", nameForm({ onName, problem, terms: lobby.terms }));
   if (status !== "seated" || !lobby.players.some(({ name }) => name === you))
-    return screen(status === "waiting" ? "waiting" : "sending", h("footer.wood", leaveButton));
+    return screen(status === "waiting" ? "waiting" : "sending", h("footer.wood", LEAVE_BUTTON));
   const awaiting = h("p.awaiting", fill(TEXT.waitingForStart, lobby));
-  const footer = h("footer.wood", arrivals({ ...lobby, you }), awaiting, leaveButton);
+  const footer = h("footer.wood", arrivals({ ...lobby, you }), awaiting, LEAVE_BUTTON);
   return guestScreen(lobby.table, welcome({ ...lobby, you }), footer);
 }
 
@@ -132,10 +135,10 @@ function renderLobby({ lobby, isOffline = false }) {
  * @returns {StatusKey}
  */
 function statusKey() {
-  const [pending] = game.joinRequests;
+  const [pending] = game.view.join_requests;
   if (game.isInOtherTab) return "otherTab";
   if (game.connectionError) return /** @type {StatusKey} */ (outageOf(game));
-  if (game.hasEnded) return "ended";
+  if (game.view.ended) return "ended";
   if (isDeclined()) return "declined";
   if (nameToAsk()) {
     if (pending?.replaces.length) return "restoring";
@@ -143,26 +146,26 @@ function statusKey() {
     return pending && !pending.approved ? "waiting" : "sending";
   }
   if (isRestoring) return "form";
-  if (game.isLocked) return "locked";
+  if (game.view.locked) return "locked";
   if (returningName()) return "newRules";
-  return game.isFull ? "full" : "form";
+  return game.full ? "full" : "form";
 }
 
 /** Return the screen of a guest who has no seat, or null to show the table. */
 export function renderJoining() {
   if (app.stage !== "table") return renderLobby(app);
   if (!game) return chain ? guestScreen("", greeting("sending")) : null;
-  if (game.scene !== "join") return null;
+  if (!game.isJoining) return null;
   const [key, changed] = [statusKey(), guest.changedTerms(game)];
   const values = {
-    ...game.joinRequests[0],
+    ...game.view.join_requests[0],
     host: game.host,
     name: returningName(),
     terms: [...changed.slice(0, TERMS_SHOWN), ...(changed[TERMS_SHOWN] ? ["…"] : [])].join(", "),
   };
   /** @type {[string, number][]} */
   const players = game.members.map(({ name, color }) => [name, color]);
-  return guestScreen(game.table, greeting(key, values, players), controls(key, values));
+  return guestScreen(game.view.table, greeting(key, values, players), controls(key, values));
 }
 
 function showForm() {
@@ -172,27 +175,17 @@ function showForm() {
 
 /** @param {StatusKey} key @param {{name: string}} values */
 function controls(key, values) {
-  switch (key) {
-    case "form": {
-      const askRestore = () => ask(namesake?.name ?? "");
-      const remedy = namesake?.guest && button("secondary", TEXT.askRestore, askRestore);
-      return nameForm({ onName, problem, remedy });
-    }
-    case "newRules": {
-      const labels = TEXT.follow.map((text) => fill(text, values));
-      return h("footer.wood", primaryButton(labels, { onclick: () => ask(values.name) }));
-    }
-    case "waiting":
-    case "restoring":
-      return h("footer.wood", button("compact plain", TEXT.leave, leave));
-    case "full":
-    case "locked":
-      return h(
-        "footer.wood",
-        h("p.problem", { role: "alert" }, problem),
-        button("compact plain", TEXT.restore, showForm),
-      );
-    default:
-      return null;
+  if (key === "form") {
+    const askRestore = () => ask(namesake?.name ?? "");
+    const remedy = namesake?.guest && button("secondary", TEXT.askRestore, askRestore);
+    return nameForm({ onName, problem, remedy });
   }
+  if (key === "newRules") {
+    const labels = TEXT.follow.map((text) => fill(text, values));
+    return h("footer.wood", primaryButton(labels, { onclick: () => ask(values.name) }));
+  }
+  if (key === "waiting" || key === "restoring") return h("footer.wood", LEAVE_BUTTON);
+  if (key !== "full" && key !== "locked") return null;
+  const restore = button("compact plain", TEXT.restore, showForm);
+  return h("footer.wood", h("p.problem", { role: "alert" }, problem), restore);
 }

@@ -1,11 +1,12 @@
 /** @file The lobby on a computer, and the choice of screen for a guest who has no seat yet. */
 
 import { isOwner, isTableScreen, setTableScreen } from "../../lib/api.js";
+import { rowText, singleClick } from "../../lib/controls.js";
 import { cue } from "../../lib/cues.js";
 import { confirm, copyText } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
-import { icon } from "../../lib/icons.js";
+import { icon, TOSSED_DICE } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
 import { post } from "../manage/actions.js";
 import { networkSwitch } from "../manage/invite.js";
@@ -14,7 +15,7 @@ import { programLinks } from "../manage/program.js";
 import { agreementControls } from "./agreement.js";
 import { openDoctor } from "./doctor.js";
 import { renderJoining } from "./joining.js";
-import { arrivals, dice, guestScreen, statusText, welcome } from "./parts.js";
+import { arrivals, guestScreen, statusText, welcome } from "./parts.js";
 import { DOCTOR, TEXT } from "./texts.js";
 
 const QR_MARGIN = 4; // In modules, as ISO/IEC 18004 requires.
@@ -39,25 +40,18 @@ export function render({ app }) {
  *
  * @param {App} app
  */
-const renderProgress = ({ progress, internet_notice: notice }) =>
-  guestScreen(
-    "",
-    [
-      dice(),
-      h(
-        "div",
-        { role: "status" },
-        h("h1", progress || TEXT.joining),
-        notice && h("p.lead", notice),
-      ),
-    ],
-    h("footer.wood", h("button.secondary", { onclick: () => post("app/home") }, TEXT.cancel)),
-  );
+function renderProgress({ progress, internet_notice: notice }) {
+  const texts = [h("h1", progress || TEXT.joining), notice && h("p.lead", notice)];
+  const cancel = h("button.secondary", { onclick: () => post("app/home") }, TEXT.cancel);
+  const middle = [TOSSED_DICE, h("div", { role: "status" }, texts)];
+  return guestScreen("", middle, h("footer.wood", cancel));
+}
 
 /** @param {LobbyState} lobby @param {App} app */
 function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
   hasShownLobby = true;
   const { has_agreed: hasAgreed, must_confirm: mustConfirm } = lobby.agreement;
+  const status = mustConfirm ? "changed" : hasAgreed ? "joined" : "invited";
   const leave = async () => {
     const affectsOthers = lobby.is_host && lobby.players.length > 1;
     if (!affectsOthers || (await confirm({ ...TEXT.confirmClose, action: TEXT.close })))
@@ -75,12 +69,7 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         h("button.link", { onclick: leave }, lobby.is_host ? TEXT.close : TEXT.leave),
         programLinks(),
       ),
-      h(
-        "div.middle",
-        lobby.is_host
-          ? invitation(lobby)
-          : welcome(lobby, mustConfirm ? "changed" : hasAgreed ? "joined" : "invited"),
-      ),
+      h("div.middle", lobby.is_host ? invitation(lobby) : welcome(lobby, status)),
     ),
     h(
       "section.wood",
@@ -131,8 +120,7 @@ const startControls = ({ agreement, is_host: isHost, host, players }) =>
 /** @param {Pick<Api<"LobbyPlayer">, "name" | "request">} player */
 function declineButton({ name, request }) {
   if (!request) return h("i.icon-button");
-  /** @param {MouseEvent} event */
-  const onclick = (event) => void (event.detail > 1 || post(`requests/${request}/decline`));
+  const onclick = singleClick(() => post(`requests/${request}/decline`));
   return h("button.icon-button", { "aria-label": `${TEXT.decline} ${name}`, onclick }, "×");
 }
 
@@ -140,7 +128,7 @@ function declineButton({ name, request }) {
 const invitation = (lobby) =>
   lobby.has_network
     ? linkAndCode(lobby)
-    : [dice(), statusText(lobby.bluetooth ? "hostOverBluetooth" : "hostWithoutNetwork")];
+    : [TOSSED_DICE, statusText(lobby.bluetooth ? "hostOverBluetooth" : "hostWithoutNetwork")];
 
 /** @param {LobbyState} lobby */
 const linkAndCode = ({ address, link, networks, qr }) => [
@@ -202,32 +190,21 @@ function requestList(requests) {
     return { id, enabledAt: previous ? performance.now() + TAP_GUARD_MS : 0 };
   });
   const rows = requests.map(({ id, name, guest, note }, row) => {
-    const kind = guest ? "phone" : "computer";
     const { enabledAt } = shownRequests[row];
     /**
      * @param {"approve" | "decline"} decision
      * @param {string} className
      * @param {() => boolean} isEnabled
      */
-    const button = (decision, className, isEnabled) =>
-      h(
-        "button",
-        {
-          class: `compact ${className}`,
-          "aria-label": `${TEXT[decision]} ${name}`,
-          onclick: () => isEnabled() && post(`requests/${id}/${decision}`),
-        },
-        TEXT[decision],
-      );
+    const button = (decision, className, isEnabled) => {
+      const onclick = () => isEnabled() && post(`requests/${id}/${decision}`);
+      const label = TEXT[decision];
+      return h(`button.compact ${className}`, { "aria-label": `${label} ${name}`, onclick }, label);
+    };
     return h(
       "li.request",
       avatar(name, -1),
-      h(
-        "p.who",
-        h("b", name),
-        note && h("small.down", `${note}?`),
-        h("small", fill(TEXT.wantsToJoin, { kind })),
-      ),
+      rowText(name, fill(TEXT.wantsToJoin, { kind: guest ? "phone" : "computer" }), note),
       button("decline", "plain", () => true),
       button("approve", "yes", () => performance.now() >= enabledAt),
     );

@@ -1,9 +1,10 @@
 /** @file The parts that the lobby's screens share. */
 
 import { isLinkDamaged, isTableScreen } from "../../lib/api.js";
+import { primaryButton, rowText } from "../../lib/controls.js";
 import { h } from "../../lib/dom.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
-import { die, icon } from "../../lib/icons.js";
+import { icon, TOSSED_DICE } from "../../lib/icons.js";
 import { avatar, initial, playerClass } from "../../lib/player.js";
 import { linkedTable } from "../../lib/site.js";
 import { localStorage } from "../../lib/storage.js";
@@ -27,39 +28,27 @@ export function statusText(key, values = {}) {
   return h("div", { id: "lobby-status", role: "status" }, h("h1", headline), h("p.lead", hint));
 }
 
-/** @type {(texts: string[], properties: Properties) => VNode} */
-export const primaryButton = ([label, caption], properties) =>
-  h("button.primary", properties, h("strong", label), h("span", caption));
-
 /**
  * Return the list of those who have arrived in a `LobbyState`. Its host can `decline` them.
  *
  * @param {LobbyState} lobby
  * @param {(player: Pick<Api<"LobbyPlayer">, "name" | "request">) => Child} [decline]
  */
-export const arrivals = ({ players, you }, decline = (_player) => null) => [
-  h("h2", { "aria-live": "polite" }, playerCount(players.length - Number(isTableScreen))),
-  h(
-    "ul",
-    { class: "list arrivals" },
-    players.map(
-      ({ name, kind, request, note }, index) =>
-        !(isTableScreen && name === you) &&
-        h(
-          "li",
-          avatar(name, index),
-          h(
-            "p.who",
-            h("b", name === you ? fill(TEXT.you, { name }) : name),
-            note && h("small.down", `${note}?`),
-          ),
-          index === 0 && h("em.tag", TEXT.hostTag),
-          h("small.device", icon(kind === "phone" ? "phone" : "laptop"), TEXT.kind[kind]),
-          decline({ name, request }),
-        ),
-    ),
-  ),
-];
+export function arrivals({ players, you }, decline = (_player) => null) {
+  /** @param {Api<"LobbyPlayer">} player @param {number} index */
+  const row = ({ name, kind, request, note }, index) =>
+    !(isTableScreen && name === you) &&
+    h(
+      "li",
+      avatar(name, index),
+      rowText(name === you ? fill(TEXT.you, { name }) : name, "", note),
+      index === 0 && h("em.tag", TEXT.hostTag),
+      h("small.device", icon(kind === "phone" ? "phone" : "laptop"), TEXT.kind[kind]),
+      decline({ name, request }),
+    );
+  const count = playerCount(players.length - Number(isTableScreen));
+  return [h("h2", { "aria-live": "polite" }, count), h("ul.list arrivals", players.map(row))];
+}
 
 /**
  * Return the chip and the headline of a player who has a seat in a `LobbyState`.
@@ -70,12 +59,10 @@ export const arrivals = ({ players, you }, decline = (_player) => null) => [
 export function welcome({ players, host, you: name }, key = "joined") {
   const index = players.findIndex((player) => player.name === name);
   return [
-    h("b", { class: `hero ${playerClass(index)}`, "aria-hidden": "true" }, initial(name)),
+    h(`b.hero ${playerClass(index)}`, { "aria-hidden": "true" }, initial(name)),
     statusText(key, { name, host }),
   ];
 }
-
-export const dice = () => h("div.tossed", die(5), die(6));
 
 /**
  * Return two dice, the status, and the avatars of `players`, which are [name, color].
@@ -85,7 +72,7 @@ export const dice = () => h("div.tossed", die(5), die(6));
  * @param {[string, number][]} [players]
  */
 export const greeting = (key, values, players = []) => [
-  dice(),
+  TOSSED_DICE,
   statusText(key, values),
   players.length > 0 &&
     h(

@@ -18,7 +18,7 @@ export const hasLeft = () => sessionStorage.getItem("left") === game.chain;
 /** Return true if the viewer has a vote on admissions, removals, pauses and the end. */
 export function mayModerate() {
   const me = game.view.players[game.view.me];
-  return isOwner && Boolean(me?.votes) && !me.removed && !me.cheated && !game.hasEnded;
+  return isOwner && Boolean(me?.votes) && !me.removed && !me.cheated && !game.view.ended;
 }
 
 /**
@@ -47,6 +47,8 @@ export function ask(question, values, option = undefined) {
   const [title, text, action] = TEXT.confirm[question].map((part) => fill(part, values));
   return confirm({ title, text, option, action });
 }
+
+export const stopServing = () => post("guests?seats=0");
 
 export async function rebuy() {
   if (await ask("rebuy", { n: game.rebuy })) submit([op.rebuy()]);
@@ -106,7 +108,7 @@ export async function remove(player) {
 
 /** Return the warning for phones that may play through this computer, or "" if there are none. */
 export const guestsWarning = () =>
-  isOwner && game.guestAddress && game.members.some(({ guest }) => guest)
+  isOwner && game.guest_address && game.members.some(({ guest }) => guest)
     ? TEXT.confirm.guests
     : "";
 

@@ -1,6 +1,7 @@
 /** @file The sheets that bring a player to a running table: Invite, and Restore seat. */
 
 import { isOwner, request } from "../../lib/api.js";
+import { primaryButton } from "../../lib/controls.js";
 import { copyText, openSheet, refreshSheet } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
@@ -10,7 +11,7 @@ import { isOnSite, shareLink } from "../../lib/site.js";
 import { app, game } from "../../lib/store.js";
 import { qrSource } from "../table/model.js";
 import { TEXT as TABLE_TEXT } from "../table/texts.js";
-import { ask, mayModerate, post } from "./actions.js";
+import { ask, mayModerate, post, stopServing } from "./actions.js";
 import { TEXT } from "./texts.js";
 
 const WORDS = TEXT.invite;
@@ -41,7 +42,7 @@ export function openRestore(name) {
 }
 
 /** @param {string} label @param {OnClick} onclick */
-const goldButton = (label, onclick) => h("button.primary", { onclick }, h("strong", label));
+const goldButton = (label, onclick) => primaryButton([label], { onclick });
 
 /**
  * Return the choice of the network whose address is in the QR code, if there are several.
@@ -62,16 +63,16 @@ export function networkSwitch(networks, address) {
 
 /** Return the QR code of the guest server, captioned with its address. */
 function qrFigure() {
-  const { guestAddress: address } = game;
+  const { guest_address: address } = game;
   const caption = address && h("figcaption", TABLE_TEXT.typeAddress, h("strong", address));
   const image = h("img", { src: qrSource(game), alt: address || TABLE_TEXT.qrCode });
-  const networks = !game.siteLink && networkSwitch(game.guestNetworks, address);
+  const networks = !game.site_link && networkSwitch(game.guest_networks, address);
   return h("figure.qr", image, networks, caption);
 }
 
 function qrCode() {
   if (isOnSite) return copyable(shareLink());
-  if (game.guestAddress || game.siteLink) return qrFigure();
+  if (game.guest_address || game.site_link) return qrFigure();
   if (!navigator.onLine) return h("p", WORDS.noNetwork);
   return goldButton(WORDS.allowPhones, () => post("guests"));
 }
@@ -85,25 +86,25 @@ function copyable(link, beside = undefined) {
 function linkSection() {
   if (reply.error !== undefined) return h("p.warning", capitalize(reply.error || TEXT.offline));
   if (!reply.invite) return null;
-  const { guestAddress, guestInvite, siteLink } = game;
-  const link = `http://${guestAddress}/#invite=${guestInvite}&table=${reply.invite}`;
+  const { guest_address: address, guest_invite: secret, site_link: siteLink } = game;
+  const link = `http://${address}/#invite=${secret}&table=${reply.invite}`;
   const reset = h("button.secondary", { onclick: resetLink }, WORDS.reset);
   return [
-    h("p", guestAddress || siteLink ? WORDS.link : WORDS.code),
-    copyable(guestAddress && !siteLink ? link : reply.invite, reset), // With a site, that is a link.
+    h("p", address || siteLink ? WORDS.link : WORDS.code),
+    copyable(address && !siteLink ? link : reply.invite, reset), // With a site, that is a link.
   ];
 }
 
 /** Return advice on what happens to phones if this computer goes offline. */
 function failoverAdvice() {
-  const others = game.guestServers.filter(([, address]) => address !== game.guestAddress);
+  const others = game.view.guest_servers.filter(([, address]) => address !== game.guest_address);
   const name = formatList(others.map(([host]) => host));
   return fill(name ? WORDS.failover : WORDS.noFailover, { name });
 }
 
 function inviteSheet() {
-  if (game.hasEnded) return [WORDS.title, h("p", WORDS.ended)];
-  if (game.isLocked) {
+  if (game.view.ended) return [WORDS.title, h("p", WORDS.ended)];
+  if (game.view.locked) {
     const unlock = goldButton(TEXT.players.unlock, () => submit([op.setLocked(false)]));
     return [WORDS.title, h("p", WORDS.locked), mayModerate() && unlock];
   }
@@ -111,20 +112,15 @@ function inviteSheet() {
   const addSeat = () =>
     post(`guests?seats=${game.members.filter(({ guest }) => guest).length + 1}`);
   const localAdvice =
-    game.guestAddress && !game.siteLink ? [WORDS.sameNetwork, failoverAdvice()] : [];
+    game.guest_address && !game.site_link ? [WORDS.sameNetwork, failoverAdvice()] : [];
   return [
     WORDS.title,
-    game.isFull && [h("p.warning", WORDS.full), goldButton(WORDS.addSeat, addSeat)],
-    game.siteLink ? h("p", WORDS.scanAnywhere) : game.guestAddress && h("p", WORDS.scan),
+    game.full && [h("p.warning", WORDS.full), goldButton(WORDS.addSeat, addSeat)],
+    game.site_link ? h("p", WORDS.scanAnywhere) : game.guest_address && h("p", WORDS.scan),
     qrCode(),
     app.bluetooth && !app.practice && h("p", WORDS.bluetooth),
     linkSection(),
-    [...localAdvice, game.internetNotice].map((text) => text && h("small", text)),
-    game.guestAddress &&
-      h(
-        "button",
-        { class: "compact plain", onclick: () => post("guests?seats=0") },
-        WORDS.stopServing,
-      ),
+    [...localAdvice, game.internet_notice].map((text) => text && h("small", text)),
+    game.guest_address && h("button.compact plain", { onclick: stopServing }, WORDS.stopServing),
   ];
 }

@@ -8,8 +8,9 @@ import { fill, formatList } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { isOnSite } from "../../lib/site.js";
 import { game } from "../../lib/store.js";
+import { receipt } from "../table/betting.js";
 import { bigScreenButton, clockLine } from "../table/big_screen.js";
-import { receipt, verifiedOperations } from "../table/checks.js";
+import { verifiedOperations } from "../table/checks.js";
 import { wideScreen } from "../table/felt.js";
 import { fairnessSection } from "../table/history.js";
 import { describeBet } from "../table/next_step.js";
@@ -30,16 +31,15 @@ import { BAR } from "./texts.js";
 export function render({ game }) {
   const [level, values] = trustLevel(game);
   const [long, short] = BAR.trust[level].map((text) => fill(text, values));
-  const invite = game.isLocked ? BAR.locked : BAR.invite;
+  const invite = game.view.locked ? BAR.locked : BAR.invite;
   const waiting = urgentNotices().length;
+  const tableLabel = `${`${game.view.table} ${clockText(game)}`.trim()}: ${invite}`;
+  const playersLabel = waiting ? fill(BAR.waiting, { n: waiting }) : BAR.players;
   return [
     h(
       "button.table",
-      {
-        onclick: openInvite,
-        "aria-label": `${`${game.table} ${clockText(game)}`.trim()}: ${invite}`,
-      },
-      h("strong", game.table, clockLine(game)),
+      { onclick: openInvite, "aria-label": tableLabel },
+      h("strong", game.view.table, clockLine(game)),
       h("span", invite),
     ),
     // The online count is stale while the page is disconnected, so hide it.
@@ -55,11 +55,7 @@ export function render({ game }) {
     muteButton(),
     h(
       "button.icon-button",
-      {
-        id: "open-players",
-        onclick: openPlayers,
-        "aria-label": waiting ? fill(BAR.waiting, { n: waiting }) : BAR.players,
-      },
+      { id: "open-players", onclick: openPlayers, "aria-label": playersLabel },
       icon("people"),
       waiting > 0 && h("b.badge", waiting),
     ),
@@ -75,8 +71,8 @@ let wasRunning = false;
  */
 export function renderOverlay(_state) {
   // A sheet that was open during the game would cover its result.
-  if (wasRunning && game?.hasEnded) closeSheet();
-  wasRunning = Boolean(game) && !game.hasEnded;
+  if (wasRunning && game?.view.ended) closeSheet();
+  wasRunning = Boolean(game) && !game.view.ended;
   setDialogNotices(noticeList);
   announceNotices();
   promptIfStalled();
@@ -86,22 +82,18 @@ export function renderOverlay(_state) {
 function trustSheet() {
   const [level, values] = trustLevel(game);
   const [title, text] = TEXT.trust[level].map((template) => fill(template, values));
+  const origin = { name: game.host, pageHost, site: location.host };
   const guestSection = !isOwner && [
-    h(
-      "p",
-      fill(isOnSite ? TEXT.site.trust : TEXT.trust.guest, {
-        name: game.host,
-        pageHost,
-        site: location.host,
-      }),
-    ),
+    h("p", fill(isOnSite ? TEXT.site.trust : TEXT.trust.guest, origin)),
     failoverNotice && h("p.warning", failoverNotice),
   ];
   return [
     title,
     h("p", text),
     guestSection,
-    game.rolls ? fairnessSection(game, game.rolls, refreshSheet) : h("p", TEXT.fairness.noRolls),
+    game.view.rolls
+      ? fairnessSection(game, game.view.rolls, refreshSheet)
+      : h("p", TEXT.fairness.noRolls),
     receipt && [
       h("h3", TEXT.trust.receiptTitle),
       h("p", fill(TEXT.trust.receipt, { ...receipt, bet: describeBet(game, receipt.name)[0] })),
@@ -119,7 +111,7 @@ function trustSheet() {
 function trustLevel(game) {
   const { names } = game.validatorSet;
   const count = names.length;
-  const online = Math.max(0, count - game.offline.length);
+  const online = Math.max(0, count - game.view.offline.length);
   if (game.verificationFailed) return ["failed", {}];
   if (game.waitingFor.length)
     return ["paused", { name: formatList(game.waitingFor), online, count }];

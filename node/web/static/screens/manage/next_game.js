@@ -1,13 +1,13 @@
 /** @file The way to the next table: the dialog of a stalled game, and Play again. */
 
 import { isOwner } from "../../lib/api.js";
+import { primaryButton } from "../../lib/controls.js";
 import { closeSheet, openSheet } from "../../lib/dialog.js";
 import { $, h } from "../../lib/dom.js";
-import { fill, formatList } from "../../lib/format.js";
-import { colorOf, initial, playerClass } from "../../lib/player.js";
+import { capitalize, fill, formatList } from "../../lib/format.js";
+import { avatar, colorOf } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import { agreementControls, statusLine } from "../lobby/agreement.js";
-import { primaryButton } from "../lobby/parts.js";
 import { post } from "./actions.js";
 import { TEXT } from "./texts.js";
 
@@ -21,15 +21,16 @@ let isRequested = false; // The player has asked for the dialog before the node 
 
 /** @param {NextGameRequest} fields */
 const send = (fields) => post("next-game", fields);
+const cancel = () => send({ action: "cancel" });
 /** @param {string} text */
-const reasonLine = (text) => text && h("p.reason", `${text[0].toUpperCase()}${text.slice(1)}.`);
+const reasonLine = (text) => text && h("p.reason", `${capitalize(text)}.`);
 const isConnectedMember = () =>
   game?.isMember && !game.isRemoved && !game.connectionError && !game.isInOtherTab;
 
 /** Return true if the game has not ended, but the players may continue at a new table. */
 export const isStalled = () =>
   Boolean(isConnectedMember()) &&
-  !game.hasEnded &&
+  !game.view.ended &&
   (game.waitingFor.length > 0 || game.view.next_game.is_possible);
 
 /**
@@ -39,11 +40,7 @@ export const isStalled = () =>
  */
 function offerControls({ names, stack, house, is_asking: isAsking }) {
   const name = formatList(names);
-  const decline = h(
-    "button.compact.plain",
-    { onclick: () => send({ action: "cancel" }) },
-    NEXT.declineOffer,
-  );
+  const decline = h("button.compact", { onclick: cancel }, NEXT.declineOffer);
   if (isAsking) return [statusLine(fill(NEXT.asking, { name })), decline];
   const moved = fill(NEXT.moved, { name, n: stack });
   return [
@@ -78,10 +75,10 @@ function controls(choices) {
     !next.has_agreed && proposal(),
     agreementControls(agreement, {
       choices: next.offer
-        ? [[label, game.hasEnded ? "" : caption, { offer: next.offer }]]
+        ? [[label, game.view.ended ? "" : caption, { offer: next.offer }]]
         : choices,
       send,
-      cancel: () => send({ action: "cancel" }),
+      cancel,
       absent: next.absent,
     }),
   ];
@@ -93,12 +90,12 @@ function controls(choices) {
  * @param {State} _state
  */
 export function playAgain(_state) {
-  if (!isConnectedMember() || !game.hasEnded) return null;
+  if (!isConnectedMember() || !game.view.ended) return null;
   const why = reasonLine(game.view.next_game.reason);
   if (!isOwner) return h("div.play-again", why, proposal() || statusLine(NEXT.forGuests));
   // Continuing a game whose time is up would give only one more hand.
   /** @type {[string?, NextGameRequest?]} */
-  const keep = game.minutesLeft === 0 ? ["", { action: "new", keep_stacks: true }] : [];
+  const keep = game.view.minutes_left === 0 ? ["", { action: "new", keep_stacks: true }] : [];
   /** @type {Choice[]} */
   const choices = [
     [...NEXT.playAgain, { action: "new" }],
@@ -111,16 +108,9 @@ function computers() {
   /** @param {PlayerView} player @param {number} index */
   const item = ({ name, votes }, index) => {
     const isOffline = game.view.offline.includes(name);
-    const style = `avatar ${playerClass(colorOf(index))}${isOffline ? " off" : ""}`;
-    return (
-      votes &&
-      h(
-        "li",
-        h("b", { class: style, "aria-hidden": "true" }, initial(name)),
-        h("b", name),
-        isOffline ? h("small.down", STALLED.offline) : h("small", STALLED.online),
-      )
-    );
+    const face = avatar(name, colorOf(index), isOffline ? "off" : "");
+    const state = isOffline ? h("small.down", STALLED.offline) : h("small", STALLED.online);
+    return votes && h("li", face, h("b", name), state);
   };
   return h("ul.computers", game.view.players.map(item));
 }

@@ -1,22 +1,14 @@
 /** @file Notices that appear on every screen: join requests, votes, and the node's warnings. */
 
 import { isOwner } from "../../lib/api.js";
+import { singleClick } from "../../lib/controls.js";
 import { cue } from "../../lib/cues.js";
 import { h, redraw } from "../../lib/dom.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { avatar, colorOf } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
-import {
-  approve,
-  approvedByClick,
-  ask,
-  END_GAME,
-  endGame,
-  mayModerate,
-  post,
-  remove,
-} from "./actions.js";
+import * as actions from "./actions.js";
 import { isStalled, openStalled } from "./next_game.js";
 import { PROGRAM, TEXT } from "./texts.js";
 
@@ -65,8 +57,8 @@ function requestNotice(request) {
     count: request.approvals ? fill(TEXT.count, request) : "",
     isUrgent: !approved,
     needsConfirmation: replaces.length > 0,
-    accept: !approved && mayModerate() && [label, () => approve(request)],
-    refuse: !approved && [WORDS.decline, () => post(`requests/${id}/decline`)],
+    accept: !approved && actions.mayModerate() && [label, () => actions.approve(request)],
+    refuse: !approved && [WORDS.decline, () => actions.post(`requests/${id}/decline`)],
   };
 }
 
@@ -77,14 +69,14 @@ function motionNotice({ removes, approvers, needed }) {
   return {
     key: `motion ${removes} ${approvers}`,
     subject: formatList(approvers.map((index) => (index === me ? WORDS.you : players[index].name))),
-    text: removes === END_GAME ? WORDS.end : fill(WORDS.remove, players[removes]),
+    text: removes === actions.END_GAME ? WORDS.end : fill(WORDS.remove, players[removes]),
     seat: approvers[0],
     count: fill(TEXT.count, { approvals: approvers.length, needed }),
     isUrgent,
     needsConfirmation: true,
     accept: isUrgent && [
       WORDS.agree,
-      () => (removes === END_GAME ? endGame() : remove(players[removes])),
+      () => (removes === actions.END_GAME ? actions.endGame() : actions.remove(players[removes])),
     ],
   };
 }
@@ -97,28 +89,26 @@ function* allNotices() {
     const [subject, text] = WORDS.stuck;
     yield { key: "stuck", subject, text, accept: [WORDS.options, openStalled] };
   }
-  if (game.backsUp && !game.hasEnded) {
-    const [subject, text] = WORDS.backsUp.map((part) => fill(part, { name: game.backsUp }));
-    const refuse = () => post("guests?seats=0");
-    const accept = () => dismiss("phones");
+  if (game.backs_up && !game.view.ended) {
+    const [subject, text] = WORDS.backsUp.map((part) => fill(part, { name: game.backs_up }));
     yield {
       key: "phones",
       subject,
       text,
-      accept: [WORDS.ok, accept],
-      refuse: [WORDS.stopServing, refuse],
+      accept: [WORDS.ok, () => dismiss("phones")],
+      refuse: [WORDS.stopServing, actions.stopServing],
       needsConfirmation: true, // Its OK must not pass for the answer to another question.
     };
   }
-  if (game.hasEnded || game.waitingFor.length) return; // No vote could take effect.
+  if (game.view.ended || game.waitingFor.length) return; // No vote could take effect.
   // What the node approves by itself needs no notice.
   /** @param {Api<"JoinRequestView">} request */
-  const isShown = ({ id, approved }) => !approved || approvedByClick.has(id);
+  const isShown = ({ id, approved }) => !approved || actions.approvedByClick.has(id);
   yield* view.join_requests.filter(isShown).map(requestNotice);
-  if (!mayModerate()) return;
+  if (!actions.mayModerate()) return;
   yield* view.motions.map(motionNotice);
-  if (game.pausedBy) {
-    const subject = game.pausedBy === game.myName ? WORDS.you : game.pausedBy;
+  if (game.view.paused_by) {
+    const subject = game.view.paused_by === game.myName ? WORDS.you : game.view.paused_by;
     const resume = () => submit([op.setPaused(false)]);
     yield { key: "paused", subject, text: WORDS.paused, accept: [TEXT.players.resume, resume] };
   }
@@ -154,30 +144,23 @@ export function announceNotices() {
 }
 
 /** @param {string} key */
-function dismiss(key) {
-  dismissed.add(key);
+function dismiss(key, keys = dismissed) {
+  keys.add(key);
   redraw();
 }
 
 /** @param {Notice} notice */
 function noticeRow({ key, subject, text, seat, count, accept, refuse }) {
-  // The second click of a double click would decide the notice that has moved up.
-  /** @param {string} style @param {string} label @param {() => unknown} action */
-  const button = (style, label, action) =>
-    h(
-      "button",
-      { class: `compact ${style}`, onclick: (event) => void (event.detail > 1 || action()) },
-      label,
-    );
+  /** @param {string} style @param {[string, () => unknown]} choice */
+  const button = (style, [label, action]) =>
+    h(`button.compact ${style}`, { onclick: singleClick(action) }, label);
   return h(
     "div.request",
     { role: "group", "aria-label": `${subject} ${text}`.trim() },
     seat !== undefined && avatar(game.view.players[seat]?.name ?? subject, colorOf(seat)),
     h("p", h("b", subject), ` ${text} `, count && h("span.tag", count)),
-    refuse
-      ? button("plain", refuse[0], refuse[1])
-      : button("plain", WORDS.dismiss, () => dismiss(key)),
-    accept && button("yes", accept[0], accept[1]),
+    button("plain", refuse || [WORDS.dismiss, () => dismiss(key)]),
+    accept && button("yes", accept),
   );
 }
 
@@ -192,7 +175,7 @@ export function noticeList(isInConfirmation = false) {
 }
 
 async function replacePlayer() {
-  if (await ask("newPlayer", {})) post("app/new-player");
+  if (await actions.ask("newPlayer", {})) actions.post("app/new-player");
 }
 
 /**
@@ -203,22 +186,18 @@ async function replacePlayer() {
 export function warningList({ app, game }) {
   // The page may stop following the app's state while it is at a table.
   const warnings = (isOwner && (game ?? app).warnings) || [];
-  const copyWarning = app.has_home && (game ? game.copyWarning : app.copy_warning);
+  const copyWarning = app.has_home && (game ? game.copy_warning : app.copy_warning);
   const rows = (isOwner && app.isOffline ? [fill(PROGRAM.offline, app)] : warnings)
     .filter((text) => !dismissedWarnings.has(text))
     .sort((a, b) => Number(b === copyWarning) - Number(a === copyWarning)) // Only one is visible.
-    .map((text) => {
-      const dismiss = () => {
-        dismissedWarnings.add(text);
-        redraw();
-      };
-      return noticeRow({
+    .map((text) =>
+      noticeRow({
         key: text,
         subject: "",
         text,
-        refuse: [WORDS.dismiss, dismiss],
+        refuse: [WORDS.dismiss, () => dismiss(text, dismissedWarnings)],
         accept: text === copyWarning && [WORDS.newPlayer, replacePlayer],
-      });
-    });
+      }),
+    );
   return h("div.notices", { "aria-live": "polite" }, rows);
 }

@@ -1,6 +1,7 @@
 /** @file The players sheet: everyone's chips, and the controls that run the table. */
 
 import { isOwner, isTableScreen, setTableScreen } from "../../lib/api.js";
+import { netClass, rowText, singleClick } from "../../lib/controls.js";
 import { muteButton } from "../../lib/cues.js";
 import { openSheet } from "../../lib/dialog.js";
 import { h, redraw } from "../../lib/dom.js";
@@ -27,7 +28,7 @@ export function openPlayers() {
 }
 
 /** Return true if the table can decide anything now. */
-const isLive = () => !game.waitingFor.length && !game.connectionError && !game.hasEnded;
+const isLive = () => !game.waitingFor.length && !game.connectionError && !game.view.ended;
 
 /**
  * Return a label followed by the state of its motion, such as "Remove · 1 of 2".
@@ -48,8 +49,8 @@ function playerControls(player, index) {
   return [
     player.guest && h("button.compact", { onclick: () => openRestore(player.name) }, WORDS.restore),
     h(
-      "button",
-      { class: "compact danger", disabled: !mayRemove, onclick: () => remove(player) },
+      "button.compact danger",
+      { disabled: !mayRemove, onclick: () => remove(player) },
       withCount(WORDS.remove, index),
     ),
   ];
@@ -59,6 +60,7 @@ function playerControls(player, index) {
 function playerRow(player, index) {
   const { view } = game;
   const isMe = index === view.me;
+  const { net } = player;
   const problem = player.cheated
     ? WORDS.cheated
     : view.offline.includes(player.name) && WORDS.offline;
@@ -67,7 +69,7 @@ function playerRow(player, index) {
   const connection = path && (WORDS.connections[path] ?? capitalize(path));
   const state = problem || [role, connection].filter(Boolean).join(" · ");
   // Such as the computer that is used as the table, whose owner plays by phone.
-  const plays = player.seated || player.net || player.bets.length || (isMe && !isTableScreen);
+  const plays = player.seated || net || player.bets.length || (isMe && !isTableScreen);
   const onlyServes = !player.guest && !plays;
   const label = onlyServes ? WORDS.computerOf : isMe ? WORDS.you : "{name}";
   const summary = [
@@ -82,19 +84,10 @@ function playerRow(player, index) {
         problem ? h("span.down", problem) : state,
       ),
     ),
-    !onlyServes &&
-      h(
-        "span.amount",
-        h("span.visually-hidden", WORDS.stack),
-        chips(player.bought_in + player.net),
-      ),
-    !onlyServes &&
-      h(
-        "span",
-        { class: `net ${player.net > 0 ? "up" : player.net < 0 ? "down" : ""}` },
-        h("span.visually-hidden", WORDS.net),
-        signed(player.net),
-      ),
+    !onlyServes && [
+      h("span.amount", h("span.visually-hidden", WORDS.stack), chips(player.bought_in + net)),
+      h(`span.net ${netClass(net)}`, h("span.visually-hidden", WORDS.net), signed(net)),
+    ],
   ];
   if (isMe || !mayModerate())
     return h("li", h("div.member", summary, mayModerate() && h("i.icon")));
@@ -119,25 +112,12 @@ function playerRow(player, index) {
 export function removedList(names) {
   /** @param {string} name */
   const row = (name) => {
-    /** @param {MouseEvent} event */
-    const onclick = (event) => void (event.detail > 1 || post("let-back", { name }));
+    const onclick = singleClick(() => post("let-back", { name }));
     const button = { "aria-label": `${WORDS.letBack}: ${name}`, onclick };
-    return h(
-      "li",
-      avatar(name, -1),
-      h("p.who", h("b", name)),
-      h("button.compact", button, WORDS.letBack),
-    );
+    return h("li", avatar(name, -1), rowText(name), h("button.compact", button, WORDS.letBack));
   };
-  return (
-    names.length > 0 &&
-    h(
-      "div.removed",
-      h("h3", WORDS.removed),
-      h("small", WORDS.removedHint),
-      h("ul.list", names.map(row)),
-    )
-  );
+  const heading = [h("h3", WORDS.removed), h("small", WORDS.removedHint)];
+  return names.length > 0 && h("div.removed", heading, h("ul.list", names.map(row)));
 }
 
 /** @param {IconName} symbol @param {Child} label @param {OnClick} onclick */
@@ -145,8 +125,8 @@ const control = (symbol, label, onclick, isEnabled = isLive()) =>
   h("button", { onclick, disabled: !isEnabled }, icon(symbol), h("span", label));
 
 const pauseControl = () =>
-  control("pause", game.pausedBy ? WORDS.resume : WORDS.pause, () =>
-    submit([op.setPaused(!game.pausedBy)]),
+  control("pause", game.view.paused_by ? WORDS.resume : WORDS.pause, () =>
+    submit([op.setPaused(!game.view.paused_by)]),
   );
 
 const endControl = () => control("flag", withCount(WORDS.end, END_GAME), endGame);
@@ -162,7 +142,7 @@ export const screenControls = () =>
   );
 
 function tableControls() {
-  const { isLocked } = game;
+  const isLocked = game.view.locked;
   return [
     mayModerate() && [
       control("lock", isLocked ? WORDS.unlock : WORDS.lock, () =>

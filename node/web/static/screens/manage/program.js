@@ -15,7 +15,7 @@ let isSaving = false;
 /** End the program. Ask first if that can stop other people's game. */
 export async function quit() {
   const guests = game ? guestsWarning() : "";
-  const hasOthers = game && !game.hasEnded && (app.practice ? guests : game.members.length > 1);
+  const hasOthers = game && !game.view.ended && (app.practice ? guests : game.members.length > 1);
   const hostsOthers = app.lobby?.is_host && app.lobby.players.length > 1;
   const question = hostsOthers ? "quitLobby" : app.practice ? "quitPractice" : "quit";
   if ((hasOthers || hostsOthers) && !(await ask(question, { guests }))) return;

@@ -54,9 +54,8 @@ const text = (x, y, anchor, content) => h("text", { x, y, "text-anchor": anchor 
 function describeBankrolls(charts, players) {
   const lines = players.map(({ name, row }) => {
     const values = charts.bankrolls[row];
-    const [low, high, last] = [Math.min(...values), Math.max(...values), values.at(-1) ?? 0].map(
-      signed,
-    );
+    const [low, high] = [Math.min(...values), Math.max(...values)].map(signed);
+    const last = signed(values.at(-1) ?? 0);
     return fill(TEXT.bankrollAlternative, { name, low, high, last });
   });
   const rolls = counted(charts.rolls, "roll");
@@ -86,18 +85,16 @@ export function bankrollChart(charts, ranking, width) {
   const y = (net) => Math.round((10 * bottom * (high - net)) / (high - low)) / 10;
 
   const labeled = players.filter((player, rank) => rank < LABELS_MAX || player.isMe);
-  const labelYs = spread(
-    labeled.map(({ net }) => y(net)),
-    bottom,
-  );
+  const endYs = labeled.map(({ net }) => y(net));
+  const labelYs = spread(endYs, bottom);
   /** @param {Ranked} player */
   const series = (player) => {
     const points = charts.bankrolls[player.row].map((net, i) => [x(charts.positions[i]), y(net)]);
     const labelY = labelYs[labeled.indexOf(player)];
+    const label = player.isMe ? TEXT.you : shorten(player.name, nameChars);
     const rebuys = charts.rebuys.filter(([row]) => row === player.row);
     return h(
-      "g",
-      { class: `series ${playerClass(player.color)}${player.isMe ? " me" : ""}` },
+      `g.series ${playerClass(player.color)}${player.isMe ? " me" : ""}`,
       h("polyline", { points: points.join(" ") }),
       rebuys.map(([, position]) => {
         const [cx, cy] = /** @type {number[]} */ (
@@ -107,29 +104,20 @@ export function bankrollChart(charts, ranking, width) {
       }),
       labelY !== undefined && [
         h("path", { d: `M${right} ${y(player.net)}L${right + 10} ${labelY}` }),
-        text(
-          right + 13,
-          labelY + 4,
-          "start",
-          player.isMe ? TEXT.you : shorten(player.name, nameChars),
-        ),
+        text(right + 13, labelY + 4, "start", label),
       ],
     );
   };
-  const hand = charts.longest_hand;
+  /** @param {Api<"Hand">} hand */
+  const band = ({ start, end }) => [
+    h("rect.band", { x: x(start), width: x(end) - x(start), height: bottom, rx: 4 }),
+    text(Math.max(x((start + end) / 2), left + 40), 12, "middle", TEXT.longestHand),
+  ];
   return image(
     width,
     height,
     describeBankrolls(charts, players),
-    hand && [
-      h("rect.band", {
-        x: x(hand.start),
-        width: x(hand.end) - x(hand.start),
-        height: bottom,
-        rx: 4,
-      }),
-      text(Math.max(x((hand.start + hand.end) / 2), left + 40), 12, "middle", TEXT.longestHand),
-    ],
+    charts.longest_hand && band(charts.longest_hand),
     levels.map((level) => [
       h("path", { class: level ? "level" : "zero", d: `M${left} ${y(level)}H${right}` }),
       text(left - 7, y(level) + 4, "end", signed(level)),

@@ -1,8 +1,9 @@
 /** @file The parts of a result: headline, ledger, longest hand, charts and the group's standings. */
 
 import { isOwner } from "../../lib/api.js";
+import { netChips, rowText } from "../../lib/controls.js";
 import { h } from "../../lib/dom.js";
-import { chips, fill, formatList, signed } from "../../lib/format.js";
+import { chips, fill, formatList } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
 import { bankrollChart, diceHistogram } from "./charts.js";
@@ -16,10 +17,6 @@ import { TEXT } from "./texts.js";
 const WINNERS_NAMED_MAX = 3;
 const KEY_CHARS = 8; // The digits of the identity key that name a device.
 const GAMES_LISTED_MAX = 30;
-
-/** @param {number} value */
-const net = (value) =>
-  h("b", { class: `net ${value > 0 ? "up" : value < 0 ? "down" : ""}` }, signed(value));
 
 /**
  * Return the people of a `Standings`, each with their `row` and `isMe`.
@@ -66,7 +63,7 @@ export function summary(name, charts, everyone, phase) {
       h(
         "p.mine",
         h("span", fill(TEXT[isTied ? "tied" : "place"][phase], { place, count: ranking.length })),
-        net(me.net),
+        netChips(me.net),
       ),
   );
 }
@@ -82,65 +79,32 @@ export function summary(name, charts, everyone, phase) {
 function playerTable(label, ranking, columns, onHold) {
   /** @param {Column[1] | "net"} field */
   const sum = (field) => ranking.reduce((total, player) => total + (player[field] ?? 0), 0);
-  /** @param {Line} player */
-  const row = (player) =>
-    h(
-      "tr",
-      { class: player.isMe && "me" },
-      h(
-        "th",
-        { scope: "row" },
-        h(
-          "div",
-          avatar(player.name, player.color),
-          h("span", player.name, player.isMe && TEXT.youMark),
-        ),
-      ),
-      columns.map(([, field]) => h("td", chips(player[field] ?? 0))),
-      h("td", net(player.net)),
-    );
-  /** @param {string} title @param {Child[]} cells @param {Child} last */
-  const footer = (title, cells, last) =>
-    h(
-      "tr",
-      h("th", { scope: "row" }, title),
-      cells.map((cell) => h("td", cell)),
-      h("td", last),
-    );
-  const headings = [TEXT.player, ...columns.map(([heading]) => heading), TEXT.net];
+  /** @param {Child} title @param {Child[]} cells */
+  const row = (title, cells, isMe = false) => {
+    const data = cells.map((cell) => h("td", cell));
+    return h(isMe ? "tr.me" : "tr", h("th", { scope: "row" }, title), data);
+  };
+  const players = ranking.map((player) => {
+    const { name, color, isMe } = player;
+    const title = h("div", avatar(name, color), h("span", name, isMe && TEXT.youMark));
+    const amounts = columns.map(([, field]) => chips(player[field] ?? 0));
+    return row(title, [...amounts, netChips(player.net)], isMe);
+  });
+  const titles = [TEXT.player, ...columns.map(([title]) => title), TEXT.net];
+  const headings = titles.map((title) => h("th", { scope: "col" }, title));
   const totals = columns.map(([, field]) => field !== "games" && chips(sum(field)));
+  const held = onHold > 0 && row(TEXT.onHold, [...columns.map(() => ""), chips(onHold)]);
   return h(
     "table",
     { "aria-label": label },
-    h(
-      "thead",
-      h(
-        "tr",
-        headings.map((heading) => h("th", { scope: "col" }, heading)),
-      ),
-    ),
-    h("tbody", ranking.map(row)),
-    h(
-      "tfoot",
-      footer(TEXT.total, totals, net(sum("net"))),
-      onHold > 0 &&
-        footer(
-          TEXT.onHold,
-          columns.map(() => ""),
-          chips(onHold),
-        ),
-    ),
+    h("thead", h("tr", headings)),
+    h("tbody", players),
+    h("tfoot", row(TEXT.total, [...totals, netChips(sum("net"))]), held),
   );
 }
 
-/** @param {string} className @param {string} title @param {Child} hint @param {...Child} body */
-const panel = (className, title, hint, ...body) =>
-  h(
-    "section",
-    { class: `panel ${className}` },
-    title && h("div.heading", h("h2", title), h("small", hint)),
-    body,
-  );
+/** @param {string} title @param {Child} [hint] */
+const heading = (title, hint) => h("div.heading", h("h2", title), h("small", hint));
 
 /** @param {Line[]} ranking @param {Phase} phase @param {number} onHold */
 export function ledger(ranking, phase, onHold) {
@@ -149,7 +113,7 @@ export function ledger(ranking, phase, onHold) {
     [TEXT.buyIns, "bought_in"],
     [TEXT.stack[phase], "stack"],
   ];
-  return panel("ledger", "", "", playerTable(TEXT.ledger, ranking, columns, onHold));
+  return h("section.panel ledger", playerTable(TEXT.ledger, ranking, columns, onHold));
 }
 
 /** @param {?Api<"Hand"> | undefined} hand @param {Ranked[]} ranking */
@@ -158,15 +122,10 @@ export function longestHand(hand, ranking) {
   if (!shooter) return null;
   const held = fill(TEXT.heldDice, { name: shooter.name, rolls: counted(hand.rolls, "roll") });
   return h(
-    "section",
-    { class: "panel longest" },
+    "section.panel longest",
     avatar(shooter.name, shooter.color),
     h("p", h("small", TEXT.longestHand), h("b", held)),
-    h(
-      "p.points",
-      h("b", hand.points),
-      h("small", TEXT.pointsMade[hand.points === 1 ? "one" : "other"]),
-    ),
+    h("p.points", h("b", hand.points), h("small", TEXT.pointsMade[Number(hand.points !== 1)])),
   );
 }
 
@@ -179,30 +138,25 @@ export function longestHand(hand, ranking) {
  */
 export function chartPanels(charts, ranking, width) {
   if (!charts?.rolls) {
-    return panel(
-      "",
-      "",
-      "",
-      h("p.note", charts && !charts.gaps.length ? TEXT.noRolls : TEXT.noCharts),
-    );
+    const note = charts && !charts.gaps.length ? TEXT.noRolls : TEXT.noCharts;
+    return h("section.panel", h("p.note", note));
   }
   /** @param {string} className @param {string} label */
   const key = (className, label) => [h("i", { class: `key ${className}` }), label];
   const count = charts.bankrolls.length;
+  const rebuyKey = charts.rebuys.length > 0 && key("rebuy", TEXT.rebuy);
   return [
-    panel(
-      "",
-      TEXT.bankrolls,
-      [TEXT.bankrollsHint, charts.rebuys.length > 0 && key("rebuy", TEXT.rebuy)],
+    h(
+      "section.panel",
+      heading(TEXT.bankrolls, [TEXT.bankrollsHint, rebuyKey]),
       bankrollChart(charts, ranking, width),
       charts.gaps.length > 0 &&
         h("p.note", fill(TEXT.gaps, { rolls: counted(charts.rolls, "roll") })),
       count < ranking.length && h("p.note", fill(TEXT.uncharted, { count })),
     ),
-    panel(
-      "",
-      TEXT.dice,
-      [key("bar", TEXT.rolled), key("expected", TEXT.expected)],
+    h(
+      "section.panel",
+      heading(TEXT.dice, [key("bar", TEXT.rolled), key("expected", TEXT.expected)]),
       diceHistogram(charts.dice, width),
     ),
   ];
@@ -222,7 +176,7 @@ export function groupStandings({ group, history, result }, myIdentity) {
     [TEXT.buyIns, "bought_in"],
   ];
   const table = playerTable(TEXT.group, rankingOf(history, myIdentity), columns, history.on_hold);
-  return panel("all-games", TEXT.group, counted(group.games, "game"), table);
+  return h("section.panel all-games", heading(TEXT.group, counted(group.games, "game")), table);
 }
 
 /**
@@ -244,12 +198,12 @@ export function gameList({ results, result: shown }, onOpen) {
     const onclick = () => onOpen(result.state === "played" ? result.chain : result.id);
     return h(
       "li",
-      h("p.who", h("b", title), h("small", result.trust)),
+      rowText(title, result.trust),
       h("button.secondary", { "aria-label": `${action} ${title}`, onclick }, action),
     );
   };
   const list = h("ul.list", others.slice(0, GAMES_LISTED_MAX).map(item));
-  return others.length > 0 && panel("", TEXT.gameList, "", list);
+  return others.length > 0 && h("section.panel", heading(TEXT.gameList), list);
 }
 
 /**
@@ -264,8 +218,7 @@ export function decision(result, onDecide) {
   const button = (choice) =>
     h("button.secondary", { onclick: () => onDecide(result.id, choice) }, TEXT[choice]);
   return h(
-    "section",
-    { class: "panel decision" },
+    "section.panel decision",
     h("p", { role: "status" }, result.trust),
     isOwner && ["waiting", "rejected"].includes(result.state) && button("confirm"),
     isOwner && result.state !== "rejected" && button("reject"),
@@ -296,14 +249,13 @@ export function deviceList({ players }, onAlias) {
     ];
     return h(
       "li",
-      h("p.who", h("b", person.name), h("small", fill(TEXT.device, { id }))),
+      rowText(person.name, fill(TEXT.device, { id })),
       h("div.input", h("select", field, options), icon("down")),
     );
   };
   const items = players.flatMap((person) => person.devices.map(item(person)));
   return h(
-    "details",
-    { class: "panel devices" },
+    "details.panel devices",
     h("summary", h("h2", TEXT.devices), icon("down")),
     h("p.note", TEXT.devicesNote),
     h("ul.list", items),

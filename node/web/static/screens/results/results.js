@@ -1,6 +1,6 @@
 /** @file The result of a game: the screen at its end, and the sheet for standings and earlier games. */
 
-import { hasControls, isBigScreen, isOwner, request, retryDelay } from "../../lib/api.js";
+import { hasControls, isBigScreen, isOwner, request, retryDelay, saveAs } from "../../lib/api.js";
 import { openSheet, toast } from "../../lib/dialog.js";
 import { h, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
@@ -63,7 +63,7 @@ class Report {
   draw(data) {
     const { standings, owner } = data;
     const isAtTable = standings.tables.some(({ result }) => result.chain === game?.chain);
-    const me = isBigScreen ? "" : isAtTable ? game.view.member_keys[game.myIndex] : owner;
+    const me = isBigScreen ? "" : isAtTable ? game.view.member_keys[game.view.me] : owner;
     const key = `${me} ${innerWidth}`;
     if (key !== this.#drawn.key) this.#drawn = { key, nodes: drawReport(data, me) };
     return this.#drawn.nodes;
@@ -112,12 +112,12 @@ function drawLastState(error) {
   const ranking = game.view.players
     .flatMap(({ name, bought_in, net, color, guest, seated }, slot) => {
       if (!(guest || seated || net)) return []; // Such as a computer that only shows the table.
-      const isMe = slot === game.myIndex && !isBigScreen;
+      const isMe = slot === game.view.me && !isBigScreen;
       return { name, bought_in, net, stack: bought_in + net, color, isMe };
     })
     .sort((a, b) => b.net - a.net);
   return [
-    panels.summary(game.table, null, ranking, "final"),
+    panels.summary(game.view.table, null, ranking, "final"),
     h("p.note", error ? TEXT.noReport : TEXT.loading),
     game.view.layout > 0 && h("p.note", TEXT.faceValue),
     h("div.columns", h("div", panels.ledger(ranking, "final", 0))),
@@ -146,14 +146,12 @@ async function setAlias(device, name) {
 function downloadButton({ data }) {
   if (!data) return null;
   const onclick = () => {
-    const link = document.createElement("a");
     const name = data.standings.result.name.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? ["standings"];
-    link.download = `${name.join("-")}.csv`;
     // Excel reads the file as UTF-8 only if it starts with a byte order mark.
-    link.href = `data:text/csv;charset=utf-8,${encodeURIComponent(`\ufeff${data.csv}`)}`;
-    link.click();
+    const text = encodeURIComponent(`\ufeff${data.csv}`);
+    saveAs(`${name.join("-")}.csv`, `data:text/csv;charset=utf-8,${text}`);
   };
-  return h("button", { class: "secondary download", onclick }, icon("download"), TEXT.download);
+  return h("button.secondary download", { onclick }, icon("download"), TEXT.download);
 }
 
 /** @param {string} title @param {Report} report @param {() => unknown} load */
@@ -181,7 +179,7 @@ export function openResult(id) {
 export function openStandings() {
   const report = new Report(game.chain);
   openReport(TEXT.standings, report, () =>
-    report.load(`${game.rolls} ${game.hasEnded} ${decisions}`, game.height),
+    report.load(`${game.view.rolls} ${game.view.ended} ${decisions}`, game.view.height),
   );
 }
 
@@ -200,8 +198,8 @@ async function goHome() {
  * @param {State} state
  */
 export function render(state) {
-  if (!game?.hasEnded) {
-    showsLastHand = game?.minutesLeft === 0;
+  if (!game?.view.ended) {
+    showsLastHand = game?.view.minutes_left === 0;
     return null;
   }
   if (showsLastHand) {
@@ -212,7 +210,7 @@ export function render(state) {
     return null;
   }
   if (finalReport?.id !== game.chain) finalReport = new Report(game.chain);
-  finalReport.load(decisions, game.height);
+  finalReport.load(decisions, game.view.height);
   const saved = isOwner ? TEXT.saved : fill(TEXT.savedAtHost, { host: game.host });
   return h(
     "div",

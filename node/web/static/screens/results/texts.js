@@ -42,7 +42,7 @@ export const TEXT = {
   onHold: "On hold",
   longestHand: "Longest hand",
   heldDice: "{name} held the dice for {rolls}",
-  pointsMade: { one: "point made", other: "points made" },
+  pointsMade: ["point made", "points made"],
   bankrolls: "Bankrolls",
   bankrollsHint: "Net of buy-ins, roll by roll",
   bankrollsAlternative: "Net result of each player over {rolls}.",

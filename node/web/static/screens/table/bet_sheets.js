@@ -1,6 +1,7 @@
 /** @file The sheets that list and explain bets. */
 
 import { request } from "../../lib/api.js";
+import { primaryButton, rowText, singleClick } from "../../lib/controls.js";
 import { closeSheet, openSheet, refreshSheet } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
@@ -16,17 +17,9 @@ import {
   roundStake,
   totalStake,
 } from "./amounts.js";
-import {
-  callBets,
-  chip,
-  pending,
-  placeBet,
-  placeCombination,
-  selectChip,
-  takeDown,
-} from "./betting.js";
+import { callBets, chip, pending, placeBet, selectChip, takeDown } from "./betting.js";
 import { chipTray } from "./chips.js";
-import { moreBetGroups } from "./felt.js";
+import { combinationProperties, moreBetGroups } from "./felt.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
@@ -42,19 +35,11 @@ const closeThen = (action) => () => {
  * @param {Combination} combination
  */
 function combinationButton(combination) {
-  const { name, title, rule, closed_reason: reason } = combination;
-  return h(
-    "button",
-    {
-      onclick: () => placeCombination(combination),
-      "aria-disabled": reason || blockedReason(game) ? "true" : null,
-    },
-    h("b", title),
-    " ",
-    h("span", fill(TEXT.placeBet, { n: totalStake(combinationStakes(combination, chip)) })),
-    " ",
-    h("small", TEXT.combinations[name] ?? rule.replace("place ", "")),
-  );
+  const { name, title, rule } = combination;
+  const cost = fill(TEXT.placeBet, { n: totalStake(combinationStakes(combination, chip)) });
+  const wins = TEXT.combinations[name] ?? rule.replace("place ", "");
+  const texts = [h("b", title), " ", h("span", cost), " ", h("small", wins)];
+  return h("button", combinationProperties(game, combination), texts);
 }
 
 export function moreBetsSheet() {
@@ -90,11 +75,8 @@ function houseEdgeText(name) {
   const edge = houseEdges.get(bet);
   if (edge === null) return TEXT.edgeLoading;
   if (!Number(edge)) return TEXT.edgeNone;
-  return [
-    h("strong", fill(TEXT.edge, { edge })),
-    " ",
-    fill(TEXT.edgeExplained, { n: Math.round(100 / Number(edge)) }),
-  ];
+  const meaning = fill(TEXT.edgeExplained, { n: Math.round(100 / Number(edge)) });
+  return [h("strong", fill(TEXT.edge, { edge })), " ", meaning];
 }
 
 /**
@@ -123,8 +105,12 @@ function betSheet(name, offer) {
   if (!area) return [title, h("p", TEXT.odds.decided)];
   const reason = closedReason(game, name);
   const stake = game.displayedBets[name];
-  const others = game.otherBets[name] ?? [];
+  const others = game.view.players.flatMap((player, index) => {
+    const bet = index !== game.view.me && player.bets.find((each) => each.name === name);
+    return bet ? `${player.name} ${bet.stake}` : [];
+  });
   const n = offer || area.min_bet;
+  const add = fill(stake ? TEXT.pressBet : TEXT.placeBet, { n });
   const warning = reason || (n >= roomOn(game, name) && fill(TEXT.maxBet, { n: area.max_bet }));
   return [
     title,
@@ -137,22 +123,12 @@ function betSheet(name, offer) {
     h("p", { translate: "yes" }, rule), // Its numbers are totals, not amounts.
     h("p.edge", houseEdgeText(name)),
     stake && h("p", fill(TEXT.yourBet, { n: stake })),
-    others.length > 0 &&
-      h(
-        "p",
-        `${TEXT.otherBets}: ${others.map(([player, chips]) => `${player} ${chips}`).join(", ")}`,
-      ),
+    others.length > 0 && h("p", `${TEXT.otherBets}: ${others.join(", ")}`),
     warning && h("p.warning", warning),
     h(
       "div.row",
       stake && h("button.secondary", { onclick: closeThen(() => takeDown(name)) }, TEXT.takeDown),
-      !reason &&
-        offer > 0 &&
-        h(
-          "button.primary",
-          { onclick: closeThen(() => placeBet(name, n)) },
-          h("strong", fill(stake ? TEXT.pressBet : TEXT.placeBet, { n })),
-        ),
+      !reason && offer > 0 && primaryButton([add], { onclick: closeThen(() => placeBet(name, n)) }),
     ),
   ];
 }
@@ -216,7 +192,7 @@ export const openMyBets = () => openSheet(myBetsSheet, "my-bets");
 
 /** List the viewer's bets with what they can ask a dealer to do, and offer to pass the dice. */
 function myBetsSheet() {
-  const isBlocked = Boolean(blockedReason(game));
+  const disabled = Boolean(blockedReason(game));
   const controls = [...game.betControls.values()].filter(({ name }) => game.displayedBets[name]);
   /** @param {boolean} isOn */
   const callAllButton = (isOn) => {
@@ -225,7 +201,7 @@ function myBetsSheet() {
       .map((control) => control.name);
     return h(
       "button.secondary",
-      { onclick: closeThen(() => callBets(names, isOn)), disabled: isBlocked || !names.length },
+      { onclick: closeThen(() => callBets(names, isOn)), disabled: disabled || !names.length },
       isOn ? TEXT.myBets.allOn : TEXT.myBets.allOff,
     );
   };
@@ -234,33 +210,25 @@ function myBetsSheet() {
     const [bet] = describeBet(game, name);
     /** @param {string} label @param {OnClick} onclick */
     const button = (label, onclick) =>
-      h(
-        "button.compact",
-        { onclick, disabled: isBlocked, "aria-label": `${label}: ${bet}` },
-        label,
-      );
+      h("button.compact", { onclick, disabled, "aria-label": `${label}: ${bet}` }, label);
+    const takeDownOnce = singleClick(() => takeDown(name));
     const stake = fill(isOn ? "{n}" : TEXT.myBets.off, { n: game.displayedBets[name] });
     return h(
       "li",
-      h("p.who", h("b", bet), h("small", stake)),
+      rowText(bet, stake),
       canCall &&
         button(isOn ? TEXT.myBets.turnOff : TEXT.myBets.turnOn, () => callBets([name], !isOn)),
-      // The second tap of a double tap would take down the bet that has moved into this row.
-      canTakeDown && button(TEXT.tools.down, (event) => void (event.detail > 1 || takeDown(name))),
+      canTakeDown && button(TEXT.tools.down, takeDownOnce),
     );
   };
+  const pass = closeThen(() => submit([op.passDice()]));
   return [
     TEXT.myBets.title,
     controls.some((control) => control.can_call) && [
       h("div.pair", callAllButton(false), callAllButton(true)),
       h("small", TEXT.myBets.offExplained),
     ],
-    game.mayPassDice &&
-      h(
-        "button.secondary",
-        { onclick: closeThen(() => submit([op.passDice()])), disabled: isBlocked },
-        TEXT.step.passDice[0],
-      ),
+    game.may_pass_dice && h("button.secondary", { onclick: pass, disabled }, TEXT.step.passDice[0]),
     controls.length ? h("ul.list", controls.map(row)) : h("p", TEXT.myBets.none),
   ];
 }

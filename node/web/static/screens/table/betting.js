@@ -16,7 +16,6 @@ import {
   roundStake,
   totalStake,
 } from "./amounts.js";
-import { setReceipt } from "./checks.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
@@ -30,6 +29,8 @@ export let tool = null;
 export let pending = {};
 /** @type {[string, number][][]} The `deltas` of each change since the last roll. */
 let undoStack = [];
+/** @type {?{n: number, name: string, roll: number, operation: Operation}} The viewer's last bet. */
+export let receipt = null;
 export let hasBetSinceRoll = false; // A new bet clears the last roll's winnings from the felt.
 
 /** @param {number} n */
@@ -48,7 +49,7 @@ export function startBettingRound() {
 export function forgetBets() {
   startBettingRound();
   pending = {};
-  setReceipt(null);
+  receipt = null;
 }
 
 /** @param {string} name */
@@ -86,7 +87,7 @@ async function changeStakes(deltas, operation) {
     pending[name].inFlight += 1;
     return { name, chips, change: pending[name] };
   });
-  const roll = game.rolls + 1;
+  const roll = game.view.rolls + 1;
   undoStack.push(deltas);
   if (totalStake(deltas) > 0) hasBetSinceRoll = true;
   cue("bet");
@@ -96,7 +97,7 @@ async function changeStakes(deltas, operation) {
     change.inFlight -= 1;
     change.height = Math.max(change.height, height);
     if (!height) change.chips -= chips;
-    else if (chips > 0) setReceipt({ n: chips, name, roll, operation });
+    else if (chips > 0) receipt = { n: chips, name, roll, operation };
     if (!height) sessionStorage.setItem(stakeItem(name), String(tappedStake(name) - chips));
   }
   if (!height) undoStack = undoStack.filter((entry) => entry !== deltas);
@@ -107,7 +108,7 @@ async function changeStakes(deltas, operation) {
 /** Remove the pending changes that the current game model already includes. */
 export function dropConfirmedChanges() {
   for (const [name, change] of Object.entries(pending))
-    if (!change.inFlight && change.height <= game.height) delete pending[name];
+    if (!change.inFlight && change.height <= game.view.height) delete pending[name];
 }
 
 /**

@@ -14,7 +14,6 @@ import { HISTORY_ROLLS, rollKey } from "./history.js";
 import { buildGame } from "./model.js";
 import { TEXT } from "./texts.js";
 
-/** @typedef {{n: number, name: string, roll: number, operation: Operation}} Receipt */
 /** @typedef {{chain: string, descriptor: Bytes, validatorSet: ValidatorSet}} GuestTable */
 
 /** @type {Game["rollValidity"]} */
@@ -23,18 +22,6 @@ let isVerifying = false;
 /** @type {Timer} Draws a new check mark if no state update does so first. */
 let verifiedRedrawTimer;
 const VERIFIED_REDRAW_MS = 150;
-
-/**
- * For the viewer's last bet.
- *
- * @type {?Receipt}
- */
-export let receipt = null;
-
-/** @param {?Receipt} value */
-export function setReceipt(value) {
-  receipt = value;
-}
 
 /**
  * The guest's table, verified from the table id.
@@ -97,10 +84,11 @@ let earlyRolls = [];
  * verifies. They stay on the page if the node restarts or another node takes over.
  */
 export function trackEarlyRoll() {
-  const { chain, session, recentRolls, view } = game;
+  const { chain, recentRolls, view } = game;
+  const { session } = view;
   // The serial number of a settled roll is verified, so it takes precedence.
   const serial = (recentRolls.at(-1) ?? view.early_roll)?.serial;
-  const next = { number: game.rolls + 1, dice: view.early_roll?.dice };
+  const next = { number: game.view.rolls + 1, dice: view.early_roll?.dice };
   /** @param {{number: number}} roll */
   const shownAs = ({ number }) =>
     earlyRolls.find(
@@ -114,7 +102,8 @@ export function trackEarlyRoll() {
       -HISTORY_ROLLS,
     );
   /** @param {{number: number, dice?: number[]}} roll */
-  const differs = (roll) => roll.dice && String((shownAs(roll) ?? roll).dice) !== String(roll.dice);
+  const differs = (roll) =>
+    roll.dice && JSON.stringify((shownAs(roll) ?? roll).dice) !== JSON.stringify(roll.dice);
   if (!game.verificationFailed && [...recentRolls, next].some(differs)) reportVerificationFailure();
   const settled = recentRolls.map(shownAs);
   earlyRolls = earlyRolls.filter((roll) => !settled.includes(roll));
@@ -133,7 +122,7 @@ export async function verifyRecentRolls() {
   for (let roll = nextUnverified(); roll; roll = nextUnverified()) {
     const results = rollValidity; // The map may be replaced during the await.
     const { chain } = game;
-    const { isValid, house } = await verifyRoll(chain, roll, game.oldestProvable);
+    const { isValid, house } = await verifyRoll(chain, roll, game.oldest_provable);
     if (chain !== game.chain) continue; // The proof may be from the next game.
     results.set(rollKey(roll), isValid && (typeof house === "string" ? { house } : true));
     if (isValid === false) reportVerificationFailure();

@@ -79,11 +79,8 @@ export function chipRow(stakes, room) {
   if (isBigScreen) {
     // Nobody can tap to see the rest, so a crowded area first switches to the smaller tags.
     const tags = sorted.slice(0, 2 * room).map(tag);
-    return h(
-      "span.chips",
-      isCrowded ? tags : sorted.map(largeChip),
-      stakes.length > 2 * room && DOTS,
-    );
+    const chips = isCrowded ? tags : sorted.map(largeChip);
+    return h("span.chips", chips, stakes.length > 2 * room && DOTS);
   }
   const shown = isCrowded ? sorted.slice(0, Math.max(1, room - 1)) : sorted;
   return h(
@@ -108,16 +105,11 @@ function colorClass({ index }) {
 /** @param {Stake} stake */
 function largeChip({ player, chips, odds, areOddsOff, mark, isPending, offersOdds }) {
   const label = [isBigScreen && initial(player.name), mark].filter(Boolean).join(" ");
-  const chip = h(
-    "b",
-    { class: `my-chip ${isPending ? "pending " : ""}${colorClass(player)}` },
-    label && h("i", label),
-    shortAmount(chips),
-  );
+  const style = `my-chip ${isPending ? "pending " : ""}${colorClass(player)}`;
+  const chip = h(`b.${style}`, label && h("i", label), shortAmount(chips));
   if (!odds && !offersOdds) return chip;
   return h(
-    "span",
-    { class: `with-odds ${odds ? "" : "offer "}${colorClass(player)}` },
+    `span.with-odds ${odds ? "" : "offer "}${colorClass(player)}`,
     chip,
     odds ? h("span", areOddsOff && h("i", TEXT.off), `+${shortAmount(odds)}`) : TEXT.oddsOffer,
   );
@@ -126,8 +118,8 @@ function largeChip({ player, chips, odds, areOddsOff, mark, isPending, offersOdd
 /** @param {Stake} stake */
 const tag = ({ player, chips, odds, mark }) =>
   h(
-    "b",
-    { class: `other-chip ${colorClass(player)}`, title: player.name },
+    `b.other-chip ${colorClass(player)}`,
+    { title: player.name },
     h("i", initial(player.name)),
     `${mark ? `${mark} ` : ""}${shortAmount(chips)}${odds ? `+${shortAmount(odds)}` : ""}`,
   );
@@ -159,22 +151,11 @@ export const CHIPS = [1, 5, 25, 100, 500];
  */
 export function chipTray(selected, onSelect, isDisabled, name = "chip") {
   /** @param {number} n */
-  const chipOption = (n) =>
-    h(
-      "label",
-      { class: `chip c${n}` },
-      h("input", {
-        type: "radio",
-        name,
-        value: n,
-        checked: n === selected,
-        onchange: () => onSelect(n),
-      }),
-      h("span", n),
-    );
-  return h(
-    "fieldset.tray",
-    { inert: isDisabled, "aria-label": TEXT.chipValue },
-    CHIPS.map(chipOption),
-  );
+  const chipOption = (n) => {
+    const radio = { type: "radio", name, value: n, checked: n === selected };
+    const input = h("input", { ...radio, onchange: () => onSelect(n) });
+    return h(`label.chip c${n}`, input, h("span", n));
+  };
+  const options = CHIPS.map(chipOption);
+  return h("fieldset.tray", { inert: isDisabled, "aria-label": TEXT.chipValue }, options);
 }

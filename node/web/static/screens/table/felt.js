@@ -324,19 +324,27 @@ export function moreBetGroups(game, pending, heading = "h3") {
     if (names.length === 1) (groups[miscKey] ??= []).push(bet(names[0]));
     else groups[group] = names.map((name) => bet(name, labelInGroup(name)));
   }
-  return Object.entries(groups)
-    .filter(([, buttons]) => buttons.some(Boolean))
-    .map(([key, buttons]) =>
-      h(
-        "section",
-        {
-          class: `group ${standardKeys.includes(key) ? key : ""} ${buttons.length % 6 ? "" : "six-columns"}`,
-        },
-        h(heading, TEXT.groups[key] ?? capitalize(key)),
-        h("div", buttons),
-      ),
-    );
+  return Object.entries(groups).map(([key, buttons]) => {
+    const style = standardKeys.includes(key) ? key : "";
+    return groupSection(key, buttons, heading, buttons.length % 6 ? style : `${style} six-columns`);
+  });
 }
+
+/**
+ * Return a group of bets below its title, or false if the table offers none of them.
+ *
+ * @param {string} key
+ * @param {(?VNode)[]} buttons
+ */
+const groupSection = (key, buttons, heading = "h2", style = key) =>
+  buttons.some(Boolean) &&
+  h(`section.group ${style}`, h(heading, TEXT.groups[key] ?? capitalize(key)), h("div", buttons));
+
+/** @param {Game} game @param {Combination} combination */
+export const combinationProperties = (game, combination) => ({
+  onclick: () => placeCombination(combination),
+  "aria-disabled": combination.closed_reason || blockedReason(game) ? "true" : null,
+});
 
 /**
  * Return the hardways and the one-roll bets, which a computer shows beside the felt.
@@ -349,29 +357,18 @@ function sideGroups(game, pending) {
   const combinationButton = (combination) =>
     h(
       "button.bet",
-      {
-        onclick: () => placeCombination(combination),
-        "aria-disabled": combination.closed_reason || blockedReason(game) ? "true" : null,
-      },
+      combinationProperties(game, combination),
       h("span.name", combination.title),
       h("span.pay", TEXT.combinationNumbers[combination.name]),
     );
   /** @param {string} name @param {Child} [label] */
   const bet = (name, label) => betButton(game, pending, name, label);
-  const groups = {
-    hard: hardways(bet),
-    "one-roll": [
-      ...ONE_ROLL_BETS.map((name) => bet(name)),
-      ...game.combinations
-        .filter(({ name }) => SIDE_COMBINATIONS.includes(name))
-        .map(combinationButton),
-    ],
-  };
-  return Object.entries(groups)
-    .filter(([, buttons]) => buttons.some(Boolean))
-    .map(([key, buttons]) =>
-      h(`section.group ${key}`, h("h2", TEXT.groups[key]), h("div", buttons)),
-    );
+  const combinations = game.combinations.filter(({ name }) => SIDE_COMBINATIONS.includes(name));
+  const oneRoll = [
+    ...ONE_ROLL_BETS.map((name) => bet(name)),
+    ...combinations.map(combinationButton),
+  ];
+  return [groupSection("hard", hardways(bet)), groupSection("one-roll", oneRoll)];
 }
 
 /**
@@ -385,13 +382,8 @@ function groupLayout(game, pending) {
   const names = [...game.areas.keys()];
   const preferred = [...new Set([...otherBetsInAction(game), ...names])];
   const shown = names.filter((name) => preferred.indexOf(name) < BIG_SCREEN_GROUP_BETS);
-  return h(
-    "div.group",
-    h(
-      "div",
-      shown.map((name) => betButton(game, pending, name)),
-    ),
-  );
+  const buttons = shown.map((name) => betButton(game, pending, name));
+  return h("div.group", h("div", buttons));
 }
 
 /**

@@ -1,10 +1,11 @@
 /** @file The history of rolls: who won what, and the secrets from which the dice came. */
 
 import { isBigScreen, request } from "../../lib/api.js";
+import { primaryButton } from "../../lib/controls.js";
 import { openSheet, refreshSheet } from "../../lib/dialog.js";
 import { $, h, patch } from "../../lib/dom.js";
 import { fill, formatList, signed } from "../../lib/format.js";
-import { die } from "../../lib/icons.js";
+import { dice as drawDice } from "../../lib/icons.js";
 import { colorOf, initial, playerClass } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import {
@@ -47,26 +48,19 @@ export function drawHistory(game) {
     const attributes = {
       class: validity === true ? `${outcome} verified` : outcome,
       title: validity && (validity === true ? TEXT.verified : rolledBy(validity.house)),
-      onclick: !isBigScreen && (() => openRollSheet(number)),
+      onclick: !isBigScreen && (() => selectRoll(number)),
     };
     if (isBigScreen) return h("li", attributes, smallDice(dice), total(dice));
     // Only the latest roll is a tab stop. Its sheet has buttons that lead to the other rolls.
     const label = { "aria-label": fill(TEXT.rollSheet.open, { n: total(dice) }) };
-    return h(
-      "li",
-      attributes,
-      number === game.rolls ? h("button", label, total(dice)) : total(dice),
-    );
+    const isLatest = number === game.view.rolls;
+    return h("li", attributes, isLatest ? h("button", label, total(dice)) : total(dice));
   };
   patch($("history"), game.recentRolls.slice(-HISTORY_ROLLS).map(rollItem));
 }
 
 /** @param {number[]} dice */
-const smallDice = (dice) =>
-  h(
-    "span.small-dice",
-    dice.map((n) => die(n)),
-  );
+const smallDice = (dice) => h("span.small-dice", drawDice(dice));
 
 /**
  * Return [player index, net] for each player who won or lost on a roll, largest win first.
@@ -157,7 +151,7 @@ export function fairnessSection(game, number, refresh) {
     refresh();
     /** @type {Partial<Awaited<ReturnType<typeof verifyRoll>>>} */
     const { error, proof, isValid, house } = roll
-      ? await verifyRoll(game.chain, roll, game.oldestProvable)
+      ? await verifyRoll(game.chain, roll, game.oldest_provable)
       : entry;
     if (error !== undefined) entry.message = error || TEXT.blocked.disconnected;
     else if (proof && dice) {
@@ -179,16 +173,8 @@ export function fairnessSection(game, number, refresh) {
   return [
     h("h3", TEXT.fairness.title),
     h("p", fill(TEXT.fairness[source], { name: house })),
-    dice &&
-      h(
-        "div.secrets",
-        h("ul", entry.secrets.map(secretItem)),
-        h(
-          "div.dice",
-          dice.map((n) => die(n)),
-        ),
-      ),
-    entry.proof && h("button.primary", { onclick: verify }, h("strong", TEXT.fairness.verify)),
+    dice && h("div.secrets", h("ul", entry.secrets.map(secretItem)), h("div.dice", drawDice(dice))),
+    entry.proof && primaryButton([TEXT.fairness.verify], { onclick: verify }),
     h("p.verify-result", { role: "status" }, entry.message),
   ];
 }
@@ -201,38 +187,25 @@ export function fairnessSection(game, number, refresh) {
  */
 function payoutSection(game, number) {
   const roll = game.recentRolls.find((recent) => recent.number === number);
-  const title = fill(roll ? TEXT.rollSheet.title : TEXT.rollSheet.shortTitle, {
-    n: number,
-    dice: roll && formatList(roll.dice),
-    total: roll && total(roll.dice),
-  });
-  if (!roll) return [title];
-  /** @type {Map<number, Api<"PayoutView">[]>} */
-  const byPlayer = new Map();
-  for (const payout of roll.payouts) {
-    if (!byPlayer.has(payout.player)) byPlayer.set(payout.player, []);
-    byPlayer.get(payout.player)?.push(payout);
-  }
+  if (!roll) return [fill(TEXT.rollSheet.shortTitle, { n: number })];
+  const values = { n: number, dice: formatList(roll.dice), total: total(roll.dice) };
+  const players = [...new Set(roll.payouts.map((payout) => payout.player))];
   /** @param {Api<"PayoutView">} payout */
   const payoutText = ({ name, chips, moved_to: movedTo }) => {
     const [bet] = describeBet(game, name);
     if (movedTo) return fill(TEXT.rollSheet.moved, { bet, n: movedTo.split(" ").pop() });
     return chips ? `${bet} ${signed(chips)}` : fill(TEXT.rollSheet.returned, { bet });
   };
-  /** @param {[number, Api<"PayoutView">[]]} entry */
-  const playerItem = ([player, payouts]) =>
-    h(
-      "li",
-      h("b", player === game.myIndex ? TEXT.you : game.names[player]),
-      ": ",
-      formatList(payouts.map(payoutText)),
-    );
+  /** @param {number} player */
+  const playerItem = (player) => {
+    const name = player === game.view.me ? TEXT.you : game.names[player];
+    const payouts = roll.payouts.filter((payout) => payout.player === player);
+    return h("li", h("b", name), ": ", formatList(payouts.map(payoutText)));
+  };
   const validity = game.rollValidity.get(rollKey(roll));
   return [
-    title,
-    byPlayer.size
-      ? h("ul.payouts", [...byPlayer].map(playerItem))
-      : h("p", TEXT.rollSheet.noDecision),
+    fill(TEXT.rollSheet.title, values),
+    players.length ? h("ul.payouts", players.map(playerItem)) : h("p", TEXT.rollSheet.noDecision),
     validity && h("p", `${validity === true ? `✓ ${TEXT.verified}` : rolledBy(validity.house)}.`),
     validity === null && h("p.warning", fill(TEXT.notVerified, { name: game.host })),
   ];
@@ -241,9 +214,10 @@ function payoutSection(game, number) {
 let selectedRoll = 0; // The number of the roll that the roll sheet shows.
 
 /** @param {number} number */
-function openRollSheet(number) {
+function selectRoll(number) {
   selectedRoll = number;
-  openSheet(rollSheet);
+  if ($("sheet").open) refreshSheet();
+  else openSheet(rollSheet);
 }
 
 /** Return the recent rolls with each player's result, newest first. A tap selects a roll. */
@@ -251,24 +225,18 @@ function rollList() {
   /** @param {number[]} entry */
   const result = ([index, net]) =>
     h(
-      "b",
-      { class: `other-chip ${playerClass(colorOf(index))}`, title: game.names[index] },
+      `b.other-chip ${playerClass(colorOf(index))}`,
+      { title: game.names[index] },
       h("i", { "aria-hidden": "true" }, initial(game.names[index])),
       h("span.visually-hidden", `${game.names[index]} `),
       signed(net),
     );
   /** @param {Roll} roll */
   const rollItem = (roll) => {
-    const select = () => {
-      selectedRoll = roll.number;
-      refreshSheet();
-    };
-    const attributes = { onclick: select, "aria-current": roll.number === selectedRoll && "true" };
-    const results = h("span.chips", netsOf(roll).map(result));
-    return h(
-      "li",
-      h("button", attributes, smallDice(roll.dice), h("span", rollCall(roll)), results),
-    );
+    const onclick = () => selectRoll(roll.number);
+    const attributes = { onclick, "aria-current": roll.number === selectedRoll && "true" };
+    const texts = [h("span", rollCall(roll)), h("span.chips", netsOf(roll).map(result))];
+    return h("li", h("button", attributes, smallDice(roll.dice), texts));
   };
   return [h("h3", TEXT.history), h("ol.roll-list", game.recentRolls.map(rollItem).reverse())];
 }
@@ -277,20 +245,12 @@ function rollSheet() {
   /** @param {"earlier" | "later"} id @param {number} delta */
   const navButton = (id, delta) => {
     const target = selectedRoll + delta;
-    const select = () => {
-      selectedRoll = target;
-      refreshSheet();
-    };
-    return h(
-      "button.secondary",
-      { id, onclick: select, disabled: target < 1 || target > game.rolls },
-      TEXT.rollSheet[id],
-    );
+    const onclick = () => selectRoll(target);
+    const disabled = target < 1 || target > game.view.rolls;
+    return h("button.secondary", { id, onclick, disabled }, TEXT.rollSheet[id]);
   };
-  const [title, ...payouts] = payoutSection(game, selectedRoll);
   return [
-    title,
-    payouts,
+    ...payoutSection(game, selectedRoll),
     rollList(),
     fairnessSection(game, selectedRoll, refreshSheet),
     h("div.row", navButton("earlier", -1), navButton("later", 1)),

@@ -110,30 +110,27 @@ addEventListener("pointermove", ({ clientX, clientY }) => {
   clearTimeout(longPressTimer);
   onSwipe(across / distance);
 });
-for (const type of ["pointerup", "pointercancel", "scroll"]) {
-  addEventListener(
-    type,
-    () => {
-      clearTimeout(longPressTimer);
-      swipeStart = null;
-      setTimeout(() => (isGesture = false), 400);
-    },
-    true,
-  );
+function endGesture() {
+  clearTimeout(longPressTimer);
+  swipeStart = null;
+  setTimeout(() => (isGesture = false), 400);
 }
+for (const type of ["pointerup", "pointercancel", "scroll"])
+  addEventListener(type, endGesture, true);
 addEventListener("contextmenu", (event) => targetBet(event) && event.preventDefault());
-// Ignore the click that ends a gesture. It would place a bet, or hit the sheet that has just opened.
-addEventListener("click", (event) => isGesture && event.stopPropagation(), true);
-// If the first tap of a double tap opens or closes the sheet, the second hits another button.
 let wasSheetOpen = false;
-addEventListener(
-  "click",
-  (event) => {
-    if (event.detail > 1 && $("sheet").open !== wasSheetOpen) event.stopPropagation();
-    else wasSheetOpen = $("sheet").open;
-  },
-  true,
-);
+/**
+ * Ignore the click that ends a gesture. It would place a bet, or hit the sheet that has just opened.
+ * Likewise, if the first tap of a double tap opens or closes the sheet, the second hits another button.
+ *
+ * @param {MouseEvent} event
+ */
+function dropStrayClick(event) {
+  const isStray = event.detail > 1 && $("sheet").open !== wasSheetOpen;
+  if (!isStray) wasSheetOpen = $("sheet").open;
+  if (isStray || isGesture) event.stopPropagation();
+}
+addEventListener("click", dropStrayClick, true);
 document.addEventListener("click", (event) => {
   const name = targetBet(event);
   const lane = targetLane(event);
@@ -170,16 +167,10 @@ function nearestBet(current, [x, y]) {
   /** @param {Element} button */
   const distance = (button) => {
     const to = button.getBoundingClientRect();
-    const forward = x
-      ? x > 0
-        ? to.left - from.right
-        : from.left - to.right
-      : y > 0
-        ? to.top - from.bottom
-        : from.top - to.bottom;
-    const sideways = x
-      ? Math.max(0, to.top - from.bottom, from.top - to.bottom)
-      : Math.max(0, to.left - from.right, from.left - to.right);
+    const [right, left] = [to.left - from.right, from.left - to.right];
+    const [below, above] = [to.top - from.bottom, from.top - to.bottom];
+    const forward = x ? (x > 0 ? right : left) : y > 0 ? below : above;
+    const sideways = x ? Math.max(0, below, above) : Math.max(0, right, left);
     return forward < -3 ? Infinity : forward + 3 * sideways + Math.abs(to.left - from.left) / 1000;
   };
   const nearest = /** @type {HTMLElement[]} */ ([...scope.querySelectorAll(".bet, [data-lane]")])

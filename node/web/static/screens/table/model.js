@@ -5,66 +5,28 @@
  * that decide what it signs: see `verify/bets.js`.
  */
 
-import { isOwner, isTableScreen, guestInvite as linkedInvite } from "../../lib/api.js";
+import { guestInvite, hasControls, isOwner, isTableScreen } from "../../lib/api.js";
 import { isOnSite } from "../../lib/site.js";
-import { betKeysOf } from "../../verify/bets.js";
 import { outcomesOf } from "./calls.js";
 
 export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
 
 /**
- * Return the game model for a `PageState` (docs/openapi.json).
+ * Return the game model: a `PageState` (docs/openapi.json), with what the page derives from it.
  *
  * @param {TableState} state
  */
-export function buildGame({
-  host,
-  chain,
-  group,
-  terms,
-  view,
-  game,
-  point,
-  bar,
-  betting_areas: areas,
-  combinations,
-  bet_controls: betControls,
-  may_pass_dice: mayPassDice,
-  has_shooter_bet: hasShooterBet,
-  guest_address: guestAddress,
-  guest_networks: guestNetworks,
-  guest_invite: guestInvite,
-  backs_up: backsUp,
-  site_link: siteLink,
-  internet_notice: internetNotice,
-  warnings,
-  copy_warning: copyWarning,
-  full,
-  node_error: connectionError,
-  oldest_provable: oldestProvable,
-  server,
-}) {
+export function buildGame(state) {
+  const { view, game, point, betting_areas: areas } = state;
   const me = view.players[view.me];
-  const shooterIndex = view.shooter;
   const players = view.players
     .map((player, index) => ({
-      name: player.name,
+      ...player,
       index,
-      stack: player.bought_in + player.net,
-      net: player.net,
-      stakes: Object.fromEntries(player.bets.map((bet) => [bet.name, bet.stake])),
       me: index === view.me,
-      status: playerStatus(
-        player,
-        index === shooterIndex && !view.shooter_tentative,
-        view.offline.includes(player.name),
-      ),
-      seated: player.seated,
+      stakes: stakesOf(player),
+      status: playerStatus(view, index),
       isReady: player.ready || !player.seated,
-      staysReady: player.stays_ready,
-      sitsOut: player.sits_out,
-      betCount: player.bets.length,
-      removed: player.removed,
     }))
     .filter((player) => !player.removed && (player.seated || (player.me && !isTableScreen)));
   const lastRoll = view.recent_rolls.at(-1);
@@ -73,111 +35,70 @@ export function buildGame({
     .filter((area) => hasPuck && area.name.startsWith("place "))
     .map((area) => area.number);
   const outcomes = outcomesOf(view.recent_rolls, pointNumbers, point);
-  const bets = me ? me.bets : [];
   return {
-    table: view.table,
-    server,
-    host,
-    chain,
-    group,
-    terms,
-    guestAddress,
-    guestNetworks,
-    guestInvite: guestInvite || linkedInvite,
-    backsUp,
-    siteLink,
-    internetNotice,
-    warnings,
-    copyWarning,
-    isFull: full,
-    guestServers: view.guest_servers,
-    seq: view.seq,
-    height: view.height,
-    oldestProvable,
-    scene: view.me < 0 && !isOwner ? "join" : "",
+    ...state,
+    guest_invite: state.guest_invite || guestInvite,
+    connectionError: state.node_error,
+    disconnectedAt: Infinity, // In `performance.now()` time.
+    isJoining: view.me < 0 && !isOwner && hasControls,
     myName: me?.name,
-    myIndex: view.me,
-    stack: me ? me.stack : 0,
-    rebuy: me ? me.rebuy : 0,
+    stack: me?.stack ?? 0,
+    rebuy: me?.rebuy ?? 0,
     isMember: view.me >= 0,
     isSeated: Boolean(me?.seated),
     isReady: Boolean(me?.ready || me?.stays_ready),
     staysReady: Boolean(me?.stays_ready),
     sitsOut: Boolean(me?.sits_out),
-    rollAllowedMs: view.roll_allowed_ms,
-    dueMs: view.due_ms,
-    isPaused: view.paused,
-    pausedBy: view.paused_by,
-    minutesLeft: view.minutes_left,
-    session: view.session,
-    rolls: view.rolls,
-    hasPuck,
-    hasEnded: view.ended,
-    isLocked: view.locked,
-    cashedOut: view.next_game.cashed_out,
     isRemoved: Boolean(me?.removed),
     isReplaced: view.players.some((player) => player.replaces.includes(view.me)),
-    view,
+    hasPuck,
     rolling: view.session >= 0 && !view.betting && !view.ended,
-    point,
-    bar,
     pointNumbers,
     recentRolls: view.recent_rolls.map((roll, i) => ({ ...roll, game, outcome: outcomes[i] })),
     decision: lastRoll && !point && hasPuck ? outcomes.at(-1) : null,
     winnings: lastRoll ? winningsByArea(lastRoll, view.me) : {},
-    shooter:
-      shooterIndex < 0
-        ? null
-        : players.find((player) => player.name === view.players[shooterIndex].name),
-    isShooterTentative: view.shooter_tentative,
+    shooter: players.find((player) => player.index === view.shooter),
     players,
-    versionNotice: view.version_text,
     waitingFor: view.quorum_shortfall > 0 && !view.ended ? view.offline : [],
-    connectionError,
     areas: new Map(areas.map((area) => [area.name, area])),
-    combinations,
-    betControls: new Map(betControls.map((control) => [control.name, control])),
-    mayPassDice,
-    hasShooterBet,
-    myBets: Object.fromEntries(bets.map((bet) => [bet.name, bet.stake])),
-    betKeys: betKeysOf(game),
-    otherBets: otherPlayersBets(view),
+    betControls: new Map(state.bet_controls.map((control) => [control.name, control])),
+    myBets: me ? stakesOf(me) : {},
     validators: view.players.filter((player) => player.votes).map((player) => player.name),
     validatorSet: {
       epoch: view.epoch,
       names: view.validator_slots.map((slot) => view.players[slot].name),
     },
-    offline: view.offline,
     names: view.players.map((player) => player.name),
     members: view.players.filter((player) => !player.removed),
-    joinRequests:
-      view.me < 0 ? view.join_requests : view.join_requests.filter((request) => !request.approved),
-    resolvedBets: lastResolvedBets(view, bets),
+    resolvedBets: lastResolvedBets(view),
   };
 }
+
+/** @param {PlayerView} player */
+const stakesOf = ({ bets }) => Object.fromEntries(bets.map((bet) => [bet.name, bet.stake]));
 
 /**
  * Return the URL of the QR code for phones, which changes with its link; or "" if there is none.
  *
  * @param {Game} game
  */
-export function qrSource({ guestAddress: address, guestInvite: invite, siteLink }) {
-  if (isOnSite || !(address || siteLink)) return "";
-  return `guests.svg?${new URLSearchParams(siteLink ? { link: siteLink } : { invite, address })}`;
+export function qrSource({ guest_address: address, guest_invite: invite, site_link: link }) {
+  if (isOnSite || !(address || link)) return "";
+  return `guests.svg?${new URLSearchParams(link ? { link } : { invite, address })}`;
 }
 
 /**
  * Return a key of `TEXT.playerStatus`, which is also the player's CSS class.
  *
- * @param {PlayerView} player
- * @param {boolean} isShooter
- * @param {boolean} isOffline
+ * @param {TableView} view
+ * @param {number} index
  * @returns {"offline" | "watching" | "shooter" | "sitting-out" | "ready" | "betting"}
  */
-function playerStatus(player, isShooter, isOffline) {
-  if (isOffline) return "offline";
+function playerStatus(view, index) {
+  const player = view.players[index];
+  if (view.offline.includes(player.name)) return "offline";
   if (!player.seated) return "watching";
-  if (isShooter) return "shooter";
+  if (index === view.shooter && !view.shooter_tentative) return "shooter";
   if (player.sits_out) return "sitting-out";
   return player.ready || player.stays_ready ? "ready" : "betting";
 }
@@ -192,31 +113,17 @@ function playerStatus(player, isShooter, isOffline) {
  */
 export function detectShooterChange(game, before) {
   const [previous, current] = [before?.shooter, game.shooter];
-  if (!previous || !current || before?.session !== game.session || before.rolls !== game.rolls)
+  if (!before || !previous || !current) return null;
+  if (before.view.session !== game.view.session || before.view.rolls !== game.view.rolls)
     return null;
   if (previous.name === current.name) return before.shooterChange;
   const previousNow = game.players.find((player) => player.name === previous.name);
   const currentBefore = before.players.find((player) => player.name === current.name);
-  if (before.isShooterTentative) return null; // That player never held the dice.
+  if (before.view.shooter_tentative) return null; // That player never held the dice.
   if (!previousNow?.seated) return { reason: "left", previous };
-  return current.betCount === (currentBefore?.betCount ?? 0) && !currentBefore?.sitsOut
+  return current.bets.length === (currentBefore?.bets.length ?? 0) && !currentBefore?.sits_out
     ? { reason: "passed", previous }
     : null;
-}
-
-/**
- * Return the other players' stakes as {bet name: [[player name, stake], ...]}.
- *
- * @param {TableView} view
- */
-function otherPlayersBets(view) {
-  /** @type {Record<string, [string, number][]>} */
-  const stakes = {};
-  view.players.forEach((player, index) => {
-    if (index === view.me) return;
-    for (const bet of player.bets) (stakes[bet.name] ??= []).push([player.name, bet.stake]);
-  });
-  return stakes;
 }
 
 /**
@@ -252,9 +159,8 @@ export function areaOf(name) {
  * Bets that are on the layout now are left out.
  *
  * @param {TableView} view
- * @param {Api<"BetView">[]} bets
  */
-function lastResolvedBets(view, bets) {
+function lastResolvedBets(view) {
   /** @param {Api<"PayoutView">} payout */
   const isResolved = (payout) =>
     payout.player === view.me &&
@@ -262,10 +168,10 @@ function lastResolvedBets(view, bets) {
     !payout.moved_to &&
     payout.name === areaOf(payout.name);
   const lastRoll = view.recent_rolls.findLast((roll) => roll.payouts.some(isResolved));
-  const onLayout = new Set(bets.map((bet) => bet.name));
-  const resolved = lastRoll
-    ? lastRoll.payouts.filter((payout) => isResolved(payout) && !onLayout.has(payout.name))
-    : [];
+  const onLayout = new Set(view.players[view.me]?.bets.map((bet) => bet.name));
+  const resolved = (lastRoll?.payouts ?? [])
+    .filter(isResolved)
+    .filter(({ name }) => !onLayout.has(name));
   return Object.fromEntries(resolved.map((payout) => [payout.name, payout]));
 }
 
@@ -300,7 +206,7 @@ const LOST_AFTER_MS = 15_000; // Enough for a guest's page to try three servers 
  * @param {Game} game
  * @returns {"" | "reconnecting" | "expired" | "lost"}
  */
-export function outageOf({ connectionError, disconnectedAt = Infinity }) {
+export function outageOf({ connectionError, disconnectedAt }) {
   /** @type {[number, "expired" | "lost"]} */
   const [limitMs, key] = isOwner ? [EXPIRED_AFTER_MS, "expired"] : [LOST_AFTER_MS, "lost"];
   if (!connectionError) return "";

@@ -41,7 +41,7 @@ export function blockedReason(game) {
   if (game.isInOtherTab) return TEXT.status.otherTab[0];
   if (game.connectionError) return TEXT.blocked.disconnected;
   if (game.isRemoved) return TEXT.status[game.isReplaced ? "replaced" : "removed"][0];
-  if (game.hasEnded) return TEXT.status.ended[0];
+  if (game.view.ended) return TEXT.status.ended[0];
   if (game.rolling) return TEXT.blocked.rolling;
   if (game.waitingFor.length)
     return fill(TEXT.blocked.paused, { name: formatList(game.waitingFor) });
@@ -66,12 +66,12 @@ export function closedReason(game, name) {
  *
  * @param {Game} game
  */
-function hasBetToRoll({ hasPuck, point, hasShooterBet, rollAllowedMs, myBets, displayedBets }) {
+function hasBetToRoll({ hasPuck, point, has_shooter_bet: hasBet, view, myBets, displayedBets }) {
   const hasBets = Object.keys(displayedBets).length > 0;
   if (!hasPuck) return hasBets;
-  if (point) return hasBets || rollAllowedMs > 0; // Nobody can roll for an empty layout.
+  if (point) return hasBets || view.roll_allowed_ms > 0; // Nobody can roll for an empty layout.
   const { pass, dont } = displayedBets;
-  return pass === myBets.pass && dont === myBets.dont ? hasShooterBet : Boolean(pass || dont);
+  return pass === myBets.pass && dont === myBets.dont ? hasBet : Boolean(pass || dont);
 }
 
 /**
@@ -89,7 +89,7 @@ export function nextStep(game, ui) {
   if (game.isInOtherTab) return ["playHere"];
   if (outageOf(game) === "expired") return ["expired"];
   if (game.isRemoved) return ["removed"];
-  if (game.hasEnded) return ["ended"];
+  if (game.view.ended) return ["ended"];
   if (game.connectionError || !game.isMember) return [outageOf(game) || "reconnecting"];
   if (game.waitingFor.length) return ["paused", { name: formatList(game.waitingFor) }];
   if (game.rolling) return ["rolling"];
@@ -116,14 +116,14 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
       availableChips(game) < /** @type {BettingArea} */ (game.areas.get("pass")).min_bet);
   if (!hasBets && isShort && game.rebuy) return ["rebuy", { n: game.rebuy }];
   if (!hasBets && !canBet) return ["outOfChips"];
-  if (game.pausedBy) return ["pausedByPlayer"];
+  if (game.view.paused_by) return ["pausedByPlayer"];
 
   const isShooter = game.shooter?.me && hasBetToRoll(game);
   const allReady = game.players.every((player) => player.isReady || player.me);
-  const isRollAllowed = game.rollAllowedMs > 0 && msUntil(game.rollAllowedMs) <= 0;
+  const isRollAllowed = game.view.roll_allowed_ms > 0 && msUntil(game.view.roll_allowed_ms) <= 0;
   // A player who declines the suggested bet needs a way to continue, or the others have to wait.
   const stayStep = game.staysReady ? "waitForMe" : "stayReady";
-  const declineStep = game.mayPassDice ? "passDice" : game.isReady ? stayStep : "ready";
+  const declineStep = game.may_pass_dice ? "passDice" : game.isReady ? stayStep : "ready";
   const skipStep = isShooter ? isRollAllowed && "rollAnyway" : declineStep;
 
   const repeatable = repeatableBets(game);
@@ -138,7 +138,7 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
   if (game.hasPuck && !game.point && !myBets.pass && !myBets.dont && stake("pass"))
     return ["pass", { n: stake("pass") }, skipStep];
   // With no bets on the layout, the betting timer is stopped and the shooter cannot roll.
-  if (game.point && !game.rollAllowedMs && !hasBets && stake("come"))
+  if (game.point && !game.view.roll_allowed_ms && !hasBets && stake("come"))
     return ["come", { n: stake("come") }, skipStep];
   if (isShooter && allReady) return ["roll"];
   const isDone = game.isReady && !game.staysReady;
@@ -146,10 +146,10 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
     return ["odds", { n: stake("odds") }, skipStep];
   if (isShooter && isRollAllowed) return ["rollAnyway"];
   if (isShooter)
-    return [game.isShooterTentative ? "mayRollSoon" : "rollSoon", { wait: rollWaitText(game) }];
-  if (game.mayPassDice) return ["passDice"];
+    return [game.view.shooter_tentative ? "mayRollSoon" : "rollSoon", { wait: rollWaitText(game) }];
+  if (game.may_pass_dice) return ["passDice"];
   if (game.isReady) return ["waiting", {}, stayStep];
-  const isKnown = game.shooter && !game.shooter.me && !game.isShooterTentative;
+  const isKnown = game.shooter && !game.shooter.me && !game.view.shooter_tentative;
   return ["ready", { shooter: isKnown ? fill(TEXT.isShooter, { ...game.shooter }) : "" }, stayStep];
 }
 

@@ -1,6 +1,7 @@
 /** @file Draws each player's color, status, stack and net result. */
 
 import { isBigScreen } from "../../lib/api.js";
+import { netClass } from "../../lib/controls.js";
 import { $, h, patch, redraw } from "../../lib/dom.js";
 import { chips, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
@@ -34,7 +35,7 @@ export function drawPlayers(game) {
 }
 
 /** @param {Player} player */
-function playerItem({ name, index, me, status, stack, net }) {
+function playerItem({ name, index, me, status, bought_in: boughtIn, net }) {
   const shownName = me ? TEXT.you : name;
   const statusText = (me && TEXT.myStatus[status]) || TEXT.playerStatus[status];
   const content = [
@@ -45,8 +46,8 @@ function playerItem({ name, index, me, status, stack, net }) {
       status === "shooter" && die(5),
       h("small", statusText),
     ),
-    h("span.player-stack", chips(stack)),
-    h("span", { class: `player-net ${net > 0 ? "up" : net < 0 ? "down" : ""}` }, signed(net)),
+    h("span.player-stack", chips(boughtIn + net)),
+    h(`span.player-net ${netClass(net)}`, signed(net)),
   ];
   const button = {
     title: `${name}: ${TEXT.highlightBets}`,
@@ -56,8 +57,8 @@ function playerItem({ name, index, me, status, stack, net }) {
   // The stripes of a repeated color would be behind the text, so only the avatar has them.
   const [color] = playerClass(colorOf(index)).split(" ");
   return h(
-    "li",
-    { class: `${color} ${status}${me ? " me" : ""}`, "data-seat": index },
+    `li.${color} ${status}${me ? " me" : ""}`,
+    { "data-seat": index },
     isBigScreen ? h("div", content) : h("button", button, content),
   );
 }

@@ -19,7 +19,7 @@ import {
 } from "./betting.js";
 import { chipTray } from "./chips.js";
 import { blockedReason, nextStep, updateTapGuard } from "./next_step.js";
-import { hidesResult, showThrow } from "./stage.js";
+import { dial, hidesResult, showThrow } from "./stage.js";
 import { countdownOf } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
@@ -46,33 +46,40 @@ export function onSwipe(aim) {
 }
 
 /** @param {Step} step @param {number} [aim] */
-function onStepButton(step, aim = undefined) {
+function onStepButton(step, aim = 0.5) {
   if (performance.now() < tapGuard.enabledAt) return;
   isHandlingTap = true;
-  performStep(step, aim);
+  ACTIONS[step]?.(aim);
   isHandlingTap = false;
 }
 
-// For these steps the primary button is only outlined, because it does not prompt for a tap.
-const PASSIVE_STEPS = [
-  "tapBet",
-  "outOfChips",
-  "joining",
-  "full",
-  "locked",
-  "waiting",
-  "rolling",
-  "rollSoon",
-  "mayRollSoon",
-  "tool",
-  "reconnecting",
-  "ended",
-  "removed",
-  "expired",
-  "lost",
-  "paused",
-  "pausedByPlayer",
-];
+/** @param {string} name */
+const suggestedBet = (name) => () => placeBet(name, suggestedStake(game, name, chip));
+/** @param {number} aim */
+const throwDice = (aim) => showThrow(game, submit([op.roll()]), aim);
+
+/**
+ * What a tap does at each step that prompts for one. At any other, the button is only outlined.
+ *
+ * @type {Partial<Record<Step, (aim: number) => unknown>>}
+ */
+const PROMPTED_ACTIONS = {
+  playHere: () => location.reload(),
+  sit: () => submit([op.sit()]),
+  pass: suggestedBet("pass"),
+  come: suggestedBet("come"),
+  odds: suggestedBet("odds"),
+  repeat: repeatBets,
+  rebuy: () => submit([op.rebuy()]),
+  ready: () => submit([op.ready()]),
+  stayReady: () => submit([op.stayReady(true)]),
+  waitForMe: () => submit([op.stayReady(false)]),
+  roll: throwDice,
+  rollAnyway: throwDice,
+  passDice: () => submit([op.passDice()]),
+};
+/** @type {typeof PROMPTED_ACTIONS} */
+const ACTIONS = { ...PROMPTED_ACTIONS, paused: openStalled, tool: () => selectTool(null) };
 
 export function drawRail() {
   const ui = { chip, tool, hasBetSinceRoll };
@@ -87,26 +94,27 @@ export function drawRail() {
   $("table").classList.toggle("may-throw", mayThrow);
   const isBlocked = Boolean(blockedReason(game));
   /** @param {[string, string]} tool */
-  const toolButton = ([name, text]) =>
-    h(
-      "button",
-      {
-        id: `tool-${name}`,
-        "aria-pressed": name in TEXT.toolPrompt ? String(tool === name) : null,
-        onclick: () => onToolButton(name),
-      },
-      text,
-    );
+  const toolButton = ([name, text]) => {
+    const onclick = () => onToolButton(name);
+    const isPressed = name in TEXT.toolPrompt && String(tool === name);
+    return h("button", { id: `tool-${name}`, "aria-pressed": isPressed, onclick }, text);
+  };
+  /** @param {string} id @param {Step} key */
+  const stepProperties = (id, key) => ({
+    id,
+    "aria-disabled": ariaDisabled,
+    onclick: () => onStepButton(key),
+  });
   if (!hidesResult(game)) myChips = { available: availableChips(game), inPlay: chipsInPlay(game) };
   const { available, inPlay } = myChips;
-  const stack = h(
-    "p",
-    h("strong", chips(available)),
-    h("span", inPlay ? fill(TEXT.inPlay, { n: inPlay }) : TEXT.chips),
-  );
+  const stackNote = inPlay ? fill(TEXT.inPlay, { n: inPlay }) : TEXT.chips;
+  const stack = h("p", h("strong", chips(available)), h("span", stackNote));
   const isBroke = step === "rebuy" && !available;
   const countdown = !isBlocked && !tool && countdownOf(game);
-  const ring = countdown && countdownRing(countdown);
+  // Screen readers get the countdown from the status area.
+  const ring =
+    countdown &&
+    h("i.ring", { "aria-hidden": "true", "data-seconds": countdown.seconds }, dial(countdown));
   $("rail").className = isBroke ? "broke" : "";
   patch(
     $("rail"),
@@ -123,21 +131,12 @@ export function drawRail() {
       secondaryStep &&
         h(
           "button.secondary",
-          {
-            id: "secondary",
-            "aria-disabled": ariaDisabled,
-            onclick: () => onStepButton(secondaryStep),
-          },
+          stepProperties("secondary", secondaryStep),
           TEXT.step[secondaryStep][0],
         ),
       h(
-        "button",
-        {
-          class: `primary${PASSIVE_STEPS.includes(step) ? " passive" : ""}${ring ? " timed" : ""}`,
-          id: "primary",
-          "aria-disabled": ariaDisabled,
-          onclick: () => onStepButton(step),
-        },
+        `button.primary${step in PROMPTED_ACTIONS ? "" : " passive"}${ring ? " timed" : ""}`,
+        stepProperties("primary", step),
         h("strong", label),
         caption &&
           h("span", THROW_STEPS.includes(step) && touchScreen.matches ? TEXT.swipe : caption),
@@ -145,59 +144,4 @@ export function drawRail() {
       ),
     ),
   );
-}
-
-let ringStart = { deadline: 0, seconds: 0 }; // The ring is full when a deadline first appears.
-
-/**
- * Return the ring of a countdown. Screen readers get the countdown from the status area.
- *
- * @param {Countdown} countdown
- */
-function countdownRing({ deadline, seconds }) {
-  if (deadline !== ringStart.deadline) ringStart = { deadline, seconds };
-  const circle = { cx: 20, cy: 20, r: 18 };
-  const arc = {
-    pathLength: ringStart.seconds,
-    "stroke-dasharray": `${seconds} ${ringStart.seconds}`,
-  };
-  return h(
-    "i.ring",
-    { "aria-hidden": "true", "data-seconds": seconds },
-    h("svg", { viewBox: "0 0 40 40" }, h("circle", circle), h("circle", { ...circle, ...arc })),
-  );
-}
-
-/** @param {Step} step */
-export function performStep(step, aim = 0.5) {
-  switch (step) {
-    case "playHere":
-      return location.reload();
-    case "sit":
-      return submit([op.sit()]);
-    case "pass":
-    case "come":
-    case "odds":
-      return placeBet(step, suggestedStake(game, step, chip));
-    case "repeat":
-      return repeatBets();
-    case "paused":
-      return openStalled();
-    case "rebuy":
-      return submit([op.rebuy()]);
-    case "ready":
-      return submit([op.ready()]);
-    case "stayReady":
-    case "waitForMe":
-      return submit([op.stayReady(step === "stayReady")]);
-    case "roll":
-    case "rollAnyway":
-      return showThrow(game, submit([op.roll()]), aim);
-    case "passDice":
-      return submit([op.passDice()]);
-    case "tool":
-      return selectTool(null);
-    default:
-      return undefined;
-  }
 }

@@ -69,10 +69,8 @@ const turned = ([x, y, z]) =>
  * @param {Child[]} nodes
  */
 function spawn(part, nodes) {
-  patch(
-    $(part),
-    nodes.map((node) => h("div", { id: `moving-${elementCount++}` }, node)),
-  );
+  const boxes = nodes.map((node) => h("div", { id: `moving-${elementCount++}` }, node));
+  patch($(part), boxes);
   return /** @type {HTMLElement[]} */ ([...$(part).children]);
 }
 

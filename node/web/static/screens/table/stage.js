@@ -3,7 +3,7 @@
 import { hasControls, msUntil } from "../../lib/api.js";
 import { cue } from "../../lib/cues.js";
 import { $, h, patch, redraw } from "../../lib/dom.js";
-import { fill, formatList } from "../../lib/format.js";
+import { capitalize, fill, formatList } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
 import { handLength } from "./calls.js";
 import { drawHistory } from "./history.js";
@@ -57,7 +57,7 @@ export const hidesResult = (game) => isLanding() && !game.hasBetSinceRoll;
  * @param {Promise<number>} answer The height of the block that accepts the throw, or 0.
  * @param {number} aim The direction, from -1 (to the left) to 1 (to the right).
  */
-export async function showThrow({ chain, rolls }, answer, aim) {
+export async function showThrow({ chain, view: { rolls } }, answer, aim) {
   const thrown = { chain, rolls, aim, height: Infinity };
   myThrow = thrown;
   redraw();
@@ -71,8 +71,8 @@ export async function showThrow({ chain, rolls }, answer, aim) {
  * @param {Game} game
  */
 function areDiceOut(game) {
-  const isMine = myThrow.chain === game.chain && myThrow.rolls === game.rolls;
-  return !game.earlyRoll && (game.rolling || (isMine && game.height < myThrow.height));
+  const isMine = myThrow.chain === game.chain && myThrow.rolls === game.view.rolls;
+  return !game.earlyRoll && (game.rolling || (isMine && game.view.height < myThrow.height));
 }
 
 /**
@@ -85,9 +85,9 @@ export function drawStage(game) {
   const before = shown?.chain === game.chain ? shown : null;
   shown = {
     chain: game.chain,
-    rolls: game.rolls,
+    rolls: game.view.rolls,
     // The dice land before the roll is settled, if the node has reconstructed them.
-    landed: game.earlyRoll?.number ?? game.rolls,
+    landed: game.earlyRoll?.number ?? game.view.rolls,
     isOut: areDiceOut(game),
     turn: turnOf(game),
     seconds: countdownOf(game)?.seconds,
@@ -97,7 +97,7 @@ export function drawStage(game) {
   drawStatus(game, status, isNewRoll);
   drawDice(game);
   animateRoll(game, before ?? shown);
-  hasUnshownPayouts = before !== null && (hasUnshownPayouts || game.rolls > before.rolls);
+  hasUnshownPayouts = before !== null && (hasUnshownPayouts || game.view.rolls > before.rolls);
   if (!hidesResult(game)) drawOutcome(game);
   // A big screen that only watches is silent: it often runs beside a player's tab.
   if (before && hasControls) playCues(game, status, before);
@@ -109,11 +109,11 @@ export function drawStage(game) {
  * @param {Game} game
  */
 function turnOf(game) {
-  if (!game.shooter?.me || game.isShooterTentative || game.hasEnded) return "";
+  if (!game.shooter?.me || game.view.shooter_tentative || game.view.ended) return "";
   const others = game.players.filter((player) => !player.me);
-  const isTimeUp = game.rollAllowedMs > 0 && msUntil(game.rollAllowedMs) <= 0;
+  const isTimeUp = game.view.roll_allowed_ms > 0 && msUntil(game.view.roll_allowed_ms) <= 0;
   const isAwaited = others.length > 0 && (isTimeUp || others.every((player) => player.isReady));
-  return isAwaited && !game.rolling && !game.isPaused ? "awaited" : "shooter";
+  return isAwaited && !game.rolling && !game.view.paused ? "awaited" : "shooter";
 }
 
 /** @param {Game} game @param {Shown} before */
@@ -131,7 +131,7 @@ function animateRoll(game, before) {
 function playCues(game, { net }, before) {
   if (shown.isOut && !before.isOut) cue("throw");
   if (shown.landed > before.landed) cue("roll");
-  if (game.rolls > before.rolls) {
+  if (game.view.rolls > before.rolls) {
     const result = net > 0 ? "win" : game.decision === "sevenOut" ? "sevenOut" : "";
     if (result) setTimeout(() => cue(result), msUntilLanded());
   }
@@ -143,11 +143,8 @@ function playCues(game, { net }, before) {
 
 /** @param {Game} game @param {Status} status @param {boolean} isNewRoll */
 function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
-  $("versions").hidden = !game.versionNotice;
-  patch(
-    $("versions"),
-    `${game.versionNotice}.`.replace(/^./, (c) => c.toUpperCase()),
-  );
+  $("versions").hidden = !game.view.version_text;
+  patch($("versions"), capitalize(`${game.view.version_text}.`));
   $("status").className = isCall ? "call" : "";
   // Screen readers must announce a new roll even if the text is unchanged.
   if (isNewRoll) for (const id of ["headline", "hint"]) patch($(id));
@@ -156,13 +153,28 @@ function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
   patch($("hint"), h("b", { class: net < 0 && "down" }, result), ` ${hint}`);
 }
 
+let fullDial = { deadline: 0, seconds: 0 };
+
+/**
+ * Return the seconds that are left as a ring, which was full when their deadline first appeared.
+ *
+ * @param {Countdown} countdown
+ */
+export function dial({ deadline, seconds }) {
+  if (deadline !== fullDial.deadline) fullDial = { deadline, seconds };
+  const circle = { cx: 20, cy: 20, r: 18 };
+  const arc = { ...circle, pathLength: fullDial.seconds, "stroke-dasharray": `${seconds} 9999` };
+  const attributes = { viewBox: "0 0 40 40", "aria-hidden": "true" };
+  return h("svg.dial", attributes, h("circle", circle), h("circle", arc));
+}
+
 /** @param {Game} game */
 function drawDice(game) {
   const roll = shown.isOut ? null : (game.earlyRoll ?? game.recentRolls.at(-1));
   const dice = roll?.dice ?? (game.hasPuck ? [0, 0] : [0, 0, 0]);
   const heat = Math.min(1, Math.max(0, hand - HOT_ROLLS + 1) / (HOTTEST_ROLLS - HOT_ROLLS + 1));
   // The page knows only the recent rolls, and the hand may have begun before them.
-  const n = hand === game.recentRolls.length && hand < game.rolls ? `${hand}+` : hand;
+  const n = hand === game.recentRolls.length && hand < game.view.rolls ? `${hand}+` : hand;
   $("table").style.setProperty("--heat", String(heat));
   patch(
     $("dice"),
@@ -184,7 +196,7 @@ function drawOutcome(game) {
   drawHistory(game);
   drawPlayers(game);
   const roll = game.recentRolls.at(-1);
-  if (hasUnshownPayouts && roll) moveChips(roll, game.myIndex);
+  if (hasUnshownPayouts && roll) moveChips(roll, game.view.me);
   hasUnshownPayouts = false;
   $("puck").className = game.point ? "is-on" : "";
   patch(

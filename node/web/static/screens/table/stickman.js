@@ -1,6 +1,6 @@
 /** @file Chooses the status text and the countdown from the game model. No DOM access. */
 
-import { isBigScreen, msUntil } from "../../lib/api.js";
+import { hasControls, isBigScreen, msUntil } from "../../lib/api.js";
 import { fill, formatList } from "../../lib/format.js";
 import { app } from "../../lib/store.js";
 import { stickmanCall } from "./calls.js";
@@ -25,11 +25,12 @@ export function statusOf(game) {
   const key = noticeKey(game);
   const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
   // These sentences stay until the viewer's first bet or the first roll of the next game.
-  if (game.cashedOut.length && !game.connectionError && !Object.keys(game.myBets).length) {
-    const sentences = game.isSeated ? game.cashedOut : [hint, ...game.cashedOut];
+  const cashedOut = hasControls ? game.view.next_game.cashed_out : [];
+  if (cashedOut.length && !game.connectionError && !Object.keys(game.myBets).length) {
+    const sentences = game.isSeated ? cashedOut : [hint, ...cashedOut];
     return { headline, result: "", hint: sentences.join(" "), net, isCall: false };
   }
-  const hidesResult = game.isPaused || game.connectionError;
+  const hidesResult = game.view.paused || game.connectionError;
   return { headline, result: hidesResult ? "" : result, hint, net, isCall: !key };
 }
 
@@ -38,7 +39,7 @@ export function statusOf(game) {
  *
  * @param {Game} game
  */
-export function clockText({ minutesLeft: n, hasPuck }) {
+export function clockText({ view: { minutes_left: n }, hasPuck }) {
   if (n === 0) return TEXT.clock[hasPuck ? "lastHand" : "lastRoll"];
   return n ? fill(TEXT.clock.left, { n }) : "";
 }
@@ -50,7 +51,7 @@ let lastCall = { chain: "", rolls: 0 }; // When this page first saw that time is
  *
  * @param {Game} game
  */
-function isLastCall({ minutesLeft, rolling, chain, rolls }) {
+function isLastCall({ view: { minutes_left: minutesLeft, rolls }, rolling, chain }) {
   if (minutesLeft !== 0 || rolling) return false;
   if (lastCall.chain !== chain) lastCall = { chain, rolls };
   return lastCall.rolls === rolls;
@@ -76,7 +77,7 @@ function hintOf(game, result) {
   if (game.rolling) return TEXT.hint.noMoreBets;
   if (isLastCall(game) && game.hasPuck && !result) return TEXT.hint.lastHand;
   // A tentative shooter is not named, because another player's bet may still take the dice.
-  const shooter = game.isShooterTentative ? null : game.shooter;
+  const shooter = game.view.shooter_tentative ? null : game.shooter;
   const values = { name: shooter?.name, n: game.point };
   if (game.sitsOut && !shooter?.me) return TEXT.hint[result ? "betToRejoin" : "sittingOut"];
   if (game.shooterChange) {
@@ -100,7 +101,7 @@ function hintOf(game, result) {
  * @param {keyof typeof TEXT.status} key
  */
 function noticeTexts(game, key) {
-  const values = { ...game, name: formatList(game.waitingFor) };
+  const values = { pausedBy: game.view.paused_by, name: formatList(game.waitingFor) };
   return TEXT.status[key].map((text) => fill(text, values));
 }
 
@@ -112,26 +113,15 @@ function noticeTexts(game, key) {
  * @returns {?Countdown}
  */
 export function countdownOf(game) {
-  const isStopped = game.isPaused || game.rolling || game.hasEnded || game.waitingFor.length;
+  const isStopped = game.view.paused || game.rolling || game.view.ended || game.waitingFor.length;
   if (isStopped || game.connectionError || game.isInOtherTab) return null;
-  const isBetting = msUntil(game.rollAllowedMs) > 0;
+  const isBetting = msUntil(game.view.roll_allowed_ms) > 0;
   if (isBetting && app?.practice) return null; // The bots wait for the player.
-  const deadline = isBetting ? game.rollAllowedMs : game.dueMs;
+  const deadline = isBetting ? game.view.roll_allowed_ms : game.view.due_ms;
   const seconds = Math.ceil(msUntil(deadline) / 1000);
   if (!deadline || seconds <= 0 || (!isBetting && seconds > AUTO_ROLL_SECONDS)) return null;
   return { kind: isBetting ? "betting" : "autoRoll", seconds, deadline };
 }
-
-/**
- * Return the names of the other players who are neither ready, sitting out, nor the shooter.
- *
- * @param {Game} game
- */
-const playersStillBetting = (game) =>
-  game.players
-    .filter((player) => !(player.isReady || player.staysReady || player.sitsOut))
-    .filter((player) => !player.me && player !== game.shooter)
-    .map((player) => player.name);
 
 /**
  * Return the caption that shows the shooter which players are still betting, or else the wait.
@@ -139,15 +129,13 @@ const playersStillBetting = (game) =>
  * @param {Game} game
  */
 export function rollWaitText(game) {
-  const stillBetting = playersStillBetting(game);
-  const s = Math.ceil(msUntil(game.rollAllowedMs) / 1000);
-  // The betting timer starts only when a bet is final.
-  return game.rollAllowedMs
-    ? fill(TEXT.rollWait[stillBetting.length ? "forPlayers" : "forTimer"], {
-        name: formatList(stillBetting),
-        s,
-      })
-    : "";
+  if (!game.view.roll_allowed_ms) return ""; // The betting timer starts only when a bet is final.
+  const stillBetting = game.players
+    .filter((player) => !(player.isReady || player.stays_ready || player.sits_out))
+    .filter((player) => !player.me && player !== game.shooter);
+  const name = formatList(stillBetting.map((player) => player.name));
+  const s = Math.ceil(msUntil(game.view.roll_allowed_ms) / 1000);
+  return fill(TEXT.rollWait[name ? "forPlayers" : "forTimer"], { name, s });
 }
 
 /**
@@ -158,12 +146,12 @@ export function rollWaitText(game) {
 function noticeKey(game) {
   if (game.isInOtherTab) return "otherTab";
   if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
-  if (game.hasEnded) return game.minutesLeft === 0 ? "timeUp" : "ended";
+  if (game.view.ended) return game.view.minutes_left === 0 ? "timeUp" : "ended";
   if (game.connectionError) return outageOf(game);
   if (!game.isMember && !isBigScreen) return "syncing";
-  if (game.waitingFor.length) return game.height ? "paused" : "starting";
-  if (game.session < 0) return "empty";
+  if (game.waitingFor.length) return game.view.height ? "paused" : "starting";
+  if (game.view.session < 0) return "empty";
   if (game.rolling) return "";
-  if (game.isPaused) return game.pausedBy ? "pausedByPlayer" : "pausedIdle";
+  if (game.view.paused) return game.view.paused_by ? "pausedByPlayer" : "pausedIdle";
   return game.isSeated || isBigScreen ? "" : "watching";
 }

@@ -1,6 +1,7 @@
 /** @file The table screen: follows the table's state and draws its parts. */
 
 import {
+  hasControls,
   hasFailedOver,
   isBigScreen,
   isOwner,
@@ -12,34 +13,20 @@ import { closeSheet, openSheet, toast } from "../../lib/dialog.js";
 import { $, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
-import { dropOutbox } from "../../lib/operations.js";
+import { dropOutbox, op, submit } from "../../lib/operations.js";
 import { isOnSite } from "../../lib/site.js";
 import { app, game, setGame } from "../../lib/store.js";
 import { continueJoining } from "../lobby/joining.js";
 import { hasShownLobby } from "../lobby/lobby.js";
 import { hasLeft } from "../manage/actions.js";
 import { houseEdges, moreBetsSheet } from "./bet_sheets.js";
-import {
-  dropConfirmedChanges,
-  forgetBets,
-  hasBetSinceRoll,
-  isKnownStake,
-  pending,
-  startBettingRound,
-} from "./betting.js";
+import * as betting from "./betting.js";
 import { drawBigScreen } from "./big_screen.js";
-import {
-  cancelVerifiedRedraw,
-  checkedGame,
-  resetRollValidity,
-  rollValidity,
-  trackEarlyRoll,
-  verifyRecentRolls,
-} from "./checks.js";
+import * as checks from "./checks.js";
 import { drawFelt, smallScreen, wideScreen } from "./felt.js";
 import "./input.js";
 import { detectShooterChange, withPendingBets } from "./model.js";
-import { drawRail, performStep } from "./rail.js";
+import { drawRail } from "./rail.js";
 import { drawStage, hidesResult } from "./stage.js";
 import { TEXT } from "./texts.js";
 
@@ -53,21 +40,25 @@ document.addEventListener("visibilitychange", () => (shouldSit ||= !isOwner && !
 
 /** Add the state that only the page has to the game model. Precedes the drawing of any screen. */
 export function updateModel() {
-  cancelVerifiedRedraw();
+  checks.cancelVerifiedRedraw();
   clearTimeout(countdownTimer);
-  const remaining = [game.rollAllowedMs, game.dueMs].map(msUntil).filter((ms) => ms > 0);
+  const remaining = [game.view.roll_allowed_ms, game.view.due_ms]
+    .map(msUntil)
+    .filter((ms) => ms > 0);
   if (remaining.length)
     countdownTimer = setTimeout(redraw, Math.min(...remaining.map((ms) => ms % SECOND_MS)) + 1);
-  game.displayedBets = withPendingBets(game, pending);
-  game.hasBetSinceRoll = hasBetSinceRoll;
+  game.displayedBets = withPendingBets(game, betting.pending);
+  game.hasBetSinceRoll = betting.hasBetSinceRoll;
   game.resolvedBets = Object.fromEntries(
-    Object.entries(game.resolvedBets).filter(([name, { stake }]) => isKnownStake(name, stake)),
+    Object.entries(game.resolvedBets).filter(([name, { stake }]) =>
+      betting.isKnownStake(name, stake),
+    ),
   );
 }
 
 export function drawTable() {
   drawStage(game);
-  if (!hidesResult(game)) drawFelt(game, pending, () => openSheet(moreBetsSheet));
+  if (!hidesResult(game)) drawFelt(game, betting.pending, () => openSheet(moreBetsSheet));
   if (!isBigScreen) drawRail();
   else if (!hidesResult(game)) drawBigScreen();
   // A swipe that has to scroll the felt into view must not throw the dice.
@@ -83,13 +74,15 @@ export let failoverNotice = ""; // Shown while the page uses another member's gu
 // After a failover the original server is down, so a reload would fail. Ask for confirmation.
 addEventListener("beforeunload", (event) => hasFailedOver() && !isOnSite && event.preventDefault());
 
-export let isInOtherTab = false;
+let isInOtherTab = false;
+/** False for the owner, and on a big screen that only watches. */
+const hasGuestKey = !isOwner && hasControls;
 
 /** Drop everything that belongs to the previous table. A page on a fallback cannot reload. */
 function forgetTable() {
   dropOutbox();
-  forgetBets();
-  resetRollValidity();
+  betting.forgetBets();
+  checks.resetRollValidity();
   houseEdges.clear();
   shouldSit = true;
   closeSheet();
@@ -105,69 +98,63 @@ export async function connect(onDisconnect) {
   for (const size of [smallScreen, wideScreen])
     size.addEventListener("change", () => game && redraw());
   [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
-  if (!isOwner)
+  if (hasGuestKey)
     await guest.loadSeat((message) => {
       if (message) $("hint").textContent = message;
       onDisconnect();
     });
-
-  subscribe(
-    guest.identity,
-    (state) => {
-      const hasMoved = game && state.chain !== game.chain;
-      // Another group at this address needs another key.
-      if (isOwner ? hasMoved : state.group !== guest.group) return location.reload();
-      if (hasMoved) forgetTable();
-      const before = game;
-      setGame({ ...checkedGame(state), isInOtherTab });
-      if (!isOwner) guest.useTable(game);
-      pageHost ||= game.host;
-      game.shooterChange = hasMoved ? null : detectShooterChange(game, before);
-      if (before?.server.url && before.server !== game.server) {
-        // The heights that a fallback reported may be forged.
-        for (const change of Object.values(pending)) change.height = 0;
-      }
-      dropConfirmedChanges();
-      if (before && before.host !== game.host) {
-        failoverNotice = hasFailedOver()
-          ? fill(isOnSite ? TEXT.site.failedOver : TEXT.seat.failedOver, {
-              previous: before.host,
-              name: game.host,
-            })
-          : "";
-        if (failoverNotice) toast(failoverNotice);
-      }
-      if (before?.session !== game.session || before.rolls > game.rolls) resetRollValidity();
-      game.rollValidity = rollValidity;
-      if (before && before.rolls !== game.rolls) startBettingRound();
-      if (hasBetSinceRoll) game.winnings = {};
-      if (shouldSit && game.isMember && !game.connectionError) {
-        shouldSit = false;
-        const maySit = !(game.isSeated || game.hasEnded || game.isRemoved || hasLeft());
-        if (maySit) performStep("sit");
-      }
-      if (!isOwner) continueJoining();
-      trackEarlyRoll();
+  /** @param {string} message */
+  const onFailure = (message) => {
+    shouldSit = !isOwner;
+    onDisconnect();
+    // Proofs that were unavailable may be available after reconnecting, so retry those rolls.
+    checks.resetRollValidity((isValid) => isValid !== null);
+    if (game) {
+      game.connectionError = message || TEXT.blocked.disconnected;
+      game.disconnectedAt = Math.min(game.disconnectedAt, performance.now());
       redraw();
-      verifyRecentRolls();
-    },
-    (message) => {
-      shouldSit = !isOwner;
-      onDisconnect();
-      // Proofs that were unavailable may be available after reconnecting, so retry those rolls.
-      resetRollValidity((isValid) => isValid !== null);
-      if (game) {
-        game.connectionError = message || TEXT.blocked.disconnected;
-        game.disconnectedAt ??= performance.now();
-        redraw();
-      } else if (message) $("hint").textContent = message;
-    },
-    () => {
-      isInOtherTab = true;
-      if (game) {
-        game.isInOtherTab = true;
-        redraw();
-      }
-    },
-  );
+    } else if (message) $("hint").textContent = message;
+  };
+  subscribe(guest.identity, onState, onFailure, () => {
+    isInOtherTab = true;
+    if (game) game.isInOtherTab = true;
+    redraw();
+  });
+}
+
+/** @param {TableState} state */
+function onState(state) {
+  const hasMoved = game && state.chain !== game.chain;
+  // Another group at this address needs another key.
+  if (hasControls && (isOwner ? hasMoved : state.group !== guest.group)) return location.reload();
+  if (hasMoved) forgetTable();
+  const before = game;
+  const view = hasControls ? state.view : { ...state.view, me: -1, join_requests: [] };
+  setGame({ ...checks.checkedGame({ ...state, view }), isInOtherTab });
+  if (hasGuestKey) guest.useTable(game);
+  pageHost ||= game.host;
+  game.shooterChange = hasMoved ? null : detectShooterChange(game, before);
+  if (before?.server.url && before.server !== game.server) {
+    // The heights that a fallback reported may be forged.
+    for (const change of Object.values(betting.pending)) change.height = 0;
+  }
+  betting.dropConfirmedChanges();
+  if (hasControls && before && before.host !== game.host) {
+    const text = isOnSite ? TEXT.site.failedOver : TEXT.seat.failedOver;
+    failoverNotice = hasFailedOver() ? fill(text, { previous: before.host, name: game.host }) : "";
+    if (failoverNotice) toast(failoverNotice);
+  }
+  if (before?.view.session !== view.session || before.view.rolls > view.rolls)
+    checks.resetRollValidity();
+  game.rollValidity = checks.rollValidity;
+  if (before && before.view.rolls !== view.rolls) betting.startBettingRound();
+  if (betting.hasBetSinceRoll) game.winnings = {};
+  if (shouldSit && game.isMember && !game.connectionError) {
+    shouldSit = false;
+    if (!(game.isSeated || view.ended || game.isRemoved || hasLeft())) submit([op.sit()]);
+  }
+  if (hasGuestKey) continueJoining();
+  checks.trackEarlyRoll();
+  redraw();
+  checks.verifyRecentRolls();
 }

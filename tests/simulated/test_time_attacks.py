@@ -1,0 +1,135 @@
+"""One cheater of four stops nobody by its choice of block times or clocks (PROTOCOL 8, 12.5)."""
+
+import pytest
+
+from consensus.protocol.messages import FrameType, frame
+from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
+from netsim.model.distributions import DurationDistribution
+from netsim.model.network_model import Links
+from node.game.craps.bets import CrapsBet
+from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit, TakeDown, Tick
+from node.game.params import GameParams
+from node.game.receipts import DONE
+from node.replica.membership import EPOCH_MS_MIN, SetVote
+from node.replica.mempool import AnyOperation, sign_action
+
+pytestmark = pytest.mark.simulation
+
+CHEATER = 3
+PARAMS = GameParams()
+PASS_BET = PlaceBet(0, CrapsBet.PASS, 0, 10)
+FIELD_BET = PlaceBet(0, CrapsBet.FIELD, 0, 5)
+
+
+def wait(table: CrapsCluster, ms: int) -> None:
+    table.network.run(table.network.now_ms + ms)
+
+
+def send_action(table: CrapsCluster, *operations: AnyOperation) -> None:
+    """Send the cheater's next action to the honest nodes, without any local check."""
+    seq = table.replicas[0].final.game.accounts[CHEATER].seq + 1
+    action = sign_action(table.key_of(CHEATER), table.chain_id, CHEATER, seq, operations)
+    for host in range(CHEATER):
+        data = frame(FrameType.ACTION, action.envelope)
+        table.network.transmit(CHEATER, host, data, may_drop=False)
+
+
+def table_with_dice() -> CrapsCluster:
+    """Return an idle table with dice but no bets. The cheater is the shooter of session 0."""
+    links = Links(latency=DurationDistribution("2ms"))
+    table = CrapsCluster(4, seed=1, params=PARAMS, links=links, damaged=[CHEATER])
+    for player in CHEATER, 0, 1, 2:
+        table.submit_and_wait(player, Sit(0))
+    table.submit_and_wait(CHEATER, PASS_BET)
+    wait(table, 1_000)
+    assert table.replicas[0].final.beacon.can_close()
+    assert table.submit_and_wait(CHEATER, TakeDown(0, CrapsBet.PASS, 0)).code == DONE.code
+    wait(table, 500)
+    return table
+
+
+def open_backdated_window(age_ms: int) -> CrapsCluster:
+    """Return a table whose window has just opened, `age_ms` ago by the silent cheater's block."""
+    table = table_with_dice()
+    replica = table.replicas[CHEATER]
+    slots = replica.final.membership.validator_slots
+    while slots[replica.validators.leader(replica.engine.view)] != CHEATER:
+        table.submit_and_wait(CHEATER, Ready(0))
+        wait(table, 200)
+    wait(table, age_ms)
+    replica.engine.timing.table_clock = lambda now: table.results[-1].time_ms  # type: ignore[method-assign]
+    table.submit_and_wait(CHEATER, PASS_BET)
+    table.network.should_drop = lambda sender, _peer, _frame: sender == CHEATER
+    wait(table, 100)
+    assert table.network.clock(0).wall_ms - table.results[-1].time_ms >= age_ms
+    return table
+
+
+@pytest.mark.parametrize("caller", ["the cheater", "the honest validators' timers"])
+def test_players_can_bet_throughout_a_window_that_a_cheater_has_backdated(caller: str) -> None:
+    is_called = caller == "the cheater"
+    table = open_backdated_window(PARAMS.betting_min_ms if is_called else PARAMS.betting_max_ms)
+    opened_ms = table.network.now_ms
+    if is_called:
+        table.submit(0, FIELD_BET)  # The next leader has both actions, and must keep this one.
+        send_action(table, Roll(0))
+    wait(table, 2_000)
+    height = len(table.results)
+    for player in range(CHEATER):
+        assert table.submit_and_wait(player, FIELD_BET) == DONE
+    assert table.network.now_ms - opened_ms < 4_000
+    wait(table, 10_000)
+    assert len(table.results) - height < 10, "the leaders must not wait by making empty blocks"
+    table.run_until(lambda: bool(table.rolls))
+    assert abs(table.network.now_ms - opened_ms - PARAMS.betting_min_ms) < 1_500
+    assert {bet.player for bet in table.rolls[0].bets} >= {*range(CHEATER)}
+
+
+def test_automatic_pauses_from_other_sessions_do_not_keep_the_timer_from_rolling() -> None:
+    """The cheater never rolls, and pauses the table again whenever a player has ended the pause."""
+    table = table_with_dice()
+    spare = range(1, 9)
+    bets = [PlaceBet(slot, CrapsBet.PLACE, 6, 6) for slot in spare]
+    send_action(table, *[CreateSession(CRAPS)] * len(spare), *map(Sit, spare), *bets)
+    for operation in Ready(0), PASS_BET:  # The first restarts the windows of the spare sessions.
+        wait(table, 1_000 if operation is PASS_BET else PARAMS.betting_max_ms + 1_000)
+        table.submit_and_wait(CHEATER, operation)
+    wait(table, PARAMS.betting_max_ms)
+    for _ in range(len(spare)):
+        table.submit(0, Ready(0))
+        wait(table, 5)
+        send_action(table, *bets, *map(Tick, spare))
+        wait(table, 20_000)
+    assert any(roll.session == 0 for roll in table.rolls)
+
+
+def test_validator_cannot_keep_the_timer_from_rolling_by_switching_its_vote_off_and_on() -> None:
+    """Its rolls in another session keep the epoch open, and ticks arrive while its vote is off."""
+    params = GameParams(betting_min_ms=1_000, betting_max_ms=2_000)
+    links = Links(latency=DurationDistribution("60ms"))
+    table = CrapsCluster(4, seed=1, params=params, links=links, damaged=[CHEATER])
+    spare_bet = PlaceBet(1, CrapsBet.PASS, 0, 10)
+    for operation in Sit(0), CreateSession(CRAPS), Sit(1), spare_bet:
+        table.submit_and_wait(CHEATER, operation)
+    wait(table, EPOCH_MS_MIN)
+    table.submit_and_wait(CHEATER, PASS_BET)
+    seq = table.replicas[CHEATER].final.game.accounts[CHEATER].seq
+    limit_ms = table.network.now_ms + 4 * params.betting_max_ms
+    while not any(roll.session == 0 for roll in table.rolls):
+        assert table.network.now_ms < limit_ms
+        wait(table, 15)
+        # The cheater has fast links, so it answers each block as soon as that is proposed.
+        states = [
+            s for replica in table.replicas for s in replica._epoch.execution._states.values()
+        ]
+        newest = max(states, key=lambda state: state.height)
+        if newest.game.accounts[CHEATER].seq < seq:
+            continue
+        operations: tuple[AnyOperation, ...] = (Ready(0) if newest.result.closed else SetVote(1),)
+        if newest.membership.members[CHEATER].wants_vote:
+            operations = spare_bet, Roll(1), SetVote(0)
+        seq += 1
+        action = sign_action(table.key_of(CHEATER), table.chain_id, CHEATER, seq, operations)
+        data = frame(FrameType.ACTION, action.envelope)
+        for host in range(4):
+            table.network.transmit(0 if host == CHEATER else CHEATER, host, data, may_drop=False)
