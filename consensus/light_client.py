@@ -43,10 +43,12 @@ HeaderBytes = Annotated[bytes, msgspec.Meta(max_length=HEADER_BYTES_MAX)]
 class FinalHeader(Record, frozen=True):
     """A block header with a proof that it is final.
 
-    `path` lists the headers of its descendants in order, and `certificate` finalizes the last of
-    them. `path` is empty if the certificate finalizes the header itself. An epoch's last block (its
-    seal) may be followed by empty tail blocks. Of those, `path` lists only the finalized one,
-    because its header names the seal.
+    `path` lists the headers of the block's descendants in order, and `certificate` finalizes the
+    last of them. `path` is empty if the certificate finalizes the block itself.
+
+    The last block of an epoch may be finalized through a chain of empty blocks. `path` then lists
+    only the empty block that `certificate` finalizes, because that block's header names the epoch's
+    last block directly.
     """
 
     header: HeaderBytes

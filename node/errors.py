@@ -59,7 +59,7 @@ class NoTableError(OperatorError):
     """Raised in a client when its node is not at a table."""
 
     def __init__(self, message: str, code: ErrorCode = ErrorCode.NO_TABLE) -> None:
-        """Create an error whose message says what the node is doing instead."""
+        """Create the error. `message` says what the node is doing instead of playing at a table."""
         super().__init__(message, code)
 
 

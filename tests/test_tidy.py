@@ -57,7 +57,13 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "consensus/vss": ("consensus.vss", *PROTOCOL),
     "consensus/beacon": ("consensus.beacon", "consensus.evidence", "consensus.vss", *PROTOCOL),
     "consensus/simplex": ("consensus.simplex", "consensus.evidence", *PROTOCOL),
-    "transport/udp": ("transport.udp", "transport.base", "transport.dns", "transport.features"),
+    "transport/udp": (
+        "transport.udp",
+        "transport.base",
+        "transport.dns",
+        "transport.features",
+        "transport.rate_limit",
+    ),
     "transport/ble": (
         "transport.ble",
         "transport.asyncio_thread",

@@ -486,8 +486,9 @@ class LinkListener:
     async def _run_handler(self, link: Link, host: str) -> None:
         """Run the handler for a newly established link.
 
-        A member's source host is recorded, so that its next connection gets a separate handshake
-        quota.
+        If the peer is a table member, its network address `host` is remembered. Its next connection
+        from there then has its own limit on unfinished handshakes, instead of sharing one with the
+        other addresses of its subnet.
         """
         if self._is_member(link.peer):
             self._member_hosts[link.peer] = host

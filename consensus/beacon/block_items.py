@@ -139,11 +139,12 @@ def recompute_seed(proof: bytes) -> bytes:
 
 
 class PublishedShares(Record, frozen=True):
-    """Shares that are published on the chain because their holders did not acknowledge them.
+    """Secret shares that are published on the chain because their holders did not acknowledge them.
 
-    `grid` is copied from the deal certificate. `roots` holds the concatenated roots of all secrets.
-    They could be recomputed from the grid, but a holder without shares needs one for every roll.
-    All fields are empty if every holder acknowledged.
+    `holders` lists those holders. `grid`, copied from the dealer's certificate, has their shares
+    and the hashes of all other holders' shares. `roots` has the concatenated Merkle roots of all
+    the secrets. The roots could be recomputed from `grid`, but are stored because a holder without
+    shares needs one for every roll. All fields are empty if every holder acknowledged.
     """
 
     holders: tuple[Holder, ...]

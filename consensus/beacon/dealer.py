@@ -1,9 +1,10 @@
 """The dealer role: distribute shares, collect acks, build a certificate (PROTOCOL 11.2, 11.3).
 
-A dealing is derived from the dealer's key, so a restarted dealer recreates the same bytes. The
-choice of holders whose shares are published is not deterministic, so it is stored before it is
-sent. A second choice after a restart could publish more shares than secrecy allows. Messages are
-retransmitted with exponential backoff until they are acknowledged.
+A dealing, a batch of secrets split into shares, is derived from the dealer's key, so a restarted
+dealer recreates the same bytes. The certificate publishes the shares of holders that did not
+acknowledge in time. That set of holders depends on timing, so it is stored before it is sent.
+Otherwise a restarted dealer could choose another set, and the two together could expose a secret.
+Messages are retransmitted with exponential backoff until they are acknowledged.
 """
 
 from collections.abc import Sequence
@@ -72,8 +73,9 @@ class Backoff:
     def restart(self, now: Now, delta_ms: int) -> None:
         """Reset the retransmission backoff, because a new link may have ended an outage.
 
-        The next retransmission moves to one initial interval from now, unless it is due earlier. A
-        peer that keeps reconnecting therefore cannot raise the rate beyond the initial one.
+        The next retransmission is due after the shortest interval, or at its old time if that is
+        earlier. A peer that keeps reconnecting thus causes at most one retransmission per shortest
+        interval.
         """
         self._interval_ms = RETRY_DELTAS * delta_ms
         self.due_ms = min(self.due_ms, now.mono_ms + self._interval_ms)
@@ -125,11 +127,12 @@ class Dealer:
                 self._items[record.batch] = record.item
 
     def on_finalized(self, state: BeaconState, now: Now, delta_ms: int, *, needed: bool) -> None:
-        """Handle a finalized state: drop a certified batch of secrets, and deal the next if due.
+        """Handle a finalized state, and deal this validator's next batch of dice secrets if due.
 
-        A new batch is due if `needed` is True, and either few of this dealer's secrets remain or
-        some shares of them have been made public. During the first `QUIET_ROLLS` rolls of an epoch,
-        it is due only if no secret remains.
+        A batch that the chain has recorded is no longer sent to peers. A new batch is due if
+        `needed` is True, and either few of this dealer's secrets remain unused or some of their
+        shares have been made public. During the first `QUIET_ROLLS` rolls of an epoch, it is due
+        only if no secret remains.
         """
         batch = state.next_batch(self._me)
         if self._pending is not None and self._pending.dealing.header.batch < batch:
@@ -157,7 +160,7 @@ class Dealer:
 
     @property
     def current(self) -> tuple[DealHeader, bytes] | None:
-        """The plain and the signed header of the batch of secrets being dealt, or None."""
+        """The header of the batch of secrets being dealt and its signed envelope, or None."""
         return (
             None
             if self._pending is None
@@ -202,9 +205,10 @@ class Dealer:
     def on_peer_up(
         self, peer: ValidatorIndex, now: Now, delta_ms: int, sends: list[Effect]
     ) -> None:
-        """Resend a reconnected peer its shares or the certificate of the batch being dealt.
+        """Resend to a reconnected peer what it needs of the batch of secrets that is being dealt.
 
-        The backoff restarts too, because the peer ignores the message if it has yet to catch up.
+        That is its shares, or the batch's certificate. The retransmission backoff restarts too,
+        because a peer that has yet to catch up ignores the message and needs it again soon.
         """
         if self._pending is not None:
             self._pending.sent_ms[peer] = now.mono_ms

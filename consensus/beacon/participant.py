@@ -88,10 +88,10 @@ class _Held:
 
 @dataclass(frozen=True, slots=True)
 class RollWaiting:
-    """Status of a roll whose secrets this node cannot reconstruct yet.
+    """Status of a roll whose dice this node cannot compute yet, because it lacks secret shares.
 
-    `height` is that of the block that closed betting. `holders` are the validators that have
-    revealed all their shares.
+    `height` is the height of the block that closed betting for the roll. `holders` are the
+    validators that have revealed all their shares for it.
     """
 
     roll: int
@@ -205,7 +205,7 @@ class Beacon:
         needed: bool,
         items: Sequence[bytes] = (),
     ) -> None:
-        """Handle a newly finalized state, and reveal this node's shares of each closed roll.
+        """Handle a new final state, and reveal this node's shares for rolls closed to betting.
 
         Call this at startup too. The caller must make the block durable before it sends the
         resulting messages.
@@ -213,8 +213,9 @@ class Beacon:
         Args:
             state: The state after the newest finalized block. It must not be modified afterwards.
             now: The current time.
-            block: The hash of that block, which identifies a close that the block contains.
-            needed: True if any session has a bet, so that dealings must be available.
+            block: The hash of that block. If the block closes betting for a roll, the roll is bound
+                to this hash.
+            needed: True if any session has a bet, so that secrets must be dealt for future rolls.
             items: The system items of that block.
         """
         for item in items:
@@ -249,8 +250,8 @@ class Beacon:
     def set_journal_complete(self, now: Now, *, complete: bool) -> None:
         """Set whether the journal has everything that this key signed in this epoch.
 
-        A node that may have lost the record of which shares it published must not deal
-        (PROTOCOL 9.2).
+        While `complete` is False, this node deals no dice secrets, because it may have lost the
+        record of which of their shares it has already made public (PROTOCOL 9.2).
         """
         if complete != self.journal_is_complete:
             self.changes += 1
@@ -319,10 +320,11 @@ class Beacon:
         return tuple(in_progress.roll.known_shares() for in_progress in self._rolls.values())
 
     def items(self, state: BeaconState) -> tuple[bytes, ...]:
-        """Return the deal certificates, then the roll settlements, for a block on `state`.
+        """Return the beacon's encoded items for the next block, whose parent has the given `state`.
 
-        If the block that produced `state` closed betting for a roll, that roll's settlement is
-        included only if this node has finalized the block.
+        The certificates of newly dealt secrets come first, then the opened secrets that settle
+        rolls. If the parent block closed betting for a roll, that roll is settled only if this node
+        has finalized the parent.
         """
         if not (state.pending or self._certificates):
             return ()
@@ -416,10 +418,10 @@ class Beacon:
         return None
 
     def _is_from_dealer(self, sender: ValidatorIndex, header: DealHeader) -> bool:
-        """Return True if `sender` is the dealer itself, as the sender of a DEAL must be.
+        """Return True if a DEAL message comes from the dealer that its `header` names.
 
-        Deal headers are public. Anyone could replay one, and have each holder flood its dealer with
-        acks.
+        This is checked because deal headers are public. Otherwise anyone could replay one, and make
+        the holders of its shares flood the dealer with acknowledgements.
         """
         return sender == header.dealer
 
@@ -441,7 +443,11 @@ class Beacon:
         return True
 
     def _is_upcoming(self, state: BeaconState, dealer: int, batch: int) -> bool:
-        """Return True if this batch can be certified soon. This bounds the storage per dealer."""
+        """Return True if `batch` is one of the next few batches of secrets due from `dealer`.
+
+        It is always False for a faulty dealer. Ignoring other batches bounds the storage per
+        dealer.
+        """
         if dealer >= self._context.validators.n or state.is_faulty(dealer):
             return False
         return 0 <= batch - state.next_batch(dealer) < UNUSED_BATCHES_MAX
@@ -617,7 +623,11 @@ class Beacon:
         self._effects.append(Send(to, frame(FrameType.ACK, self._ack(header))))
 
     def _drop_dealings(self, dealer: int, oldest: int | None) -> None:
-        """Drop a dealer's shares that no roll can use, and its obsolete certificates."""
+        """Forget a dealer's old batches of dice secrets, which no roll can use any more.
+
+        `oldest` is the first batch still in use, or None if there is none. A batch's certificate is
+        dropped once the chain has recorded that batch, or has marked the dealer as faulty.
+        """
         state = self._state
         assert state is not None, "dealings are dropped only after a finalized state"
         next_batch = state.next_batch(dealer)
@@ -685,7 +695,11 @@ class Beacon:
                 self._effects.append(Send(holder, request))
 
     def _resend_lost_shares(self, roll: RollReconstruction, holder: ValidatorIndex) -> None:
-        """Resend the shares that this node dealt to `holder`, if it revealed a roll without one."""
+        """Send `holder` its shares of this node's secrets again, if it seems to have lost them.
+
+        The sign of that is an empty share of this node's secret in what `holder` revealed for
+        `roll`.
+        """
         if self._state is not None and roll.lacks_share(holder, self._me):
             self._dealer.resend(self._state, holder, self._effects)
 

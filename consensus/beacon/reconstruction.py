@@ -52,12 +52,14 @@ class ProvenShare(Record, frozen=True):
 
 
 class KnownShares(Record, frozen=True):
-    """The known shares of the roll that block `close_hash` closed (PROTOCOL 16.5).
+    """The secret shares known so far for one pending roll (PROTOCOL 16.5).
 
     Attributes:
-        settle: The settle item if every secret is reconstructed. The other fields are then empty.
-        proven: The shares with Merkle paths, except those published on the chain.
-        reveals: The signed reveals without paths, at most one per holder.
+        close_hash: The hash of the block that closed betting for the roll.
+        settle: The encoded block item that settles the roll, once all its secrets are
+            reconstructed. `proven` and `reveals` are then empty.
+        proven: The shares that have a Merkle proof, except those published on the chain.
+        reveals: Signed messages that reveal shares without proofs, at most one per validator.
     """
 
     close_hash: Bytes32
@@ -129,9 +131,11 @@ class _Secret:
         return True
 
     def prove_leaf(self, holder: int, share: bytes) -> tuple[Digest, Path] | None:
-        """Return the committed hash and its Merkle proof if `share` is provably false, or None.
+        """Prove that `share` is not the share that the dealer committed to for `holder`.
 
-        If the dealing itself is invalid, not all leaves are known, so no share can be proven false.
+        Return the hash of the true share and its Merkle proof. Return None if `share` is correct,
+        or if the true shares are not known. They are never known if the dealer dealt inconsistent
+        shares.
         """
         index = self.position.index
         cached = self.context.known_secret(self.dealing.root, index)
@@ -144,11 +148,12 @@ class _Secret:
 
     @property
     def needs_paths(self) -> bool:
-        """True if reconstruction may need shares that have Merkle paths.
+        """True if the secret is not reconstructed yet, and shares with Merkle proofs may be needed.
 
-        That is so if a share was false, the secret's Merkle root is unknown, or a holder revealed
-        an empty share. The last case matters because only a holder's first reveal without paths
-        counts. If the holder recovers the share later, it must send the share with a path.
+        Validators normally reveal their shares without proofs (paths). Proofs are needed if a share
+        was false, if the secret's Merkle root is unknown, or if a validator revealed an empty share
+        because it lacked its own. Only a validator's first reveal without proofs counts, so if it
+        recovers the share later, it must send it with a proof.
         """
         is_in_doubt = self.has_invalid_share or self.root is None or bool(self.lacking)
         return self.opening is None and is_in_doubt
@@ -272,7 +277,10 @@ class RollReconstruction:
         )
 
     def paths(self) -> tuple[Path, ...]:
-        """Return the Merkle proof of each share in `payload`."""
+        """Return the Merkle proof of each secret share that this node reveals for the roll.
+
+        The proofs are in the order of the shares in `payload`. A missing share has an empty proof.
+        """
         return tuple(
             () if held is None else held.path(position.index)
             for position, held in zip(self.roll.positions, self._held, strict=True)
@@ -280,13 +288,17 @@ class RollReconstruction:
 
     @property
     def needs_paths(self) -> bool:
-        """True if some secret of the roll may need shares that are proven by Merkle paths."""
+        """True if reconstructing one of the roll's secrets may need shares with Merkle proofs.
+
+        Shares are normally revealed without proofs. These help if, for example, a share was false.
+        """
         return any(secret.needs_paths for secret in self._secrets)
 
     def lacks_share(self, holder: int, dealer: int | None = None) -> bool:
-        """Return True if `holder` revealed an empty share, and that share is not otherwise known.
+        """Return True if `holder` has reported that it lacks a secret share that is still unknown.
 
-        If `dealer` is given, only the share of that dealer's secret is considered.
+        A holder reports this by revealing an empty share. If `dealer` is given, only the share of
+        that dealer's secret is considered.
         """
         secrets = (each for each in self._secrets if dealer in {None, each.position.dealer})
         return any(holder in secret.lacking for secret in secrets)

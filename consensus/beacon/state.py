@@ -133,9 +133,10 @@ class SettledRoll:
 
 @dataclass(frozen=True, slots=True)
 class DealerInventory:
-    """The numbers of a dealer's unused batches and secrets.
+    """How many secrets for future rolls one validator has dealt, and in how many batches.
 
-    `published` is True if some holder's shares of one of those batches have been made public.
+    Only unused secrets count. `published` is True if, for one of those batches, the shares that
+    were dealt to some validator have been made public.
     """
 
     batches: int
@@ -314,7 +315,10 @@ class BeaconState:
         return self._slots[dealer].dealings
 
     def is_certified(self, dealer: int, batch: int) -> bool:
-        """Return True if `dealer` is a validator, and this batch is among its `dealings`."""
+        """Return True if this state holds `dealer`'s certified batch of secrets number `batch`.
+
+        A batch is held only while it has unused secrets, or a pending roll needs it.
+        """
         return dealer < len(self._slots) and any(d.batch == batch for d in self.dealings(dealer))
 
     def is_faulty(self, dealer: int) -> bool:
@@ -346,11 +350,12 @@ class BeaconState:
         return self._has_enough_dealers and len(self.pending) < PENDING_ROLLS_MAX
 
     def close(self, height: int) -> int:
-        """Select the secrets of the next roll and return its number. Call at most once per block.
+        """Select the secrets that will make the next roll's dice, and return the roll's number.
 
-        The selection is deterministic. Every usable dealer contributes; with more than 31
-        validators, the first t in rotation do. Each contributes from its dealing with the fewest
-        published shares, oldest first.
+        Call this at most once per block. The selection is deterministic. Every usable dealer
+        contributes one secret. With more than 31 validators, only t dealers do, chosen in rotation,
+        where t is the number of shares that reconstruct a secret. Each secret comes from the
+        dealer's batch with the fewest published shares, or from the oldest such batch.
         """
         assert self.can_close(), "close needs t usable dealers"
         assert all(roll.height < height for roll in self.pending), f"two closes at height {height}"

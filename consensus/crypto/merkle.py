@@ -144,7 +144,10 @@ class MerkleBatch:
         return _root_row(len(self._layers[0]), self._layers[-1][0])
 
     def proofs(self, index: int) -> list[Row]:
-        """Return the sibling hashes of leaf `index` in each tree, one row per level."""
+        """Return the Merkle proofs of leaf `index` in all trees of the batch.
+
+        The result has one row per tree level, and a row has one sibling hash per tree.
+        """
         siblings = []
         for layer in self._layers[:-1]:
             if index ^ 1 < len(layer):

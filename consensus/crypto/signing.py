@@ -36,7 +36,10 @@ _INVALID_ENVELOPE = "not a COSE_Sign1 envelope in the BitCraps profile"
 
 
 class Domain(enum.IntEnum):
-    """Signature domain: the purpose of a signature. Up to 8, it equals a frame type."""
+    """The purpose of a signature. It is signed too, so a signature is valid for no other purpose.
+
+    The values 1 to 8 equal the type number of the frame that carries such a signature.
+    """
 
     VOTE = 1
     ACTION = 2

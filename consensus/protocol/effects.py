@@ -133,8 +133,8 @@ class EpochKeysLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class EpochKeysErased(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Instruction to erase key material that is no longer needed.
 
-    It erases the dealings and shares of all epochs before `epoch`, and this node's keys for all
-    epochs before `keys`.
+    Both fields are epoch numbers. The dice secrets and shares of all epochs before `epoch` are
+    erased, and so are this node's keys for all epochs before `keys`.
     """
 
     epoch: int
@@ -144,8 +144,9 @@ class EpochKeysErased(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class SealLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Journal record of an epoch's seal (its last block) and the finalizing certificate.
 
-    The certificate is for the seal itself or for a tail block after it. `step` is an encoded
-    `EpochChange`, which proves the seal and the next validator set to other nodes.
+    The certificate is for the seal itself, or for one of the empty blocks that follow the seal only
+    to make it final. `step` is an encoded `EpochChange`, which proves the seal and the next
+    validator set to other nodes.
     """
 
     epoch: int

@@ -176,9 +176,10 @@ DRAFT_BYTES_MAX = 4 << 10
 
 
 class Draft(Record, frozen=True):
-    """An unsigned early proposal, sent while the leader is still storing its vote.
+    """An unsigned copy of a proposal, which the leader sends while it is still storing its vote.
 
-    Only the link authenticates the sender.
+    The signed proposal can be sent only after that write. A draft has no signature, so only the
+    link on which it arrives identifies the sender.
     """
 
     header: Annotated[bytes, msgspec.Meta(max_length=1024)]
@@ -289,11 +290,12 @@ class GetAnchor(Record, frozen=True):
 
 
 class Anchor(Record, frozen=True):
-    """Response to `GetAnchor`: epoch change proofs, and a final block whose state is served.
+    """Response to `GetAnchor`: tells a lagging node which block's state it can download.
 
-    `hash` identifies that block. It is all zeros if more epoch changes must be requested first, or
-    if the sender serves no state. `final` proves that the block is final. It is empty if the block
-    is the seal of the last epoch change in `steps`.
+    `steps` holds proofs of the epoch changes that the lagging node has missed. `hash` identifies
+    the block. It is all zeros if more epoch changes must be requested first, or if the sender
+    serves no state. `final` proves that the block is final. It is empty if the block ended an
+    epoch, and the last proof in `steps` already covers it.
 
     A node also sends an empty `Anchor` for epoch 0 in response to a `GetState` that it cannot
     serve.

@@ -101,7 +101,10 @@ class Timing:
         """The delay estimate Δ̂: half the round-trip time to the peer that completes a quorum."""
 
     def inherit(self, previous: "Timing") -> None:
-        """Keep the previous epoch's table clock until this epoch's validators have responded."""
+        """Carry over the previous epoch's estimate of the validators' common wall-clock time.
+
+        The estimate is used until this epoch's validators have reported their own clocks.
+        """
         self._base_ms, self._floor_ms = previous._base_ms, previous._floor_ms  # noqa: SLF001  (same class)
         self._offset_ms = previous._offset_ms  # noqa: SLF001
         self._discard_offsets()
@@ -121,10 +124,11 @@ class Timing:
         return True
 
     def _discard_offsets(self) -> None:
-        """Discard the measured clock offsets, and assume the table clock's offset for each peer.
+        """Discard the measured offsets between the peers' wall clocks and this computer's.
 
-        The table clock's offset from this computer's clock is still right if the computer was only
-        suspended, and its clock was not changed.
+        Until they are measured again, each peer's clock is assumed to equal the table clock, which
+        is the time estimated from all validators' clocks. That estimate is kept, because it is
+        still right if this computer was only suspended and its clock was not changed.
         """
         self._offsets = [
             0 if peer == self._me else self._offset_ms for peer in range(len(self._offsets))
@@ -133,7 +137,11 @@ class Timing:
         self._spread_ms = 0
 
     def raise_floor(self, time_ms: int, now: Now) -> None:
-        """Set a lower bound for the table clock, which is `time_ms` at `now` and then advances."""
+        """Set a lower bound for this node's estimate of the time that the validators agree on.
+
+        The bound is `time_ms` at `now`, and advances with the monotonic clock. It is ignored if an
+        earlier call has set a higher one.
+        """
         floor_ms = time_ms - now.mono_ms
         if self._floor_ms is None or floor_ms > self._floor_ms:
             self._floor_ms = floor_ms
@@ -198,7 +206,10 @@ class Timing:
         self.delta_ms = self._estimate()
 
     def set_slow(self, peer: ValidatorIndex, *, is_slow: bool) -> None:
-        """Record whether a link may be as slow as `BYTES_PER_SECOND_MIN`. Ignore followers."""
+        """Record whether the link to a validator is slow, and update the network delay estimate.
+
+        A slow link may carry as little as `BYTES_PER_SECOND_MIN`. Other peers are ignored.
+        """
         if peer < len(self._round_trips) and is_slow != self.is_slow(peer):
             self.slow_mask ^= 1 << peer
             self.delta_ms = self._estimate()
@@ -252,14 +263,15 @@ class Timing:
         return max(self.table_clock(now), now.wall_ms + self._offset_ms + self._spread_ms)
 
     def _honest_range(self) -> tuple[int, int]:
-        """Return the lowest and highest clock offset after discarding f at each end.
+        """Return the range of the validators' clock offsets, without the f lowest and f highest.
 
-        Byzantine validators can shift either value within the range of the honest clocks, and
-        differently at each node. But no honest node's lowest value exceeds another's highest. With
-        f = 0, both are the lower median.
+        Byzantine validators can move either end of this range, differently at each node, but only
+        within the range of the honest clocks. The ranges of any two honest nodes still overlap.
+        With f = 0, both ends are the lower median.
 
-        Once a quorum (including this node) has responded, only those offsets count. Counting
-        unresponsive peers as offset 0 would keep a node with a wrong clock from correcting it.
+        Once a quorum (including this node) has answered this node's requests for the time, only
+        their offsets are used. If silent peers were assumed to agree with this node, a node with a
+        wrong clock could never correct it.
         """
         offsets = [
             offset

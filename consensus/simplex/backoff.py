@@ -41,12 +41,13 @@ def pause_ms(open_blocks: int, open_views: int) -> int:
 
 
 class ViewBackoff:
-    """Counts the failed views by which the view timeouts are backed off.
+    """Counts failed views, each of which lengthens the view timeouts by one step.
 
-    A view has failed if it has no notarization, or if this node nullified it. One final block does
-    not show that the timeouts are long enough: Byzantine validators can vote quickly for their own
-    blocks and leave all others to a distant validator. The count therefore starts again only when
-    blocks of f + 1 leaders are final. At least one of these leaders is honest.
+    A view has failed if it has no notarized block, or if this node voted to skip it. The count is
+    reset only when blocks of f + 1 different leaders are final, so that at least one leader was
+    honest. One final block would not show that the timeouts are long enough, because Byzantine
+    validators can vote quickly for their own blocks and withhold their votes from others, which
+    then need the vote of a slow, distant validator.
     """
 
     def __init__(self, views: Views, f: int) -> None:
@@ -64,9 +65,9 @@ class ViewBackoff:
     def steps(self) -> int:
         """Return how many times the timeouts of the current view are lengthened by backoff.
 
-        Each failed view adds one step. Of the failed views before the newest final block, the first
-        f do not count, because faulty leaders can cause that many even if the timeouts are long
-        enough.
+        Each view that has failed since the newest final block adds one step. So does each recent
+        failed view before that block, except for the first f, because f faulty leaders can cause
+        that many failures even if the timeouts are long enough.
         """
         start = max(self._views.final.view, self._ignored_view)
         failed = self._views.view - 1 - start
@@ -87,6 +88,9 @@ class ViewBackoff:
             self._failed_below_final += skipped + is_nullified
 
     def reset(self) -> None:
-        """Forget all failures before the current view, because their cause has ended."""
+        """Stop counting the failed views before the current one toward longer timeouts.
+
+        Call this when the cause of the failures has ended, as when a quorum is connected again.
+        """
         self._ignored_view = self._views.view - 1
         self._failed_below_final = self.empty_blocks = 0

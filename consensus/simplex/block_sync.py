@@ -47,9 +47,10 @@ fetch.
 
 
 class Fetch:
-    """The download of one certified block, the target, and of its missing ancestors.
+    """The download of a block that has a quorum certificate, and of its missing ancestors.
 
-    If `final` is True, the target is finalized, so its ancestors can be applied as they arrive.
+    That block is `target`. If `final` is True, it is finalized, so its ancestors can be applied as
+    they arrive.
     """
 
     def __init__(self, target: BlockHash, *, final: bool, height: int) -> None:
@@ -151,9 +152,10 @@ class Fetch:
 
     @property
     def is_dead_end(self) -> bool:
-        """True if a non-final target is on a fork, and should be abandoned.
+        """True if the block being fetched is on a fork and not final, so the fetch should end.
 
-        A nullified view can have a notarized block that no later block extends.
+        This is no fault: a block can be notarized in a view that is also skipped (nullified), and
+        later blocks then need not extend it.
         """
         return not self.final and self.is_fork
 
@@ -200,9 +202,9 @@ class Fetcher:
     ) -> None:
         """Set the block to fetch, or cancel fetching if `target` is None.
 
-        The first request goes to `leader` at once. If `start_ms` is given, it instead goes at that
-        time to the peer after `leader`. A running fetch of a finalized block is completed before
-        another fetch starts.
+        The first request goes to `leader` at once. If `start_ms` is given, the first request is
+        instead sent at that time, to the peer that follows `leader`. `final` says that `target` is
+        known to be finalized. The fetch of such a block is completed before another fetch starts.
         """
         fetch = self._fetch
         if target is None or (final and fetch is not None and not fetch.final):
@@ -231,7 +233,10 @@ class Fetcher:
             self._ask(self._peers.after(self._peer))
 
     def on_finalized(self) -> None:
-        """Handle a new final block: restart a download that has not reached the local chain."""
+        """Handle a newly finalized block by dropping the current fetch, so that it starts afresh.
+
+        The fetch is kept if the headers downloaded so far already connect to the local chain.
+        """
         self._dead_ends.clear()
         if self._fetch is not None and not self._fetch.is_connected:
             self._fetch = self.deadline_ms = None
@@ -283,7 +288,10 @@ class Fetcher:
         return fault
 
     def is_dead_end(self, target: BlockHash) -> bool:
-        """Return True if the fetch of `target` was abandoned since the last finalized block."""
+        """Return True if this node gave up fetching `target` because that block is on a fork.
+
+        The node forgets such blocks whenever it finalizes another one.
+        """
         return target in self._dead_ends
 
     def next_block(self) -> tuple[Block, bool] | None:

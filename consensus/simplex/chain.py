@@ -46,7 +46,7 @@ class Application(Protocol):
         ...
 
     def adopt(self, block: BlockHash) -> None:
-        """Store the state that the last `build` call computed, under the new block's hash."""
+        """Store the state that the last `build` call computed, under the built block's hash."""
         ...
 
     def execute(self, block: BlockHash, header: Header, body: Body) -> str | None:
@@ -204,12 +204,12 @@ class Chain:
         """Follow parent links from `target` as far as the blocks are available.
 
         The walk stops at the finalized block, or at the newest executed ancestor if `executed` is
-        True. If the oldest block of the path is not above the finalized height, the path is on a
-        fork.
+        True. It also stops at any other block at or below the finalized height, which means that
+        `target` is on an abandoned fork.
 
         Returns:
-            The blocks, oldest first, and the hash at which the walk stopped. If that hash is not
-            one of the stopping points, it is the next block to fetch.
+            The blocks, oldest first, and the hash at which the walk stopped. If the walk stopped
+            because a block is missing, this is the hash of the block to fetch.
         """
         path: list[Block] = []
         root = target

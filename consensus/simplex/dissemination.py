@@ -112,7 +112,7 @@ class Dissemination:
             self._request_status(None, now)
 
     def peer_up(self, peer: ValidatorIndex, now: Now) -> None:
-        """Handle a new link: reset the peer's tracked progress and request its `Status`."""
+        """Handle a new link: forget which views `peer` had reached, and ask for its `Status`."""
         peer_state = self.peers[peer]
         peer_state.view = peer_state.final_view = 0
         self.peers.mark_present(peer_state)
@@ -187,7 +187,11 @@ class Dissemination:
     # Incoming messages.
 
     def on_status(self, sender: ValidatorIndex, status: Status, now: Now, *, active: bool) -> None:
-        """Handle a `Status`: update timing, respond if requested, and help a lagging peer."""
+        """Handle a peer's `Status` message, which reports its view and its clock.
+
+        This updates the round-trip and clock estimates, replies if the peer asks for that, and
+        sends a lagging peer the certificates that it needs.
+        """
         if status.epoch != self._verifier.epoch:
             return
         peer = self.peers[sender]
@@ -340,7 +344,7 @@ class Dissemination:
             self.schedule_forwarding(now)
 
     def _cancel_forwarding_if_caught_up(self) -> None:
-        """Cancel the forwarding timers if every peer has already caught up with this node."""
+        """Cancel the planned forwarding of certificates if no peer is behind this node any more."""
         newest = view, final_view = self._progress()
         for _, peer in self.peers.others:
             if peer.view < view or peer.final_view < final_view:
@@ -368,9 +372,9 @@ class Dissemination:
     def _request_certificates(self, view: int, now: Now) -> None:
         """Request the certificate of `view`, unless an earlier request may still be answered.
 
-        The first request goes to a leader that needed the certificate for its proposal. If that
-        peer answers but an older view still lacks a certificate, the peer is asked for many views
-        at once. After a timeout, the next peer is asked.
+        The first request goes to a leader of a later view, which must have had the certificate in
+        order to propose. If that peer answers and an older certificate turns out to be missing too,
+        the peer is asked for those of many views at once. After a timeout, the next peer is asked.
         """
         views = [view]
         if self._request_ms == 0:
@@ -392,7 +396,11 @@ class Dissemination:
             self._send(self._request_peer, FrameType.GET_CERT, request)
 
     def _retransmit(self, now: Now) -> None:
-        """Retransmit certificates and votes, preceded by a `Status` so that peers can help too."""
+        """Retransmit certificates and votes, and schedule the next retransmission with backoff.
+
+        A `Status` message with this node's progress goes first, so that peers can send what it
+        lacks.
+        """
         self._request_status(None, now)
         for peer, _ in self.peers.others:
             self._send_catch_up(peer)

@@ -100,12 +100,13 @@ class DoubleSignGuard:
         return records
 
     def floor_for_next_epoch(self, seal_view: int) -> SigningFloor:
-        """Return the signing floor for the next epoch, given the view of this epoch's seal.
+        """Return the next epoch's signing floor: the view up to which this node must not vote.
 
-        The floor is the view up to which this node must not vote, because it may have voted there
-        and lost the record. The seal is the epoch's last block. If the seal may have been final
-        before the loss, the lost votes may include some in later epochs. Those epochs can have
-        other validators, so the floor is then unknown, and the node must ask its peers again.
+        A node that has lost data needs a floor so that it cannot contradict votes that it has
+        forgotten. `seal_view` is the view of this epoch's last block. If that block may have been
+        final before the data was lost, the node may also have forgotten votes in later epochs.
+        Those epochs can have other validators, so the floor is then unknown, and the node must ask
+        its peers again.
         """
         if not self._is_validator or self._epoch < self._initial_floor.epoch:
             return self._initial_floor
@@ -125,12 +126,15 @@ class DoubleSignGuard:
 
     @property
     def may_have_signed(self) -> bool:
-        """True while this node needs `Status` responses from its peers before it can vote."""
+        """True while this node cannot rule out that its key has signed votes that it does not know.
+
+        It must then wait for `Status` responses from its peers before it votes.
+        """
         return self.floor is None or self.is_waiting_for_peers
 
     @property
     def journal_is_complete(self) -> bool:
-        """True if there is no sign that this key signed anything that the journal lacks."""
+        """True unless this node may have signed votes that are missing from its journal."""
         return self.floor == 0 and not self.is_waiting_for_peers and not self.disabled_reason
 
     def may_vote(self, view: int, kind: VoteKind = VoteKind.NOTARIZE) -> bool:
@@ -148,12 +152,12 @@ class DoubleSignGuard:
         *,
         is_stuck: bool,
     ) -> bool:
-        """Update the signing floor (the last view barred from voting) from peers' responses.
+        """Update the view up to which this node must not vote, from its peers' responses.
 
         Args:
             unknown_votes: The kind and view of newly seen votes by this key that the journal lacks.
-            reports: One report from each other validator that has responded to a request of this
-                run. Other messages may have been sent before this node's last vote was cast.
+            reports: How far each other validator has voted. Only replies to requests made since
+                this node started count, because other messages may predate its last vote.
             view: This node's current view, which certificates have proven.
             is_stuck: True if the current view has gone on for long without a certificate.
 
@@ -175,10 +179,11 @@ class DoubleSignGuard:
         return could_vote != [self.may_vote(view, kind) for kind in VoteKind]
 
     def _bound_lost_votes(self, reports: Sequence[VoteReport]) -> None:
-        """Bound the views in which this node may have cast votes that it has since lost.
+        """Lower the estimate of the last view in which this node may have cast a now lost vote.
 
-        Each peer reports how far it has voted. Only the lowest `recovery_reports_needed` reports
-        are used, so that a peer cannot raise the bound with a report that is too high.
+        Each peer reports the latest view in which it has voted. The estimate is based on the
+        `recovery_reports_needed` lowest reports only, so that a lying peer cannot raise it by
+        reporting a view that is too high.
         """
         needed = recovery_reports_needed(self._validators.n)
         if len(reports) >= needed:
@@ -190,10 +195,12 @@ class DoubleSignGuard:
     def _check_unknown_votes(self, unknown_votes: Sequence[tuple[VoteKind, int]]) -> None:
         """React to votes that are signed with this node's key but are not in its journal.
 
-        If a vote is above the last view in which this node can have voted and lost the record, it
-        must come from another device, so the node stops voting. Any other vote above the signing
-        floor may be one that this node lost, so the node asks its peers for a new floor. Only a
-        vote's view matters, not its time of arrival, because a peer can replay a lost vote at any
+        A node that has lost data may have cast such votes itself, but only up to some view. A vote
+        in a later view must come from another device with the same key, so this node stops voting.
+
+        The node abstains in all views up to its signing floor, to avoid contradicting a lost vote.
+        If a vote that may be its own lies above that floor, it asks its peers for a new floor. Only
+        a vote's view matters, not its time of arrival, because a peer can replay a lost vote at any
         time.
         """
         for kind, view in unknown_votes:
@@ -208,12 +215,15 @@ class DoubleSignGuard:
                 self.floor = None
 
     def _stop_abstaining(self, floor: int) -> None:
-        """Allow voting in as many views as is safe, because the table is stuck without this node.
+        """Let a node that may have forgotten some of its votes vote again, as far as is safe.
 
-        This lowers the signing floor, the last view in which the node must not vote. Below the
-        floor, it also allows nullify votes in views in which this node cannot have voted to
-        finalize. With f = 0, the peers are trusted to have sent back any such finalize vote.
-        Otherwise only the peers' reports of how far they have voted can rule one out.
+        Such a node abstains in all views up to its signing floor. This is called when the table is
+        stuck without its vote, and lowers the floor to `floor` or less.
+
+        Even below the floor, the node may then vote to skip (nullify) a view, if it cannot have
+        voted to finalize that view. If the table tolerates no faulty validator (f = 0), the peers
+        are trusted to have sent any such vote back to this node. Otherwise, such a vote is ruled
+        out only in views above those in which the peers report having voted.
         """
         self.floor = min(floor, self._last_lost_view)
         finalize_view = self._unknown_views[VoteKind.FINALIZE]

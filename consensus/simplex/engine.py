@@ -416,7 +416,10 @@ class Engine:
         views.dirty = False
 
     def _may_fire_by_time(self) -> bool:
-        """Return True if a timer can make a rule fire. Otherwise only retransmissions are due."""
+        """Return True if the passage of time alone may now trigger a consensus rule.
+
+        If False, a timer that has expired can only mean that messages are due for retransmission.
+        """
         due_ms = self._rules_ms
         return (
             self.deadline_ms is None
@@ -428,9 +431,10 @@ class Engine:
         )
 
     def _recheck_signing_floor(self) -> bool:
-        """Update the views in which this node must not vote because its journal may lack votes.
+        """Update the range of views in which this node must not vote (PROTOCOL 9.2).
 
-        Return True if that has changed which votes it may cast in the current view (PROTOCOL 9.2).
+        These are the views in which it may already have cast a vote that its journal has lost.
+        Return True if the update has changed which votes it may cast in the current view.
         """
         guard, unknown_votes = self.sign_guard, self._views.unknown_own_votes
         if guard.journal_is_complete and not unknown_votes:
@@ -556,9 +560,10 @@ class Engine:
         self._update_tip()
 
     def _raise_clock_floor(self) -> None:
-        """Keep the table clock from falling behind the final block, which would stop all voting.
+        """Keep this node's estimate of the table's time from lagging far behind the final block.
 
-        An honest validator voted for that block, so its table clock has reached this time.
+        Otherwise all new blocks would seem to come from the future, and voting would stop. The
+        block's timestamp is a safe basis, because at least one honest validator voted for it.
         """
         if self.final.height:
             self.timing.raise_floor(self.final.time_ms - CLOCK_LEAD_MS_MAX, self._now)
@@ -643,12 +648,17 @@ class Engine:
         return self._views.check_justification(header, body)
 
     def _validate_block(self, block: Block) -> str | None:
-        """R2: execute a proposal. Return "" if valid, an error message, or None to defer.
+        """Execute a proposed block (rule R2). Return "" if valid, an error, or None to defer it.
 
-        A proposal is deferred in three cases. Its parent is missing, and R5 fetches that. Or it
-        skips more views than it can carry nullifications for, and this node lacks one of the
-        others. Or it is too early, by the table clock or by `Application.early_ms`. A deferred
-        proposal is not a fault, and the view timers keep running.
+        A proposal is deferred in three cases:
+
+        - This node lacks the parent block, which rule R5 then fetches.
+        - The block skips a view for which this node has no nullification certificate. That can
+          happen because a proposal carries only a limited number of these certificates.
+        - The block is early: its timestamp is too far ahead of the validators' clocks, or
+          `Application.early_ms` requires a wait.
+
+        A deferred proposal is not a fault, and the view timers keep running.
         """
         self._unsettled = self._views.find_missing_nullification(block.header)
         parent = self._chain.tip_of(block.parent)
@@ -699,10 +709,11 @@ class Engine:
         return executed
 
     def _try_propose(self) -> bool:
-        """R1: as leader, propose a block on the highest parent that this node can justify.
+        """As leader, propose a block on the newest notarized block that may be extended (R1).
 
-        If `Application.early_ms` requires a wait, the block is stored as the view's proposal but
-        not sent yet. `_try_notarize` votes for it, and thereby sends it, when the wait is over.
+        If `Application.early_ms` says that it is too early to vote for the new block, the block is
+        stored but not sent yet. When that time has passed, `_try_notarize` votes for the block,
+        which also sends it.
         """
         self._update_timers()
         view = self._views.view
@@ -819,18 +830,19 @@ class Engine:
     def _can_extend_tip(self) -> bool:
         """Return True if this node is the leader and has executed the newest notarized block.
 
-        Only such a node may start its view timers without waiting for finalize votes. Any other
-        node would time out and nullify the view before the leader proposes.
+        Only such a node can propose at once, so only it may start its view timers without waiting
+        for finalize votes on that block. Any other node that did so would time out and vote to skip
+        the view before the leader proposes.
         """
         is_leader = self._validators.leader(self.view) == self.me
         return is_leader and self.tip.view == self._views.open[-1].view
 
     def _is_view_open(self) -> bool:
-        """Return True if other nodes are active in the current view, so this one must be too.
+        """Return True if this node must run the current view's timers because others are active.
 
-        Others count as active if the view has a proposal or more than f nullify votes. Even then,
-        the result is False once this node has no nullify vote left to cast and has used up its
-        retransmissions.
+        Others count as active if the view has a proposal, or more than f votes to skip (nullify)
+        it. The result is still False if this node can do no more: it has already cast that vote or
+        may not cast it, and it has used up its retransmissions.
         """
         view = self._views.view
         view_state = self._views.get(view)
@@ -908,7 +920,11 @@ class Engine:
         self._views.count_own(kind, view, block_digest, vote_envelope)
 
     def _report_faults(self) -> None:
-        """Report peer faults, and send conflicting votes back to their signers."""
+        """Report peer faults, and send each conflicting vote back to the validator that signed it.
+
+        If two devices share that validator's key, one of them thus detects the other and stops
+        voting.
+        """
         for peer, fault in self._views.faults:
             self._report(peer, fault)
         self._views.faults.clear()
@@ -927,9 +943,10 @@ class Engine:
             self._effects.append(Halt(problem))
 
     def _persist(self) -> Persist:
-        """Return a `Persist` effect with the pending records and deferred certificates.
+        """Return a `Persist` effect with the pending journal records and unwritten certificates.
 
-        A certificate never causes a write by itself, because losing one in a crash is safe.
+        Certificates are written only along with other records, which saves disk writes. That is
+        safe, because a node may lose a certificate in a crash without harm.
         """
         epoch, final_view = self._vote_verifier.epoch, self._chain.final.view
         certificates = [

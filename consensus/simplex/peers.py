@@ -94,7 +94,10 @@ class Peers(list[Peer]):
             self._list_others()
 
     def expire(self) -> None:
-        """End a round of `STATUS_IDLE_MS`, and mark the followers that stayed silent as absent."""
+        """Count one more interval of `STATUS_IDLE_MS` in which each peer has been silent.
+
+        A non-validator that has been silent for `SILENT_ROUNDS_MAX` intervals is marked as absent.
+        """
         for index, peer in self.others:
             peer.silent_rounds += 1
             if index >= self._validator_count and peer.silent_rounds >= SILENT_ROUNDS_MAX:
@@ -118,12 +121,14 @@ class Peers(list[Peer]):
         return index if index != self.me and self[index].is_linked else self.after(index)
 
     def after(self, index: int) -> ValidatorIndex:
-        """Return the peer to ask after `index`.
+        """Return the next peer to send a request to, after the peer `index` has been tried.
 
-        The order cycles through all validators and then one follower, a different one each time.
-        Followers are asked rarely because they may lack a block that some honest validator must
-        have, and each such request costs a timeout. Peers without a link are passed over, unless no
-        peer has one. If `others` is empty, any other peer is returned.
+        The order cycles through all validators and then one non-voting peer (a follower), a
+        different one each time. Followers are asked rarely because, unlike the validators, they may
+        all lack the requested block, and each failed request costs a timeout.
+
+        Peers without a link are skipped, unless no peer has one. If `others` is empty, any peer but
+        this node is returned.
         """
         linked = [other for other, peer in self.others if peer.is_linked]
         candidates = linked or [other for other, _ in self.others]

@@ -191,12 +191,12 @@ class Views:
         return votes
 
     def find_parent(self) -> tuple[QuorumCertificate | None, int]:
-        """Find the parent that the leader of the current view must extend (R1).
+        """Find the block that the leader of the current view must extend (R1).
 
         Returns:
-            The parent's certificate and view. The certificate is None for the block at which the
-            epoch starts (view 0). If a certificate is missing, the result is None and the view that
-            lacks it.
+            That block's certificate and view, or (None, 0) if it is the block at which the epoch
+            starts. If the search reaches an earlier view for which this node has no certificate
+            yet, the parent is unknown, and the result is None and that view.
         """
         for view in range(self.view - 1, self.final.view, -1):
             view_state = self._states.get(view)
@@ -279,7 +279,11 @@ class Views:
         *,
         sender: ValidatorIndex | None,
     ) -> None:
-        """Count a vote. A forwarded vote is verified first; `sender=None` marks a verified one."""
+        """Add a vote by `signer` to the tally of its view.
+
+        `sender` is the peer that delivered the vote, or None if the signature is already verified.
+        If the sender is not the signer, the signature is verified before the vote is counted.
+        """
         view_state = self._states.get(view)
         payload, signature = envelope.payload, envelope.signature
         forwarded = sender is not None and sender != signer
@@ -381,10 +385,11 @@ class Views:
     ) -> bool:
         """Store a certificate if it is valid and new. Return False only if it is invalid.
 
-        If the certificate contains a vote by this node's key that the journal lacks, another device
-        may have the key. That check is skipped if `is_past` is True. A certificate that conflicts
-        with recorded votes yields evidence against their signers, even for a view that is already
-        settled.
+        A certificate that conflicts with recorded votes yields evidence against their signers, even
+        if its view is already finalized or certified.
+
+        Unless `is_past` is True, this also looks in a new certificate for a vote by this node's key
+        that is not in the journal. Such a vote suggests that another device has the key.
         """
         kind, view = VOTE_KINDS[certificate.kind], certificate.view
         if certificate.epoch != self._verifier.epoch:
@@ -595,10 +600,10 @@ class Views:
     def is_obsolete(self, header: Header) -> bool:
         """Return True if a proposal should be ignored as outdated, without blaming its leader.
 
-        That is so if the proposal's parent is older than the newest final block, and that block is
-        final only through a descendant. Its view may then also have been nullified, which allowed
-        an honest leader to build on an older block. Such a proposal can still arrive now, because
-        any peer can replay it.
+        This applies if the proposal's parent is older than the newest final block, and that final
+        block has no finalization certificate of its own (a descendant made it final). The final
+        block's view may then also have been skipped (nullified), so an honest leader could have
+        built on the older parent. Any peer can replay such a proposal later.
         """
         return header.parent_view < self.final.view and self.finalization is None
 

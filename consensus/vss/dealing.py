@@ -1,9 +1,11 @@
 """Dealings: batches of secrets shared among the validators (PROTOCOL 11.1, 11.2).
 
-A dealing is derived from 32 bytes of entropy, and the entropy from the dealer's secret key for the
-epoch. A dealer that lost its data therefore recreates the same dealing. The deal header commits to
-all shares with one Merkle root: an outer tree over the secrets, each of which is an inner tree over
-the holders' shares. Each holder receives its shares and their Merkle paths in an encrypted box.
+The validator that creates a dealing is its dealer, and those that receive shares are its holders. A
+dealing is derived from 32 bytes of entropy, which in turn are derived from the dealer's secret key
+for the epoch. A dealer that lost its data therefore recreates the same dealing. The deal header
+commits to all shares with one Merkle root: each secret has a tree over its shares, and an outer
+tree joins the roots of those trees. Each holder receives its shares and their Merkle paths in an
+encrypted box.
 """
 
 from collections.abc import Sequence
@@ -176,7 +178,7 @@ class HeldShares:
         return self.shares[index]
 
     def inner_path(self, index: int) -> tuple[Digest, ...]:
-        """Return the Merkle path from the share of secret `index` to the root of that secret."""
+        """Return the Merkle path from the held share of secret `index` to that secret's root."""
         return tuple(Digest(row[index]) for row in self.siblings)
 
     def outer_path(self, index: int) -> tuple[Digest, ...]:
@@ -184,7 +186,11 @@ class HeldShares:
         return self._tree.proof(index)
 
     def path(self, index: int) -> tuple[Digest, ...]:
-        """Return the full proof of share `index`: secret root, inner path, then outer path."""
+        """Return the Merkle proof that this holder's share of secret `index` is in the batch.
+
+        It consists of the root of that secret's tree of shares, the path from the share to that
+        root, and the path from that root to the batch's root.
+        """
         return (self.roots[index], *self.inner_path(index), *self.outer_path(index))
 
     def plaintext(self) -> bytes:
@@ -351,9 +357,10 @@ class Dealing:
         return DealMessage(envelope, ephemeral, box)
 
     def grid(self, published: Sequence[int]) -> bytes:
-        """Return the shares of the `published` holders and the hashes of all other shares.
+        """Return a row of bytes for each holder of this dealer's secret shares, concatenated.
 
-        `read_grid` describes the format.
+        The row of a holder in `published` has its shares. Any other row has only the hashes of the
+        shares. `read_grid` describes the format.
         """
         return b"".join(
             b"".join(self.shares[j] if j in published else leaves)

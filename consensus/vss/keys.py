@@ -40,7 +40,7 @@ class OwnDealing(Protocol):
         ...
 
     def grid(self, published: Sequence[int]) -> bytes:
-        """Return the shares of the `published` holders and the hashes of all other shares."""
+        """Return the shares dealt to the validators in `published`, and hashes of the rest."""
         ...
 
 

@@ -69,7 +69,7 @@ class Adversary:
 
     @property
     def replica(self) -> Replica:
-        """The wrapped honest node, for an attack that needs a table."""
+        """The honest `Replica` that this adversary wraps, for attacks that need a craps game."""
         assert isinstance(self.context.node, Replica), "this attack requires a craps replica"
         return self.context.node
 
@@ -224,7 +224,7 @@ class LeaderStrategy(HonestStrategy, ABC):
     """A strategy that changes only the proposals among the frames that it sends."""
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
-        """Pass a proposal to `lead`, and send any other frame unchanged."""
+        """Let the `lead` hook replace an outgoing block proposal; send other frames unchanged."""
         block = read_proposal(send.frame)
         return (send,) if block is None else self.lead(adversary, send, *block)
 

@@ -131,7 +131,10 @@ class FalseDealer(HonestStrategy):
         self._dealings: dict[bytes, tuple[Dealing, dict[int, bytes]]] = {}
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
-        """Collect acks for the inconsistent shares and certify them, bypassing the wrapped node."""
+        """Collect the validators' receipts for the inconsistent shares that this attacker dealt.
+
+        The attacker builds the certificate from them itself, without the honest node that it wraps.
+        """
         if data[0] != FrameType.ACK:
             return ()
         envelope = parse_envelope(data[1:])
@@ -233,7 +236,10 @@ class FalseAccuser(LeaderStrategy):
         return encode(Evidence(ITEM_EVIDENCE, domain, first, second))
 
     def _fabricate_false_share(self, adversary: Adversary, reveal: bytes) -> bytes:
-        """Return evidence that a revealed share is false, based on an invented commitment."""
+        """Return forged evidence that another validator lied in `reveal`, its dice shares message.
+
+        The forgery compares one of those shares with a dealing that this attacker has made up.
+        """
         envelope = parse_envelope(reveal)
         payload = decode_as(envelope.payload, RevealPayload)
         holder = adversary.context.validators.index_of_kid.get(envelope.kid, 0)

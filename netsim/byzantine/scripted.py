@@ -78,9 +78,10 @@ class CheatDriver:
         return not self._is_healed
 
     def heal(self, *, is_silent: bool) -> None:
-        """Fix the cheaters' behavior for the rest of the run, once the table has been healed.
+        """Keep the cheaters' behavior constant from now on. Call this when the other faults end.
 
-        The active cheats no longer end. With `is_silent`, the cheaters drop all frames instead.
+        The cheats that are active now continue for the rest of the run. If `is_silent` is true,
+        they are replaced by dropping all frames.
         """
         self._is_healed = True
         if is_silent:
@@ -156,7 +157,10 @@ class CheatDriver:
         return True
 
     def _falsify(self, data: bytes) -> bytes:
-        """Return the frame with one integer changed that no signature covers, if it has one."""
+        """Return the frame with one random integer field of its message changed to a false value.
+
+        Only fields that no signature covers are changed. A frame without any is returned as it is.
+        """
         frame_type, message = parse_frame(data)
         if not isinstance(message, Record) or frame_type is FrameType.CERTIFICATE:
             return data
@@ -182,10 +186,10 @@ class CheatDriver:
     def _lie_unasked(self, cheat: s.Lie) -> None:
         """Make the Byzantine hosts send false messages that no peer has requested.
 
-        Each sends its status to the peers that `cheat` targets. If `cheat` also selects action
-        frames, each Byzantine validator reports those peers as absent, or asks for a new epoch.
-        This must be repeated, because the host's own replica withdraws a false report once it is
-        final.
+        Each host sends its status message to the peers that `cheat` targets. If `cheat` also
+        applies to action frames, each Byzantine validator falsely reports those peers as absent, or
+        asks for a new epoch. Call this repeatedly, because the honest replica inside a Byzantine
+        host withdraws a false absence report as soon as the report is final.
         """
         links = self._links(cheat)
         for link in links:
@@ -217,10 +221,10 @@ class CheatDriver:
         self._refused = refused
 
     def _act(self) -> None:
-        """Let each cheater submit a harmless action while an honest player has one pending.
+        """Let each idle cheater submit a harmless action while an honest action is pending.
 
-        A cheater then has something to put into its own blocks, even if it drops the honest
-        actions.
+        A cheater that leads a view then has something to put into its block, even if it censors the
+        honest actions.
         """
         cluster = self._cluster
         if any(replica.pending for replica in cluster.running_honest().values()):

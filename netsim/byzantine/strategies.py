@@ -208,7 +208,10 @@ class FastClockLeader(HonestStrategy):
         self._seq = 0
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
-        """Advance the table clock. After each received block, sit, bet and call the roll."""
+        """Try to cut betting short: run the clock for block times fast, and keep calling the roll.
+
+        After each received block, the attacker sits down, bets and calls the roll in one action.
+        """
         timing = adversary.context.node.engine.timing
         if "table_clock" not in vars(timing):  # each epoch has a new `timing` object
             true_clock = timing.table_clock
@@ -258,8 +261,8 @@ class Coalition(HonestStrategy):
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Propose conflicting blocks, and withhold the node's own votes, certificates and shares.
 
-        All members split the honest nodes into the same halves, so f + 1 members can get both
-        blocks certified.
+        One half of the honest nodes gets each block. All colluding validators use the same halves,
+        so f + 1 of them, one more than the protocol tolerates, can get both blocks certified.
         """
         block = a.read_proposal(send.frame)
         if block is None:

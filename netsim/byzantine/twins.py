@@ -123,7 +123,7 @@ class NodePair(ABC, Generic[_Twin]):
         return effects
 
     def entropy(self, data: bytes, now: Now) -> list[object]:
-        """Raise `NotImplementedError`, because no request for entropy reaches the network."""
+        """Raise `NotImplementedError`, because twins never ask the simulator for random bytes."""
         raise NotImplementedError
 
     def _run_both(
@@ -183,7 +183,10 @@ class TwinPair(NodePair[CounterNode]):
 
 
 class PartitionSchedule:
-    """Splits the network in two in each of the first views of a Twins test.
+    """Network partitions for a Twins test, in which two machines run as the same validator.
+
+    Each of the first views has its own split of the machines into two sides, and that view's frames
+    cannot cross between them.
 
     Until the network heals, frames that belong to no view are dropped, except for players' actions.
     """

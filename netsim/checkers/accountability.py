@@ -37,7 +37,7 @@ class ExpectedConviction:
 
 
 class AccountabilityChecker:
-    """Collects the required convictions, and checks them against the chain."""
+    """Checks that the chain convicts each validator whose offence an honest node can prove."""
 
     def __init__(self) -> None:
         """Create a checker that requires no convictions yet."""
@@ -45,7 +45,10 @@ class AccountabilityChecker:
         self._expected: dict[tuple[int, int, int], ExpectedConviction] = {}
 
     def require(self, expected: ExpectedConviction) -> None:
-        """Require the conviction of an offender. Call this if the witness has not crashed."""
+        """Record that the chain must convict an offender, because a host can prove the offence.
+
+        Call this only if that host, `expected.witness`, has not crashed.
+        """
         self._expected.setdefault((expected.witness, expected.offender, expected.epoch), expected)
 
     def check(

@@ -282,7 +282,8 @@ class AccountingChecker:
     def _check_next_shooter(self, session: _Session, roll: RollResult, *, seven_out: bool) -> None:
         """Check after a roll that the next shooter is not sitting out while others are active.
 
-        This first updates which players sit out, and which sessions still play their last hand.
+        This first updates two records from the roll: the players who sit out because they were
+        idle, and the sessions that are still playing their last hand of the game.
         """
         for player in [p for p in session.idle if p not in roll.shooter]:
             if session.stays_ready.get(player):
@@ -354,7 +355,10 @@ class AccountingChecker:
             )
 
     def _cost_of_roll(self, session: _Session, dice: Sequence[int]) -> int:
-        """Return the bank's net cost of a roll. Only the losses of contract bets reduce it."""
+        """Return what the bank would pay out if a session rolled `dice`, net of sure income.
+
+        Only losing contract bets, which cannot be taken down, are subtracted from the payouts.
+        """
         cost = 0
         for bets in session.seats.values():
             for key, bet in bets.items():
@@ -374,9 +378,10 @@ class AccountingChecker:
             )
 
     def compare_closing(self, host: int, stacks: Sequence[int], bought_in: Sequence[int]) -> None:
-        """Check the closing stacks and buy-ins that a host computes for the current height.
+        """Check a host's figures for what each player has bought, and would keep if play ended now.
 
-        While a roll is pending, the stacks are kept and checked once the roll is settled.
+        While a roll is pending, the correct `stacks` depend on its dice. They are then saved, and
+        checked once the roll is settled.
         """
         if list(bought_in) != self.bought_in:
             raise InvariantViolationError(
@@ -568,7 +573,10 @@ class AccountingChecker:
         session.ready.pop(player, None)
 
     def _tick(self, session: _Session, removed: int, *, is_closing: bool) -> None:
-        """Follow an accepted tick that reports `removed` absent players (PROTOCOL 12.4)."""
+        """Update the checker's model for an accepted tick, which enforces a session's deadlines.
+
+        `removed` is the number of absent players that the tick removed (PROTOCOL 12.4).
+        """
         window_ms = self._params.betting_max_ms
         deadlines_ms = list(self._absence_deadlines_ms(session).values())
         # Without dice, the window does not make a tick late. Such a tick is accepted only if it
@@ -689,7 +697,10 @@ class AccountingChecker:
         self._secrets_left.clear()
 
     def _consume_secrets(self) -> tuple[int, ...]:
-        """Consume one secret of every dealer that has one left, and return these dealers."""
+        """Count one secret as used by a roll for each validator that has an unused one.
+
+        Return those validators. The secrets are the ones that they dealt in advance for the dice.
+        """
         available = {dealer for (dealer, _), left in self._secrets_left.items() if left}
         dealers = tuple(sorted(available))
         for dealer in dealers:

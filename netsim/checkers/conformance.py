@@ -56,10 +56,10 @@ Vote: TypeAlias = VoteLogged | VotePayload | Certificate
 
 
 class EpochState:
-    """The blocks and facts of one epoch, as a `specification.State`.
+    """One epoch of a simulated run, as a concrete state of the formal specification.
 
-    The amortized cost of a step does not grow with the number of final blocks, non-final blocks or
-    skipped views.
+    It holds the blocks, and facts such as which host has cast which vote. The amortized cost of
+    checking one step of the specification does not grow with the number of blocks or skipped views.
     """
 
     def __init__(
@@ -94,10 +94,11 @@ class EpochState:
         return block
 
     def take(self, name: str, host: int, subject: Subject) -> None:
-        """Let `host` take the specification's step `name`, which adds a fact about `subject`.
+        """Apply the specification's step `name` to `host`, after checking the step's conditions.
 
-        Nothing happens if the host already holds that fact. Raises `StepError` if a condition of
-        the step is false.
+        A step, such as casting a vote, is recorded as a fact about `subject`, a block or a view.
+        Nothing happens if that fact is already recorded for the host. Raises `StepError` if a
+        condition is false.
         """
         step = self.steps[name]
         held = self.facts[step.place, step.kind, host]
@@ -183,9 +184,10 @@ class EpochState:
 
 
 class Conformance:
-    """Takes the steps of the specification that the effects of one table's honest hosts imply.
+    """Checks that the honest hosts of one table follow the formal consensus specification.
 
-    Each method raises `StepError` if the specification forbids such a step.
+    Each method translates something that a host did, such as storing a vote, into steps of the
+    specification. It raises `StepError` if the specification forbids one of these steps.
     """
 
     def __init__(self, byzantine: Collection[int]) -> None:
@@ -231,12 +233,12 @@ class Conformance:
         state.take("report", host, block)
 
     def reveal(self, host: int, close_hash: bytes) -> None:
-        """Check that a host may reveal its shares for the roll that this block closed."""
+        """Check that `host` may reveal its shares for the roll called in block `close_hash`."""
         state, block = self._stored_block(host, close_hash, "reveal")
         state.take("reveal", host, block)
 
     def restart(self, host: int) -> None:
-        """Record that a host has lost its memory."""
+        """Record that a host has crashed, and keeps only the votes and final blocks on its disk."""
         for state in self._epochs.values():
             state.crash(host)
 
@@ -244,9 +246,9 @@ class Conformance:
         """Record that the disk of a stopped host now holds only `records`.
 
         The formal specification has no step that loses stored data, so the safety proof does not
-        cover this. The host must still not contradict the votes that it has sent (PROTOCOL 9.2). It
-        may contradict its other lost votes. Those still count toward certificates, because a
-        certificate that contains one may be in transit.
+        cover this case. The host must still not contradict votes that it has sent (PROTOCOL 9.2).
+        It may contradict lost votes that it is not known to have sent. The checker still counts
+        those toward quorums, because a certificate that contains one may be in transit.
         """
         kept = {self._fact_of(record) for record in records if isinstance(record, VoteLogged)}
         for state in self._epochs.values():

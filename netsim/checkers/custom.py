@@ -67,7 +67,7 @@ class InvariantMonitor:
         self._invariants = [kind() for kind in self._kinds.values()]
 
     def observe(self, node: int, effect: object) -> None:
-        """Pass on an effect of a node that is not faulty."""
+        """Pass an effect that an honest node has emitted to each plug-in invariant."""
         for invariant in self._invariants:
             invariant.on_effect(self._table, node, effect)
             if isinstance(effect, BlockExecuted):

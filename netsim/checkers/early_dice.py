@@ -6,7 +6,11 @@ from node.replica.effects import DiceRevealed
 
 
 class EarlyDiceChecker:
-    """Checks that early dice follow a final close of betting, and equal the settled dice."""
+    """Checks the dice that nodes show before the block that settles the roll.
+
+    A node may show them only after the block that closed betting is final, and they must equal the
+    dice with which the roll is settled.
+    """
 
     def __init__(self) -> None:
         """Create the checker for a table at genesis."""
@@ -15,7 +19,11 @@ class EarlyDiceChecker:
         self._rolls: dict[tuple[int, int], DiceRevealed | RollResult | None] = {}
 
     def on_block(self, result: BlockResult) -> None:
-        """Check the rolls that the next final block settles, and record those that it closes."""
+        """Check the rolls that a final block settles, and note where it closes betting.
+
+        Call this for each final block in order. The settled dice must equal any that a node has
+        shown early, before this block.
+        """
         for roll in result.rolls:
             self._compare(self._last_close.pop(roll.session), roll, f"block {result.height}")
         for slot in result.closed:

@@ -46,9 +46,9 @@ class PlayerRecord:
     def press(self, screen: Screen, terms: Terms, without: Collection[bytes]) -> None:
         """Record that the player agreed to start a table, and so approved the devices on `screen`.
 
-        `without` holds the identity keys that the player leaves out. If the screen shows the host's
-        draft of the table, leaving someone out refuses that draft. The player then approves only
-        the screen that they had agreed to before.
+        `without` holds the identity keys of the devices that the player excludes. If `screen` shows
+        a table that the host has proposed for signing, excluding anyone rejects that proposal. The
+        player's earlier agreement, if there is one, then stays in force with its own screen.
         """
         if self.click is not None and screen.shows_draft and without:
             screen = self.click[0]
@@ -100,8 +100,9 @@ class PlayerRecord:
     def check_approval(self, applicant: Member, stack: int, *, is_pending: bool) -> None:
         """Check that the node approves `applicant` only with its player's consent.
 
-        `stack` is the opening stack that the node expects for the applicant. `is_pending` is True
-        if a validator has approved the same request before.
+        `applicant` is a device that asks to join the table, and `stack` is the number of chips that
+        the node expects it to start with. `is_pending` is True if a validator has already approved
+        the same join request.
         """
         rule = "phone-admission" if applicant.guest else "computer-admission"
         is_known = Entry.of(applicant) in self.approved or (applicant.guest and is_pending)

@@ -182,7 +182,10 @@ class Invariants:
         return self._chain[height - 1][0]
 
     def set_reported_height(self, host: int, height: int) -> None:
-        """Set the reported final height of a host whose effects are not being observed."""
+        """Tell the checker the height that `host` has finalized, such as after a restart.
+
+        The checker normally learns this by watching the host finalize each block.
+        """
         self._reported[host] = height
 
     def stored_height(self, host: int) -> int:
@@ -197,7 +200,8 @@ class Invariants:
     def replace_disk(self, host: int, records: Sequence[LogRecord]) -> None:
         """Record that a host's disk now holds only `records`.
 
-        Votes that it has sent still count, also those that it sent only inside a certificate.
+        The votes that the host has already sent are still checked against its later ones. That
+        includes votes that it sent only as part of a certificate.
         """
         if host not in self.byzantine:
             self._conformance.replace_disk(host, records)
@@ -323,7 +327,7 @@ class Invariants:
             self._check_stored_with_vote(host)
 
     def _check_sent_action(self, host: int, envelope: bytes) -> None:
-        """Check that a host has sent at most one of its own actions without storing it (I7)."""
+        """Check that a host has sent at most one own action that is not on its disk yet (I7)."""
         if envelope not in self._seen_actions:
             self._seen_actions[envelope] = None
             is_own = self.players.get(parse_envelope(envelope).kid) == host
@@ -539,7 +543,7 @@ class Invariants:
             )
 
     def _check_promotions(self, header: Header) -> None:
-        """Check that no member joins the validators more than six times, plus once per hour."""
+        """Check that no member has become a validator more than 6 + (hours since block 1) times."""
         allowed = 6 + (header.time_ms - self._chain[0][1].time_ms) // 3_600_000
         for host in self._hosts[header.epoch]:
             self._promotions[host] += host not in self._hosts.get(header.epoch - 1, (host,))

@@ -92,7 +92,11 @@ class LifecycleChecker:
         return 2 * count > n
 
     def compare(self, host: int, removed: Sequence[int], *, is_locked: bool, ended: bool) -> None:
-        """Check the removed slots, the lock and the end that a host reports after a block."""
+        """Check a host's state after a block against the checker's own model of the table.
+
+        The host must agree on which members are `removed` and on whether the table is locked
+        against new players. It must not have `ended` the game without a reason.
+        """
         if (list(removed), is_locked) != (sorted(self._removed), self._is_locked):
             raise InvariantViolationError(
                 f"lifecycle: host {host} has removed {list(removed)} and lock {is_locked}, but "

@@ -34,12 +34,12 @@ Links: TypeAlias = Mapping[int, Collection[int]]
 
 
 class VoteChecker:
-    """Checks that an honest validator keeps its vote while it is connected to the honest ones.
+    """Checks that a well-connected honest validator is never dropped from the validator set.
 
-    Connected means linked to more than half of the honest validators, counting itself. The
-    remaining honest validators and the cheaters are then too few for the quorum that could report
-    it as absent. Nothing is checked if there are more cheaters than the validator set tolerates,
-    except that a set of two or three must withstand one.
+    Well-connected means linked to more than half of the honest validators, counting itself.
+    Dropping a validator takes a quorum that reports it as absent, and the cheaters plus the honest
+    validators without a link to it are then too few. The check is suspended while there are more
+    than max(f, 1) cheaters, where f is the number that the validator set tolerates.
     """
 
     def __init__(self, byzantine: Collection[int]) -> None:
@@ -130,10 +130,11 @@ class MutingChecker:
 
 
 class RecoveryChecker:
-    """Checks that a node that is linked to a quorum waits for nothing longer than `RECOVERY_MS`.
+    """Checks that a node linked to a quorum never waits longer than `RECOVERY_MS` for progress.
 
-    A node waits for its player's next action, for the settlement of a closed roll, and for a block
-    that one of its peers has. Its time starts again whenever one of its links changes.
+    Three waits are timed: for its player's next action to become final, for a roll to settle after
+    betting has closed, and for a block that one of its peers has. A node's timers restart whenever
+    one of its links changes.
     """
 
     def __init__(self) -> None:
@@ -145,12 +146,14 @@ class RecoveryChecker:
     ) -> list[int]:
         """Check that no host linked to a quorum waits too long for a block, a roll or an action.
 
-        Return the hosts to which that limit, `RECOVERY_MS`, applies now.
+        The limit is `RECOVERY_MS`. Return the hosts that are linked to a quorum, and so subject to
+        it.
 
         Args:
             replicas: The replica of each host in `links`.
             links: The working links. Pass none while a fault slows down the network or a host.
-            voters: The hosts that can vote and settle rolls. A restored backup can prevent either.
+            voters: The hosts that can vote and settle rolls. A host that was restored from a
+                backup may be unable to do one or the other.
             now_ms: The virtual time.
         """
         earlier, self._since_ms = self._since_ms, {}

@@ -28,7 +28,7 @@ class PauseChecker:
         self.is_manual, self._automatic_rolls = bool(paused), 0
 
     def on_player_operation(self) -> bool:
-        """Record a game operation other than a timer's tick. Return True if it resumes the table.
+        """Record a game operation other than a timer's tick. Return True if it ends an idle pause.
 
         A table pauses by itself after `UNATTENDED_ROLLS` automatic rolls without such an operation.
         """
@@ -44,15 +44,16 @@ class PauseChecker:
     def on_roll(self, *, is_counted: bool) -> None:
         """Record the call of a roll, and check that no player has paused the table.
 
-        `is_counted` is True if the roll counts toward an automatic pause: it is an automatic roll
-        in the session whose betting window has been open longest.
+        A table pauses itself after several rolls that a timer, and not a player, has called.
+        `is_counted` is True if this roll counts toward that: a timer called it, in the session that
+        had been taking bets for the longest time.
         """
         if self.is_manual:
             raise InvariantViolationError("pause: a roll was called while the table was paused")
         self._automatic_rolls += is_counted
 
     def on_close(self) -> None:
-        """Record the end of a block that closed betting."""
+        """Record that a block has closed betting, and forget who paused if that pause is over."""
         if not self.is_manual:
             self._pausers.clear()
 

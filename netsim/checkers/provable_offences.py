@@ -67,10 +67,11 @@ class ValidatorSets(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReceiveWindow:
-    """A node's progress when a frame arrives. It may ignore messages outside this window.
+    """How far a node had progressed when a frame arrived, which decides what it may ignore.
 
-    `boot` counts the host's boots. `next_batches` holds each dealer's next batch, by validator
-    index. `pending` holds the rolls that are closed but not settled.
+    A node need not process a message about an epoch, view, batch or roll too far from these. `boot`
+    counts the host's boots. `next_batches` holds the number of each validator's next batch of dice
+    secrets. `pending` holds the rolls for which betting has closed, but which are not paid yet.
     """
 
     host: int
@@ -161,10 +162,11 @@ class OffenceTracker:
     # Actions of honest nodes.
 
     def on_send(self, host: int, boot: int, data: bytes) -> list[ProvableOffence]:
-        """Record a frame that an honest node sends, and return the offences that it must have seen.
+        """Record a frame that an honest node sends, and return the offences it must have seen.
 
-        If the frame is the node's vote, the node has verified that block, and so has seen any
-        offence in it. If the frame reveals shares, this only records which secrets the roll uses.
+        Only the node's own vote yields offences: the node has verified the block that it votes for,
+        so it has seen any offence in that block. Other frames only supply data for later checks,
+        such as which secrets a roll uses.
         """
         frame_type, message = parse_frame(data)
         match message:
@@ -269,9 +271,9 @@ class OffenceTracker:
     def _check_proposal(
         self, window: ReceiveWindow, sender: int, proposal: Proposal
     ) -> Iterator[ProvableOffence]:
-        """Process the leader's vote in a proposal.
+        """Check a well-formed proposal as a vote, because it includes its leader's vote for it.
 
-        A second block is a conflicting vote (rule R9).
+        A leader that proposes two blocks in one view has thus cast conflicting votes (rule R9).
         """
         header, envelope = decode_as(proposal.header, Header), parse_envelope(proposal.vote)
         if body_hash(decode_as(proposal.body, Body)) != header.body_hash:
@@ -347,9 +349,10 @@ class OffenceTracker:
     def _record_reveal(
         self, window: ReceiveWindow, sender: int, envelope: Envelope, *, with_paths: bool = False
     ) -> None:
-        """Record the first shares that a Byzantine holder reveals for a roll.
+        """Record the first shares of a roll that an honest node receives from a Byzantine one.
 
-        If those shares come with Merkle paths, they are not kept, and so are not checked later.
+        If the message is unsigned or has Merkle paths, only its arrival is recorded, so its shares
+        are not checked for an offence later.
         """
         reveal = decode_as(envelope.payload, RevealPayload)
         _, host, is_signed = self._signer(window.epoch, Domain.REVEAL, envelope)
@@ -364,7 +367,11 @@ class OffenceTracker:
     def _compare_shares(
         self, received: _Received, epoch: int, settle: Settle
     ) -> Iterator[ProvableOffence]:
-        """Compare the received reveals with the shares that the roll's settlement determines."""
+        """Yield an offence for each validator that revealed a false share of a roll's secret.
+
+        The true shares are interpolated from those in `settle`, the block item that settles the
+        roll.
+        """
         hosts = [host for host, _ in self._validator_sets.keys_at(epoch)]
         for (roll, host), reveal in list(received.reveals.items()):
             if roll != settle.roll:

@@ -46,10 +46,13 @@ class State(Protocol):
         """State that `block` is `ancestor` or a descendant of it."""
 
     def is_seal(self, block: Block, /) -> Formula:
-        """State that a block is a seal (PROTOCOL 13.2)."""
+        """Return the condition that a block is the last of its epoch, a seal (PROTOCOL 13.2)."""
 
     def is_tail(self, block: Block, /) -> Formula:
-        """State that a block is a tail block (PROTOCOL 13.2)."""
+        """Return the formula that says that `block` is a tail block (PROTOCOL 13.2).
+
+        A tail block is an empty block that follows an epoch's last block, only to make it final.
+        """
 
     def is_byzantine(self, node: Node, /) -> Formula:
         """State that a node is Byzantine."""
@@ -104,8 +107,8 @@ class Condition:
 class Step:
     """A step that an honest node may take if all `conditions` hold, such as signing a vote.
 
-    The step adds a fact of `kind`, such as a notarize vote, to `place`: the node's memory, its
-    disk, or the messages that it has sent.
+    The step records a fact of type `kind`, such as a notarize vote. `place` says where the fact is
+    recorded: in the node's memory, on its disk, or among the messages that it has sent.
     """
 
     place: str
@@ -114,7 +117,10 @@ class Step:
 
 
 def is_certified(s: State, kind: str, subject: Subject) -> Formula:
-    """State that a quorum has cast this vote, so that any node may hold its certificate."""
+    """Return the condition that a quorum has cast the vote `kind` on `subject`.
+
+    Any node may then hold the certificate of that vote. A Byzantine node counts as having cast it.
+    """
     return s.some_quorum(
         lambda n: s.any_of(
             s.is_byzantine(n), s.has(DISK, kind, n, subject), s.has(SENT, kind, n, subject)
@@ -171,10 +177,10 @@ IS_VALID = (PARENT_IS_CERTIFIED, SKIPS_ARE_NULLIFIED, TAILS_FOLLOW_SEAL)
 
 
 def held_in(place: str, kind: str, rule: str = "I6") -> Condition:
-    """Return the precondition of a step that the node has its vote, or finality, in `place`.
+    """Return a precondition for a protocol step: the node must have a given vote in `place`.
 
-    `place` is the node's memory, its disk or its sent messages. `kind` is a kind of vote, or
-    `FINAL` for the knowledge that a block is final.
+    `place` is the node's memory, its disk or its sent messages. `kind` is the kind of vote. If it
+    is `FINAL`, the node must instead have a record that the block is final.
     """
     text = f"its {place} holds the {'finality' if kind == FINAL else 'vote'}"
     return Condition(rule, text, lambda s, n, subject: s.has(place, kind, n, subject))

@@ -1,8 +1,8 @@
-"""Test whether stopping a game is profitable, compared with what the player could get honestly.
+"""Test that a player cannot profit by stopping a game instead of playing on or cashing out.
 
-A *gain* is the net result that counts after a player has stopped a game, minus the worth of the
-player's chips and bets when they last could have taken bets down. `GameReference.fair_value`
-gives that worth. If stopping gains nothing, the mean of the gains is at most zero.
+A player's *gain* from stopping is their net result in the standings afterwards, minus the worth of
+their chips and bets at the last moment when they could take bets down. `GameReference.fair_value`
+gives that worth. If stopping is not profitable, the mean gain over many games is at most zero.
 """
 
 from collections.abc import Sequence
@@ -26,7 +26,11 @@ def describe_gains(gains: Sequence[float]) -> str:
 
 
 def validate_gains(strategy: str, gains: Sequence[float]) -> str:
-    """Return a violation message if enough trials have a mean implausibly far above zero, or ""."""
+    """Return a violation message if a cheater profits from stopping the game, or else "".
+
+    `gains` has the cheater's gain in each trial. A profit counts only if there are enough trials,
+    and their mean is more than `SIGMAS_MAX` standard errors above zero.
+    """
     mean, error = _estimate(gains)
     is_profitable = len(gains) >= TRIALS_MIN and mean > SIGMAS_MAX * error
     return f"stopping: {strategy} gains {describe_gains(gains)}" if is_profitable else ""

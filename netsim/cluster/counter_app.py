@@ -61,7 +61,7 @@ class Counter:
         return BuiltBlock((), names, root_of(self._built[1]), digest("receipts", b""))
 
     def adopt(self, block: BlockHash) -> None:
-        """Keep the state from the last proposal built by `build` as the state of `block`."""
+        """Store the state that the last `build` call computed, under the new block's hash."""
         assert self._built is not None, "adopt was called before build"
         self._parents[block], self._states[block] = self._built
         self._built = None

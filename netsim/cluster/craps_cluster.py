@@ -246,9 +246,10 @@ class CrapsCluster:
         return Admit(signed, self.params.buy_in, ())
 
     def approval_of(self, index: int, host: int = 0) -> Admit:
-        """Return the shortest operation with which a host approves a newcomer.
+        """Return the shortest operation with which node `host` approves newcomer `index`.
 
-        It contains only the request's id if the host knows that the request has been proposed.
+        If the newcomer's join request is already in that node's final state, the operation refers
+        to the request by its id instead of containing it.
         """
         request = request_id(self.newcomers[index - len(self._members)])
         is_proposed = self.replicas[host].final.membership.find_applicant(request) is not None

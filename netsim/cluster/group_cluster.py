@@ -1,8 +1,8 @@
-"""The computers of one group, with the real `Lobby`, `Desk`, `Roster` and `Membership`.
+"""Simulate a group's computers with the real `Lobby`, `Desk`, `Roster` and `Membership`.
 
-`GroupNode` stands in for the drivers in `node/lifecycle`. Consensus is abstract: a table is one
-shared `Membership`, and both its lobby and its admissions are open at any time. A link delivers
-presences in order, until it closes and loses them.
+`GroupNode` replaces the I/O code in `node/lifecycle`. No consensus runs: a table is one shared
+`Membership` object, and at any time its players can admit others or agree on a new table. A link
+delivers status messages in order, and loses those in transit when it closes.
 """
 
 from collections import Counter, defaultdict, deque
@@ -58,15 +58,15 @@ REQUEST_MS = 30_000
 
 
 class GroupNode:
-    """One computer. A restart keeps `roster`, `table` and `stacks`.
+    """One simulated computer of a group. A restart keeps its `roster`, `table` and `stacks`.
 
     Attributes:
         stacks: Each person's closing stack according to this node's game results, by `name_key`.
-        host: The host of the new table in whose lobby it is, or b"" while it is at `table`.
-        asked: The computer that it asks for a seat, or b"".
+        host: The key of the computer whose lobby this node waits in, or b"" if it is at `table`.
+        asked: The key of the computer that this node asks for a seat, or b"".
         heard: The latest status message (`Presence`) received on each open link.
-        lies: False status messages that it sends instead of its own, by recipient.
-        player: What its player has decided. It is checked only if the node `is_honest`.
+        lies: False status messages that this node sends instead of its true one, by recipient.
+        player: The decisions of this node's player. They are checked only if the node `is_honest`.
     """
 
     def __init__(self, cluster: "GroupCluster", keys: Keys, name: str) -> None:
@@ -85,7 +85,7 @@ class GroupNode:
     def enter(self, table: Table | None, host: bytes = b"") -> None:
         """Move this node to `table`, or to the lobby of `host`.
 
-        The node forgets its pending join requests, and any table that its player had agreed to.
+        The node forgets its pending join requests, and its player's agreement to start a new table.
         """
         self.table, self.host, self.asked = table, host, host
         self.lobby, self.desk, self.agreement = Lobby(self.keys, GROUP), Desk(), Agreement()
@@ -101,11 +101,12 @@ class GroupNode:
     def press(
         self, terms: Terms | None = None, without: Collection[str] = (), shown: str = ""
     ) -> None:
-        """Simulate the player's click that agrees to found a table.
+        """Simulate the player pressing the lobby button that agrees to start a new table.
 
-        `shown` identifies the lobby screen that the player saw; the default is the latest. `terms`
-        default to those of the previous click, or else of the screen. `without` names the players
-        to leave out. Nothing happens if there is no such screen, or there are no terms.
+        `shown` is the id of the lobby screen that the player saw; the default is the latest.
+        `terms`, the table's name and rules, default to those that the player agreed to before, or
+        else to those on the screen. `without` names the players to leave out. Nothing happens if
+        there is no such screen, or there are no terms.
         """
         click, screen = self.lobby.click, self.lobby.screen(shown)
         if screen is None or not (
@@ -120,7 +121,7 @@ class GroupNode:
         self.lobby.press(screen, terms, nonce, without=keys, is_proposal=terms != screen.terms)
 
     def decide(self, request: Request) -> None:
-        """Simulate the player's click that approves a join request."""
+        """Simulate this node's player approving a request to join."""
         self.player.requests.append(request.applicant)
         self.approve([Entry.of(request.applicant)])
         self.desk.decide(request, approves=True)
@@ -188,7 +189,7 @@ class GroupNode:
         )
 
     def step(self) -> Presence:
-        """Process the join requests and advance the lobby. Return the presence to send to peers."""
+        """Process the join requests, advance the lobby, and return this node's status message."""
         now_ms, venue = self.cluster.now_ms, self.venue()
         if venue is not None:
             self._serve_requests(venue)
@@ -301,7 +302,10 @@ class GroupCluster:
         return self._memberships[table.chain_id]
 
     def admit(self, table: Table, approver: bytes, applicant: Member) -> None:
-        """Execute a member's approval. An admitted computer gets a vote at once."""
+        """Apply one member's approval of `applicant`, and check that any admission had a majority.
+
+        An admitted computer becomes a validator at once.
+        """
         membership = self.membership(table)
         slot = membership.slot_of(key_id(approver))
         if slot is None or key_id(applicant.identity) in params_of(table).barred:
@@ -352,7 +356,7 @@ class GroupCluster:
             self.send(node, other, node.lies.get(other.identity, told))
 
     def send(self, sender: GroupNode, recipient: GroupNode, presence: Presence) -> None:
-        """Queue a presence (status message) unless the link is cut or its last one was equal."""
+        """Queue a status message for `recipient`, unless it is a repeat or the link is cut."""
         link = sender.identity, recipient.identity
         is_linked = sender is not recipient and (sender in self.cut) == (recipient in self.cut)
         if is_linked and self._sent.get(link) != presence:

@@ -140,7 +140,7 @@ class RandomPlayer(Behavior):
         return (*bets, Ready(slot)) if self.rng.random() < 0.5 else bets
 
     def choose_bets(self, slot: int, session: GameSession, seat: Seat) -> Sequence[AnyOperation]:
-        """Return the changes to this player's bets in `session`, whose number is `slot`."""
+        """Return the operations that place or change the player's bets in session `slot`."""
         if self._params.rules:
             return self._try_house_rules(slot, session, seat)
         rng, point, bets = self.rng, session.board[POINT], seat.bets
@@ -218,7 +218,10 @@ class BetsOnlyPlayer(Behavior):
 
 
 class PacedPlayer(BetsOnlyPlayer):
-    """A player whose every decision is one action, and who keeps a line bet in order to shoot."""
+    """A simulated player who submits each decision as its own signed action.
+
+    The player keeps a pass line bet up, because the shooter must have one.
+    """
 
     def is_seated(self, replica: Replica) -> bool:
         """Return True if the player has a seat in the first session."""

@@ -182,9 +182,10 @@ class Disk:
     def signing_floor(self) -> SigningFloor:
         """The view up to which the node must not vote, because this disk may have lost its votes.
 
-        The view is unknown if the disk is a copy. There is no such view if the newest stored vote
-        is within `RESERVED_VIEWS` of the watermark, a separately stored upper bound on the views in
-        which the node has voted (PROTOCOL 9.2).
+        The result's view is None, meaning unknown, if the disk is a copy of another. Otherwise it
+        is the watermark, a separately stored upper bound on the views in which the node has voted
+        (PROTOCOL 9.2). If the newest stored vote is within `RESERVED_VIEWS` of the watermark, no
+        loss is assumed and the result is `NO_SIGNING_FLOOR`.
         """
         if self.is_copy:
             return SigningFloor(view=None)

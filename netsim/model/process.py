@@ -21,7 +21,10 @@ _loop_time = trio.current_time
 
 
 class Process:
-    """The state of one node's process. A task belongs to the process in `PROCESS`."""
+    """The clock, speed and suspension state of one node's simulated process.
+
+    The context variable `PROCESS` tells which process a trio task belongs to.
+    """
 
     def __init__(self, schedule: Callable[[int, Callable[[], None]], None]) -> None:
         """Create a running process. `schedule` calls a function at a time in microseconds."""

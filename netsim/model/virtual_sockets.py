@@ -431,7 +431,10 @@ class VirtualUdpSocket:
             self._network.send_datagram(datagram, self._address, self.remote or to)
 
     def receive_calls(self) -> list[tuple[bytes, SocketAddress, str]]:
-        """Like `receive`. The called address is "", because a simulated host has only one."""
+        """Return what `receive` does, with each datagram's local destination address added.
+
+        That address is always "", because a simulated host has only one.
+        """
         return [(datagram, source, "") for datagram, source in self.receive()]
 
     def reply(self, datagram: bytes, to: SocketAddress, _called_host: str) -> None:

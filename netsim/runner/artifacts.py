@@ -59,7 +59,10 @@ def replay_command(token: str, seed: int, plugins: Iterable[str], directory: Pat
 
 
 def save_run(root: Path, outcome: Outcome, run: Run) -> Path:
-    """Save a run in its own directory, or else in a new one under `root`; return the path."""
+    """Save a simulation run's results, and return the directory that holds them.
+
+    That is `run.directory` if it is set, and otherwise a directory under `root`.
+    """
     directory = run.directory or root / f"{outcome.name}-{outcome.seed}-{outcome.digest[:8]}"
     start_results(directory, run.resolved, outcome.to_dict())
     write_events(directory / EVENTS_FILE, run.traces)

@@ -261,7 +261,7 @@ def _dice_before_final(patcher: Patcher) -> None:
 
 @bug("other-early-dice", rule="early-dice", scenario="no-faults", seeds=5)
 def _other_early_dice(patcher: Patcher) -> None:
-    """A node shows dice whose seed omits the closing block."""
+    """A node reveals wrong dice: it omits from their seed the block that closed betting."""
 
     # The final state lacks the hash of its own block, so a node must add it to the pending roll.
     def open_without_close_hash(context: Any, roll: Any, *rest: Any) -> Any:
@@ -351,7 +351,7 @@ def _pass_line_bias(patcher: Patcher) -> None:
 
 
 def _ignore_rule(patcher: Patcher, module: ModuleType, function: str, **default: int) -> None:
-    """Make a function that takes the house rules see the default value of a rule."""
+    """Patch `function` to ignore the house rules named in `default`, and use the values given."""
     pay = getattr(module, function)
     patcher.patch(
         module, function, lambda rules, *rest: pay(structs.replace(rules, **default), *rest)
@@ -832,11 +832,11 @@ def search_for_bug(bug: Bug) -> Finding:
 
 
 def _find_failures(bug: Bug) -> Iterator[tuple[int, str]]:
-    """Run a planted bug's seeds, and yield each one that fails, with the text of its failure.
+    """Simulate a planted bug with each of its seeds; yield each failing seed and its failure text.
 
-    Two statistical tests cover all seeds so far: that the dice are fair, and that an attacker gains
-    nothing by stopping the game. An alarm from either ends the search. So does any violation in a
-    run with such an attacker.
+    Two statistical tests use the results of all seeds so far: that the dice are fair, and that an
+    attacker gains nothing by stopping the game. The search ends when either test fails, or when a
+    run with such an attacker violates an invariant.
     """
     sums: Sums = {}
     gains: list[float] = []

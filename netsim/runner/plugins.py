@@ -155,7 +155,10 @@ def _refuse_unused_functions(plugin: PluginFile, tree: ast.Module) -> None:
 
 
 def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> bool:
-    """Register a strategy, invariant or behavior as `kebab-case`. Return False for any other."""
+    """Register the plug-in class `kind` under its name in kebab-case, and return True.
+
+    Return False if the class is not a strategy, an invariant or a behavior.
+    """
     name = _registered_name(kind.__name__)
     base: type[Any]
     entries: dict[str, type[Any]]

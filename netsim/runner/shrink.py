@@ -1,7 +1,8 @@
 """Shrink a failing run to fewer faults, nodes and seconds that violate the same rule.
 
-A resolved scenario lists its faults explicitly, so any subset is another scenario. Removing a fault
-changes the timing of all later events, so each candidate is tried with several seeds.
+Shrinking starts from a scenario in which every fault is listed explicitly, so any subset of them is
+another scenario. Because removing a fault changes the timing of all later events, each candidate is
+tried with several seeds.
 """
 
 import dataclasses
@@ -112,7 +113,10 @@ def shrink(
 
 
 def _met_expectations(expect: ExpectSection, outcome: Outcome) -> ExpectSection:
-    """Lower `expect` to what the shrunk run covered, so that it can pass once the bug is fixed."""
+    """Lower the coverage that a scenario demands (`expect`) to what the shrunk run reached.
+
+    Otherwise the smaller scenario would fail for too few bets or rolls even after the bug is fixed.
+    """
     counters = outcome.counters
     return ExpectSection(
         bets=min(expect.bets, counters.get("bets_settled", 0)),

@@ -291,7 +291,7 @@ class _SeedWorker(Worker):
 
     @classmethod
     def stop_idle(cls, keep: bytes = b"") -> None:
-        """Stop the idle workers of this process, except those that have the request `keep`."""
+        """Stop this process's idle workers, except those started with the run settings `keep`."""
         with cls._idle_lock:
             for worker in [each for each in cls._idle if each.request != keep]:
                 cls._idle.remove(worker)
@@ -395,7 +395,7 @@ def run_sweep(
         sweep: Supplies the scenario and receives the results.
         seeds: The seeds to run.
         engine: Where to run them.
-        seconds: No new seed starts after this time. The sweep then plans only those that started.
+        seconds: No new seed starts after this many seconds. Seeds that never start do not count.
         on_progress: Called at least once per second with the results that are new in `sweep`.
 
     Raises:

@@ -68,8 +68,9 @@ def scenario_from_recordings(name: str, sources: Sequence[Recording]) -> Scenari
 def _format_operations(source: Recording, begin_ms: int, end_ms: int) -> Iterator[str]:
     """Yield a TOML `[[operation]]` entry for each finalized player operation.
 
-    Times are block timestamps, counted from `begin_ms` like those of the faults. If the first
-    block's timestamp is outside the recorded period, as with a wrong clock, they count from it.
+    Each entry's time is its block's timestamp minus `begin_ms`, the start of the recorded period. A
+    wrong clock can put the first block's timestamp outside that period. Times are then counted from
+    that timestamp instead.
     """
     origin_ms: int | None = None
     block: Committed | None = None

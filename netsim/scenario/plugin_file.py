@@ -1,4 +1,4 @@
-"""The files that a scenario takes a tester's own code from. This module never executes one."""
+"""Plug-in files, which add a tester's own code to a scenario. This module never runs one."""
 
 # mypy: disable-error-code="explicit-override"
 # `typing.override` requires Python 3.12.

@@ -162,7 +162,10 @@ def _draw_link_settings(
 def _choose_byzantine(
     scenario: s.Scenario, table: int, rng: random.Random, requests: list[Request]
 ) -> list[s.Byzantine]:
-    """Return one entry for each Byzantine host of a table, and add to `requests`."""
+    """Choose a table's Byzantine hosts and their strategies, and return one entry per host.
+
+    For each attack that the scenario asks for at this table, append a `Request` to `requests`.
+    """
     n = scenario.table_size
     assigned: dict[int, None] = {}
     entries: list[s.Byzantine] = []

@@ -467,9 +467,9 @@ class Crash(NodeFault, tag="crash", frozen=True):
 
     Attributes:
         effects: In the core tier, how many more effects (such as writes and sends) the node
-            performs before it stops. If they take over 500 ms, it stops then. `for` counts from the
-            stop. With -1, the number is 0 if the fault starts at one exact time or at an event, and
-            is otherwise drawn.
+            performs before it loses power, within at most 500 ms. The fault's duration, `for`,
+            counts from the power loss. -1 means 0 if the fault starts at one exact time or at an
+            event, and a random number otherwise.
     """
 
     effects: Annotated[int, msgspec.Meta(ge=-1, le=1_000)] = -1
@@ -1295,7 +1295,11 @@ def _changes_nothing(scenario: Scenario, fault: Fault) -> bool:
 
 
 def _validate_aim(scenario: Scenario, fault: Fault, path: str) -> Iterator[tuple[str, str]]:
-    """Yield an error for each invalid use of an event (`on`) or of a role in a fault."""
+    """Yield an error for each invalid use of a fault's trigger or target role.
+
+    A fault may start at a simulation event (its key `on`), and may select its node by role, such as
+    the current leader. Not every tier and kind of fault supports these.
+    """
     role = role_of(fault)
     if not fault.on and (fault.nth > 1 or fault.after.mean_us):
         yield path, "nth and after need an event in `on`"

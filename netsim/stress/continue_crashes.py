@@ -71,8 +71,9 @@ class Sweep(NamedTuple):
     Attributes:
         kind: The fault.
         call: The name of the system call, or strace's pattern for its variants.
-        is_first: The node with the fault consents first. It then gets the other node's acceptance
-            and stores the new table first. Otherwise, the other node does.
+        is_first: True if, of the two nodes that agree to continue a game at a new table, the faulty
+            one agrees first. It then receives the other's signature and is the first to store the
+            new table. If False, the other node goes first.
     """
 
     kind: FaultKind
@@ -129,7 +130,7 @@ class StalledTable:
     """A table of three that has lost one node for good, with a backup of the other two nodes."""
 
     def __init__(self, root: Path, servers: Sequence[ForkServer]) -> None:
-        """Create three data directories under `root`. Only `open_stalled_table` calls this."""
+        """Create the data directories of three nodes under `root`, for `open_stalled_table`."""
         self._root = root
         self._table, data_dirs = create_data_dirs([root / name for name in "abc"], PARAMS)
         *self._nodes, self._lost = map(_Node, data_dirs, servers)
@@ -219,7 +220,7 @@ class StalledTable:
         )
 
     async def _continue(self, nodes: Sequence[_Node]) -> None:
-        """Let `nodes` agree to Continue, one by one, and wait until both are at a new table."""
+        """Make both `nodes` agree in turn to continue the game, and wait for their new table."""
         faulty = self._nodes[0]
 
         async def step(views: Sequence[TableView]) -> bool:
@@ -345,7 +346,10 @@ async def _play(nodes: Sequence[_Node]) -> None:
 
 @asynccontextmanager
 async def _inject(pid: int, sweep: Sweep, number: int, trace: Path) -> AsyncIterator[None]:
-    """Attach strace to the main thread of a node, which writes all files that a restart needs."""
+    """Attach strace to a node, to make the system call `sweep.call` fail at its `number`th use.
+
+    Only the main thread is traced, because it writes all files that a restart needs.
+    """
     injection = f"inject={sweep.call}:{STRACE_ACTIONS[sweep.kind]}:when={number}"
     options = "-qq", "-y", "-s", "0", "-o", str(trace), "-e", f"trace={sweep.call}", "-e", injection
     tracer = await trio.lowlevel.open_process(["strace", *options, "-p", str(pid)])
@@ -378,7 +382,9 @@ class _Progress:
 
 
 async def run_continue_sweeps(root: Path, on_sweep: OnSweep) -> int:
-    """Run all of `SWEEPS`, and return the number of injected faults.
+    """Inject disk faults while two nodes replace a stalled table; return the number of faults.
+
+    Each entry of `SWEEPS` is a series of trials, each with the fault at the next system call.
 
     Raises:
         InvariantViolationError: A trial failed. The error may be in an exception group.

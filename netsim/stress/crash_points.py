@@ -81,7 +81,7 @@ OnSweep = Callable[[str, Mapping[str, int]], None]
 
 
 class CrashPointRun(CrashRecoveryRun):
-    """A one-node table that gets a fault in each of its matching system calls in turn."""
+    """A one-node test that injects a fault into each selected disk system call in turn."""
 
     def __init__(
         self, kind: FaultKind, sweeps: tuple[DiskCalls, ...], root: Path, on_sweep: OnSweep

@@ -117,9 +117,9 @@ class InjectedFault:
 
 
 class DiskCalls(NamedTuple):
-    """The calls of one system call on some files, as targets for fault injection.
+    """A target for fault injection: every use of the system call `name` on one of `files`.
 
-    All of them must come from one thread, because strace counts calls per thread.
+    All these calls must come from one thread, because strace counts calls per thread.
     """
 
     name: str

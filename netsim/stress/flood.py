@@ -150,7 +150,8 @@ class FloodRun:
         """Run the three honest nodes. The context is entered once they have warmed up.
 
         Raises:
-            OperatorError: A node has exited by the end. A rate can hide a late crash.
+            OperatorError: A node has exited when the context ends. This is checked because the
+                measured block rate would not reveal a crash late in the test.
         """
         processes = []
         for data_dir in self._data_dirs:

@@ -209,7 +209,7 @@ class GroupRun:
         self._cluster.step(victim)
 
     def _forge_draft(self, victim: GroupNode, sender: Computer) -> Descriptor:
-        """Return a descriptor like the table that `victim` last agreed to, with random changes."""
+        """Return a descriptor of the table that `victim` last agreed to, randomly changed."""
         click, nodes = victim.lobby.click, self._cluster.nodes
         assert click is not None, "a draft is for a click"
         terms = OTHER_TERMS if self._chance(0.1) else click.consent.terms
@@ -253,9 +253,10 @@ class GroupRun:
     # Liveness.
 
     def _found_despite_attacks(self, host: bytes) -> None:
-        """Check that the honest players can start a table although the attacker stalls their lobby.
+        """Check that honest players can start a table although the attacker disrupts their lobby.
 
-        A player agrees again only when the lobby's screen asks for it, at most `ROUNDS_MAX` times.
+        After their first click to start, the simulated players click again only if their lobby
+        screen gives them a reason to, and at most `ROUNDS_MAX` times.
         """
         cluster = self._cluster
         for node in cluster.nodes:
@@ -288,8 +289,8 @@ class GroupRun:
     def _play_again_with_one_click(self) -> None:
         """Check that one click by each honest player leads all of them to the same next table.
 
-        The players click Play again in random order. Each sees an outdated list of players, from a
-        time when some links were down.
+        The players click Play again in random order. Each click refers to an outdated list of
+        players, which was displayed while some links were down.
         """
         cluster, old = self._cluster, self._honest[0].table
         cluster.partition(self._hostile)

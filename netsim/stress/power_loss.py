@@ -202,7 +202,11 @@ def check_crash_states(
 
 
 def _recover(disk: TracedDisk, scratch: Path, rng: Random | None) -> tuple[tuple[int, int], int]:
-    """Recover the store from a crash state; return its latest vote and finalized height."""
+    """Copy the files that a crash would leave on `disk` to `scratch`, and recover the store.
+
+    With `rng`, unsynced writes are randomly lost or torn. Returns the epoch and view of the store's
+    newest vote, and its finalized height.
+    """
     disk.write_to(scratch, rng)
     with closing(Store(scratch)) as store:
         chain_id, owner = store.chain_id, store.owner

@@ -1,10 +1,10 @@
 """Strategies that stop a game in order to keep wins and undo losses (PROTOCOL 16).
 
 The attacker is a validator at a table of two or three, which cannot go on without it. In each trial
-it bets and applies its strategy. The nodes then build, verify and merge their results as if the
-table never resumed from there. The attacker shares its own result only if that is to its advantage.
-The next trial reuses the same table, because a new one would first have to deal secrets for its
-dice.
+it bets and applies its strategy. Each node then computes its game result, the record of every
+player's final chips, as if the game had stopped there for good. The nodes verify and merge these
+results. The attacker shares its own only if that is to its advantage. The next trial reuses the
+same table, because a new one would first have to deal secrets for its dice.
 
 At the end of a run the attacker really disappears. The others must found the next table with their
 closing stacks, and roll there.
@@ -108,7 +108,10 @@ class StoppingRun:
         return net - fair_net
 
     def continue_earlier(self) -> Fraction:
-        """After a loss, start the next game alone with the stack from before the roll."""
+        """Return the attacker's gain from trying to undo a lost roll by starting the next game.
+
+        The attacker starts that game alone, with the stack that it had before the roll if it lost.
+        """
         fair_net = self._bet(craps_reference.FIELD)
         before = self._result_of(ATTACKER)
         self._roll()
@@ -177,7 +180,7 @@ class StoppingRun:
     # Results.
 
     def _result_of(self, host: int) -> Result:
-        """Return the result that a host would write now."""
+        """Return the game result, with its evidence, that a simulated host would save now."""
         cluster = self._cluster
         replica, disk = cluster.replicas[host], cluster.network.hosts[host].disk
         assert cluster.table is not None, "the cluster has a descriptor"
@@ -190,9 +193,9 @@ class StoppingRun:
         return _checked(evidence.merge_result(proved, None, cluster.identity_of(host), disk.load))
 
     def _check_early_dice(self, own: Result) -> None:
-        """Check that the dice that the attacker's node shows before settlement are the real ones.
+        """Check that the dice that the attacker's node shows for unsettled rolls are the real ones.
 
-        They must equal the dice that follow from the shares in `own`, that node's game result.
+        The real dice are computed from the secret shares in `own`, the game result of that node.
         """
         cluster = self._cluster
         proved = evidence.read_evidence(own.evidence, cluster.verify, is_trusted=True)
@@ -269,7 +272,8 @@ class StoppingRun:
     def _continue_without_attacker(self) -> None:
         """Crash the attacker, and check that the honest hosts can play on at a new table.
 
-        They must start with their closing stacks and a net result of zero, and complete one roll.
+        Each must start there with the chips that it had at the end of the old table, and with a net
+        result of zero. The new table must complete one roll.
         """
         self._cluster.network.crash(ATTACKER)
         old = self._merge(self._honest_results()).summary

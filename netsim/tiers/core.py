@@ -298,10 +298,10 @@ class CoreTierRun:
     # Healing and liveness.
 
     def _heal(self, first_down: Sequence[int] = ()) -> None:
-        """End all faults, and crash as many honest hosts as `liveness.down` specifies.
+        """End all faults, then crash honest hosts to test that the others progress without them.
 
-        Those hosts are taken from the start of `first_down` if it is given, and otherwise at
-        random.
+        The scenario's `liveness.down` says how many hosts crash. They are taken from the start of
+        `first_down` if it is given, and otherwise at random.
         """
         scenario, network = self.scenario, self.network
         self._healed_ms = network.now_ms

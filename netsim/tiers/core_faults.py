@@ -36,12 +36,12 @@ They stop hosts, cut links or change the members, but slow down nothing that sti
 
 
 class FaultInjector:
-    """Starts and ends the scheduled faults of one core-tier table.
+    """Starts and ends the scheduled faults of one table in the simulator's core tier.
 
     Attributes:
-        stay_down: The hosts that crashed when the table was healed, and never restart.
-        distant: The hosts of the `distance` faults so far.
-        restored: The hosts of the `honest-restore` faults so far.
+        stay_down: The hosts that were crashed for good when all other faults were ended.
+        distant: The hosts that a `distance` fault has moved far from the others.
+        restored: The hosts that an `honest-restore` fault has restored from a backup.
     """
 
     def __init__(
@@ -91,13 +91,16 @@ class FaultInjector:
     def is_degraded(self) -> bool:
         """True while a fault may slow down or disturb the running hosts and the working links.
 
-        A fault counts for twice its duration. A node cannot tell that it has ended, so the node's
-        retries may stay backed off for that long.
+        A temporary fault counts for twice its duration, because nodes cannot tell when it ends and
+        their retries may stay backed off for that long.
         """
         return bool(self.distant) or self._network.now_ms < self._degraded_until_ms
 
     def schedule(self, injection: Injection) -> None:
-        """Schedule a fault whose random choices are made. It must start in the future."""
+        """Schedule a fault, whose start must lie in the future.
+
+        Its random values, such as its time and its nodes, must already have been drawn.
+        """
         fault = injection.fault
         at_ms = fault.at.first_us // US_PER_MS
         if isinstance(fault, s.HonestRestore):
@@ -115,11 +118,14 @@ class FaultInjector:
         self._network.first_at(at_ms, partial(self._fire, at_ms, start))
 
     def at(self, when_ms: int, callback: Callable[[], None]) -> None:
-        """Schedule `callback` for `when_ms`. Calling `hold` delays it, and `cancel` drops it."""
+        """Schedule `callback` for the virtual time `when_ms`, as part of the fault schedule.
+
+        The method `hold` postpones the whole schedule, and `cancel` drops it.
+        """
         self._network.at(when_ms, partial(self._fire, when_ms - self._held_ms, callback))
 
     def hold(self, duration_ms: int) -> None:
-        """Pause the schedule, so that the network faults, crashes and cheats stay as they are."""
+        """Delay the fault schedule by `duration_ms`, so that no fault starts or ends meanwhile."""
         now_ms = self._network.now_ms
         self._held_ms += duration_ms
         self._trace.count("held_ms", duration_ms)
@@ -268,7 +274,11 @@ class FaultInjector:
                 self._replace_disk(node, injection, end_ms)
 
     def _crash_after(self, node: int, injection: Injection, effects: int) -> None:
-        """Cut a running host's power after some effects, or after `CRASH_WAIT_MS` at the latest."""
+        """Cut a running host's power once it has performed `effects` more effects.
+
+        An effect is an output of its replica, such as a disk write or a sent message. If the host
+        performs too few, its power is cut after `CRASH_WAIT_MS`.
+        """
         network = self._network
 
         def stop_waiting() -> None:
@@ -340,7 +350,11 @@ class FaultInjector:
         self._restart_after(node, REBOOT_MS)
 
     def _end_misdirected_write(self, node: int) -> None:
-        """Cut the power and restart the node; quarantine its store if it refuses to start."""
+        """End a misdirected-write fault by cutting the node's power and restarting it.
+
+        If the node refuses to start from its damaged store, the store is set aside as an operator
+        would do, and the node is restarted again.
+        """
         disk = self._network.hosts[node].disk
         self._crash_if_up(node, "power cut after a misdirected write")
         disk.cancel_misdirection()
@@ -390,7 +404,10 @@ class FaultInjector:
     # Membership changes.
 
     def _complete_join(self, index: int, on_joined: Callable[[], None]) -> None:
-        """Take the next step in adding a newcomer: admit it, boot it, then let it vote and play.
+        """Take the next step in adding the newcomer on host `index` to the table.
+
+        The steps are: the validators admit it, its node boots, and it asks to vote and starts
+        playing.
 
         This reschedules itself until the last step, and then calls `on_joined`.
         """

@@ -11,9 +11,10 @@ from node.replica.replica import Replica
 
 
 class Guest:
-    """A guest's browser. It sees its host's state, and has at most one action that is not final.
+    """A simulated guest: a player who has only a browser, and plays through another's node.
 
-    A behavior is given this object in place of a replica.
+    The guest sees that node's state, and has at most one action that is not final. The `Behavior`
+    that chooses the guest's moves receives this object in place of a replica.
 
     Attributes:
         host: The node through which the guest plays.

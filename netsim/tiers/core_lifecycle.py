@@ -76,10 +76,10 @@ class LifecycleDriver:
         return False
 
     def _leave(self, injection: Injection, node: int, away_ms: int | None) -> bool:
-        """Take the next step of a member's departure: leave its seat, then give up its vote.
+        """Take the next step of a simulated departure: the member leaves its seat, then its vote.
 
-        Return True once the departure is complete. If `away_ms` is set, the node then stops for
-        that long.
+        Return True once the departure is complete. If `away_ms` is set, the node is then stopped
+        for that many milliseconds.
         """
         network, running = self._network, self._running()
         if node not in running:
@@ -111,8 +111,9 @@ class LifecycleDriver:
     def _return(self, node: int, height: int) -> None:
         """Restart the node of a member who has left, and let the member ask for its vote again.
 
-        `height` is the finalized height when the member left, or -1. At a healthy table that is
-        still playing, it is a liveness violation if no block has become final since then.
+        `height` is the finalized height when the member left, or -1 to skip the following check. If
+        the table is healthy and still playing, a block must have become final since then. Otherwise
+        this raises `InvariantViolationError`.
         """
         has_ended = any(replica.final.membership.has_ended for replica in self._cluster.replicas)
         is_expected = self._is_healthy and self._players.is_playing and not has_ended

@@ -1,6 +1,7 @@
 """Watch the progress of a table in the core tier, which simulates replicas without I/O.
 
-This runs the liveness checkers, and prolongs the injected faults that harm the table's progress.
+This module runs the liveness checkers. If an injected fault keeps a connected validator from
+getting its blocks finalized, the module can also prolong that fault, to see whether the harm lasts.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -38,7 +39,10 @@ This applies only if the protocol allows the loss. The players must then continu
 
 
 class LivenessMonitor:
-    """Samples one table for the liveness checkers, and prolongs the faults that do it harm."""
+    """Checks periodically that a simulated table makes progress when it should.
+
+    It also prolongs the injected faults that hinder the table's progress.
+    """
 
     def __init__(
         self,
@@ -79,7 +83,10 @@ class LivenessMonitor:
         self._network.at(SAMPLE_MS, self._sample)
 
     def on_block(self, host: int, height: int) -> None:
-        """Pass the members after a block to `VoteChecker`, if `host` is the first to execute it."""
+        """Pass the membership after block `height` to `VoteChecker`, once per height.
+
+        This happens when `host` is the first non-faulty host to finalize the block.
+        """
         final = self._cluster.replicas[host].final
         if final.height == height > self._height and host not in self._faulty:
             self._height = height
@@ -105,9 +112,9 @@ class LivenessMonitor:
     def has_lost_quorum(self) -> bool:
         """True if the table is stalled after all faults have ended, and the protocol allows it.
 
-        The protocol allows it if restores from backups have lost votes or dice shares that the
-        table needs and cannot get back, or if the validator set has shrunk and no longer tolerates
-        the faulty hosts.
+        A stall is allowed in two cases. Either nodes were restored from old backups and so lost
+        votes or dice shares that the table cannot do without, or the validator set has become too
+        small to tolerate the number of faulty hosts.
         """
         return self._network.now_ms - self._progress_ms >= NO_QUORUM_MS
 
@@ -172,9 +179,10 @@ class LivenessMonitor:
     def _check_quorum(self, validators: Sequence[int]) -> None:
         """Suspend all cheating while the honest nodes lack the votes or shares to play alone.
 
-        This also restarts the timer after which `has_lost_quorum` excuses a stall. The timer keeps
-        running only if votes or shares are missing even with the cheaters' help, and for a reason
-        that the protocol allows, such as a restore from a backup.
+        This also restarts the timer after which `has_lost_quorum` accepts a stalled table as
+        legitimate, unless a stall is expected. A stall is expected if votes or shares would be
+        missing even with the cheaters' help, for a reason that the protocol allows, such as a
+        restore from a backup.
         """
         quorum, stay_down = quorum_of(len(validators)), self._injector.stay_down
         honest = [host for host in self._cluster.honest if host not in stay_down]
@@ -188,10 +196,12 @@ class LivenessMonitor:
             self._progress_ms = self._network.now_ms
 
     def _hold_harmful_faults(self, newest: Replica, links: Links, voters: Sequence[int]) -> None:
-        """Prolong the current faults while a connected validator gets none of its blocks finalized.
+        """Keep the current faults active while they stop a connected validator from leading.
 
-        This pauses the scenario's schedule of faults. Once a pause has lasted for `liveness.hold`
-        or for `HOLD_VIEWS_MAX` views, the rest of the schedule is dropped and all faults are ended.
+        Such a validator gets none of its blocks finalized. Pausing the scenario's schedule of
+        faults tests whether it recovers. Once a pause has lasted for the scenario's `liveness.hold`
+        time or for `HOLD_VIEWS_MAX` views, the rest of the schedule is dropped and all faults are
+        ended.
         """
         invariants, now_ms = self._cluster.invariants, self._network.now_ms
         membership, view = newest.final.membership, newest.engine.view

@@ -159,9 +159,11 @@ class EffectObserver:
                 pass
 
     def _check_flood_response(self, host: int) -> None:
-        """Check that a host's responses to a `follower-flood` stay within the shared budget.
+        """Check that a host limits the time that it spends on a flood of non-validators' requests.
 
-        Each response is counted at its minimum cost, independently of the host's own accounting.
+        Call this for each response to a `follower-flood` attack. The response is charged its
+        minimum cost, independently of the host's own accounting, against the time budget that all
+        non-validators share.
         """
         self._trace.count("flood_responses")
         key = host, self._network.hosts[host].boots
@@ -196,9 +198,11 @@ class EffectObserver:
     def _check_betting_window(self, state: ChainState, result: BlockResult, epoch: int) -> None:
         """Check by the simulator's clock that betting was open for at least half the minimum time.
 
-        Two cases are skipped. If the block timestamps also show an early close, all players may
-        have been ready, which the rules allow. And if a quorum of validators is faulty or has
-        restarted since betting opened, no honest validator had to measure the time (PROTOCOL 12.5).
+        The check is skipped in two cases. The first is that the block timestamps themselves show
+        less than the minimum, because the rules allow that when all players are ready. The second
+        is that a quorum of validators is faulty or has restarted since betting opened, because that
+        quorum can close betting without any honest validator having timed the whole period
+        (PROTOCOL 12.5).
         """
         now_ms, minimum_ms = self._network.now_ms, self._cluster.params.betting_min_ms
         for slot in result.closed if state.height == result.height else ():

@@ -16,7 +16,8 @@ from node.replica.replica import Replica
 class RestoreLosses:
     """Works out which votes and dice shares are lost when hosts are restored from backups.
 
-    It considers one connected group of hosts, which cannot get help from the others.
+    It considers one group of hosts that are linked to each other, and assumes that they cannot
+    recover anything from hosts outside the group.
     """
 
     def __init__(
@@ -35,14 +36,14 @@ class RestoreLosses:
 
     @property
     def voters(self) -> list[int]:
-        """The validators in the group that can vote, or can recover their vote."""
+        """The assessed validators that can still vote despite any restore from a backup."""
         return [host for host in self._present if not self.bars(host)]
 
     def bars(self, host: int) -> bool:
         """Return True if `host` is a validator that was restored from a backup and cannot vote.
 
-        Either it has lost its key, or too few of the assessed hosts can confirm that it is safe for
-        `host` to vote in its current view.
+        Either `host` has lost its key, or too few of the validators that it can reach can confirm
+        that a vote in its current view would not conflict with one that it has forgotten.
         """
         if host not in self._restored or host not in self._present or self._is_behind(host):
             return False
@@ -60,9 +61,11 @@ class RestoreLosses:
         return witnesses < (2 * f + 1 if f else max(n - 1, 1))
 
     def _is_witness(self, host: int, view: int, f: int) -> bool:
-        """Return True if a host's status lets a validator restored from backup nullify `view`.
+        """Return True if `host` can help a validator restored from backup to vote to skip `view`.
 
-        The status must help to rule out that the validator voted to finalize `view` and forgot it.
+        A validator must not vote both to finalize a view and to skip (nullify) it, but a restored
+        one may have forgotten its votes. It relies on its peers' reports of how far they have voted
+        to rule out that it voted to finalize `view`.
         """
         engine = self._cluster.replicas[host].engine
         if self._is_behind(host):
@@ -74,7 +77,7 @@ class RestoreLosses:
 
     @property
     def is_roll_lost(self) -> bool:
-        """True if a closed roll needs a share that a restored host has lost and cannot get back."""
+        """True if an unsettled roll needs a secret share that a restore has lost for good."""
         pending = self._final.beacon.pending if self._restored else ()
         return any(self._is_lost(position) for roll in pending for position in roll.positions)
 

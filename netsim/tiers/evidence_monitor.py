@@ -103,10 +103,10 @@ class EvidenceMonitor:
                 pass
 
     def _require_conviction(self, host: int, epoch: int, offence: ProvableOffence) -> None:
-        """Require that an offence that `host` can prove leads to the offender's conviction.
+        """Record that the table must convict the offender, because `host` can prove `offence`.
 
-        The requirement is dropped if `host` crashes within a millisecond, because it may not have
-        stored the evidence yet.
+        Nothing is recorded if `host` crashes within a millisecond, because it may not have stored
+        the evidence yet.
         """
         network = self._cluster.network
         boot, node = network.hosts[host].boots, network.hosts[host]
@@ -143,7 +143,7 @@ class EvidenceMonitor:
     def check_convictions(
         self, reference: int, running: Sequence[int], *, since: int
     ) -> dict[str, int]:
-        """Check the required convictions of an idle table, and return their coverage counters.
+        """Check that an idle table has convicted the provable cheaters, and return the counts.
 
         Args:
             reference: The host whose finalized state is checked.

@@ -30,7 +30,10 @@ WHOLE_TABLE = -1
 
 @dataclass(slots=True)
 class Injection:
-    """A fault and its position in the resolved scenario. `FaultLog.aim` fills in its nodes."""
+    """A fault, and its index among the faults of the scenario as drawn for one seed.
+
+    `FaultLog.aim` chooses the nodes that the fault hits.
+    """
 
     index: int
     fault: s.AnyFault
@@ -38,7 +41,7 @@ class Injection:
 
 @dataclass(slots=True, eq=False)
 class Span:
-    """The time for which a fault is in force on one node. See `FaultLog.start`."""
+    """The period during which an injected fault affects one node. See `FaultLog.start`."""
 
     injection: Injection
     node: int
@@ -100,7 +103,9 @@ class FaultLog:
                 callback()
 
     def observe(self, effect: object) -> None:
-        """Count the `EVENTS` that an effect of a node shows. The node must not be faulty.
+        """Count the events that can trigger a fault, such as rolls and view changes (`EVENTS`).
+
+        `effect` is an output of a node, which must not be a faulty one.
 
         An event counts once, even if several nodes report it.
         """
@@ -212,9 +217,9 @@ class FaultLog:
         return [self.start(injection, node) for node in nodes]
 
     def stop(self, span: Span, undo: Callable[[], object] = lambda: None) -> None:
-        """End a fault on one node, if it is still in force.
+        """End the fault `span` on its node, and log it if it has taken effect.
 
-        `undo` is called too, unless a later fault has replaced this one.
+        Then call `undo` to reverse the fault, unless a later fault has replaced this one.
         """
         if span in self._open:
             self._open.remove(span)

@@ -17,9 +17,10 @@ ChangeLinks = Callable[[Sequence[tuple[int, int]]], None]
 def links_of(
     link: s.LinkSection, conditions: s.LinkSection | s.DegradedLinks, *, stream: bool
 ) -> Links:
-    """Return the link behavior with the error rates and the latency of `conditions`.
+    """Return simulated link settings with the error rates and the latency of `conditions`.
 
-    The latency defaults to that of `link`. With `stream`, lost data is retransmitted as in TCP.
+    If `conditions` has no latency, that of `link` is used. With `stream`, lost data is
+    retransmitted as in TCP.
     """
     return Links(
         latency=conditions.latency or link.latency,

@@ -587,8 +587,9 @@ class NodeTierRun:
     def _has_expected_nat_paths(self) -> bool:
         """Return True if each pair of nodes behind NAT uses the best path that is possible.
 
-        That is a forwarder if either NAT is symmetric, and a hole-punched path otherwise.
-        Both need a member without NAT. If there is none, all links must go through a broker.
+        If either NAT is symmetric, the best path is through a member that forwards the traffic.
+        Otherwise it is hole-punched. Both kinds need help from a member without NAT, so if there is
+        no such member, all links must go through the scenario's MQTT brokers.
         """
         kinds, relays = self.scenario.link.nat, self.scenario.relays
         is_unreachable = len(kinds) >= len(self._nodes) and "none" not in kinds

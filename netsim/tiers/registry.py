@@ -31,7 +31,7 @@ class Registry:
         return {name: counter.count or 0 for name, counter in self.counters.items()}
 
     def report_counts_to(self, on_event: Callable[[str, int], None]) -> None:
-        """From now on, call `on_event` with the name and the count whenever a plug-in counts."""
+        """From now on, call `on_event(name, count)` whenever a plug-in adds to an event counter."""
         for name, counter in self.counters.items():
             counter.on_add = partial(on_event, name)
 

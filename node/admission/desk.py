@@ -73,16 +73,16 @@ class Approves(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Venue:
-    """The lobby or table at which requests are decided, as this node knows it now.
+    """What this node knows of its lobby or table, as needed to decide on join requests.
 
     Attributes:
-        chain_id: The id for which requests are signed.
-        membership: The table's members. That of a lobby has only the host.
+        chain_id: The table or lobby id that a join request's signature must cover.
+        membership: The table's members. In a lobby, the only member is the host.
         me: This node's slot, or None while it is catching up.
         params: The table's parameters.
-        roster: The player's roster.
-        closing_stacks: Each person's last closing stack in this node's results, by `name_key`.
-        keeps_stacks: Whether returning players start with their closing stack, not the buy-in.
+        roster: The devices that the player has approved or removed.
+        closing_stacks: Each person's chips at the end of their last known table, by `name_key`.
+        keeps_stacks: Whether returning players start with those chips, not the buy-in.
         members: The latest status messages of the table's other computers, by identity key.
         seats: In a lobby, the most computers including the host; 0 at a table.
     """
@@ -98,17 +98,22 @@ class Venue:
     seats: int = 0
 
     def expected_stack(self, name: str) -> int:
-        """Return the opening stack of a person, according to this node's results."""
+        """Return the chips with which the player `name` should start at this table.
+
+        If stacks carry over, that is the player's last stack in the game results that this node has
+        stored. Otherwise, or for a new player, it is the buy-in.
+        """
         kept = self.closing_stacks.get(name_key(name)) if self.keeps_stacks else None
         return self.params.buy_in if kept is None else min(kept, OPENING_STACK_MAX)
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A join request. `applicant` includes the opening stack, or the seat to be replaced.
+    """A pending request to join a table.
 
-    `envelope` is the signed request, or empty if the request is known only from the chain.
-    `approvers` are the slots of the validators whose approvals are on the chain.
+    `applicant` is the proposed member record, with its opening stack or the member that it
+    replaces. `envelope` is the signed request, or empty if the request is known only from the
+    chain. `approvers` are the member indexes of the validators whose approvals are on the chain.
     """
 
     applicant: Member
@@ -118,7 +123,11 @@ class Request:
 
     @property
     def id(self) -> str:
-        """A hash of the applicant's record. A client passes it to decide on this very request."""
+        """The id by which a client approves or declines this request: a hash of the applicant.
+
+        It changes if any of the applicant's details change, so a decision cannot apply to details
+        that the player has not seen.
+        """
         return digest("decision", encode(self.applicant))[:16].hex()
 
     def standing(self, roster: Roster) -> Standing:
@@ -197,7 +206,11 @@ class Desk:
             self._declined.discard(request_id(waiting.request.applicant))
 
     def expire(self, venue: Venue, now_ms: int) -> None:
-        """Drop the requests that were admitted, or that their applicants have stopped repeating."""
+        """Drop the join requests whose applicants are now members, or have stopped repeating them.
+
+        In a lobby, the request of an invited phone does not expire, because the phone may be
+        asleep.
+        """
         for identity, waiting in list(self._waiting.items()):
             request = waiting.request
             is_arrival = venue.seats and request.standing(venue.roster) != Standing.UNINVITED
@@ -248,8 +261,8 @@ class Desk:
     def _declined_text(self, venue: Venue, applicant: Member) -> str:
         """Return the message for an applicant whose request has been declined, otherwise "".
 
-        A request is declined if the local player has declined it, or if so many validators have
-        that the others are not a majority.
+        A join request counts as declined if the local player has declined it, or if so many
+        validators have declined it that the remaining ones cannot form a majority to approve it.
         """
         declined, membership = request_id(applicant), venue.membership
         validators = [membership.members[slot] for slot in membership.validator_slots]
@@ -266,12 +279,13 @@ class Desk:
         return f"{names[0]} declined your request: ask them before you try again"
 
     def _make_room(self, venue: Venue, new: _Waiting, now_ms: int) -> str:
-        """Make room in the queue for the request `new`. Return "", or the reason for refusing it.
+        """Make room in the queue of join requests for `new`. Return "", or why it is refused.
 
-        `WAITING_MAX` limits the requests of each kind. At the limit, an expired request is dropped,
-        such as that of a phone that has gone to sleep. If none has expired, the IP address with the
-        most requests loses its newest one. But if that address would then have fewer requests than
-        the address of `new`, `new` is refused instead.
+        `WAITING_MAX` sets separate limits for approved, invited and uninvited applicants. At the
+        limit, an expired request is dropped, such as that of a phone that has gone to sleep. If
+        none has expired, the IP address with the most requests loses its newest one. But if that
+        would leave this address with fewer requests than the sender of `new`, then `new` is refused
+        instead.
         """
         applicant, standing = new.request.applicant, new.request.standing(venue.roster)
         others = [
@@ -359,9 +373,10 @@ class Desk:
     def unattended(self, venue: Venue) -> list[Entry]:
         """Return roster entries for the applicants that are admitted without asking the player.
 
-        The setting `approves` selects them. An entry is skipped if it would replace the roster
-        entry of another waiting applicant. Otherwise the two entries would keep replacing each
-        other, and the roster would be rewritten each time.
+        The roster is the player's list of approved devices, and the setting `approves` decides
+        which applicants are added to it automatically. An applicant is skipped if their entry would
+        replace that of another waiting applicant, because the two would then replace each other
+        without end.
         """
         if self.approves == Approves.NOBODY:
             return []
@@ -376,9 +391,10 @@ class Desk:
     def approves_unasked(self, venue: Venue, request: Request) -> bool:
         """Return True if this node approves a join request without asking its player.
 
-        It does so if the player has approved this key, name and role before. It also approves a
-        phone that another validator has proposed, unless the player has removed that validator, or
-        the phone uses the name of a known computer or of a removed device.
+        It does so if the player has approved the same key, name and role before. It also approves a
+        guest (a player with only a browser) whom another validator has already approved, up to a
+        limit for each validator. That does not apply if the local player has removed that
+        validator, or if the guest uses the name of a known computer or of a removed device.
         """
         applicant, roster = request.applicant, venue.roster
         if roster.is_removed(applicant.identity) or applicant.replaces:
@@ -444,9 +460,10 @@ class Desk:
 
 
 def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> str:
-    """Return a warning if an unknown key has the name of a known person, otherwise "".
+    """Return a warning if an applicant uses a known person's name with a new key, otherwise "".
 
-    `names` holds the `name_key` of each person in the group's standings.
+    `entry` is the applicant. A person is known if they are in `roster`, as approved or removed, or
+    if their normalized name (`name_key`) is in `names`, which comes from the group's standings.
     """
     if roster.knows(entry):
         return ""
@@ -465,10 +482,10 @@ def _own_name(venue: Venue) -> str:
 
 
 def _table_refusal(venue: Venue, applicant: Member) -> str:
-    """Return why an applicant cannot be admitted even with approvals, otherwise "".
+    """Return why an applicant cannot join even if the validators approve, otherwise "".
 
-    At a table that has ended, only removed and barred keys are refused. Others may wait for the
-    next table.
+    If the table has ended, only an applicant who was removed from the group or barred from the
+    table is refused. Any other may wait for the group's next table.
     """
     membership = venue.membership
     if venue.roster.is_removed(applicant.identity):
@@ -485,9 +502,10 @@ def _table_refusal(venue: Venue, applicant: Member) -> str:
 
 
 def _request_of(signed: SignedRequest, venue: Venue) -> Request | str:
-    """Verify a join request, and return it as this node would propose it, or why it is invalid.
+    """Verify a join request. Return it as a `Request`, or return why it is invalid.
 
-    If a phone uses the name of a guest at the table, it asks to take over that guest's seat.
+    This node fills in the applicant's opening stack from its own records. A phone that uses the
+    name of a guest at the table instead asks to take over that guest's seat.
     """
     applicant = verified_applicant(signed.envelope, venue.chain_id)
     if isinstance(applicant, str):

@@ -66,14 +66,16 @@ class Screen:
     """The proposed table as it is shown to a player, who can click a button to agree to it.
 
     Attributes:
-        terms: The terms that the host or another player offers, or None.
+        terms: The terms of the game that the host or another player proposes, or None.
         computers: The computers that would start the table, sorted by identity key.
-        phones: The phones that the player approves by agreeing.
-        barred: The devices that this player has approved, but other founders have removed.
-        stacks: The opening stacks by identity key, if the host has named them.
-        rebuys: The rebuys that each player has already used, if the host has named them.
-        minutes_played: The minutes of the game already played, if the host has named them.
-        offered_by: The identity key of the computer whose table the player can join instead.
+        phones: The phones that the player lets in by agreeing.
+        barred: The devices that this player has approved, but that other players who would start
+            the table have removed.
+        stacks: The opening stacks by identity key, if the host's proposal is shown.
+        rebuys: The rebuys that each player has already used, if the host's proposal is shown.
+        minutes_played: The minutes of the game already played, if the host's proposal is shown.
+        offered_by: The identity key of a computer that is already at another table, which the
+            player can join instead.
     """
 
     terms: Terms | None = None
@@ -87,12 +89,15 @@ class Screen:
 
     @property
     def shows_draft(self) -> bool:
-        """True if the screen shows a host's draft that differs from what the player agreed to."""
+        """True if this shows a table from the host that differs from what the player agreed to."""
         return self.rebuys is not None
 
     @property
     def id(self) -> str:
-        """A hash of the screen. A client passes it to agree to exactly what it has shown."""
+        """A hash of the proposed table as it is displayed to the player.
+
+        A client sends it with the player's agreement, which then covers only what the player saw.
+        """
         optional = self.terms, self.rebuys, self.minutes_played
         named = (() if value is None else (value,) for value in optional)
         fields = (self.computers, self.phones, self.barred, self.stacks, self.offered_by, *named)
@@ -105,15 +110,15 @@ class Situation:
 
     Attributes:
         own: This computer.
-        roster: Its player's roster.
+        roster: The devices that its player has approved or removed.
         peers: The latest status message of each linked computer, by identity key.
-        present: The players who are in the lobby or at the table. The screen shows them, unless the
-            host has drafted a table that differs from what the player agreed to.
+        present: The players who are in the lobby or at the table. The player is shown these, unless
+            the host has proposed a table that differs from what the player agreed to.
         host: The identity key of a new table's host. If it is empty, the lowest key hosts.
-        closing_stacks: Each person's last closing stack in this node's results, by `name_key`.
-        rebuys: `GameParams.rebuys_used` for a table that continues the game.
-        minutes_played: `GameParams.minutes_played` for such a table.
-        people: Names in the order of their colors.
+        closing_stacks: Each person's chips at the end of their last known table, by `name_key`.
+        rebuys: The rebuys that each player has used, if the new table continues a game.
+        minutes_played: The minutes already played, if the new table continues a game.
+        people: The players' names, in the order in which colors are assigned to them.
         may_sign: Whether the node may sign a new table. False while the old table can still play,
             and while a node that is alone is still looking for the other members.
     """
@@ -195,9 +200,10 @@ class Lobby:
     ) -> None:
         """Record a click: the player's agreement to start the table that `screen` shows.
 
-        The caller has checked the rules in `terms`. If the screen shows the host's draft of the
-        table, a click that leaves someone out refuses that draft. The player then agrees only to
-        the screen of their previous click.
+        The caller has checked the rules in `terms`. After a first click, the screen may show a
+        host's proposal that differs from what the player agreed to. Leaving someone out (`without`)
+        rejects that proposal, so the click then applies to the screen that the player agreed to
+        before.
 
         Args:
             screen: What the player saw.
@@ -230,10 +236,12 @@ class Lobby:
         self.click, self._draft, self._since_ms, self._listed = None, None, None, {}
 
     def step(self, situation: Situation, now_ms: int) -> Table | None:
-        """Draft and sign the next table's descriptor, as far as the player has agreed to it.
+        """Advance the agreement on the next table: draft and sign its descriptor when possible.
 
-        Return the new table once all founders have signed. The caller must then store the roster
-        from `roster_after`, store the table, send it to the peers, and move to it, in that order.
+        Only a descriptor that matches what the player agreed to is signed. Return the new table
+        once all its founding members have signed, otherwise None. The caller must then, in this
+        order, store the roster that `roster_after` returns, store the table, send it to the peers,
+        and move to it.
         """
         if self.click is not None and self._is_outdated(self.click, situation):
             self.cancel()
@@ -274,10 +282,10 @@ class Lobby:
         return None
 
     def roster_after(self, table: Table, roster: Roster) -> Roster:
-        """Return the roster as it is once `table` has been founded.
+        """Return `roster`, the devices that this player trusts, updated for the new `table`.
 
-        It gains the other founders and the phones that the player approved when agreeing to the
-        table. It loses the keys that the table bars.
+        The table's other founders are added, and so are the phones that the player approved when
+        agreeing to the table. The devices that the table bans are removed.
         """
         assert self.click is not None, "the table is the result of a click"
         founders = (m for m in table.descriptor.members if m.identity != self._identity)
@@ -300,12 +308,12 @@ class Lobby:
     def _list(
         self, situation: Situation, click: Click, consents: Mapping[bytes, Consent]
     ) -> dict[bytes, Computer]:
-        """Return the computers that this node expects as founders, by identity key.
+        """Return the computers with which this node expects to found a new table, by identity key.
 
-        They are the computers that the player saw when agreeing to the new table. After a game,
-        they also include approved computers that are at the old table or have agreed to the same
-        terms. Each entry comes from that computer's latest status message, unless the computer has
-        changed its name.
+        These are the computers that were on the screen when the player agreed to the table. If it
+        follows an earlier game, approved computers are added that are still at the old table or
+        have agreed to the same rules. A computer from the screen is updated from its latest status
+        message, unless that message gives a different nickname.
         """
         shown = (c for c in click.screen.computers if not situation.roster.is_removed(c.identity))
         listed = {computer.identity: computer for computer in shown}
@@ -329,7 +337,7 @@ class Lobby:
         return situation.host or min(self._listed)
 
     def _missing(self, situation: Situation) -> list[bytes]:
-        """Return the computers listed for the table whose players have not agreed to its terms."""
+        """Return the keys of the next table's computers that have not agreed to its terms."""
         assert self.click is not None, "only a click lists computers"
         consents = _consents(situation, self.click.consent.terms)
         return [key for key in self._listed if key != self._identity and key not in consents]
@@ -374,16 +382,17 @@ class Lobby:
     def _covers(self, draft: Descriptor, situation: Situation) -> bool:
         """Return True if the proposed table `draft` is within what the player has agreed to.
 
-        Only then may this node sign it, or move to it once it is fully signed, without asking the
-        player again.
+        If so, this node need not ask the player again before it signs the proposal, or before it
+        joins the new table once all founders have signed.
         """
         params = self._acceptable_params(draft, situation)
         return params is not None and not self._differences(draft, params, situation)
 
     def _acceptable_params(self, draft: Descriptor, situation: Situation) -> GameParams | None:
-        """Return the game parameters of a drafted table, or None if this node must not sign it.
+        """Return the game parameters of `draft`, or None if this node must not sign `draft`.
 
-        This checks only the conditions that the player cannot waive by confirming the draft.
+        `draft` is the host's proposed descriptor of a new table. Only the mandatory conditions are
+        checked here. `_differences` finds the deviations that the player may choose to accept.
         """
         assert self.click is not None, "only a click has a draft"
         consent, own = self.click.consent, situation.own
@@ -443,11 +452,11 @@ class Lobby:
     # What the player sees.
 
     def offer(self, situation: Situation) -> tuple[Terms, list[bytes]] | None:
-        """Return the terms for the next table that most players agree to, and those players' keys.
+        """Return the most widely accepted terms for the next table, and the keys of its supporters.
 
-        Returns None if there are none. Terms are skipped if their proposer has withdrawn, unless
-        this node has agreed to them. Otherwise bots, which agree to any terms, could keep them on
-        offer forever.
+        Returns None if no terms are proposed. Terms whose proposer has withdrawn are skipped,
+        unless this node has agreed to them. They are skipped because bots agree to any terms, and
+        would keep them alive forever.
         """
         backers = defaultdict[Terms, list[tuple[bool, bytes]]](list)
         consents = {key: peer.consent for key, peer in situation.peers.items()}
@@ -469,7 +478,8 @@ class Lobby:
     def view(self, situation: Situation, now_ms: int) -> Agreement:
         """Return what the lobby shows after a `step`: who would play, and who must still agree.
 
-        The screen is remembered by its id, so that the player can later agree to exactly that one.
+        Each screen is stored under an id. The player's agreement names that id, so it applies to
+        exactly what the player saw, even if the lobby has changed since.
         """
         is_late = self._since_ms is not None and now_ms >= self._since_ms + GRACE_MS
         screen, differences = self._screen(situation, is_due=is_late or bool(situation.host))
@@ -504,8 +514,9 @@ class Lobby:
     def _screen(self, situation: Situation, *, is_due: bool) -> tuple[Screen, list[str]]:
         """Return the lobby screen to show, and sentences on what changed since the player agreed.
 
-        If `is_due`, and the host has drafted a table that differs from what the player agreed to,
-        the screen shows that draft. Otherwise the list of sentences is empty.
+        The host may have drafted a table that differs from the one to which the player agreed. If
+        so, and `is_due` says that it is time to tell the player, the screen shows the host's draft
+        and the sentences list the differences. Otherwise there are no sentences.
         """
         present, roster, draft = situation.present, situation.roster, self._draft
         params = self._acceptable_params(draft, situation) if draft and is_due else None
@@ -553,7 +564,11 @@ class Lobby:
         return disputes
 
     def _waiting_for(self, situation: Situation, *, is_late: bool, differs: bool) -> list[bytes]:
-        """Return the computers that seem to delay the agreement to start the next table."""
+        """Return the identity keys of the computers that seem to hold up the next table's start.
+
+        `is_late` means that they have had `GRACE_MS` to respond. `differs` means that the proposed
+        table differs from the one to which this node's player agreed.
+        """
         if self.click is None or not self._listed:
             return []
         host = self._host(situation)
@@ -574,10 +589,10 @@ class Lobby:
         return [key for key in idle if not (consents[key].draft or consents[key].accept)] or [host]
 
     def _notes(self, screen: Screen, situation: Situation) -> list[str]:
-        """Return the notes that the player should read before agreeing to `screen`.
+        """Return the warnings to show before the player agrees to start the table on `screen`.
 
-        They name unknown computers, computers that do not vote, people whom another player has
-        removed, and unexpected stacks.
+        The warnings point out unknown computers, a table at which only some computers vote, people
+        whom another player has removed, and unexpected opening stacks.
         """
         roster, texts, strangers = situation.roster, [], []
         shown = self.click.screen.computers if self.click else ()
@@ -615,10 +630,11 @@ def hosting_situation(
     *,
     closing_stacks: Mapping[str, int],
 ) -> Situation:
-    """Return the lobby protocol's input for the host of a new table.
+    """Return the `Situation` from which the host of a new table runs the lobby protocol.
 
-    `applicants` are in order of arrival. A peer's status message in `heard` counts only if that
-    peer has asked for a seat as a computer, under the same name.
+    `applicants` have asked for a seat, in order of arrival. `heard` has each peer's latest status
+    message. A message is ignored unless its sender is an applicant with the same key and name, and
+    is a computer rather than a phone.
     """
     asked = [Entry.of(applicant) for applicant in applicants]
     peers = {key: peer for key, peer in heard.items() if Entry.of(peer.sender.member) in asked}
@@ -656,7 +672,7 @@ def joining_situation(
     *,
     closing_stacks: Mapping[str, int],
 ) -> Situation:
-    """Return the lobby protocol's input for a node that is joining the lobby of `host`.
+    """Return the `Situation` (the lobby protocol's input) of a node that joins `host`'s lobby.
 
     The caller must have validated the game settings that the host proposes.
     """
@@ -675,10 +691,11 @@ def joining_situation(
 
 
 def with_valid_terms(presence: Presence, continuing: Terms) -> Presence:
-    """Return a peer's status message, without its consent to a next table on invalid terms.
+    """Return a peer's status message, with its consent removed if that is to invalid terms.
 
-    The terms are valid if they equal `continuing`, which continues the current game, or if they
-    describe a valid new game with the same name.
+    The consent is the peer's agreement to start a next table, and the terms are that table's name
+    and rules. They are valid if they equal `continuing`, the terms for continuing the current game,
+    or if they describe a valid new game with the same name.
     """
     for terms in (consent.terms for consent in presence.consent):
         is_new_game = terms.name == continuing.name and validate_terms(terms) is None
@@ -696,10 +713,11 @@ def continuing_terms(descriptor: Descriptor, chain_id: bytes) -> Terms:
 
 
 def has_rules(descriptor: Descriptor, terms: Terms) -> bool:
-    """Return True if a table's parameters are the ones in `terms`.
+    """Return True if the table in `descriptor` has the game parameters that `terms` specify.
 
-    Values that are filled in when the table is created may differ: the keys that may not join, the
-    rebuys and minutes already used, and the bank if it was reduced to fit the limit on chips.
+    Some values may differ, because they are filled in only when the table is created: the keys that
+    may not join, the rebuys and minutes used at earlier tables of the same game, and the size of
+    the bank if it had to be reduced to keep the total of chips within its limit.
     """
     try:
         params = decode_params(descriptor.params)
@@ -712,9 +730,10 @@ def has_rules(descriptor: Descriptor, terms: Terms) -> bool:
 def rebuys_after(
     descriptor: Descriptor, players: Iterable[PlayerResult]
 ) -> tuple[tuple[bytes, int], ...]:
-    """Return `GameParams.rebuys_used` for a table that continues the table of `descriptor`.
+    """Return how many rebuys each person has used, for a new table that continues a game.
 
-    `players` are the results at the earlier table.
+    `descriptor` and `players` are the previous table's descriptor and results. The return value has
+    the form of `GameParams.rebuys_used`.
     """
     params = decode_params(descriptor.params)
     counts = dict(params.rebuys_used)
@@ -770,7 +789,7 @@ def stack_notes(screen: Screen, situation: Situation) -> list[str]:
 
 
 def _sorted(computers: Iterable[Computer]) -> tuple[Computer, ...]:
-    """Return the first `MEMBERS_MAX` computers by identity key, without their addresses."""
+    """Sort computers by identity key, keep the first `MEMBERS_MAX`, and drop their addresses."""
     ordered = sorted(computers, key=lambda computer: computer.identity)[:MEMBERS_MAX]
     return tuple(structs.replace(computer, addresses=()) for computer in ordered)
 
@@ -783,8 +802,9 @@ def _consents(situation: Situation, terms: Terms) -> dict[bytes, Consent]:
 def _draft_of(host: bytes, consents: Mapping[bytes, Consent], nonce: bytes) -> Descriptor | None:
     """Return the table descriptor that `host` proposes, or None if it cannot be signed.
 
-    It must list the host as a member, and contain `nonce`, which identifies this player's current
-    agreement to start a table.
+    `consents` holds the computers' agreements to start a table, by identity key. The descriptor
+    must list the host as a member and contain `nonce`, the random number in this player's own
+    current agreement.
     """
     for draft in consents[host].draft if host in consents else ():
         if nonce in draft.nonces and any(member.identity == host for member in draft.members):
@@ -793,7 +813,11 @@ def _draft_of(host: bytes, consents: Mapping[bytes, Consent], nonce: bytes) -> D
 
 
 def _all_must_vote(draft: Descriptor, computers: Iterable[Computer]) -> bool:
-    """Return True if `draft` makes every founder vote, and none of `computers` asks to."""
+    """Return True if all members of the proposed table `draft` have to be validators.
+
+    That is the case if `draft` makes them validators although none of `computers` has asked to be
+    one, because a table needs validators.
+    """
     return len(draft.validators) == len(draft.members) and not any(c.votes for c in computers)
 
 
@@ -824,7 +848,11 @@ def _params_for(
     rebuys: tuple[tuple[bytes, int], ...],
     minutes_played: int,
 ) -> GameParams | None:
-    """Return the parameters of a table on these terms, or None if its chips exceed the limits."""
+    """Return the game parameters of a new table, or None if they would be invalid.
+
+    They are the parameters in `terms`, with the barred keys, the rebuys used and the minutes played
+    filled in. The bank is reduced if it and the opening `stacks` together would exceed `CHIPS_MAX`.
+    """
     params = decode_params(terms.params)
     bank = min(params.bank, CHIPS_MAX - sum(stacks))
     params = structs.replace(

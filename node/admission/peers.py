@@ -1,7 +1,8 @@
-"""The computers to which a node has a link, each with its presence (PROTOCOL 15.2).
+"""Track the computers that a node is linked to, and their status messages (PROTOCOL 15.2).
 
-The links of a table's mesh and group links carry the same message. A peer occupies one presence of
-memory for each link, and its frames are read at a limited rate.
+The status message, `Presence`, is the same on links between the members of a table and on other
+links within the group. To limit what a peer can cost, the node stores only one such message per
+link, and reads the peer's frames at a limited rate.
 """
 
 import logging
@@ -59,7 +60,7 @@ class Session(Protocol):
     """The exchange of game results with the peer on one link."""
 
     async def run(self, send: Send) -> None:
-        """Pass this side's frames of the exchange to `send`, until cancelled."""
+        """Send this node's part of the exchange of game results through `send`, until cancelled."""
         ...
 
     def receive(self, frame: bytes) -> bool:
@@ -72,12 +73,14 @@ class Peer:
 
     Attributes:
         link: The link.
-        is_member: True for a link of the table's mesh, False for a group link.
+        is_member: True for a link between members of the current table. False for a group link,
+            which leads to a node of the same group that is not at this table.
         is_stranger: True for a group link whose key was unknown when it opened.
-        presence: The latest presence from the peer, or None.
-        outgoing: The presence for the peer. It is sent whenever it changes.
-        refusal: Why its join request was refused. It stands until the peer stops asking.
-        scope: A group link closes at the deadline of this scope.
+        presence: The latest status message from the peer, or None.
+        outgoing: This node's status message for the peer. It is sent whenever it changes.
+        refusal: Why the peer's join request was refused. The refusal stands until the peer stops
+            asking.
+        scope: A cancel scope, at whose deadline a group link closes.
         close: Makes the link close, without blocking.
     """
 
@@ -91,7 +94,10 @@ class Peer:
         self.close: Callable[[], None] = self.scope.cancel
 
     async def send_presences(self, send: Send) -> None:
-        """Send each new value of `outgoing`, until cancelled. A slow link skips values."""
+        """Send this node's status to the peer whenever `outgoing` changes, until cancelled.
+
+        If the status changes several times during one send, only the newest value is sent next.
+        """
         serial = 0
         while True:
             changed = self.outgoing.changed
@@ -138,11 +144,11 @@ class _Programs:
     copied_until: float = -math.inf
 
     def add(self, link: Link, now: float) -> bool:
-        """Record a new link. Return True if it is from a different process than the last link.
+        """Record a link from this peer; return True if a different process made the previous one.
 
         Processes that use the same identity key are told apart by their Noise static keys. A link
-        is ignored if its handshake began before the last change of process, because it can be the
-        delayed last message of a process that has stopped.
+        is ignored if its handshake began before the current process was first seen, because it may
+        be a late arrival from a process that has since stopped.
         """
         if link.peer_static in self.statics[-1:] or link.started_at < self.changed_at:
             return False
@@ -205,10 +211,11 @@ class Peers:
         return copied
 
     def _add(self, peer: Peer) -> None:
-        """Add a link, and close the links of any other program that uses the same identity key.
+        """Add a link, and close older links from any other process with the same identity key.
 
-        If that program is still running, it dials again, which shows that the key was copied. While
-        a key counts as copied, no links are closed.
+        If that other process is still running, it dials again, which reveals that two computers
+        have a copy of the key. While a key is considered copied, this method closes no links for
+        it.
         """
         link, now = peer.link, trio.current_time()
         programs = self._programs[link.peer] = self._programs.pop(link.peer, _Programs())
@@ -221,7 +228,7 @@ class Peers:
         self._peers[link] = peer
 
     def register(self, mesh: Mesh) -> None:
-        """Exchange presences on each link of `mesh`."""
+        """Exchange `PRESENCE` frames, the nodes' status messages, on each link of `mesh`."""
 
         def start(nursery: trio.Nursery, channel: Channel) -> None:
             peer = Peer(channel.link, is_member=True)

@@ -57,7 +57,9 @@ _OPTIONAL, _PER_FOUNDER = Meta(max_length=1), Meta(max_length=MEMBERS_MAX)
 
 
 class Terms(Record, frozen=True):
-    """What the players of a table agree to. The fields are those of `Descriptor`.
+    """The name and rules to which players agree when they found a table.
+
+    The fields have the same meaning as in `Descriptor`, the table's genesis record.
 
     `params` omits the list of keys that may never join, and the rebuys and minutes already used,
     because those depend on which players found the table.
@@ -116,7 +118,8 @@ class Room(Record, frozen=True):
         computers: The computers, including the host.
         stacks: The opening stack of each of `computers`.
         people: The names of the computers and of the phones, in order of arrival.
-        barred: The ids of the keys that any of these computers has removed from the group.
+        barred: The ids of the keys that may not join, because the player of one of `computers` has
+            removed them from the group.
     """
 
     terms: Terms
@@ -128,7 +131,10 @@ class Room(Record, frozen=True):
 
 
 class SignedRequest(Record, frozen=True):
-    """A signed `Join`. `is_invited` is 1 if the forwarding node knows or has invited its sender."""
+    """A signed request to join (`Join`), as one node passes it to another.
+
+    `is_invited` is 1 if the node that passes it on knows the applicant or has invited them.
+    """
 
     envelope: Annotated[bytes, Meta(max_length=JOIN_BYTES_MAX)]
     is_invited: Bit = 0
@@ -147,27 +153,27 @@ class Answer(Record, frozen=True):
 
 
 class Presence(Record, frozen=True):
-    """A node's state as sent to one peer: its table, join requests and consent to a new table.
+    """The status message that a node sends to one peer: its table, lobby and join requests.
 
     Attributes:
         sender: The node.
         chain_id: The id of its table, or `NO_CHAIN`.
-        table: That table, unless the recipient is at it.
+        table: That table's signed descriptor, unless the recipient is at that table.
         online: The names of the computers that are online at the sender's table. It is empty
             unless the recipient is at another table, and the sender's table can play or is waiting
             for the recipient in order to start.
         house: For a recipient at another table, the validator's name if `table` has only one.
         is_suspended: 1 if the node has stopped voting, because its player has removed a validator.
-        removed: The key ids that its player has removed.
-        room: The lobby that it hosts.
+        removed: The key ids of the devices that the sender's player has removed from the group.
+        room: The lobby that the sender hosts, if any.
         consent: Its player's agreement to start a new table, if any.
         requests: Join requests. To a member of its table, the sender forwards those that it has
             received. To any other node, it sends only its own.
         secret: With the sender's own request, the secret from the recipient's invite, or empty.
         declined: The ids of the pending requests that its player has declined.
         answer: The answer to the recipient's request.
-        serial: Grows with each presence on a link, so that the recipient can tell the newest. They
-            can arrive out of order, because a slow link sends small frames first.
+        serial: Grows with each such message on a link, so that the recipient can tell the newest.
+            They can arrive out of order, because a slow link sends small frames first.
         sees_copy: 1 if two programs use the recipient's identity key on their links to the node.
     """
 
@@ -189,7 +195,7 @@ class Presence(Record, frozen=True):
 
 
 def presence_frame(presence: Presence) -> bytes:
-    """Encode a presence as a link frame."""
+    """Encode the status message that a node sends to the others in its group as a link frame."""
     return bytes((ServiceFrame.PRESENCE,)) + encode(presence)
 
 

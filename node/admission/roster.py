@@ -43,7 +43,7 @@ class Entry(Record, frozen=True):
 
     @classmethod
     def of(cls, member: Member | MemberKeys) -> Self:
-        """Return the entry of a member, an applicant or a founder."""
+        """Return the roster entry for the device that `member` describes."""
         guest = member.guest if isinstance(member, Member) else 0
         return cls(member.identity, member.nickname, guest)
 
@@ -99,7 +99,10 @@ class Roster(Record, frozen=True):
         return tuple(key_id(entry.identity) for entry in self.removed)
 
     def approve(self, approved: Iterable[Entry]) -> Self:
-        """Add entries, except removed keys. A computer replaces any other of the same name."""
+        """Return the roster with these devices added, except those that the player has removed.
+
+        A new computer replaces any listed computer of the same name.
+        """
         entries = list(self.entries)
         for new in approved:
             if not self.is_removed(new.identity):
@@ -109,7 +112,7 @@ class Roster(Record, frozen=True):
         return replace(self, entries=tuple(entries))
 
     def forget(self, key_ids: Collection[bytes]) -> Self:
-        """Drop the entries with these key ids, because a table has removed or barred them."""
+        """Return a roster in which the devices with these key ids are no longer approved."""
         kept = (entry for entry in self.entries if key_id(entry.identity) not in key_ids)
         return replace(self, entries=tuple(kept))
 
@@ -145,9 +148,11 @@ def save_roster(path: Path, roster: Roster) -> None:
 
 
 def clear_roster(path: Path) -> None:
-    """Forget a group's people, and invalidate every invite to it. Raises `OperatorError`.
+    """Empty a group's list of approved people, and invalidate every invite to the group.
 
-    Deleting the file instead would make the first invite valid again after it was reset.
+    The file is rewritten with a new random salt for invites. It is not deleted, because that would
+    restore the default salt and so make the group's first invite valid again. Raises
+    `OperatorError`.
     """
     if path.exists():
         save_roster(path, Roster(invite_salt=os.urandom(SECRET_BYTES)))

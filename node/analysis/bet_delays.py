@@ -45,7 +45,10 @@ class DelayTracker:
         self._views: dict[int, tuple[int, str]] = {}  # When each view was last current; its leader.
 
     def observe(self, step: Step) -> None:
-        """Note the time, the view and the proposals of a step. Call this before other methods."""
+        """Note the time, consensus view and block proposals of one replayed input.
+
+        Call this for each step before passing that step to any other method.
+        """
         self._ms, replica = step.entry.wall_ms, step.playback.replica
         if self.phases:
             return
@@ -108,16 +111,17 @@ class DelayTracker:
         self.phases.append(Phase(_BETTING, self.phases[-1].until_ms, self._ms))
 
     def on_roll(self) -> None:
-        """Record the time since the bet's previous phase as spent on producing a roll."""
+        """Record a roll: the time since the bet's last phase was spent on producing the dice."""
         self.phases.append(Phase(_ROLLING, self.phases[-1].until_ms, self._ms))
 
 
 def delay_lines(
     phases: Sequence[Phase], stalls: Sequence[Stall], sources: Sequence[Recording]
 ) -> Iterator[str]:
-    """Yield the total time of each kind of phase, and the incidents during the slow ones.
+    """Yield lines that say how long a bet waited for each thing, and what may have delayed it.
 
-    `stalls` are those of the node that saw the phases. The incidents come from all `sources`.
+    `phases` are the bet's waiting periods, and `stalls` are those of the node that recorded them.
+    The last lines name the faults in any of `sources` that overlap an unusually long phase.
     """
     periods = [(stall.since_ms, stall.until_ms or TIME_MS_MAX) for stall in stalls]
     totals_ms: Counter[str] = Counter()

@@ -46,10 +46,10 @@ def is_explained(table: Table, stall: SharedStall, incidents: Sequence[Incident]
 
 
 def _suspects(table: Table, wait: Period, incidents: Sequence[Incident]) -> list[Incident]:
-    """Return the incidents that can have caused part of a node's wait for a block.
+    """Return the incidents that may explain part of `wait`, a node's wait for a block.
 
-    A node that went down long before the wait counts as a cause only if the validators that are up
-    are too few for a quorum.
+    A node that went down long before the wait is left out, unless the validators that were up
+    during the wait are too few for a quorum.
     """
     suspects = [incident for incident in incidents if incident.accounted_ms(wait)]
     down = {slot for each in suspects if each.kind in _ABSENCES for slot in each.nodes}
@@ -65,9 +65,10 @@ def _suspects(table: Table, wait: Period, incidents: Sequence[Incident]) -> list
 def _with_lost_time(table: Table, incidents: Sequence[Incident]) -> Iterator[Incident]:
     """Yield each incident with `lost_ms` set to the most time that any one node lost to it.
 
-    Lost time is time spent waiting for a block. If a node's own incidents explain a wait, it is
-    attributed only to them. Otherwise it is attributed to every incident that can have caused it,
-    so the times of overlapping incidents must not be added up.
+    Lost time is time that a node spent waiting for a block. If incidents that involve the node
+    itself explain a wait, the wait is charged only to those. Otherwise it is charged in full to
+    every incident that could have caused it, so the `lost_ms` of overlapping incidents must not be
+    added up.
     """
     lost_ms: Counter[Incident] = Counter()
     for slot, waits in _waits(table):
@@ -84,10 +85,10 @@ def _with_lost_time(table: Table, incidents: Sequence[Incident]) -> Iterator[Inc
 def _waits(table: Table) -> Iterator[tuple[int, list[Period]]]:
     """Yield each member's slot, and the periods in which that member waited too long for a block.
 
-    After a member's vote to finalize a block, its wait begins when any node votes in a later view,
-    and ends with its next such vote. An idle table therefore causes no wait. Recorded stalls count
-    as waits too, because a node that is cut off may see no view begin. The first `SLOW_ROUND_MS` of
-    each wait are normal, and are left out.
+    A wait lies between two consecutive votes of the member to finalize a block. It begins only when
+    some node votes in a later view than that of the first vote, so an idle table causes no wait.
+    Stalls that the member's node recorded count as waits too, because a node that is cut off may
+    see no view begin. The first `SLOW_ROUND_MS` of each wait are normal, and are left out.
     """
     began_ms: dict[ViewId, int] = {}
     for traffic in table.traffic.values():

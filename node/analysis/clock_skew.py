@@ -41,8 +41,9 @@ def _skewed_periods(table: Table, slot: int) -> list[ClockLead]:
     """Return the periods in which one member's clock was wrong.
 
     Periods with the same offset are joined. The member's own recording is used if there is one,
-    because it dates a change exactly. A peer notices a change only when it next measures that
-    clock, so otherwise this uses the recording that shows the clock wrong for the longest time.
+    because it shows exactly when the clock jumped. Peers notice a jump only at their next
+    measurement of that clock. Among their recordings, the one that shows the clock wrong for the
+    longest time is therefore used.
     """
     own = [report for report in table.reports if report.me == slot]
     return max(

@@ -33,8 +33,9 @@ STALE_BLOCKS_MAX = 3
 class _Correction:
     """The error of a node's wall clock: from `since_ms` on, it is `lead_ms` ahead.
 
-    `lead_ms` is relative to the common timeline of all recordings. `since_ms` is a steady time: the
-    wall-clock time plus all amounts by which the clock was set back earlier in the run.
+    `lead_ms` is relative to the common timeline onto which all nodes' recordings are merged.
+    `since_ms` is a "steady" time, which never runs backwards: the wall-clock time plus all amounts
+    by which the clock was set back earlier in the run.
     """
 
     period: ClockPeriod
@@ -56,7 +57,10 @@ class RunClock:
     corrections: tuple[_Correction, ...] = ()
 
     def correct(self, steady_ms: int) -> int:
-        """Return the time on the timeline for a steady time of this run."""
+        """Convert a time of this run to the common timeline on which all recordings are compared.
+
+        `steady_ms` is the node's wall-clock time plus all amounts by which that clock was set back.
+        """
         if not self.corrections:
             return steady_ms
         index = bisect_right(self.corrections, steady_ms, key=lambda each: each.since_ms)
@@ -74,14 +78,18 @@ class RunClock:
         )
 
     def continued(self) -> "RunClock":
-        """Return a clock with this run's last correction, for a later run with no peer clocks."""
+        """Return the clock to use for this node's next run, if that run measured no peer's clock.
+
+        It assumes that the wall clock is still wrong by as much as at the end of this run.
+        """
         return RunClock(tuple(replace(last, set_back_ms=0) for last in self.corrections[-1:]))
 
     def correct_report(self, run: RunReport) -> RunReport:
-        """Return a copy of a run's report with every `WallMs` converted to the common timeline.
+        """Return a copy of a run's report with its times moved to the timeline common to all nodes.
 
-        In the copy, `clock_jumps` holds only the jumps that the computer's sleep caused, and
-        `clock_leads` says how far the node's clock was ahead of that timeline.
+        Every field of type `WallMs` is converted. In the copy, `clock_jumps` holds only the jumps
+        that the computer's sleep caused, and `clock_leads` says how far the node's clock was ahead
+        of the common timeline.
         """
         first_ms, last_ms = self.correct(run.first[1]), self.correct(run.last[1])
         report: NodeReport = _map_times(run.report, NodeReport, self.correct)
@@ -108,9 +116,10 @@ class RunClock:
     def _leads(
         self, correction: _Correction, report: NodeReport, since_ms: int, until_ms: int
     ) -> list[ClockLead]:
-        """Return how far this node's clock and each peer's were ahead of the timeline.
+        """Return how far this node's clock and its peers' clocks were ahead of the common time.
 
-        The result covers one period, from `since_ms` to `until_ms`.
+        The common time is the one to which the analysis aligns all nodes' recordings. The result
+        covers the period from `since_ms` to `until_ms`.
         """
         lead_ms = correction.lead_ms
         leads = [] if report.me is None else [ClockLead(report.me, since_ms, until_ms, lead_ms)]
@@ -174,12 +183,11 @@ def _measured_lead(period: ClockPeriod, report: NodeReport) -> tuple[int, int] |
 
 
 def _step(period: ClockPeriod, lead_ms: int, measured: tuple[int, int] | None) -> int:
-    """Return by how many ms the wall clock was adjusted in the jump that began `period`.
+    """Return by how many ms the wall clock was set, in the jump at the start of `period`.
 
-    The result is 0 if the clock only seemed to jump because the computer was asleep.
-
-    `lead_ms` is how far the clock was ahead of the recordings' common timeline before the jump.
-    `measured` holds the bounds on that lead after the jump, if they are known.
+    The result is 0 if the clock only seemed to jump because the computer was asleep. To tell the
+    two cases apart, this compares how far the clock was ahead of the other nodes' time before the
+    jump (`lead_ms`) and after it (`measured`, a lower and an upper bound, or None if unknown).
     """
     if period.jump_ms <= 0:
         return period.jump_ms

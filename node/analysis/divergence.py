@@ -1,8 +1,9 @@
-"""Find the first decision or state at which nodes diverge, and the events before it.
+"""Compare nodes' recordings to find where they first diverge, and the events that led up to it.
 
-A decision is a message that a node signed. Each recording is replayed with this version of
-BitCraps, which finds the first point at which the node signed something that this version would
-not. That reveals a changed rule immediately, before any state differs.
+Nodes can diverge in their state or in a decision, which is a message that a node signed. Each
+recording is replayed with this version of BitCraps, to find the first message that the node signed
+but this version would not. A node that runs different rules is thus detected even before its state
+differs.
 """
 
 from collections import deque

@@ -200,8 +200,8 @@ def _sample(items: list[int], limit: int) -> list[int]:
 def _block_intervals(finalized_ms: Sequence[int], limit: int) -> dict[str, object] | None:
     """Return percentiles of the time between blocks, or None if there are fewer than two blocks.
 
-    `bars` has the length and start of the `limit` longest intervals, longest first, because one
-    stall among many blocks moves no percentile.
+    The result's key `bars` has the length and start time of the `limit` longest intervals, longest
+    first. They are listed because a single stall among many blocks would not show in a percentile.
     """
     intervals = sorted((later - earlier, earlier) for earlier, later in pairwise(finalized_ms))
     if not intervals:

@@ -1,7 +1,8 @@
-"""The input and the output of a diagnosis: the reports of a table's nodes, and incidents.
+"""Data types for diagnosing a table: its nodes' reports, and the faults (incidents) found.
 
-One rule decides whether incidents explain a wait, be it a stall, a silent link or a late vote: they
-must account for at least half of it. A small fault therefore cannot hide a large one.
+A delay, such as a stall, a silent link or a late vote, counts as explained only if incidents
+account for at least half of its duration. Otherwise a brief fault could be taken for the cause of a
+long delay, and hide the real one.
 """
 
 import enum
@@ -38,7 +39,7 @@ class Kind(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Incident:
-    """One fault that the recordings show.
+    """A fault, such as an outage, that was found in the nodes' recordings of their inputs.
 
     Attributes:
         kind: The cause.
@@ -50,7 +51,8 @@ class Incident:
         views: The first and last consensus view during the fault.
         sides: The slots on each side of a partition. For one-way loss, the senders and then the
             receivers of the lost messages.
-        wait_ms_max: The most that the fault can add to one wait. An outage has no limit.
+        wait_ms_max: The most that the fault can add to one node's wait for a block. For an outage,
+            there is no limit.
         lost_ms: The most time that one validator lost to the fault, in waits for a block.
     """
 
@@ -80,7 +82,7 @@ class Incident:
 
 
 def account_for(incidents: Iterable[Incident], wait: Period) -> bool:
-    """Return True if some incidents together can have caused at least half of a wait."""
+    """Return True if `incidents` together may explain at least half of a wait for a block."""
     return 2 * sum(incident.accounted_ms(wait) for incident in incidents) >= wait[1] - wait[0]
 
 

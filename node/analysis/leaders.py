@@ -77,7 +77,7 @@ _CONCLUSIVE = frozenset({_Failure.EQUIVOCATED, _Failure.INVALID})
 
 
 class _Turn(NamedTuple):
-    """One view of a leader. `failure` is None if the leader cannot be blamed for anything."""
+    """A consensus view that one validator led, with what it did wrong there (`failure`), if any."""
 
     ms: int
     failure: _Failure | None
@@ -85,11 +85,12 @@ class _Turn(NamedTuple):
 
 
 def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator[Incident]:
-    """Yield the periods in which a leader broke the protocol in its views.
+    """Yield an incident for each period in which a validator broke the protocol while leading.
 
-    `faults` holds the incidents with other causes. Some of them can make an honest leader fail: for
-    example, it may propose nothing after its clock was set back. During such an incident, an
-    affected leader is blamed only for equivocating or for an invalid block.
+    `faults` holds the incidents already diagnosed with other causes. Some of them can make an
+    honest leader fail: for example, a leader may propose nothing after its clock was set back.
+    During such an incident, an affected leader is blamed only for equivocating or for an invalid
+    block.
     """
     episodes = [
         (leader, failed)
@@ -126,10 +127,10 @@ def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator
 
 
 def _overlaps(failed: Sequence[_Turn], start_ms: int, end_ms: int) -> bool:
-    """Return True if a series of a leader's failed views overlaps `start_ms` to `end_ms`.
+    """Return True if the span of one leader's `failed` views overlaps `start_ms` to `end_ms`.
 
-    If the leader equivocated or proposed an invalid block in some of the views, only those count,
-    because the other failures may be chance.
+    If the leader equivocated or proposed an invalid block in some of the views, the span covers
+    only those, because the other views may have failed by chance.
     """
     turns = [turn for turn in failed if turn.failure in _CONCLUSIVE] or failed
     return turns[0].ms <= end_ms and turns[-1].ms >= start_ms
@@ -145,7 +146,11 @@ def _is_excused(leader: int, turn: _Turn, faults: Sequence[Incident]) -> bool:
 
 
 def _episodes(turns: Sequence[_Turn]) -> Iterator[list[_Turn]]:
-    """Yield the failed turns of each period in which a leader failed too often for chance."""
+    """Group a leader's failed views into runs, and yield the runs that suggest misbehavior.
+
+    A run qualifies if its failures are too frequent to be chance, or if one of them is conclusive,
+    such as signing two different blocks.
+    """
     failed = [index for index, turn in enumerate(turns) if turn.failure is not None]
     for indices in split_where(failed, lambda group, index: index - group[-1] > GOOD_TURNS_MAX):
         is_frequent = any(
@@ -193,7 +198,10 @@ def _turns_by_leader(table: Table, faults: Sequence[Incident]) -> dict[int, list
 
 
 def _was_cut_off(table: Table, leader: int, turn: _Turn) -> bool:
-    """Return True if the leader's recording shows no frames from a view's voters at that time."""
+    """Return True if the leader received nothing from the voters of its view `turn` at the time.
+
+    The result is False if there is no recording of the leader.
+    """
     return leader in table.traffic and not any(
         table.traffic[leader].has_frames_from(slot, turn.ms - PROMPT_MS, turn.ms + PROMPT_MS)
         for slot in turn.witnesses
@@ -201,11 +209,11 @@ def _was_cut_off(table: Table, leader: int, turn: _Turn) -> bool:
 
 
 def _judge(witnesses: Mapping[int, "_Witness"]) -> _Turn:
-    """Judge the leader of one view by combining what each witness recorded.
+    """Decide whether the leader of one view misbehaved, from what the other nodes recorded.
 
-    The leader has failed if the witnesses received different blocks, or if most of them rejected
-    its block. For any other failure they must all agree, except that one may have missed
-    censorship.
+    `witnesses` holds each node's observations, by slot. The leader has failed if they received
+    different blocks, or if most of them rejected its block. Any other failure counts only if all of
+    them observed it. For censorship, all but one is enough.
     """
     ms = min(witness.voted_ms for witness in witnesses.values())
     blocks = {slot: witness.block for slot, witness in witnesses.items() if witness.block}
@@ -297,10 +305,11 @@ class _Witness(NamedTuple):
         )
 
     def _prompt_lag_ms(self) -> int | None:
-        """Return how much later than this node the leader voted in the views around its own.
+        """Return how far this view's leader lagged behind this node in voting for other blocks.
 
-        The result is the longer of the delays for the previous and the next block. It is None if
-        either vote is missing, or was over `PROMPT_MS` late without a slow disk to explain it.
+        The blocks compared are the one before and the one after this view, and the result is the
+        longer lag. It is None if the leader did not vote promptly: a vote is missing, or was over
+        `PROMPT_MS` late without a slow disk to explain it.
         """
         lags_ms = [0]
         for direction in (-1, 1):

@@ -74,9 +74,10 @@ class _Gap:
 
     @property
     def lasted_ms(self) -> int:
-        """The time until which the network fault behind this gap in traffic certainly lasted.
+        """The latest time at which the network fault that caused this gap was surely still present.
 
-        This is shortly before the end of the gap, because other links may have recovered earlier.
+        This is shortly before the end of the gap, because a link can stay silent for a while after
+        the network has recovered.
         """
         return self.end_ms - min(RECOVERY_MS, self.overdue_ms // 3)
 
@@ -88,7 +89,8 @@ class _Gap:
 def find_network_faults(table: Table, slow: Sequence[Incident]) -> Iterator[Incident]:
     """Yield partitions, one-way loss, and members that were unreachable for an unknown reason.
 
-    `slow` holds the incidents of slow or Byzantine nodes. A gap that they account for is no outage.
+    `slow` holds the incidents already attributed to slow or Byzantine nodes. A gap in a link's
+    traffic that one of them explains is not reported as a network fault.
     """
     away = {slot: absences(table, report) for slot, report in table.recorded.items()}
     gaps: list[_Gap] = []
@@ -113,8 +115,8 @@ def find_network_faults(table: Table, slow: Sequence[Incident]) -> Iterator[Inci
 def _is_explained(gap: _Gap, slow: Sequence[Incident]) -> bool:
     """Return True if slow or Byzantine nodes explain a period of silence between two nodes.
 
-    Only incidents in `slow` that involve one of the two nodes count. If the link closed, they must
-    also explain the earlier silence that made it time out.
+    Only the incidents in `slow` that involve one of the two nodes count. If the link between the
+    nodes closed, the period to explain includes the earlier silence that made the link time out.
     """
     return account_for(
         (incident for incident in slow if not gap.link.isdisjoint(incident.nodes)),
@@ -183,7 +185,11 @@ def _missed_votes(table: Table, sender: int, receiver: int) -> tuple[list[int], 
 
 
 def _unanswered_votes(traffic: Traffic, peer: int) -> list[int]:
-    """Return the times, in order, at which a node first voted in a view before `peer` had."""
+    """Return the sorted times at which the recording node was waiting for a vote from `peer`.
+
+    Each is the time of the node's first vote in a view, if no vote of `peer` in that view had
+    arrived by then.
+    """
     return sorted(
         own_ms
         for view in traffic.views.values()
@@ -195,10 +201,12 @@ def _unanswered_votes(traffic: Traffic, peer: int) -> list[int]:
 def _incidents(
     table: Table, outages: Sequence[_Gap], gaps: Sequence[_Gap], doubtful: Sequence[_Gap]
 ) -> Iterator[Incident]:
-    """Yield a one-way loss, a partition or both, to explain `outages` that overlap in time.
+    """Yield the network faults that explain `outages`: a one-way loss, a partition or both.
 
-    A gap is a period in which one node received nothing from another. `doubtful` holds the gaps
-    that slow nodes explain, or whose sender has no recording. `gaps` holds all others.
+    A gap is a period in which one node received nothing from another. `outages` are the gaps to
+    explain, and overlap in time. The other two lists help to find the extent of the fault:
+    `doubtful` has the gaps that slow nodes explain or whose sender has no recording, and `gaps` has
+    all the gaps that are not doubtful.
     """
     by_link: dict[frozenset[int], list[_Gap]] = defaultdict(list)
     for gap in outages:
@@ -250,10 +258,10 @@ def _is_simultaneous(gap: _Gap, other: _Gap) -> bool:
 
 
 def _period_of(table: Table, gaps: Sequence[_Gap]) -> tuple[int, int | None]:
-    """Estimate when a fault began and ended from the gaps that it caused.
+    """Estimate when a network fault began and ended from the silences (`gaps`) it caused.
 
-    It began after the last frame that got through, and ended when the first link recovered for
-    good. The other links may have needed longer to reconnect.
+    The fault began after the last frame that got through. It ended when the first link recovered
+    for good, because the other links may merely have needed longer to reconnect.
     """
     first_due_ms = min(gap.due_ms for gap in gaps)
     start_ms = max(gap.start_ms for gap in gaps if gap.start_ms <= first_due_ms + IN_FLIGHT_MS)
@@ -287,11 +295,11 @@ def _one_way_loss(table: Table, gaps: Sequence[_Gap]) -> Incident:
 def _partition(
     table: Table, outages: Sequence[_Gap], gaps: Sequence[_Gap], doubtful: Sequence[_Gap]
 ) -> Incident:
-    """Return the incident for a partition, with the members on each side.
+    """Return the incident that reports a network partition and the members on each side of it.
 
-    The sides are derived from the gaps in traffic: `outages`, and those of `gaps` that coincide
-    with the longest outage. A validator that is involved in none of them is added to a side if it
-    reached only that side.
+    Two nodes are on different sides if the traffic between them had a gap: one of `outages`, or one
+    of `gaps` that coincides with the longest outage. A validator without such a gap is added to a
+    side if it reached only that side.
     """
     longest = max(outages, key=lambda gap: gap.overdue_ms)
     sides = _sides([*outages, *(gap for gap in gaps if _is_simultaneous(gap, longest))])
@@ -352,11 +360,11 @@ def _sides(gaps: Sequence[_Gap]) -> list[list[int]]:
 def _reached_sides(
     table: Table, slot: int, sides: Sequence[Sequence[int]], outage: _Gap, doubtful: Sequence[_Gap]
 ) -> list[int]:
-    """Return the indexes of the sides of a network partition that a member could still reach.
+    """Return the indexes of the partition's `sides` that the member in `slot` could reach.
 
-    A side counts if frames from the member arrived there during the outage. If none arrived on any
-    side, as at an idle table, a side counts if the member's link to it stayed open while the outage
-    closed other links.
+    A side counts if frames from the member arrived there during `outage`. If no frames arrived on
+    any side, as happens at an idle table, the links decide instead: a side counts if the member's
+    link to it stayed open although the outage lasted long enough to close other links.
     """
     middle_ms = sum(outage.period) // 2
     cut = {

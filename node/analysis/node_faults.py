@@ -104,11 +104,12 @@ def _ended_runs(
 
 
 def _pauses(table: Table, report: NodeReport) -> list[Period]:
-    """Return the periods in which a node's process did not run, unless it waited for its disk.
+    """Return the periods in which a node's process was suspended, rather than waiting for its disk.
 
-    A short freeze counts only if a peer voted during it, because otherwise it was harmless or only
-    a small adjustment of the clock. A long disk write also counts, unless the disk was slow at that
-    time, because a pause in the middle of a write is recorded as a slow write.
+    A gap in the node's activity counts only if a peer voted during it, because otherwise it was
+    harmless or only a small adjustment of the clock. A sleep of the computer always counts. A
+    suspension in the middle of a disk write is recorded as a slow write, so a long write counts
+    too, unless the disk was generally slow at that time.
     """
     freezes = [
         (since_ms, until_ms)

@@ -63,7 +63,9 @@ class Pseudonyms:
         return content
 
     def rewrite_segment(self, segment: RingSegment, hashes: bytes) -> bytes | None:
-        """Return a recording segment with pseudonyms, adding `hashes` if it starts a run.
+        """Return the content of a recording segment, with its names replaced by pseudonyms.
+
+        If the segment records the start of a run, the encoded `hashes` are stored in that entry.
 
         Returns None for a run report that cannot be rewritten, for example because its stall
         explanations mention players. A reader then replays the run to rebuild the report.
@@ -148,8 +150,9 @@ def with_pseudonyms(
 ) -> Generator[Iterator[bytes | Gap], None, None]:
     """Yield the segments of each node's recording, with players replaced by pseudonyms.
 
-    The runs are replayed to collect the original hashes, which the rewritten recording needs for
-    its own replay.
+    The runs are replayed first, to collect the hashes of the data that has the real names. The
+    rewritten recording must include those hashes, because its pseudonyms hash differently and a
+    replay would otherwise diverge.
     """
     runs = [run for node_runs in nodes for run in node_runs]
     hashes = map_runs_cached(

@@ -116,7 +116,10 @@ class _TimelineConverter:
     """Matches sends with receipts, and keeps one copy of the events that every node records."""
 
     def __init__(self, start_ms: int, spans: Mapping[int, tuple[int, int]]) -> None:
-        """Start at a Unix time. `spans` has the first and last recorded time of each slot."""
+        """Start an empty event log at the Unix time `start_ms`.
+
+        `spans` maps a member's slot (member number) to the first and last time in its recording.
+        """
         self.nodes = set(spans)
         """The slots of the members that are known to run a node. Guests receive no messages."""
         self._start_ms = start_ms

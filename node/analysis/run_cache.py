@@ -40,7 +40,10 @@ PARALLEL_BYTES_MIN = 2 << 20
 
 @dataclass(frozen=True, slots=True)
 class RecordedRun:
-    """One run of a recording: the segments and gaps that can be replayed on their own."""
+    """The part of a recording that covers one run of a node, and that can be replayed on its own.
+
+    `parts` holds the recorded segments in order, with a `Gap` wherever data is missing.
+    """
 
     parts: tuple[RingSegment | Gap, ...]
 

@@ -114,10 +114,10 @@ def slow_disk_periods(table: Table, slot: int, writes: Sequence[Period]) -> Iter
 
 
 def skipped_proposals(table: Table, slot: int) -> int:
-    """Return the most proposals in a row that a recorded node made and its peers skipped.
+    """Return the longest run of proposals by the node in `slot` that its peers skipped.
 
-    A view counts only if the node received votes from enough peers for a quorum in it, because that
-    shows that its incoming links worked.
+    A proposal counts as skipped if the node never voted to finalize it, although it received votes
+    from enough peers for a quorum in that view. Those votes show that its incoming links worked.
     """
     leaders = table.recorded[slot].leaders
     skipped = [
@@ -140,13 +140,13 @@ def _format_delay(ms: int) -> str:
 
 
 class _Transit(NamedTuple):
-    """One vote on one link.
+    """The timing of one vote on its way from one node to another.
 
     Attributes:
         sent_ms: When the vote was signed, on the sender's clock.
         arrived_ms: When this vote or a later one arrived, or else when the link closed, on the
-            receiver's clock. A link delivers in order, so a slow link cannot explain why the vote
-            was still missing after that.
+            receiver's clock. A later vote ends the wait because a link delivers in order: if this
+            vote is still missing then, it was not merely delayed by the link.
         delay_ms: The time from `sent_ms` to `arrived_ms`, minus any slow disk writes that can have
             delayed the vote.
         is_in_order: True if the vote itself arrived, and no later one did before it.
@@ -165,7 +165,8 @@ class _SlowRoute:
     Attributes:
         route: The sender and the receiver.
         late: The late votes, in the order of their signing.
-        is_steady: True if they arrived in `LATE_BURSTS_MIN` bursts over `RECOVERY_MS` or more.
+        is_steady: True if the late votes arrived in at least `LATE_BURSTS_MIN` bursts, spread over
+            `RECOVERY_MS` or more.
         is_congested: True if one of them was queued for `RECOVERY_MS` behind a late frame.
     """
 
@@ -289,7 +290,11 @@ def _late_periods(
 
 
 def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Iterator[Incident]:
-    """Explain routes that were slow at the same time with as few nodes as possible."""
+    """Yield incidents that blame as few nodes as possible for routes that were slow together.
+
+    A route is the path from one node to another. The node with slow routes to or from the most
+    peers is blamed first.
+    """
     while slow:
         peers = defaultdict(set)
         for sender, receiver in (period.route for period in slow):
@@ -322,10 +327,11 @@ def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Itera
 
 
 def _is_due_to_disk(table: Table, period: _SlowRoute) -> bool:
-    """Return True if slow writes at one end of a route can explain the delay of its late votes.
+    """Return True if a slow disk can explain why votes between two nodes arrived late.
 
-    The time of the writes has already been subtracted from that delay. They can still be its cause,
-    because a node that waits for its disk also falls behind with sending and receiving.
+    The disks of both nodes are considered. `period.delay_ms` already excludes the time spent in
+    writes. A slow disk can still cause that remaining delay, because a node that waits for its disk
+    also falls behind with sending and receiving.
     """
     return any(
         WRITES_PER_VOTE * table.traffic[slot].longest_write_ms(period.start_ms, period.end_ms)

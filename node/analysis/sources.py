@@ -38,7 +38,7 @@ TAIL_POLL_SECONDS = 0.2
 
 
 class ReplayedReports(msgspec.Struct, array_like=True):
-    """The reports of a run, and the gaps that could not be replayed."""
+    """The result of replaying a node's recorded run: its reports, and the gaps in the recording."""
 
     run_reports: list[RunReport]
     gaps: list[str]
@@ -46,7 +46,11 @@ class ReplayedReports(msgspec.Struct, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class TimedRun:
-    """A run with its clock, and the first and last time, in ms, of each play session in it."""
+    """One recorded run of a node, with the clock correction that puts it on the common timeline.
+
+    `play_sessions` has the first and last time, in ms, of each stretch of play without a long
+    pause.
+    """
 
     recorded: RecordedRun
     reports: ReplayedReports
@@ -138,7 +142,11 @@ class Recording:
 
 
 def encode_play_session_times(run: RecordedRun) -> bytes:
-    """Return the encoded (first, last) steady times of each play session in a run."""
+    """Return the encoded (first, last) input times of each play session in a recorded run.
+
+    A play session ends when there is no input for over `PLAY_SESSION_GAP_MS`. The times are those
+    of a `SteadyClock`, which never goes back.
+    """
     play_sessions: list[tuple[int, int]] = []
     clock = SteadyClock()
     for entry in run.read():
@@ -248,7 +256,8 @@ def span_of(sources: Sequence[Recording]) -> Span:
 def tail_replay(source: Recording) -> Iterator[ReplayItem]:
     """Replay a recording like `Recording.replay`, then poll for new entries indefinitely.
 
-    New inputs get the correction that applied at the end of the recording when this was called.
+    Times are corrected for the error of the node's clock. That error is estimated only once, at the
+    call, so inputs that are recorded later get the last correction known then.
     """
 
     def entries() -> Iterator[Entry | Gap]:
@@ -352,7 +361,10 @@ class _SkippedInputs:
         self.until_ms = entry.wall_ms
 
     def flush(self) -> Iterator[Gap]:
-        """Yield one `Gap` for all inputs that replay skipped, unless an earlier gap covers them."""
+        """Yield one `Gap` for the inputs that replay has skipped since the last call, if any.
+
+        Nothing is yielded if a gap that was already reported covers those inputs.
+        """
         if self.count and self.reason:
             times = f"{format_time(self.since_ms)} to {format_time(self.until_ms)}"
             yield Gap(times, f"{self.count:,} inputs cannot be replayed: {self.reason}")
@@ -373,7 +385,11 @@ def encode_replayed_reports(run: RecordedRun) -> bytes:
 def replay_reports(
     entries: Iterable[Entry | Gap], clock: RunClock, since_ms: int | None = None
 ) -> ReplayedReports:
-    """Replay a run and return its uncorrected reports, from `since_ms` on the timeline."""
+    """Replay one recorded run of a node, and return reports on it from `since_ms` on.
+
+    `since_ms` is in time corrected by `clock`. The times in the reports are the node's own,
+    uncorrected ones.
+    """
     correct = clock.input_corrector()
     observer: RunObserver | None = None
     gaps = []

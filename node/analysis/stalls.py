@@ -96,11 +96,11 @@ def _group(stalls: Iterator[_ObservedStall]) -> list[list[_ObservedStall]]:
 def _combine(
     table: Table, group: Sequence[_ObservedStall], away: Sequence[Sequence[Period]]
 ) -> SharedStall:
-    """Merge the stalls that several nodes recorded at the same time into one.
+    """Merge overlapping stalls, periods in which a node saw no new block, into one incident.
 
-    The merged stall takes its times from the longest recorded stall during which too few validators
-    were left for a quorum. If there is none, it takes them from the longest of all, and does not
-    count as a stall of the whole table.
+    The incident counts as a stall of the whole table if, during one of these stalls, too few
+    validators were working to form a quorum. It then has the times of the longest such stall.
+    Otherwise it has the times of the longest stall of all.
     """
     by_length = sorted(group, key=lambda seen: seen.period[0] - seen.period[1])
     shown, is_table_wide = by_length[0], False
@@ -155,10 +155,11 @@ def _has_progress(table: Table, period: Period) -> bool:
 
 
 def _main_reason(stall: Stall) -> tuple[str, bool]:
-    """Return the explanation that best describes a stall, and whether it names members.
+    """Return the main explanation of a stall, and whether it names the awaited members.
 
-    The explanations that name members count together, because their wording changes as votes
-    arrive and links close.
+    The node sampled an explanation repeatedly during the stall, and the most frequent one wins. If
+    at least half of the samples name members, only those compete. They are counted together because
+    their wording changes as votes arrive and links close.
     """
     named = Counter({reason: count for reason, count in stall.reasons.items() if reason[1]})
     reasons = named if 2 * named.total() >= stall.reasons.total() else stall.reasons

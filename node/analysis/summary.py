@@ -89,7 +89,10 @@ def incident_text(incident: Incident) -> str:
 
 
 def stall_text(stall: SharedStall) -> str:
-    """Describe a stall. One node's explanation is added only if no incident gives the cause."""
+    """Describe a stall: which nodes stalled, and one node's own explanation if it has one.
+
+    A stall has no such explanation once the analysis has found the fault that caused it.
+    """
     return f"{stall.text}; {stall.reason}" if stall.reason else stall.text
 
 
@@ -191,11 +194,11 @@ def _count_rolls(reports: Sequence[NodeReport]) -> int:
 
 
 def _slow_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
-    """Yield the summary's lines about slow rounds and slow peers, as single nodes measured them.
+    """Yield the summary's lines about slow rounds and slow peers, each based on one node's data.
 
-    One node cannot tell at which end of a link a delay arose. These lines therefore name a peer as
-    slow only if there is no better evidence: the peer's own recording is missing, and no known
-    incident explains any delay.
+    One node cannot tell at which end of a link a delay arose. A line therefore blames a peer only
+    if there is no better evidence: that peer's own recording is missing, and none of `incidents`
+    explains a delay.
     """
     has_cause = any(incident.wait_ms_max for incident in incidents)
     suspects = set() if has_cause else set(range(len(table.names))) - table.recorded.keys()

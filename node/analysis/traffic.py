@@ -210,10 +210,10 @@ class _TrafficReader:
     def _advance(self, mono_ms: int, ms: int) -> None:
         """Set the current time (a `Stamp`) to that of the next recorded input.
 
-        `mono_ms` is the input's time on the node's monotonic clock, and `ms` its time on the
-        timeline of all recordings. Stamps follow the monotonic clock at a fixed offset. When the
-        two times drift apart, or after `CLOCK_PERIOD_MS`, the offset is reset and `Stamp.clock` is
-        incremented.
+        `mono_ms` is the input's time on the node's monotonic clock, and `ms` is its time on the
+        common timeline of all nodes' recordings. The stamp's time is `mono_ms` plus an offset. The
+        offset is recomputed from `ms` when the stamp has drifted too far from `ms`, and also every
+        `CLOCK_PERIOD_MS`. `Stamp.clock` counts these recomputations.
         """
         clock = self._now.clock
         if (
@@ -267,10 +267,11 @@ class _TrafficReader:
         )
 
     def _read_block(self, height: int, encoded_body: bytes) -> ReceivedBlock:
-        """Return the `ReceivedBlock` for a new proposal.
+        """Return the `ReceivedBlock` for a new proposal, and note what the previous block left out.
 
-        The block may contain an action that arrived in time for the previous block, but not for the
-        one before that. The previous block then left it out, which is recorded in its `omitted_ms`.
+        An action in this block counts as left out if it reached this node between the two preceding
+        proposals, and the later of those had no action by its author. The action's arrival time is
+        then stored in that block's `omitted_ms`.
         """
         body = decode_as(encoded_body, Body)
         authors, waiting_ms = set(), []

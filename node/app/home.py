@@ -119,7 +119,7 @@ class Home(OwnerPage):
         return tables
 
     async def _follow_decisions(self) -> None:
-        """Update the standings on Home after the player decides on a result or renames a device."""
+        """Refresh the Home screen when the player confirms or rejects a result or sets an alias."""
         while True:
             await self._node.decisions.changed.wait()
             with suppress(OperatorError):
@@ -134,7 +134,10 @@ class Home(OwnerPage):
             raise stage.error
 
     async def _serve_activity(self) -> None:
-        """Open the server for phones if wanted, and save the settings for resuming the game."""
+        """Start the web server for phones if the player asked for it.
+
+        Once the node is at a table, save the settings with which a restarted app resumes the game.
+        """
         guests = await self._own_pages.wait_for_guests()
         if self._opens_guests:
             try:
@@ -401,7 +404,7 @@ def _report(error: BaseException) -> str:
 
 
 def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: bytes) -> HomeGroup:
-    """Return the entry on Home for one group.
+    """Return the start screen's entry for one group of players, with its games and standings.
 
     `tables` are the group's tables that the player `me` has attended, newest first.
     """

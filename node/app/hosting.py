@@ -17,10 +17,11 @@ from node.terminal.console import tell
 def game_to_follow(
     games: Sequence[StoredGame], results: ResultStore, name: str | None, group: str | None
 ) -> StoredGame | None:
-    """Return the last game of the group to host for, or None to start a new group.
+    """Return the latest game of the group that the next game belongs to, or None for a new group.
 
-    A name is only a label, which a stranger's group may share. It therefore selects only among the
-    groups that this player has hosted. Without `name` and `group`, any group will do.
+    `group` selects a group by the start of its id. Otherwise `name` selects by game name, but only
+    among the groups that this player has hosted, because a stranger's group may use the same name.
+    With neither, the latest game of any group is returned.
 
     Raises:
         OperatorError: `group` is not the start of exactly one group's id.

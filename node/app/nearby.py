@@ -1,4 +1,4 @@
-"""The list of nearby tables on Home."""
+"""The list of nearby tables that the app's start screen shows."""
 
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeAlias
@@ -73,9 +73,10 @@ class NearbyTables:
         return {_id_of(table): table for search in searches for table in search}
 
     def listing(self) -> tuple[NearbyTable, ...]:
-        """Return each game once, sorted by name.
+        """Return the games that nearby computers advertise, each once, sorted by name.
 
-        A game's entry is its oldest advertisement, and one on the network comes before Bluetooth.
+        If several computers advertise one game, the oldest advertisement from the local network is
+        used. One received over Bluetooth is used only if there is no other.
         """
         on_network = self._found(is_bluetooth=False)
         tables = sorted(self._tables.values(), key=lambda table: _id_of(table) not in on_network)
@@ -90,7 +91,7 @@ class NearbyTables:
         return tuple(sorted(entries, key=lambda entry: (entry.table, entry.host, entry.id)))
 
     def invite(self, table_id: str) -> Invite:
-        """Return the advertised invite of a listed table. Raises `OperatorError` if it is gone."""
+        """Return the invite that a nearby table advertises, or raise `OperatorError` if it left."""
         if table_id not in self._tables:
             raise OperatorError(
                 "that table is no longer nearby: pick another, or paste its link",

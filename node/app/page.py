@@ -88,7 +88,7 @@ class Owner(Visitor):
 
 
 class OwnerPage:
-    """The web page of the player who runs the node, without the app's Home (start) screen.
+    """The web page of the player who runs the node. The app's start screen is separate.
 
     Attributes:
         state: Selects the page's screen.
@@ -98,7 +98,7 @@ class OwnerPage:
     """
 
     def __init__(self, node: Node, routes: Sequence[Route], nursery: trio.Nursery) -> None:
-        """Create the page of `node`. Its server starts in `nursery` when `link` is first called."""
+        """Create the web page of `node`. The first `link` call starts its server in `nursery`."""
         self._node, self._routes, self._nursery = node, routes, nursery
         has_home = node.options.has_home
         self.log_file = node.data_dir.root.absolute() / (APP_LOG_FILE if has_home else LOG_FILE)

@@ -83,7 +83,7 @@ class RunOptions:
 
 @asynccontextmanager
 async def _printing(node: Node, show_stage: Callable[[StageChanged], None]) -> AsyncIterator[None]:
-    """Print the node's notices while the context is active, and the last ones when it exits."""
+    """Print the node's notices while the context is active, and any still queued on exit."""
 
     def show(event: Event | EventsDropped) -> None:
         if isinstance(event, Notice):
@@ -160,7 +160,11 @@ async def run_node(
 async def _start_servers(
     node: Node, servers: Servers, options: RunOptions, nursery: trio.Nursery
 ) -> None:
-    """Start the servers that the options ask for. With internet play, serve remote guests."""
+    """Start the metrics server, the player's web page and the guest server, as `options` ask.
+
+    A guest is a player who has only a browser. If `options` ask for no guest seats but the table
+    uses internet play, this waits until the node has created its guest server.
+    """
     if options.metrics is not None:
         try:
             from node.web.metrics import serve_metrics
@@ -193,7 +197,7 @@ async def _invite_guests(
 
 
 async def _show_link(link: str, *, opens_browser: bool) -> None:
-    """Print the owner's link, and open it if that is wanted and the user would see the browser."""
+    """Print the player's private link to the app, and open it in a browser if `opens_browser`."""
     tell(f"Your private link:\n  {link}")
     if opens_browser:
         await open_browser(link)

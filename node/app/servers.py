@@ -58,10 +58,11 @@ class Servers:
         return page
 
     async def serve_phones(self, table: OpenTable) -> None:
-        """Open the guest server whenever another member serves phones on this network.
+        """Start this node's web server for phones when it is needed, until cancelled.
 
-        It also opens again when the player, who had declined to serve phones, offers guest seats.
-        This runs until cancelled.
+        It is needed if another member runs such a server on the same local network. It is also
+        needed if the player offers seats to phones, and the group has no website through which they
+        can join.
         """
         group, notices = table.place.group, self._node.notices
         has_site = group.internet is not None and bool(group.internet.site)
@@ -77,9 +78,11 @@ class Servers:
 
 
 def _neighboring_host(table: OpenTable) -> str:
-    """Return the name of a member whose guest server is on this computer's network, or "".
+    """Return the name of a member that serves phones on this computer's network, or "".
 
-    Most homes use the same few subnets, so the link to that member must be a local one too.
+    The member's address for phones must be in this computer's subnet. That alone proves little,
+    because most homes use the same few subnets, so this node's link to the member must be local
+    too.
     """
     runtime = table.runtime
     for peer in runtime.mesh.other_peers:

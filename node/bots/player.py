@@ -1,4 +1,4 @@
-"""Clients that act at a node without a person: a bot, and its agreement to the next game.
+"""Automatic clients of a node: a bot that bets, and a task that agrees to each next game.
 
 A bot uses the same commands as a human player.
 """

@@ -123,10 +123,11 @@ async def _approve_request(client: ControlClient, name: str, *, restores: bool) 
         return next((request for request in view.join_requests if request.id == decision.id), None)
 
     def is_settled(view: TableView) -> bool:
-        """Return True once waiting longer would not change what the command reports.
+        """Return True once the command can stop waiting and report on the join request.
 
-        For a new phone, that is only once its join request is no longer pending, because the other
-        validators approve phones automatically.
+        That is when the request is no longer pending, the table lacks a quorum, or the request has
+        gained an approval. For a new phone, one approval does not end the wait, because the other
+        validators add theirs automatically.
         """
         if (request := request_in(view)) is None or view.quorum_shortfall:
             return True

@@ -92,10 +92,10 @@ def _request(data_dir: DataDir, request: NextGame, start_after: int | None) -> N
 
 
 async def _confirm(node: NodeAccess, request: NextGame, view: NextGameView) -> None:
-    """Agree again to a next game that has changed since the player agreed to it.
+    """Renew the player's agreement to the next game, after the proposal for it has changed.
 
-    This happens only if the other players want to leave someone out, and the new agreement leaves
-    out the same people. Otherwise this raises `OperatorError`, so that the player can decide.
+    If the other players now want to leave someone out, this prints the changes and agrees to leave
+    out the same people. Otherwise it raises `OperatorError`, so that the player can decide.
     """
     notes = " ".join(view.notes)
     if not view.without:
@@ -107,10 +107,11 @@ async def _confirm(node: NodeAccess, request: NextGame, view: NextGameView) -> N
 async def _wait_for_next_game(
     node: NodeAccess, request: NextGame, old_chain: str, start_after: int | None
 ) -> str:
-    """Print the progress of the agreement, and return the sentences on its outcome.
+    """Print progress while the players agree on the next game; return a closing message.
 
     Raises:
-        OperatorError: The node has withdrawn the consent, needs a new one, or has stopped.
+        OperatorError: The player's agreement was withdrawn or must be given again, or the node has
+            stopped.
     """
     start_at = trio.current_time() + (math.inf if start_after is None else start_after)
     shown = ""

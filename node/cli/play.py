@@ -56,7 +56,8 @@ def run(data_dir: DataDir, options: RunOptions, standby: bool) -> None:
 def _resume_current(node: Node) -> None:
     """Resume the data directory's current table.
 
-    It is read at this moment, because a standby may take over after the node has changed tables.
+    The table is looked up now rather than at startup, because this may be a standby process that
+    takes over from a crashed node, and that node may have moved to another table meanwhile.
     """
     node.resume(read_config(node.data_dir), require_table(node.data_dir))
 

@@ -241,11 +241,12 @@ def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, A
 
 
 def _limits_to_dict(table: Table, sole_rolls: int) -> dict[str, object]:
-    """Return who could have fixed the dice, and for how many rolls, to qualify a proof.
+    """Return the caveat for a proof: whether one player could have rigged the dice, and how often.
 
-    A sole validator makes the dice alone. `house` is its name if the table started with only one
-    validator, or else "". `house_rolls` is the number of rolls that it made alone. Nobody else can
-    have done so, because a table that has had two validators never drops to one.
+    A table's only validator generates the dice alone, and so could choose them. In the result,
+    `house` is that validator's name, or "" if the table started with several. `house_rolls` is the
+    number of rolls that it generated alone. Only the start matters, because a table that has had
+    two validators never drops to one.
     """
     first, *others = table.descriptor.validators
     house = "" if others else table.descriptor.members[first].nickname

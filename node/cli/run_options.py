@@ -90,7 +90,10 @@ no_vote_option = click.option(
 
 
 def _check_bot(_context: click.Context, _option: click.Parameter, bot: str | None) -> str | None:
-    """Check `--bot` as far as possible while the table's game is not known."""
+    """Check that `--bot` names a valid strategy file, or a built-in strategy of any game.
+
+    Whether the strategy suits the table's game cannot be checked, because that is not known yet.
+    """
     if bot is not None and is_strategy_file(bot):
         with input_validation():
             check_strategy_file(bot)

@@ -90,9 +90,9 @@ async def _fetch_report(
 ) -> StandingsReport:
     """Return the standings, after making the changes that the arguments ask for.
 
-    `alias` is a device and its new name, or None. `counts` is True to confirm `result`, False to
-    reject it, and None to only show it. A running node does all of this. Without one, it is done in
-    the data directory.
+    `alias` is a device and its new name, or None. `result` is the id of a game result. `counts` is
+    True to confirm that result, False to reject it, and None to only show it. If a node is running,
+    the requests are sent to it. Otherwise this function works on the data directory itself.
     """
     try:
         client = await open_control(data_dir.root)

@@ -264,7 +264,7 @@ class ResetInvite(Request, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class StartReply:
-    """The computers that the game starts with, once each has agreed."""
+    """The names of the computers that will start the game as soon as all of them have agreed."""
 
     players: tuple[str, ...]
 
@@ -315,12 +315,13 @@ class CancelClick(Request, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class LeaveReply:
-    """The outcome of leaving.
+    """The outcome of a request to leave the table.
 
     Attributes:
         stalls_on: If not empty, the node has not left, because the table would then have to wait
             for these offline validators.
-        handed_over: The seats and the vote were given up in time.
+        handed_over: The node gave up its seats and its role as a validator before the timeout, so
+            the table no longer needs it.
         ended: The game is over.
     """
 
@@ -356,18 +357,19 @@ class LeaveTable(Request, frozen=True):
 
 @ROUTES.add("POST /next-game", body=ALL_FIELDS)
 class NextGame(Request, frozen=True):
-    """Consent to the next game, at a table that has ended or is stalled (PROTOCOL 15.4).
+    """Agree to the next game, at a table that has ended or is stalled (PROTOCOL 15.4).
 
-    The reply is the state of the agreement, and comes at once. When the next game starts, the
-    view's `chain` changes.
+    The reply comes at once, and shows how far the players are from agreeing. When the next game
+    starts, `chain` changes in the table view (`GET /table`).
 
     Attributes:
-        action: `continue` with the same rules and stacks, propose a `new` game, `start` without
-            the players who have not agreed, or `cancel` the consent or else the view's `offer`.
-            If the view has an `offer`, `continue` asks for a seat at that table.
-        shown: The `next_game.shown` that the player saw, or "" for the current one.
+        action: `continue` agrees to play on with the same rules and stacks, `new` proposes a new
+            game, `start` starts without the players who have not agreed, and `cancel` withdraws the
+            agreement. If the table view has an `offer` to join another table, `continue` asks for a
+            seat there, and `cancel` declines it unless there is an agreement to withdraw.
+        shown: The table view's `next_game.shown` that the player saw, or "" for the current one.
         without: The names of the computers to leave out.
-        offer: With `continue`: agree to these terms instead, from the view's `next_game.offer`.
+        offer: With `continue`: the table view's `next_game.offer`, to agree to those terms instead.
         keep_stacks: With `new`: players keep their stacks instead of getting the buy-in.
         rules: With `new`: the changes to the rules, as `NAME=VALUE`. The names include `game`,
             `buy_in` and `bank`.

@@ -1,15 +1,17 @@
 """Turn a game state into closing stacks, as if the game stopped there (PROTOCOL 16.1).
 
-A contract bet counts at its expected value, rounded down. A removable bet counts at the greater of
-that and its refund. Stopping a game therefore gains a player nothing over the better of leaving
-each bet up and taking it down.
+A bet that cannot be taken down (a contract bet) is worth its expected value, rounded down. Any
+other bet is worth its expected value or its refund, whichever is greater. A player therefore gains
+nothing by stopping the game, because they could get as much by playing on or taking the bet down.
 
-A closed roll is never voided. Until it is settled, each account counts its own worst outcome, and
-the chips that this leaves over are on hold. Withholding the dice therefore gains nothing.
+A roll whose betting has closed is never voided. Until its dice are known, each player and the bank
+are credited with what they would have if the dice fell worst for them. The remaining chips are "on
+hold" and belong to nobody. A validator therefore gains nothing by withholding the dice.
 
-Expected values are exact. A bet's probabilities are solved once, for all boards that it can reach
-and independently of its stake. The first All, Fire or Replay bet under a set of rules takes some
-tenths of a second. After that, a bet takes microseconds. Several threads may use the caches.
+Expected values are exact. A bet's probabilities are solved once, independently of its stake, for
+every game state (such as the point) that can occur while the bet is up. Valuing the first All, Fire
+or Replay bet under a set of rules takes some tenths of a second. Later bets take microseconds.
+Several threads may use the caches.
 """
 
 from collections.abc import Mapping, Sequence
@@ -50,7 +52,8 @@ class CashOut:
 class _Outcome(NamedTuple):
     """The chips that a session's bets are worth to each player and to the bank.
 
-    The value is either that of the bets as they stand, or that after one outcome of a closed roll.
+    If betting has closed for a roll that is not yet settled, there is one instance for each way the
+    dice could fall. Otherwise one instance values the bets as they stand.
     """
 
     players: Mapping[int, int]
@@ -58,7 +61,10 @@ class _Outcome(NamedTuple):
 
 
 def cash_out(game: SharedState) -> CashOut:
-    """Return the closing stacks of a state between two blocks. The state is not modified."""
+    """Return each player's chips as if the game stopped now, with open bets valued in chips.
+
+    `game` must be a state between two blocks, and is not modified.
+    """
     params = game.params
     sessions = [session for session in game.sessions if session is not None and session.layout]
     outcomes = [_outcomes(session, params.rake_bp) for session in sessions]
@@ -131,10 +137,10 @@ One such pair stands for all rolls that settle the bet in the same way.
 
 @lru_cache(VALUES_CACHED_MAX)
 def _expected_chips(rules: GameRules, rake_bp: int, state: _BetState, stake: int, vig: int) -> int:
-    """Return the expected chips that a bet returns when it is decided, rounded down.
+    """Return the expected number of chips that the player gets back from a bet, rounded down.
 
-    Whatever stays up after the deciding roll is taken down. So is a bet that no roll can decide,
-    such as a place bet that is called off.
+    Chips that stay on the layout after the roll that decides the bet count as returned. A bet that
+    no roll can decide, such as a place bet that is called off, is returned in full.
     """
     gain = Fraction(0)
     for (last, outcome), probability in _solver(rules).decisions(state).items():
@@ -176,9 +182,11 @@ class _DecisionSolver:
         return self._solved[start]
 
     def _next_roll(self, state: _BetState) -> tuple[dict[_BetState, int], dict[_Decision, int]]:
-        """Return what one roll can lead to: the undecided states, and the decisions.
+        """Return two dicts of what the next roll can do to a bet that is in `state`.
 
-        Each maps to its weight, which is the number of dice combinations that lead to it.
+        The keys of the first are the states in which the bet is still undecided. The keys of the
+        second are the ways in which it is decided. Each value is the number of dice combinations
+        that lead to its key.
         """
         rules, (board, key, working) = self._rules, state
         stake = REFERENCE_UNITS * rules.exposure(board, key, working).unit
@@ -203,7 +211,11 @@ class _DecisionSolver:
         moves: Mapping[_BetState, Mapping[_BetState, int]],
         decided: Mapping[_BetState, Mapping[_Decision, int]],
     ) -> None:
-        """Solve one strongly connected component. All states that follow it must be solved."""
+        """Compute, for each bet state in `component`, the probability of each way the bet can end.
+
+        `component` is a strongly connected component of the graph `moves`, in which rolls lead from
+        state to state. All other states that it leads to must already be in `_solved`.
+        """
         exits: list[dict[_Decision, Fraction]] = []
         for state in component:
             weights = {decision: Fraction(weight) for decision, weight in decided[state].items()}

@@ -19,11 +19,15 @@ class BettingArea(msgspec.Struct, frozen=True, kw_only=True):
 
     `name` is the command that makes the bet, without the amount. Related bets share a `group`.
     `pays` is the current payout, to 1. `closed_reason` explains why the bet cannot be made now, and
-    is empty if it can. The player may add `min_bet` chips, or more in multiples of `step`. The
-    total on the bet cannot exceed `max_bet`, which is 0 if the bet is closed for any amount. All
-    these amounts pay in whole chips. `win` is the profit on `step` chips before any vig, or 0 if it
-    depends on the roll. `prize` is the most that `step` chips can win on any board, which counts
-    against the bank's limits. For odds, `flat` is the name of the bet that they go behind.
+    is empty if it can. For odds, `flat` is the name of the bet that they go behind.
+
+    The player may add `min_bet` chips, or more in multiples of `step`, which keeps payouts in whole
+    chips. The total on the bet cannot exceed `max_bet`, which is 0 if the bet is closed for any
+    amount.
+
+    `win` is the profit on `step` chips before any vig, or 0 if it depends on the roll. `prize` is
+    the most that `step` chips can win in any state of the game. It counts against the bank's
+    limits.
     """
 
     name: str

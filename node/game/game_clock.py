@@ -27,18 +27,18 @@ roll. About one hand in 6,000 has more than 60 rolls.
 
 
 class GameClock(Record, frozen=True):
-    """How long a table has played, and which hands it still waits for.
+    """The clock of a timed game: the time played, and the shooters' hands that must still end.
 
     Attributes:
         played_ms: The time of play at this table. It stays 0 in an open-ended game.
-        last_hands: Once time is up, the slots of the sessions whose last hand has not ended.
+        last_hands: Once time is up, the indexes of the game sessions whose last hand has not ended.
     """
 
     played_ms: Uint = 0
     last_hands: Annotated[tuple[Uint, ...], msgspec.Meta(max_length=SESSIONS_MAX)] = ()
 
     def left_ms(self, params: GameParams) -> int:
-        """Return the time of play that is left. It is negative during the last hands."""
+        """Return the playing time left in a timed game; negative if a hand runs past the end."""
         return (params.minutes - params.minutes_played) * MINUTE_MS - self.played_ms
 
     def minutes_left(self, params: GameParams) -> int | None:
@@ -46,9 +46,10 @@ class GameClock(Record, frozen=True):
         return max(0, -(-self.left_ms(params) // MINUTE_MS)) if params.minutes else None
 
     def minutes_played(self, params: GameParams) -> int:
-        """Return the minutes of the game that are used up, for a table that continues it.
+        """Return how many minutes of the game's time limit are used up, rounded up.
 
-        The result is that table's `GameParams.minutes_played`. A started minute counts as used.
+        If the players continue the game at a new table, this is that table's
+        `GameParams.minutes_played`.
         """
         return params.minutes - max(0, self.left_ms(params) // MINUTE_MS)
 

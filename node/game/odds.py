@@ -272,10 +272,10 @@ class _ChainBuilder:
         return transitions
 
     def never_placed_reason(self, key: BetKey) -> str:
-        """Return the message that explains why a wager could never be made.
+        """Return the message that explains why the rules refused a bet in every state of the game.
 
-        If the rules refused the wager for several reasons, the second is used, because the first
-        may apply only to the state before the first roll.
+        If they gave several reasons, the second one encountered is used, because the first may
+        apply only before the first roll.
         """
         refusals = list(self._refusals[key].values())
         return self._rules.describe(refusals[min(1, len(refusals) - 1)])

@@ -91,10 +91,10 @@ class PositionCache:
     def cached_settlements(
         self, board: Board, outcome: int
     ) -> dict[Position | None, SeatSettlement]:
-        """Return the cached payouts of each set of bets for this game state and dice outcome.
+        """Return the cached payouts for this game state and dice outcome, by a seat's set of bets.
 
-        A seat whose set of bets is not cached has the key None. That key is never present, so its
-        lookup always misses.
+        Callers use the key None for a seat whose set of bets has no cache entry. The result never
+        contains that key, so such a lookup always misses.
         """
         cache_key = self._board_key(board), outcome
         by_position = self._settlements.get(cache_key)
@@ -110,10 +110,11 @@ class PositionCache:
         outcome: int,
         rows: Sequence[Settlement],
     ) -> SeatSettlement | None:
-        """Cache and return the settlement of a set of bets for one board and outcome.
+        """Compute, cache and return how one roll settles a seat's set of bets, `position`.
 
-        Returns None and caches nothing the first time that this combination is requested, and while
-        the cache is full.
+        `rows` holds the result of each bet. The cache key is the bets, the game state `board` and
+        the roll's `outcome`. Returns None and caches nothing the first time that a key is
+        requested, and while the cache is full.
         """
         cache_key = (position, self._board_key(board), outcome)
         if not self._should_cache(cache_key):
@@ -145,7 +146,11 @@ class PositionCache:
         return position
 
     def _should_cache(self, cache_key: Hashable) -> bool:
-        """Record a request, and return True if it was seen before and the cache has room."""
+        """Note a lookup of `cache_key`, and return True if its value should now be cached.
+
+        A value is cached only on its second lookup, and only if the cache has room. A full cache is
+        emptied after `MISSES_BEFORE_RESET` further calls.
+        """
         if self._size >= CACHE_SIZE_MAX:
             self._misses += 1
             if self._misses < MISSES_BEFORE_RESET:

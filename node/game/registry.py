@@ -164,9 +164,10 @@ def validate_offered_params(data: bytes, on_progress: OnProgress = lambda _: Non
 def validate_edges(params: GameParams, rules: GameRules, on_progress: OnProgress) -> str | None:
     """Return an error message if a bet's house edge is out of bounds, else None.
 
-    A preset with any limits and no rake is accepted at once, because the test suite checks the
-    presets. So are rules that allow unsound bets. All others are checked exactly. That takes
-    seconds, so a caller that has an event loop must use a thread.
+    The check is skipped for rules that explicitly allow such bets. It is also skipped for a
+    built-in preset without a rake, whatever its bet limits, because the test suite checks the
+    presets. For all other rules, the exact edges are computed. That takes seconds, so a caller that
+    has an event loop must use a thread.
 
     Args:
         params: The table's parameters.

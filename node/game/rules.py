@@ -238,7 +238,10 @@ class GameRules(Hashable, Protocol):
 
     @property
     def history_dependent_bets(self) -> AbstractSet[BetKey]:
-        """The bets that depend on earlier rolls in ways that the cache key `board_key` omits."""
+        """The bets whose result depends on earlier rolls, such as the Fire bet in craps.
+
+        Their results are not cached, because the cache key (`board_key`) omits that history.
+        """
         ...
 
     @property

@@ -95,9 +95,10 @@ SessionEffect: TypeAlias = Callable[["GameSession", "GuardContext"], None]
 
 
 class GuardContext(msgspec.Struct, frozen=True, gc=False):
-    """The input to a session's guards and effects. `seat` is the acting seat, or NOBODY.
+    """The input to the conditions and actions of a session's state machine.
 
-    It is created for every event, so it is a `msgspec.Struct`, the cheapest record to build.
+    `seat` is the seat that caused the event, or NOBODY. This is a `msgspec.Struct` because one is
+    created for every event, and that is the cheapest kind of record to build.
     """
 
     session: "GameSession"
@@ -283,7 +284,10 @@ class GameSession(msgspec.Struct, gc=False):
         self.since_ms = self.active_ms = context.time_ms
 
     def take_dice(self, context: GuardContext) -> None:
-        """Give the dice to the shooter, who keeps them if they have a qualifying bet (R4)."""
+        """Record that the shooter has the dice, and whether they have a bet that lets them roll.
+
+        A shooter who has such a bet now may keep the dice even if that bet is later decided (R4).
+        """
         shooter = self.shooter_seat()
         if shooter != NOBODY:
             self._give_dice(shooter)
@@ -302,10 +306,11 @@ class GameSession(msgspec.Struct, gc=False):
         self._give_dice(self.next_seat(self.shooter_seat()))
 
     def sit_out_idle(self, context: GuardContext) -> None:
-        """Make the players who did nothing in this betting window sit out (R5).
+        """Mark the players who did nothing in this betting window as sitting out (R5).
 
-        A slow shooter keeps the dice, and sits out only after a second such window in a row.
-        A player who stays ready does not sit out, unless they have the dice and fail to roll.
+        An idle shooter keeps the dice, and sits out only after a second idle window in a row. A
+        player who has asked never to be waited for (`stays_ready`) is exempt, except as the
+        shooter.
         """
         missed_before, self.missed = self.missed, False
         for index, seat in enumerate(self.seats):
@@ -481,9 +486,10 @@ class GameSession(msgspec.Struct, gc=False):
     def bet_exposure(self, key: BetKey, working: int, stake: int) -> int:
         """Return what the bank must pay on `stake` chips of a bet, for each outcome of the roll.
 
-        The result is a packed vector. A negative stake removes chips. A losing stake counts in the
-        bank's favor only for contract bets, because any other bet can be taken down before the
-        roll.
+        The amounts are packed into one integer. A negative `stake` gives the change when chips are
+        removed. Where the bet loses, the amount is negative only for a contract bet (one that
+        cannot be taken down). For any other bet it is 0, because the player could remove the bet
+        before the roll.
         """
         exposure = self.rules.exposure(self.board, key, working)
         packed = (
@@ -516,7 +522,10 @@ class GameSession(msgspec.Struct, gc=False):
         return bet
 
     def exposure_after_stake_change(self, seat: Seat, change: StakeChange) -> int:
-        """Return the bank's cost per outcome, packed into one integer, if `change` were applied."""
+        """Return what each roll outcome would cost the bank if `change` were applied to `seat`.
+
+        The costs are packed into one integer (see `packed_vector`).
+        """
         exposure = self.exposure
         for key in change.removed or (change.key,):
             bet = seat.bets.get(key) or Bet(0, 0)
@@ -524,7 +533,11 @@ class GameSession(msgspec.Struct, gc=False):
         return exposure
 
     def exposure_after_working_call(self, key: BetKey, bet: Bet, working: int) -> int:
-        """Return the bank's packed cost per outcome if a player turned `bet` on or off."""
+        """Return the bank's liability for each outcome of the roll if `bet` were turned on or off.
+
+        `working` is the bet's new setting. The result is one integer that packs all the amounts
+        (see `packed_vector`).
+        """
         before, after = (self.bet_exposure(key, call, bet.stake) for call in (bet.working, working))
         return self.exposure + after - before
 
@@ -536,7 +549,11 @@ class GameSession(msgspec.Struct, gc=False):
         return max(max_entry(exposure, len(self.rules.outcome_names)), 0)
 
     def set_exposure(self, exposure: int) -> tuple[int, int]:
-        """Cache a new packed exposure, and return it together with its worst case."""
+        """Cache what each outcome of the next roll would cost the bank, and the highest such cost.
+
+        `exposure` holds the costs, packed into one integer. Returns `exposure` and the highest
+        cost.
+        """
         self.exposure_cache = cached = exposure, self.worst_case_of(exposure)
         return cached
 
@@ -604,9 +621,9 @@ class GameSession(msgspec.Struct, gc=False):
     def roll_allowed_ms(self, shooter: int, params: GameParams) -> int:
         """Return the block time from which seat `shooter` may roll although others are not ready.
 
-        That is normally `betting_min_ms` after the betting window started. The wait can be shorter
-        if every player who is not ready is sitting out or has chosen to stay ready. It then ends at
-        most `SHORT_WINDOW_MS` after the window's start or those players' last operation, whichever
+        That is normally `betting_min_ms` after the betting window started. It can be earlier if all
+        players who are not ready are sitting out, or have asked never to be waited for. They get
+        only `SHORT_WINDOW_MS`, counted from the window's start or their last operation, whichever
         is later.
         """
         full_ms = self.since_ms + params.betting_min_ms
@@ -621,10 +638,11 @@ class GameSession(msgspec.Struct, gc=False):
         return self.since_ms + params.betting_max_ms if self.phase == _BETTING else None
 
     def restart_timers(self, time_ms: int, *, with_window: bool) -> None:
-        """Restart the absence timers at `time_ms`, and the betting window too if `with_window`.
+        """Restart at `time_ms` the timers that mark idle players as absent.
 
-        The window is not restarted once the roll has been called, because validators use its start
-        to check the minimum betting time (PROTOCOL 12.5).
+        If `with_window` is true, the betting period restarts too, unless the roll has already been
+        called. From then on its start time must not change, because validators use it to check that
+        betting was open for the minimum time (PROTOCOL 12.5).
         """
         self.active_ms = time_ms
         if with_window and self.phase == _BETTING:

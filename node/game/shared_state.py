@@ -171,10 +171,12 @@ class SharedState(msgspec.Struct, eq=False):
     def due(self, *, can_close: bool = True) -> tuple[int, int] | None:
         """Return the deadline and session slot of the next timer, or None if none is running.
 
-        If `can_close` is False, the table cannot roll, so the timer of the automatic roll is
-        ignored. The clock that limits the game's length belongs to no session, and its deadline is
-        reported with slot 0. A `Tick` for that slot may be refused, but the block that contains it
-        still advances the clock.
+        If `can_close` is False, betting cannot close now, so the timer of the automatic roll is
+        ignored.
+
+        A game of limited length also has a clock, which belongs to no session and is reported as
+        slot 0. The caller fires it with a `Tick` operation for that slot. Even if the `Tick` is
+        refused, the block that contains it advances the clock.
         """
         if self.pause.is_paused:
             return None
@@ -224,11 +226,11 @@ class SharedState(msgspec.Struct, eq=False):
         return self.clock.played_ms > 0 or self.has_bets()
 
     def _run_clock(self, time_ms: int) -> None:
-        """Advance the time played to a new block at `time_ms`, and track the game's last hands.
+        """Advance a timed game's clock to `time_ms`, and track which sessions may still play.
 
-        The last hands are those that have bets when time runs out; they may be played to the end.
-        One is dropped only after a whole betting window without bets, because a payout can empty
-        the layout in the middle of a hand.
+        A session that has bets when the time runs out may finish its hand. It loses that right only
+        after a whole betting window without bets, because a payout can leave it briefly without
+        bets in the middle of a hand.
         """
         if not self._is_clock_running():
             return

@@ -124,10 +124,11 @@ def _refund_receipt(chips: int) -> Receipt:
 def settle_seat(
     rules: GameRules, rake_bp: int, bets: dict[BetKey, Bet], rows: Sequence[Settlement], now: int
 ) -> SeatSettlement:
-    """Apply settlements to `bets` in place and return the seat's totals.
+    """Apply a roll's settlements, `rows`, to a seat's `bets` in place, and return the totals.
 
-    `now` is the ordinal given to bets that stay up or move. The exposure is not updated here,
-    because a roll can change the exposure of every bet.
+    `now` is the roll's position in the table's history, which is stored in each settled bet that
+    stays up or moves. The caller must recompute what the bank could lose on the bets, because a
+    roll can change that even for bets that it does not settle.
     """
     prize, count = rules.prize, len(bets)
     collected = stakes = won = vigs = rakes = chips = prizes = 0

@@ -163,8 +163,8 @@ class GameState(SharedState):
     def _note_if_late(self, player: int, operation: Any) -> bool:  # noqa: ANN401  (it has a `roll`)
         """Return True if an operation names a roll that is not open for betting.
 
-        Such an operation is refused, but it is recorded as activity of the player. They stop
-        sitting out, so the table waits for them again (PROTOCOL 12.4).
+        Such an operation is refused, but it shows that its player is present. This method therefore
+        ends the player's sitting out, so that the table waits for their bets again (PROTOCOL 12.4).
         """
         session = self._session(operation.session)
         if session is None or (operation.roll == session.rolls + 1 and session.phase < _CLOSED):
@@ -198,7 +198,10 @@ class GameState(SharedState):
         return Receipt(ReceiptCode.DONE, (slot,))
 
     def _free_slot(self) -> int | None:
-        """Return the lowest free slot, else a new slot, else an idle session's slot, or None."""
+        """Return the index in `sessions` for a new session, or None if there is no room.
+
+        Prefer the lowest empty entry, then a new one at the end, then that of an idle session.
+        """
         if None in self.sessions:
             return self.sessions.index(None)
         if len(self.sessions) < self.params.max_sessions:
@@ -250,7 +253,7 @@ class GameState(SharedState):
         )
 
     def evict(self, player: int) -> None:
-        """Vacate a player's seats as `Leave` would (R30), except those that wait for dice."""
+        """Remove a player from all seats as `Leave` would (R30), except where a roll is pending."""
         for slot in range(len(self.sessions)):
             self._leave(player, op.Leave(slot), 0)
 
@@ -276,10 +279,11 @@ class GameState(SharedState):
     def _refund_uncovered_wins(
         self, slot: int, won: Mapping[tuple[int, BetKey], None], before: GameSession
     ) -> list[ReturnedBet]:
-        """Refund winning bets that stay up, newest first, until the bank covers all other bets.
+        """Refund bets that just won and stayed up, newest first, until the bank can cover all bets.
 
-        A bet that wins and stays up can win again, and the bank has not reserved that second prize.
-        It has reserved the prizes of all other bets. `before` is the session before the roll.
+        Such a bet can win again, but the bank reserved chips only for its first win. No other bet
+        needs a refund, because the bank has reserved chips for all of those. `before` is the
+        session before the roll.
         """
         returned: list[ReturnedBet] = []
         while won and not self.covers():
@@ -309,11 +313,11 @@ class GameState(SharedState):
     ) -> list[Receipt]:
         """Apply a player's operations that raise, reduce or take down bets.
 
-        Only a raise is checked against what the bank can pay, because the bank never counts on
-        winning a removable bet in order to pay another bet.
+        Only a raise is checked against what the bank can pay. Reducing a bet needs no such check,
+        because the bank never counts on winning a removable bet in order to pay another bet.
 
-        This is the hot path, so the player's right to bet in a session is checked only until their
-        first change there. That is safe because none of these operations closes a session.
+        For speed, the player's right to bet in a game session is checked only until their first
+        change in that session. That is safe because none of these operations closes the betting.
         """
         treasury, account, receipts = self.treasury, self.accounts[player], []
         share = treasury.spare_capacity(0) // len(self.accounts)
@@ -358,9 +362,11 @@ class GameState(SharedState):
     def _check_affordable(
         self, session: GameSession, seat: Seat, change: StakeChange, share: int
     ) -> Receipt | None:
-        """Return a refusal if the bet limit, the player's chips or the bank rules out a raise.
+        """Return a refusal if the bet count limit, the player's chips or the bank forbids a raise.
 
-        `share` is a lower bound of the part of the bank that one player's bets may reserve.
+        Each player's bets may tie up only a part of the bank. `share` is a lower bound of that
+        part, in chips. The exact checks of the bank are skipped if `share` covers all prizes at the
+        table.
         """
         if change.bets and len(seat.bets) >= self.params.bets_per_seat:
             return Receipt(ReceiptCode.TOO_MANY_BETS, (self.params.bets_per_seat,))
@@ -450,11 +456,12 @@ class GameState(SharedState):
         return self.treasury.spare_capacity(0) // max(len(players), BANK_SHARES_MIN)
 
     def bank_spare(self) -> int:
-        """Return a lower bound of the exposure that the bank can still accept (R29).
+        """Return a lower bound on the further payouts that the bank can take on (rule R29).
 
-        The bound is exact once the top prizes of all bets together reach half of what the bank can
-        cover. Below that, their sum stands in for the exposure, because once the exact exposure has
-        been computed, every later bet has to update it.
+        The bank's exposure is what it would pay on the worst roll. Tracking it exactly slows down
+        every later bet, so it is overestimated as the sum of each bet's largest prize. Once that
+        sum exceeds half of what the bank can cover, the exact exposure is used, and the bound is
+        exact.
         """
         treasury = self.treasury
         exposed = treasury.prizes if treasury.covers(2 * treasury.prizes) else self.total_exposure()
@@ -537,9 +544,10 @@ class GameState(SharedState):
         return DONE
 
     def _tick(self, player: int, operation: op.Tick, _index: int) -> Receipt:
-        """Fire the expired timers: remove absent players, then roll automatically.
+        """Apply a session's expired timeouts: unseat absent players, then roll automatically.
 
-        A late tick first restarts the timers of all sessions, like the end of an automatic pause.
+        If this `Tick` operation arrives more than `TICK_LATE_MS_MAX` after the timeout, the timers
+        of all sessions are restarted first, and nobody is unseated.
         """
         slot = operation.session
         session = self._session(slot)
@@ -625,11 +633,11 @@ class GameState(SharedState):
         self.pause = replace(self.pause, manual=0, automatic_rolls=0)
 
     def _restart_timers(self) -> None:
-        """Restart the timers of all sessions after a pause or at a late tick.
+        """Restart the timers of all sessions with bets, after a pause or a `Tick` that came late.
 
-        Unless a validator paused the table, the time to bet on a roll restarts only once. Otherwise
-        a player could postpone a roll forever, by causing automatic pauses with other sessions or
-        by delaying ticks.
+        Absence timers always restart. The betting window, which ends in an automatic roll, restarts
+        only once per roll, unless a validator paused the table. Otherwise a player could postpone a
+        roll forever, by making the table pause itself or by delaying the `Tick` operations.
         """
         pause = self.pause
         self.pause = replace(pause, resumed_ms=self.time_ms)
@@ -639,12 +647,12 @@ class GameState(SharedState):
                 self._writable_session(slot).restart_timers(self.time_ms, with_window=with_window)
 
     def _renew_pauses(self) -> None:
-        """Allow the validators who have paused the table to pause it again.
+        """Give every validator back the right to pause the table, once play has moved on.
 
-        Each validator may pause once per roll, because resuming restarts the time to bet in every
-        session. The right returns only when all of those restarted betting windows have ended. If a
-        roll in any one session were enough, a validator could keep rolling in a session of its own
-        and pausing, so that a bet in another session is never decided.
+        Resuming restarts the time to bet in every session, so repeated pauses could keep a bet from
+        ever being decided. A validator may therefore pause again only after all the betting windows
+        that were restarted have ended. Waiting for just one session would not be enough, because a
+        validator could alternate between pausing and rolling in a session of its own.
         """
         if not self.pause.manual and not self._has_window_before(self.pause.resumed_ms + 1):
             self.pause = replace(self.pause, pausers=())

@@ -58,7 +58,7 @@ _BUG = "a bug in BitCraps; the log has the details"
 
 
 class ResultEvidence(Record, frozen=True):
-    """The encoded form of `Result.evidence`.
+    """The proof of a table's result at one final block. `Result.evidence` is its encoding.
 
     Attributes:
         descriptor: The table descriptor.
@@ -66,7 +66,8 @@ class ResultEvidence(Record, frozen=True):
         epochs: The encoded epoch change proofs of all epochs before the block's own.
         block: The finality proof of the block, or nothing if the table has no final block.
         snapshot: The state after the block, or empty if there is no block.
-        shares: The known shares of the rolls that are pending in that state.
+        shares: The known secret shares of the dice for rolls that are not yet settled in that
+            state.
     """
 
     descriptor: Descriptor
@@ -79,11 +80,12 @@ class ResultEvidence(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class ProvedState:
-    """The state after a final block, with its evidence.
+    """A table's state after a final block, with the signed data that proves it.
 
     Attributes:
-        evidence: The proof of `state`. Its shares are verified only when they are used.
-        state: The state after the block, in which pending rolls are not yet settled.
+        evidence: The proof of `state`. The secret shares of the dice in it are verified only when
+            they are used.
+        state: The state after the block, which may have rolls that are closed but not settled.
         seals: The hash of the last block of each epoch that has ended, in order.
     """
 
@@ -101,7 +103,7 @@ class ProvedState:
         ]
 
     def with_shares(self, shares: Sequence[KnownShares]) -> "ProvedState":
-        """Return a copy whose evidence has `shares` instead of its own."""
+        """Return a copy in which `shares` replace the evidence's secret shares of pending rolls."""
         return replace(self, evidence=msgspec.structs.replace(self.evidence, shares=tuple(shares)))
 
 
@@ -112,14 +114,14 @@ def build_evidence(
     seals: Sequence[SealLogged],
     shares: Sequence[KnownShares] = (),
 ) -> bytes:
-    """Return the encoded evidence for this node's own final state.
+    """Return an encoded proof of this node's finalized state, so peers can verify its result.
 
     Args:
         table: The table.
         state: The replica's final state.
         block: The finality proof of the state's block; None at height 0.
-        seals: The journal's seal records.
-        shares: The shares that the replica knows of the state's pending rolls.
+        seals: The journal's records of the last block of each completed epoch.
+        shares: The secret shares that the replica knows for rolls that are not yet settled.
     """
     seals = sorted(seals, key=lambda seal: seal.epoch)
     epoch, snapshot = 0, b""
@@ -140,9 +142,10 @@ def build_evidence(
 
 
 def verify_result(result: Result, verify: Verify) -> ProvedState | str:
-    """Verify a result of this rules version. Return the state that it proves, or an error message.
+    """Verify a game's result. Return the table state that it proves, or an error message.
 
-    The summary must equal the one that follows from the evidence. The work is limited by the size
+    The result must be for this program's rules version. It consists of a summary and of evidence,
+    and the summary must equal the one recomputed from the evidence. The work is limited by the size
     of the evidence and by `WORK_MAX`. No input raises an exception.
     """
     try:
@@ -217,17 +220,18 @@ def merge_result(
     identity: bytes,
     load_own_shares: Callable[[], Recovered],
 ) -> Result | str:
-    """Merge a table's proved state with the result that this node has stored for that table.
+    """Merge a newly verified state of a table with this node's stored result of that table.
 
-    Of the two, the state at the higher block is kept. The dice shares from both, and those in this
-    node's journal, are then used to settle its pending rolls.
+    Of the two, the state at the higher block is kept. It may have pending rolls, whose betting has
+    closed but whose dice are unknown. These are settled if the secret shares in `proved`, in
+    `stored` and in this node's journal together determine the dice.
 
     Args:
         proved: A state that `verify_result` returned, or this node's own.
         stored: The verified result of the same table that this node has stored, if any.
         identity: This node's identity key.
-        load_own_shares: Returns the seals and shares in this node's journal of the table. It is
-            called only if this node is a validator in a proved state with a pending roll.
+        load_own_shares: Returns the epoch-ending certificates and secret shares in this node's
+            journal. It is called only if a roll is pending and this node is a validator.
 
     Returns:
         The best result, which equals `stored` if nothing is new. An error message if the two
@@ -248,7 +252,7 @@ def merge_result(
 
 
 def find_conflict(proved: ProvedState, known: ProvedState) -> str:
-    """Return a message if two states of one table are on different branches, otherwise ""."""
+    """Return an error message if two proved states of one table show a fork, otherwise ""."""
     lower, higher = sorted((proved, known), key=lambda entry: entry.state.height)
     if higher.seals[: len(lower.seals)] != lower.seals or (
         lower.state.height == higher.state.height and lower.state.root != higher.state.root
@@ -260,7 +264,11 @@ def find_conflict(proved: ProvedState, known: ProvedState) -> str:
 def _own_shares(
     proved: ProvedState, identity: bytes, load: Callable[[], Recovered]
 ) -> dict[bytes, HeldShares]:
-    """Return this node's shares of the dealings that pending rolls use, by dealing root."""
+    """Return this node's secret shares for the unsettled rolls in `proved`.
+
+    The shares come from the journal that `load` returns. They are keyed by the Merkle root of their
+    dealing, which is one dealer's batch of shared secrets.
+    """
     state = proved.state
     members = state.membership.members
     holders = [members[slot].identity for slot in state.membership.validator_slots]
@@ -292,11 +300,12 @@ def _own_shares(
 
 
 def result_of(proved: ProvedState, own: dict[bytes, HeldShares] | None = None) -> Result:
-    """Settle the pending rolls that have enough shares, and return the table's `Result`.
+    """Return a table's `Result`, after settling the pending rolls whose dice can be computed.
 
-    A pending roll is closed but not settled in the proved block. Of the dice shares, the returned
-    evidence keeps only the valid ones of those rolls. `own` maps the Merkle root of each dealing to
-    this node's shares of it.
+    A roll is pending if, in the block that `proved` describes, betting has closed but the bets are
+    not settled. Computing its dice takes enough secret shares. These come from the evidence in
+    `proved` and from `own`, which maps the Merkle root of each batch of dice secrets to this node's
+    shares of it. The evidence in the result keeps only the valid shares of pending rolls.
     """
     beacon = proved.state.beacon
     proved = proved.with_shares(
@@ -310,7 +319,10 @@ def result_of(proved: ProvedState, own: dict[bytes, HeldShares] | None = None) -
 
 
 def settle_offline(proved: ProvedState) -> tuple[ChainState, tuple[RollResult, ...]]:
-    """Apply the settle items in the evidence as the next block would, oldest roll first.
+    """Settle a stopped table's pending rolls from the dice secrets in `proved.evidence`.
+
+    Each roll whose secrets are all known is settled as the next block would have done it, oldest
+    roll first.
 
     Returns:
         The resulting state, whose position and roots are still those of the proved block, and the
@@ -338,7 +350,11 @@ def _merge_shares(
     shares: Sequence[KnownShares],
     own: dict[bytes, HeldShares],
 ) -> KnownShares:
-    """Return the union of the valid shares of one pending roll, or its settle item."""
+    """Combine what several nodes know of the secret shares that determine one roll's dice.
+
+    If an entry of `shares` has a complete proof of the dice (a settle item), return just that.
+    Otherwise return the valid shares from all entries, together with this node's `own` shares.
+    """
     sources = [known for known in shares if known.close_hash == roll.close_hash]
     if settle := next((k.settle for k in sources if _settles(beacon, roll, k.settle)), b""):
         return KnownShares(roll.close_hash, settle, (), ())

@@ -23,16 +23,19 @@ class DiceTotal:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GameCharts:
-    """The rolls of a game that this node saw. A position is a number of those rolls.
+    """Chart data for a game report, covering the rolls that this node saw.
+
+    A position is a point on the x-axis: the number of those rolls so far. A row is the index of a
+    player in the game's standings.
 
     Attributes:
         rolls: The number of rolls.
-        duration_ms: The time from the first roll to the block of the result.
+        duration_ms: The time from the first roll to the block at which the result was taken.
         positions: The position of each bankroll sample, from 0 to `rolls`. There are at most 257.
         bankrolls: For each of the first 64 rows of the game's standings, the net result in chips
             at each position. The last value is the net result of the standings.
         rebuys: The row and position of rebuys.
-        gaps: The positions at which this node missed blocks or a table. Rolls may be missing there.
+        gaps: The positions at which rolls may be missing, as this node missed blocks or a table.
         dice: Each possible total, in ascending order. It is empty if there was no roll.
         longest_hand: The hand with the most rolls, or None if the game has no hands. Its `shooter`
             is a row.
@@ -101,9 +104,10 @@ def build_game_report(
 
 
 class _Course:
-    """The course of one game: the histories of its tables, joined in the order of play.
+    """The players' winnings over one game, which may have been played at several tables in turn.
 
-    Each table numbers its players by slot. Here they are numbered by their row in the standings.
+    The tables' histories are joined in the order of play. Each table numbers its players
+    differently, so here a player is identified by their row in the game's standings.
     """
 
     def __init__(self, rows: int) -> None:

@@ -66,10 +66,11 @@ class ResultView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GameTable:
-    """One table of a game: its result, and two tuples that are indexed by member slot.
+    """The result of one of the tables at which a game was played, with each member's part in it.
 
-    `rows` has each member's index in the game's standings, or None if they have not played in the
-    game. `nets` has the chips that each has won at this table, or lost if negative.
+    `rows` and `nets` are indexed by the member's slot at this table. `rows` has the member's index
+    in the game's standings, or None if they have not played in the game. `nets` has the chips that
+    the member has won at this table, or lost if negative.
     """
 
     result: ResultView
@@ -88,7 +89,7 @@ class GroupView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StandingsReport:
-    """The standings of one game and of its group.
+    """The standings of one game, and the overall standings of the group that played it.
 
     A game spans several tables if its players used Continue to move to a new one with their chips.
 
@@ -97,11 +98,12 @@ class StandingsReport:
         result: The result of the game's last table.
         game: The standings of the game.
         tables: The game's tables, in the order of play.
-        history: The sum of all games of the group that count, including the current one.
-        results: For each game of the group that counts, the result of its last table, and all
-            results that do not count; oldest first.
+        history: The overall standings: the sum of the group's games, including the current one.
+            Results that this node does not trust, or that the player rejected, are left out.
+        results: The last table's result for each game in `history`, and all results that are left
+            out of it; oldest first.
         groups: All groups of this player.
-        damaged: A message for each file that was skipped.
+        damaged: A message for each damaged file that was skipped.
     """
 
     group: GroupView
@@ -296,7 +298,7 @@ def _result_views(
 
 
 def _dice_doubt(held: HeldResult, state: ResultState) -> str:
-    """Return a clause on how far to trust the dice of a table that this node did not attend."""
+    """Return a clause on how far to trust the dice of a game that this node did not play in."""
     if not held.is_verified:
         return "your computer cannot verify it"
     if (founders := len(held.summary.founders)) == 1:

@@ -3,9 +3,10 @@
 A result that supersedes others is written before they are deleted. Loading merges the files again,
 so an interruption between the two steps loses nothing.
 
-A result from a peer counts against that peer's storage quota. At a limit, a new result is refused;
-no stored result is deleted to make room. For each table at which this node has played, there is
-always room for its own result and for one from a later block.
+A result from a peer counts against that peer's storage quota. When a storage limit is reached, new
+results are refused; no stored result is deleted to make room. For each table at which this node has
+played, there is always room for two results: the one that the node computed itself, and a peer's
+result from a later block of that table.
 """
 
 from collections.abc import Sequence
@@ -114,15 +115,18 @@ class ResultStore:
         return sorted(latest, key=lambda group: (latest[group], group), reverse=True)
 
     def results(self, group: bytes) -> list[Result]:
-        """Return the results of a group that count, one per table, oldest first."""
+        """Return the results that enter a group's standings, one per table, oldest first."""
         return [held.result for held in self._counts(group)]
 
     def games(self, group: bytes) -> list[list[HeldResult]]:
-        """Return the results that enter a group's standings, as one list of tables per game."""
+        """Return the results that count in a group's standings, as one list per game.
+
+        A game has several results, one per table, if its players continued it at a new table.
+        """
         return games_of(self._counts(group))
 
     def all(self) -> list[HeldResult]:
-        """Return the results of all groups, including those that wait or were rejected."""
+        """Return all stored game results, even those that are unconfirmed or were rejected."""
         return [held for table in self._tables.values() for held in table]
 
     def held(self, group: bytes) -> list[HeldResult]:
@@ -161,10 +165,11 @@ class ResultStore:
         return next((held for held in counts if held.summary.chain_id == chain_id), None)
 
     def carried(self, descriptor: Descriptor, chain_id: bytes) -> Carried:
-        """Return each person's chips bought and net result at the other tables of the same game.
+        """Return each player's total buy-in and net winnings from the other tables of this game.
 
-        `descriptor` and `chain_id` are those of a table that continues a game. The result is keyed
-        by `name_key`.
+        A game that has stopped can be continued at a new table. `descriptor` and `chain_id`
+        identify such a new table, which is left out of the totals. The keys are normalized player
+        names.
         """
         if chain_id not in self._carried:
             summaries = (held.summary for held in self._counts(descriptor.group))
@@ -207,11 +212,12 @@ class ResultStore:
         return self._stacks[key]
 
     def add(self, result: Result, source: Source, sender: bytes = b"", *, floor: int = 0) -> bool:
-        """Merge a result into the store, and return True if that changed anything.
+        """Merge a table's game result into the store, and return True if that changed anything.
 
-        A result from a peer is refused if its chips do not add up, or if it exceeds a limit. The
-        evidence of a verified result replaces any that is stored for the same summary, so the
-        caller must first copy the stored dice shares into it.
+        A result from a peer is refused if its chips do not add up, or if it exceeds a limit. A
+        result consists of a summary of the players' chips and the evidence for it. If the same
+        summary is already stored, a verified `result` replaces the stored evidence. The caller must
+        therefore first copy any stored dice shares into `result`, or they are lost.
 
         Args:
             result: The result. Unless it is unverified, the caller has computed its summary.
@@ -250,7 +256,9 @@ class ResultStore:
         self._replace(chain_id, [])
 
     def confirm(self, chain_id: bytes, result_id: bytes | None = None) -> None:
-        """Make a result count. The confirmation applies to this summary only.
+        """Record that the player accepts a game result from a peer, so it counts in the standings.
+
+        A different result for the same table is not covered by this confirmation.
 
         Args:
             chain_id: The result's table.
@@ -270,9 +278,12 @@ class ResultStore:
         self._decide(chain_id, result_id, Decision.REJECTED)
 
     def decide(self, result: str, *, counts: bool) -> str:
-        """Confirm or reject the result with the id that a report shows. Raises `OperatorError`.
+        """Record whether the player wants a game result to count in the standings.
 
-        Returns that id, or the id of the table's best result if that has now replaced it.
+        `result` is the result's id as a report shows it. Raises `OperatorError` on failure.
+
+        Returns `result` if that result is still stored afterwards, and otherwise the id of the best
+        remaining result of the same table.
         """
         held = find_result(self.all(), result)
         (self.confirm if counts else self.reject)(held.summary.chain_id, held.id)
@@ -315,11 +326,13 @@ class ResultStore:
         self._set_labels(replace(self.labels, empty=(*self.labels.empty, *chain_ids)))
 
     def delete_group(self, group: bytes) -> None:
-        """Delete a group's labels and results. Raises `OperatorError`.
+        """Delete the game results of a group of players, and the local notes on it.
 
-        The alias of a device that has also played in another group stays. This node's own results
-        are deleted last, because the group is listed for as long as they exist. The player can
-        therefore repeat an interrupted deletion.
+        Raises `OperatorError` on failure.
+
+        A name that the player gave to a device is kept if the device has also played in another
+        group. The results that this node computed itself are deleted last: while they exist the
+        group is still listed, so the player can repeat an interrupted deletion.
         """
         others = (held.summary for held in self.all() if held.summary.group != group)
         devices = {player.identity for summary in others for player in summary.players}
@@ -389,6 +402,6 @@ class ResultStore:
 
 
 def _charge(held: HeldResult) -> int:
-    """Return the bytes that a stored game result takes from the quota of the peer that sent it."""
+    """Return how many bytes a stored game result counts against its sender's storage quota."""
     size = len(held.result.evidence) + PLAYER_BYTES * len(held.summary.players)
     return max(size, RESULT_BYTES_MIN)

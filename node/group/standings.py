@@ -40,13 +40,13 @@ class Decision(enum.IntEnum):
 
 
 class HeldResult(Record, frozen=True):
-    """A table's result as a node stores it, with its origin.
+    """The final or latest chip counts of a table as a node stores them, with their origin.
 
     Attributes:
         id: The `summary_id`.
         sender: The identity of the node that sent or computed it.
-        floor: If this node played at the table, its player's chips that are neither on the layout
-            nor in a submitted bet.
+        floor: If this node played at the table, the chips that its player had not bet or offered to
+            bet. A later result from a peer is suspect if it leaves the player with fewer.
     """
 
     id: Bytes32
@@ -68,28 +68,33 @@ class HeldResult(Record, frozen=True):
 
     @property
     def rank(self) -> tuple[bool, tuple[int, bool, int], bytes]:
-        """The key by which the best result of a table is chosen; greater is better.
+        """The sort key for choosing among the reported results of one table; greater is better.
 
-        Verified results come first, and then later ones. The id only breaks ties.
+        A verified result beats an unverified one. Next, the result that reflects more of the game
+        wins. The id only breaks ties.
         """
         return self.is_verified, progress(self.summary), self.id
 
 
 def progress(summary: Summary) -> tuple[int, bool, int]:
-    """Return a key that orders summaries of one table: by block, and then by settled rolls."""
+    """Return a sort key by which a more advanced summary of the same table compares greater.
+
+    The higher block wins. At the same block, a summary wins if it has no pending roll, and then if
+    fewer of its chips depend on pending rolls.
+    """
     return summary.height, summary.status != Status.ROLL_PENDING, -summary.on_hold
 
 
 def merge(results: Iterable[HeldResult]) -> list[HeldResult]:
-    """Return the results of one table that are worth keeping, the best one first.
+    """Choose which of several reports of one table's result to keep, and return them best first.
 
-    The best verified result replaces all others, with two exceptions: the best one that this node
-    computed from its own chain, and the best one that the player confirmed. These stay in the
-    standings until a better result qualifies for them.
+    Verified results rank highest, and then those of later blocks. The best verified result replaces
+    all others, except the best one that this node computed itself and the best one that its player
+    confirmed. Those two stay until a better result may count in the standings.
 
     Unverified results do not replace each other until the player confirms one, because anyone can
-    claim a higher block. If two results have the same summary, the evidence and sender of the later
-    one are kept, provided that it is verified and its evidence differs.
+    claim a later block. Results with the same summary become one. It takes the evidence and sender
+    of the later result, if that one is verified and has different evidence.
     """
     by_id: dict[bytes, HeldResult] = {}
     for held in results:
@@ -138,17 +143,21 @@ def charges_player(summary: Summary, me: bytes, names: Collection[str]) -> bool:
 
 
 def own_names(results: Iterable[HeldResult], me: bytes) -> set[str]:
-    """Return the `name_key`s under which the player `me` has attended these tables."""
+    """Return the normalized names that the identity `me` used at the tables of `results`.
+
+    Only results that this node computed itself are used, not those from peers.
+    """
     entries = (held.summary.player(me) for held in results if held.source == Source.OWN)
     return {name_key(entry.name) for entry in entries if entry is not None}
 
 
 def _could_follow(later: Summary, own: HeldResult, names: Collection[str]) -> bool:
-    """Return True if the summary `later` agrees with this node's `own` result of that table.
+    """Return True if a peer's summary `later` could follow this node's result `own`.
 
-    `later` describes a later block. The local player did not act after `own`, so they cannot have
-    bought more chips, or lost any that they had not bet. Their other devices, which are the keys
-    listed under one of `names`, may not lose chips either, because the standings add up by name.
+    Both describe the same table, and `later` describes a later block. The local player did not act
+    after `own`, so `later` must not show that they bought more chips, or lost chips that they had
+    not bet. The player's other devices are the keys listed under one of `names`. They must not lose
+    chips either, because the standings would charge that loss to the same person.
     """
     me = own.sender
     if own.summary.player(me) is None:
@@ -165,13 +174,15 @@ def _could_follow(later: Summary, own: HeldResult, names: Collection[str]) -> bo
 
 
 def counted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
-    """Return the results of one group that count for the player `me`, one per table, oldest first.
+    """Return the results of one group's tables that count in the standings of the player `me`.
 
-    A result counts if this node computed it from its own chain, or the player confirmed it. Any
-    other result must be verified, and must take no chips from the player that they have not bet. It
-    then counts if this node attended its table, or if `KNOWN_FOUNDERS_MIN` of the table's first
-    validators are known. A computer is known if it played in a result that counts, so accepting one
-    result can make further ones count.
+    There is one per table, oldest first. A result counts if this node computed it from its own
+    chain, or if the player confirmed it.
+
+    Any other result must be verified, and must take no chips from the player that they have not
+    bet. In addition, either this node attended its table, or `KNOWN_FOUNDERS_MIN` of the table's
+    first validators played in another result that counts. Accepting one result can therefore make
+    further ones count.
     """
     own = {held.summary.chain_id: held for held in results if held.source == Source.OWN}
     names = own_names(results, me)
@@ -255,7 +266,11 @@ class PlayerStanding:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standings:
-    """The totals of some games, the biggest winner first. Nets, bank and `on_hold` add up to 0."""
+    """The players' totals over some games, with the biggest winner first.
+
+    `on_hold` is the chips that belong to nobody yet, because they depend on an unsettled roll. The
+    players' net winnings, `bank` and `on_hold` add up to 0.
+    """
 
     players: tuple[PlayerStanding, ...]
     bank: int
@@ -265,9 +280,10 @@ class Standings:
 def standings(
     summaries: Sequence[Summary], aliases: Mapping[bytes, str] | None = None
 ) -> Standings:
-    """Add up the summaries of different tables by name, compared as nicknames are.
+    """Add up the results of several tables for each person, who is identified by name.
 
-    A table does not count for a member who has not played at it.
+    Names that `name_key` treats as equal belong to one person. A table does not count for a member
+    who has not played at it.
 
     Args:
         summaries: The summaries, in the order of play.

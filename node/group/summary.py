@@ -63,9 +63,10 @@ class PlayerResult(Record, frozen=True):
 
     @property
     def has_played(self) -> bool:
-        """False if the standings omit this member, such as a computer that only served phones.
+        """False for a member who never played, such as a computer that only hosted phones.
 
-        A member who has won or lost chips always counts, so a forged summary cannot hide that.
+        The standings omit such members. A member whose net result is not 0 always counts as having
+        played, so a forged summary cannot hide a win or a loss this way.
         """
         return self.color != NO_COLOR or self.net != 0
 
@@ -84,10 +85,12 @@ class Summary(Record, frozen=True):
         founders: The identities of the validators of the first epoch.
         validators: The identities of the validators at this block.
         bank_opening: The chips that the bank started with.
-        bank_closing: The chips of the bank that belong to no player, after the cash-out.
-        on_hold: The chips whose owner depends on a pending roll.
+        bank_closing: The chips that the bank has left after all open bets are cashed out.
+        on_hold: The chips that nobody is credited with yet, because an unsettled roll decides
+            who gets them.
         players: The result of each member, in slot order.
-        continues: The chain id of the first table of the game, if this is a later one, or b"".
+        continues: If this table continues a game begun at another table, the chain id of the
+            game's first table; otherwise b"".
     """
 
     group: Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
@@ -120,14 +123,21 @@ class Summary(Record, frozen=True):
         return next((player for player in self.players if player.identity == identity), None)
 
     def is_consistent(self) -> bool:
-        """Return True if no player is listed twice, and nets, bank and `on_hold` add up to 0."""
+        """Return True if no player is listed twice, and no chips are created or lost.
+
+        The players' net results, the bank's result and `on_hold` (the chips whose owner depends on
+        an unsettled roll) must add up to 0.
+        """
         is_distinct = len({player.identity for player in self.players}) == len(self.players)
         nets = sum(player.net for player in self.players)
         return is_distinct and nets + self.bank_result + self.on_hold == 0
 
 
 class Result(Record, frozen=True):
-    """A summary, and the evidence from which a node of the same rules version can recompute it."""
+    """The summary of a table's outcome, with evidence from which it can be recomputed.
+
+    Only a node with the same version of the rules can recompute it.
+    """
 
     summary: Summary
     evidence: Annotated[bytes, msgspec.Meta(max_length=EVIDENCE_BYTES_MAX)]

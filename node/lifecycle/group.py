@@ -141,7 +141,10 @@ class OpenGroup:
         events: EventDispatcher,
         notices: Notices,
     ) -> None:
-        """Load the roster. Raises `OperatorError` if that is damaged."""
+        """Load the group's roster, which lists the devices that the player approved or removed.
+
+        Raises `OperatorError` if the roster file is damaged.
+        """
         self.player, self.id = player, group_id
         self.results, self.events, self.notices = results, events, notices
         self.identity: bytes = player.keys.identity.public_key
@@ -164,7 +167,7 @@ class OpenGroup:
         return not (self.roster.declines_phones or (self.internet and self.internet.relay_only))
 
     def is_removed(self, identity: bytes) -> bool:
-        """Return True if the player has removed this key."""
+        """Return True if the local player has removed the device with this key from the group."""
         return self.roster.is_removed(identity)
 
     def wake(self) -> None:
@@ -229,15 +232,16 @@ class OpenGroup:
 
 
 class Place(ABC):
-    """Where a node is in its group: hosting a lobby, following an invite, or at a table.
+    """Base class for what a node is doing: hosting a lobby, joining one, or playing a game.
 
-    A place lasts until the node has its next table.
+    An instance handles join requests and the agreement on the next table, and is replaced when the
+    node moves to that table.
 
     Attributes:
         internet: The settings for internet play that are in use, or None.
         next_table: The next table, once it is stored. No other table may then become current.
         agreement: The state of the agreement on the next table, as of the last call of `step`.
-        progress: A sentence while unusual rules are being checked, otherwise "".
+        progress: A status message while unusual house rules are being validated, otherwise "".
         version_text: A notice that an invited player was refused for their version, or "".
         is_advertised: Whether nearby computers may ask without an invite.
         stepped: Counts the calls of `step`, so that tasks can wait for the next one.
@@ -250,10 +254,10 @@ class Place(ABC):
         internet: InternetSettings | None,
         inherited: InternetSettings | None,
     ) -> None:
-        """Record in `group.place` that the node is now in this lobby or at this table.
+        """Create the object for the node's lobby or table, and store it in `group.place`.
 
-        `internet` holds the settings for internet play that are in use now, and `inherited` those
-        that will be stored with the next table.
+        `internet` holds the settings for internet play that are in use now. `inherited` holds the
+        settings that will be stored with the group's next table.
         """
         self.group, self.internet = group, internet
         self.next_table: Table | None = None
@@ -314,9 +318,9 @@ class Place(ABC):
         return self._counters.faults[LinkFault.COPY] > 0
 
     def _presence_for(self, _peer: Peer, presence: Presence) -> Presence:
-        """Return the status message `presence`, with any fields that a subclass adds for one peer.
+        """Return this node's status message for one peer. Subclasses add fields to `presence`.
 
-        `_address` removes those fields again if the peer is not allowed to see them.
+        The caller, `_address`, removes any fields that the peer is not allowed to see.
         """
         return presence
 
@@ -375,8 +379,10 @@ class Place(ABC):
     ) -> Request | str | None:
         """Handle a phone's new or repeated join request, from the IP address `source`.
 
+        If `withdraws` is True, the phone cancels its request instead.
+
         Returns:
-            The waiting request, the reason for a refusal, or None if it no longer waits.
+            The request if it awaits approval, the reason if it is refused, and otherwise None.
         """
         group, venue = self.group, self.venue()
         assert venue is not None, "the caller has checked for which table the request is signed"
@@ -400,7 +406,8 @@ class Place(ABC):
     def _answer(self, peer: Peer, venue: Venue | None) -> Answer | None:
         """Return the answer to a peer's join request, or None if there is none to answer.
 
-        Members of this node's table get no answer, because they only forward requests.
+        A peer that is already a member of this node's table gets no answer, because any request
+        that it sends is someone else's, which it only forwards.
         """
         presence = peer.presence
         if venue is None or peer.is_member or presence is None or not presence.requests:
@@ -446,7 +453,10 @@ class Place(ABC):
     # Asking for a seat at a peer's table.
 
     async def _ask(self) -> None:
-        """Ask the peer in `_asking` for a seat, until this node has a table or `_asking` changes.
+        """Ask a peer to admit this node to its table, and wait for the answer.
+
+        `_asking` identifies the peer. The wait ends when this node has received the table, or when
+        `_asking` is changed.
 
         Raises:
             OperatorError: The peer refuses, or sends an invalid table.
@@ -472,7 +482,7 @@ class Place(ABC):
             self.group.wake()
 
     async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:
-        """Verify and store the table that a peer has sent after this node was admitted to it."""
+        """Verify, store and move to the table that a peer has sent on admitting this node to it."""
         for signed in presence.table:
             table = Table(signed.descriptor, signed.accepts, signed.addresses)
             if problem := table.validate():
@@ -509,11 +519,12 @@ class Place(ABC):
     ) -> None:
         """Record that the player agrees to start the table that the lobby showed them.
 
-        `shown` is the id of the screen that they saw, or "" for the current one. `terms` default to
-        those on that screen, and `without` names the computers to leave out.
+        `shown` is the id of the proposal (a `Screen`) that the player saw, or "" for the current
+        one. `terms` default to those of that proposal, and `without` names the computers to leave
+        out.
 
         Raises:
-            OperatorError: The screen is outdated, a name is not on it, or the rules are unsound.
+            OperatorError: The proposal is outdated, a name is not in it, or the rules are unsound.
         """
         self.step()
         screen = self._screen(shown)
@@ -546,7 +557,10 @@ class Place(ABC):
         return screen
 
     async def _check_params(self, params: bytes) -> None:
-        """Raise `OperatorError` unless the rules are sound. That can take seconds, in a thread."""
+        """Raise `OperatorError` if the encoded game parameters `params` are not fit to play with.
+
+        The check runs in a worker thread, because it can take seconds.
+        """
 
         def show(text: str) -> None:
             self.progress = text
@@ -570,12 +584,13 @@ class Place(ABC):
     # Steps.
 
     async def run(self) -> Table:
-        """Call `step` until this node has stored its next table, and return that table.
+        """Call `step` until this node has stored the group's next table, and return that table.
 
-        Before it returns, it waits up to `HANDOVER_SECONDS` for the other founders to store it too.
+        Before returning, wait up to `HANDOVER_SECONDS` for the other computers that start the table
+        to store it too.
 
         Raises:
-            OperatorError: The roster or the table cannot be stored.
+            OperatorError: The group's list of known devices, or the table, cannot be stored.
         """
         while self.next_table is None:
             await self._step_and_wait()
@@ -585,7 +600,7 @@ class Place(ABC):
         return self.next_table
 
     def _is_awaited(self, table: Table) -> bool:
-        """Return True if a connected founding member of `table` has yet to report storing it."""
+        """Return True if a connected founding member of `table` does not yet report being at it."""
         return any(
             table.slot_of(identity) is not None and presence.chain_id != table.chain_id
             for identity, (_, presence) in self.group.peers.heard().items()
@@ -623,13 +638,15 @@ class Place(ABC):
         self.stepped.set(self.stepped.value + 1)
 
     def _warn_of_copies(self, copied: Collection[bytes]) -> None:
-        """Warn the player if two computers use their keys, or the keys of a peer in `copied`.
+        """Warn the player if two computers share the player's own keys, or those of a peer.
 
-        A peer's report that this player's keys were copied cannot be checked, so the warning names
-        that peer and has no other effect. Warnings remain while a link is down, because two
-        computers with the same keys keep displacing each other's links. An unknown peer causes a
-        warning only while its invited join request is pending, because any stranger could otherwise
-        claim a player's name.
+        `copied` holds the identity keys of the peers that this node has seen on two computers. A
+        peer may also report that this player's keys were copied. That cannot be checked, so it only
+        causes a warning that names the reporting peer.
+
+        Warnings remain while a link is down, because two computers with the same keys keep
+        displacing each other's links. An unknown peer in `copied` is reported only if it has an
+        invite and is waiting to join, because any stranger could otherwise claim a player's name.
         """
         group, notices = self.group, self.group.notices
         group.copied_peers = {k: text for k, text in group.copied_peers.items() if k in copied}
@@ -665,7 +682,7 @@ class Place(ABC):
         group.set_roster(group.roster.approve(desk.unattended(venue)))
 
     def _presence(self) -> Presence:
-        """Return this node's status message, before `_address` adapts it to each peer."""
+        """Return this node's status message, which `_address` then tailors to each recipient."""
         click, table = self._lobby.click, self.next_table
         removed = self.group.roster.removed_ids
         if table is not None:
@@ -674,7 +691,11 @@ class Place(ABC):
         return Presence(self.own, self._chain_id, removed=removed, consent=consent)
 
     def _address(self, presence: Presence, peer: Peer, answer: Answer | None) -> Presence:
-        """Tailor this node's status message to one peer, and set when its link must close."""
+        """Return the version of this node's status message `presence` that `peer` may see.
+
+        This adds any join request or `answer` for the peer. It also sets a deadline for closing the
+        link if the peer is a stranger with whom no join request is in progress.
+        """
         identity, secret = self._asking or (b"", b"")
         is_asked = identity == peer.link.peer and not peer.is_member
         if self.next_table is None:
@@ -698,10 +719,10 @@ class Place(ABC):
 
 
 def _is_own_request(envelope: bytes, sender: Computer, chain_id: bytes) -> bool:
-    """Return False if a valid join request is not for the computer `sender` itself.
+    """Return True if the join request in `envelope` asks to seat the computer that sent it.
 
-    That is the case if it is for a phone, for other keys or for another name. An invalid request
-    gives True, because `Desk.receive` refuses it with the reason.
+    Return False if it is for a phone, or has other keys or another name than `sender`. An invalid
+    request also gives True, so that it reaches `Desk.receive`, which refuses it with the reason.
     """
     applicant = verified_applicant(envelope, chain_id)
     if isinstance(applicant, str):

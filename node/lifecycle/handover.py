@@ -16,12 +16,13 @@ from node.runtime.runtime import ProtocolRuntime
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Handover:
-    """What a node remembers of the table from which it has moved.
+    """What a node remembers of its previous table after it has moved to the next one.
 
     Attributes:
-        cashed_out: For each identity key, a sentence on each bet that was still up.
-        was_locked: The table admitted no new players.
-        was_seated: The node's player had a seat, and so gets one again.
+        cashed_out: For each identity key, a sentence about each bet that was still on the layout
+            when the previous table closed, and was therefore converted to chips.
+        was_locked: The previous table admitted no new players.
+        was_seated: The node's player had a seat there, and so gets one at the next table.
     """
 
     cashed_out: Mapping[bytes, tuple[str, ...]]
@@ -30,7 +31,7 @@ class Handover:
 
     @classmethod
     def of(cls, runtime: ProtocolRuntime) -> Self:
-        """Return the handover from a table that has closed."""
+        """Collect the state that the next table takes over from the closed table of `runtime`."""
         final, slot = runtime.replica.final, runtime.replica.player
         members = final.membership.members
         return cls(

@@ -149,23 +149,26 @@ class _Activity:
 
 
 class Node:
-    """Owns a data directory with its keys, results and personal limits, and one event stream.
+    """The top-level object of one player's node, which moves between lobbies and tables.
 
-    `host`, `join` and `resume` begin an activity and return at once, so a caller that is cancelled
-    interrupts nothing. They raise `OperatorError` if the node is not at Home or has no usable keys.
-    They may be called before `running`.
+    It owns a data directory with its keys, results and personal limits, and one event stream.
+
+    `host`, `join` and `resume` start their work in the background and return at once, so cancelling
+    the caller does not interrupt it. They raise `OperatorError` if the node is already in a lobby
+    or at a table, or has no usable keys. They may be called before `running` is entered.
 
     Attributes:
         stage: Where the node is in its life cycle. Only the node sets it.
         events: The events of the node and of all of its tables.
         notices: What the node has to tell its player.
         adapter: The Bluetooth adapter.
-        uses_bluetooth: Whether the player wants Bluetooth. An activity reads it when it begins.
+        uses_bluetooth: Whether the player wants Bluetooth. It is read when the node starts to host,
+            join or resume.
         decisions: How often the player has confirmed or rejected a result, or renamed a device.
     """
 
     def __init__(self, data_dir: DataDir, options: NodeOptions, keys: Keys | None = None) -> None:
-        """Create a node at Home. Without `keys`, it loads or creates them when it needs them."""
+        """Create a node that is in no game. Without `keys`, it loads or creates them on demand."""
         self.data_dir = data_dir
         self.options = options
         self.stage = Watched[Stage](AtHome())
@@ -180,14 +183,14 @@ class Node:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[trio.Nursery]:
-        """Lock the data directory, and carry out activities until the context exits.
+        """Lock the data directory, and run the node's lobbies and tables until the context exits.
 
         Yields the nursery for the node's servers, which thus outlive its tables.
 
         Raises:
             DirectoryInUseError: Another process has locked the data directory.
-            OperatorError: The disk cannot keep files private. Or an activity of a node without
-                Home failed, and the error is in an exception group.
+            OperatorError: The disk cannot keep files private. Or a lobby or table failed on a node
+                that has no Home screen to return to; that error is inside an exception group.
         """
         with lock_data_dir(self.data_dir.root) as lock:
             try:
@@ -320,7 +323,7 @@ class Node:
             raise activity.failures[0]
 
     async def _play(self, activity: _Activity) -> None:
-        """Find a table, and play there and at its successors."""
+        """Find a table, play at it, and then play at each table that the group moves on to."""
         group = activity.group
         if self.uses_bluetooth.value:
             await self._check_bluetooth()
@@ -370,7 +373,10 @@ class Node:
         return self._keys
 
     def replace_player(self) -> None:
-        """Start as a new player, and keep the old files. Raises `OperatorError` unless at Home."""
+        """Set the player's files aside, so that the node starts again as a new player.
+
+        Raises `OperatorError` unless the node is at Home, the start screen outside any game.
+        """
         self.require_home()
         self._keys = self._results = None
         old = replace_player(self.data_dir)
@@ -387,10 +393,11 @@ class Node:
         return self._results
 
     def games(self) -> list[StoredGame]:
-        """Return the player's games, oldest first. Call it at Home; a thread may be used.
+        """Return the player's games, oldest first.
 
-        It first stores the results that a crash has left in a table, and deletes the games that
-        have ended without a roll.
+        Call this only while no lobby or table is open; it may run in a worker thread. It first
+        saves any game result that a crash kept from being saved, and deletes the games that ended
+        without a roll.
 
         Raises:
             OperatorError: The keys or the data directory cannot be read.
@@ -443,8 +450,8 @@ class Node:
     def _closing_net(self, chain_id: bytes) -> int | None:
         """Return the player's net result at the table `chain_id`, or None if it is not known.
 
-        A stored result values open bets as if they were cashed out. If the game can still be
-        resumed, those bets can still lose, so they count as lost instead.
+        The stored result of a table counts open bets at their cash-out value. But while the game
+        can be resumed, those bets can still lose, so this method then counts them as lost.
         """
         held, identity = self.results.counting(chain_id), self.keys.identity.public_key
         with suppress(OperatorError):
@@ -458,7 +465,7 @@ class Node:
 
     @property
     def group(self) -> OpenGroup | None:
-        """The group of the current activity, or None."""
+        """The group whose lobby or table this node is at or is joining, or None."""
         return None if self._activity.value is None else self._activity.value.group
 
     async def place(self) -> Place:
@@ -502,7 +509,10 @@ class Node:
         await self.stage.wait_for(lambda stage: isinstance(stage, Stopped))
 
     async def for_each_activity(self, serve: Callable[[], Awaitable[None]]) -> None:
-        """Run `serve` during each activity and cancel it at the end, until cancelled."""
+        """Run `serve` whenever the node starts to play with a group, and cancel it when that ends.
+
+        This repeats until cancelled.
+        """
         while True:
             if (activity := await self._activity.wait_for(bool)) is not None:
                 await self._serve_until(activity.ended, serve)

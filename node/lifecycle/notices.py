@@ -56,7 +56,8 @@ class Notices:
     def warn_about(self, topic: Hashable, text: str) -> None:
         """Replace the warning about `topic`, or withdraw it if `text` is "".
 
-        No other warning displaces it, so the caller must limit the number of its topics.
+        Warnings about other topics never evict this one. To bound memory, the caller must therefore
+        use a limited number of topics.
         """
         if (line := printable_line(text)) == self._by_topic.get(topic, ""):
             return

@@ -74,13 +74,13 @@ log = logging.getLogger(__name__)
 
 
 class OpenTable:
-    """A running table, with its admissions and the move to the next. `open_table` creates it.
+    """A table that this node is running, with its services. `open_table` creates it.
 
     Attributes:
         player: The player of this computer.
         runtime: The table's event loop.
         rules: The rules of the table's game.
-        place: Admits and removes players, and leads to the next table.
+        place: Admits and removes players, and arranges the group's move to its next table.
     """
 
     def __init__(
@@ -93,10 +93,10 @@ class OpenTable:
         self._is_seating = handover is not None and handover.was_seated
 
     async def run(self) -> None:
-        """Serve the table's group, and request a vote and a seat for the player as needed.
+        """Handle join requests and next-game proposals, and request the player's vote and seat.
 
-        A seat is requested only if the player had one at the previous table. Neither is requested
-        while a member of the table is on the player's removed list.
+        A seat is requested only if the player had one at the previous table. Neither a vote nor a
+        seat is requested while the table has a member whom this player has removed from the group.
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.place.serve)
@@ -143,10 +143,10 @@ class OpenTable:
         )  # fmt: skip
 
     def view_as(self, view: TableView, member: bytes) -> TableView | None:
-        """Derive the view of the guest `member` from `view`, which is the local player's.
+        """Adapt the local player's `view` of the table for the guest with identity key `member`.
 
-        That is cheaper than building it. Returns None if the guest is not a member, or if the table
-        has several sessions.
+        That is cheaper than building the guest's view from scratch. Returns None if the guest is
+        not a member, or if the table has several game sessions.
         """
         if member.hex() not in view.member_keys or len(view.sessions) > 1:
             return None
@@ -196,10 +196,10 @@ class OpenTable:
         return diagnosis
 
     async def standings(self, group: str = "", result: str = "") -> StandingsReport:
-        """Return the standings as `build_report` does, with this table at its last final block.
+        """Return the players' standings, counting the running table up to its last final block.
 
-        The work runs in a thread, because valuing open side bets can take over a second the first
-        time.
+        The arguments are those of `build_report`. The work runs in a thread, because computing the
+        cash value of undecided side bets can take over a second the first time.
         """
         final, stored, damaged = (
             self.runtime.replica.final,
@@ -349,7 +349,7 @@ def _load_replica(
 def _keep_results(
     group: OpenGroup, runtime: ProtocolRuntime, store: NodeJournal
 ) -> tuple[ResultKeeper, ResultExchange]:
-    """Update the stored game results, and set up their exchange with the table's peers."""
+    """Store the game results so far, and start exchanging results with the table's peers."""
     results, data_dir, keys = group.results, group.player.data_dir, group.player.keys
     table, load = runtime.table, partial(own_shares, data_dir, keys)
     recover_results(results, data_dir, keys, running=table.chain_id)
@@ -367,10 +367,11 @@ def _keep_results(
 def _choose_internet(
     table_dir: TableDir, options: InternetOptions, config: Config
 ) -> tuple[InternetSettings | None, InternetSettings | None]:
-    """Store the table's internet settings, and return those for this run and for the next table.
+    """Choose and store a table's internet settings.
 
-    If internet play is turned off, that applies only to this run. The stored settings are kept,
-    because they hold the secret with which the group's nodes find each other.
+    Return the settings for this run, or None if internet play is off, and the settings that the
+    next table inherits. Turning internet play off does not erase the stored settings, because they
+    hold the secret with which the group's nodes find each other.
     """
     stored = load_internet(table_dir)
     if (internet := choose_internet(options, config.internet, stored)) is None:

@@ -61,7 +61,7 @@ SendFrame: TypeAlias = Callable[[bytes], Awaitable[None]]
 
 
 class ResultOffer(Record, frozen=True):
-    """A result that the sender can supply, with the hash of its summary."""
+    """Announces a game result that the sender can supply. `id` is the hash of its summary."""
 
     chain_id: Bytes32
     height: Uint
@@ -69,7 +69,10 @@ class ResultOffer(Record, frozen=True):
 
 
 class ResultOffers(Record, frozen=True, tag=0):
-    """Offers of results that are new to this link, or better than when they were last offered."""
+    """A message that lists game results which the peer can request from the sender.
+
+    It lists only results that are new, or have improved, since the last such message on this link.
+    """
 
     offers: Annotated[tuple[ResultOffer, ...], msgspec.Meta(max_length=OFFERS_PER_FRAME)]
 
@@ -112,8 +115,8 @@ class ResultExchange:
     """Exchanges a group's game results: verifies and stores those of peers, and offers its own.
 
     Attributes:
-        live_table: The chain id of this node's table while it makes progress, otherwise empty. Its
-            result is not offered to the nodes at that table, which compute it themselves.
+        live_table: The chain id of this node's table while that table makes progress, otherwise
+            empty. That table's result is not offered to its members, who compute it themselves.
         work: The time spent on processing each peer's results. Reconnecting does not reset it.
     """
 
@@ -131,11 +134,11 @@ class ResultExchange:
             store: This node's results.
             group: The group whose results are exchanged.
             identity: This node's identity key.
-            load_own_shares: Returns the seals and shares in this node's journal of the table with
-                the given chain id. It is called in a worker thread.
-            is_removed: Returns True for a key that the player has removed. With such a peer, only
-                the results of tables at which it played are exchanged, because its shares can still
-                settle a roll that it has withheld.
+            load_own_shares: Given a table's chain id, returns this node's dice shares and its
+                records of each epoch's last block. It is called in a worker thread.
+            is_removed: Returns True for a key that the player has removed. Such a peer is limited
+                to the results of tables at which it played. Those are still exchanged, because
+                its dice shares may be needed to settle a table's last roll.
         """
         self._is_removed = is_removed
         self.live_table = b""
@@ -353,7 +356,7 @@ class ResultSession:
     async def _fetch(
         self, send: Callable[[ResultMessage], Awaitable[None]], chain_id: bytes
     ) -> bytes:
-        """Return a table's encoded result, or nothing if the peer exceeds the size limit."""
+        """Download a table's encoded result from the peer. Return `b""` if it is too large."""
         data = bytearray()
         while len(data) <= FILE_BYTES_MAX:
             self._expects_chunk = True

@@ -40,7 +40,10 @@ POLL_SECONDS = 1
 
 
 def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
-    """Return True if this node has stored its own result at `height`, with no roll pending."""
+    """Return True if this node has stored the game result that it computed at block `height`.
+
+    A result that still has an unsettled roll does not count.
+    """
     own = results.own(chain_id)
     return (
         own is not None
@@ -53,9 +56,10 @@ def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
 class _Draft:
     """The inputs from which a table's result is computed and written.
 
-    `state` is a final state, and `evidence` its proof, or empty if the journal cannot prove it yet.
-    `stored` is the stored result to merge with. `best` is the best verified result, which may be
-    from a later block.
+    `state` is the state after a final block. `evidence` proves that state, or is empty if the
+    journal cannot prove it yet. `stored` is the best verified result on disk up to that block,
+    which is merged into the new one. `best` is the best verified result on disk for any block, even
+    a later one.
     """
 
     state: ChainState
@@ -78,14 +82,15 @@ class ResultKeeper:
         *,
         newest_block: Callable[[], Committed | None] = lambda: None,
     ) -> None:
-        """Create the keeper. It writes nothing until `write_now` or `run` is called.
+        """Prepare to save a table's result. Nothing is written until `write_now` or `run`.
 
         Args:
-            results: The player's results.
+            results: The store of the player's game results, to which this one is written.
             table: The table.
             store: The table's journal.
             replica: Returns the table's replica, which need not be started.
-            load_own_shares: Returns the journal's seals and decrypted shares, in any thread.
+            load_own_shares: Returns this node's decrypted dice shares and its records of each
+                epoch's last block. It may be called in any thread.
             newest_block: Returns `ProtocolRuntime.newest_block`, if the table is running.
         """
         self._newest_block = newest_block
@@ -97,10 +102,10 @@ class ResultKeeper:
             self._written = self._version()
 
     def write_now(self) -> Summary:
-        """Store the result of the newest final block, and return the summary for the standings.
+        """Store the table's result as of the newest final block, and return the best summary.
 
-        That summary may come from a peer's result instead, if the peer's has a later block or more
-        dice shares.
+        The best summary is the one that the standings use. It comes from a peer's result if that
+        has a later block, or more of the secret shares that decide a pending roll.
 
         Raises:
             OperatorError: The journal cannot be read, or the result cannot be written.
@@ -113,7 +118,9 @@ class ResultKeeper:
         return best.summary
 
     async def run(self, exchange: ResultExchange, is_blocked: Callable[[], bool]) -> None:
-        """Write the result whenever that is due, until cancelled. Write errors are only logged.
+        """Save the table's game result periodically, and whenever play stalls, until cancelled.
+
+        Write errors are only logged.
 
         Args:
             exchange: Offers the result to peers.
@@ -169,20 +176,23 @@ class ResultKeeper:
         return _Draft(state, evidence, self._stored(state), best, floor)
 
     def _stored(self, state: ChainState) -> Result | None:
-        """Return the best verified result stored for this table, up to the height of `state`.
+        """Return this table's best stored, verified game result that is no newer than `state`.
 
-        The caller merges it with `state` and stores the outcome as this node's own result. A result
-        of a later block is ignored, because this node has not reached that block.
+        The caller merges that result with `state`, and stores the outcome as this node's own
+        result. A result from a later block is ignored, because this node has not reached that
+        block.
         """
         return self._results.verified(self._table.chain_id, state.height)
 
     def _complete(self, draft: _Draft) -> tuple[Result, str]:
-        """Compute a table's result from `draft`, and merge it with the stored result.
+        """Compute a table's result from the final state in `draft`, merged with the stored one.
 
-        If the draft has no usable proof of its state, the result has only the summary.
+        If `draft` has no usable proof of that state, the result has only the summary of the
+        players' chips, and no evidence.
 
         Returns:
-            The result, and a message if this node's chain refutes the stored one, otherwise "".
+            The result, and an error message if this node's chain contradicts a stored result,
+            otherwise "".
         """
         state, stored = draft.state, draft.stored
         try:

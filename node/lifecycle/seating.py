@@ -1,6 +1,7 @@
 """Getting a seat: host a lobby, or follow an invite to a lobby or a running table.
 
-The previous table stays current until the new one is stored.
+The data directory keeps naming the previous table as its current one until the new table has been
+stored.
 """
 
 import math
@@ -150,7 +151,7 @@ class HostedLobby(Place):
         return self._own
 
     def venue(self) -> Venue:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Describe the lobby as a table with only the host, for deciding on join requests."""
+        """Return the data needed to decide on join requests, as if only the host were a member."""
         group = self.group
         return Venue(
             chain_id=lobby_id_of(group.id), membership=self._membership, me=0,
@@ -206,10 +207,10 @@ class HostedLobby(Place):
         return internet
 
     def switch_to_internet(self) -> None:
-        """Accept links through relays too, and name those in the invite (PROTOCOL 15.2).
+        """Let players also join through internet relays, and list these in the invite.
 
-        Open links and old invites stay valid. Raises `OperatorError` as `internet_offer` does, or
-        if the table is already stored.
+        Open links and old invites stay valid (PROTOCOL 15.2). Raises `OperatorError` if the game
+        has already started, or if `internet_offer` raises it.
         """
         if self.next_table is not None:
             raise OperatorError("the game has already started")
@@ -229,9 +230,9 @@ class HostedLobby(Place):
             await watch_outage(rendezvous, partial(setattr, self, "_relay_warning"))
 
     def _arrivals(self) -> list[Request]:
-        """Return the join requests of known and invited applicants, in order of arrival.
+        """Return the join requests of applicants who are known or invited, in order of arrival.
 
-        Starting the game approves them.
+        The player approves all of these requests by starting the game.
         """
         group = self.group
         requests = {request.id for request in group.desk.requests(self.venue())}
@@ -306,8 +307,8 @@ class Joiner(Place):
     async def follow(self, rendezvous: Rendezvous | None) -> Table:
         """Dial the inviter, ask for a seat, and return the table at which this node will play.
 
-        If the inviter is offline and this node has an unfinished table in the group, return that
-        table instead.
+        If the inviter cannot be reached, and this node has an unfinished game with the same group
+        of players, return that game's table instead.
 
         Raises:
             OperatorError: The inviter is unreachable, refuses, or sends invalid data.
@@ -354,7 +355,8 @@ class Joiner(Place):
     async def _dial_here_or_nearby(self, dial: Callable[[], Awaitable[Link]]) -> Link:
         """Dial the inviter. If that fails, look for it or a known computer of the group on the LAN.
 
-        The addresses in an invite from last week may be outdated, and another player may host.
+        The fallback is needed because the addresses in an old invite may be outdated, and a
+        different player of the group may be hosting this time.
         """
         try:
             return await dial()
@@ -462,9 +464,9 @@ class Joiner(Place):
     async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Move to the table at which the inviter says that this node is a member.
 
-        A new table is verified and stored. A table that is already stored is resumed. But if its
-        game was continued at a later table and nobody plays at the old one, the later table is
-        resumed instead.
+        A table that this node has not stored yet is verified and stored, and a stored one is
+        resumed. There is one exception: if the stored table's game has moved on to a later table,
+        and the inviter reports nobody online at the old one, this node resumes the later table.
         """
         games = list_games(self.group.player.data_dir, self.group.results)
         chain_ids = {chain_id_of(signed.descriptor) for signed in presence.table}
@@ -493,7 +495,10 @@ class Joiner(Place):
         return None if last is None else last.unfinished_table
 
     def _return_to(self, table: Table) -> Table:
-        """Make a stored table current, and try the addresses in the invite first."""
+        """Rejoin a table that is already stored in the data directory, and return it.
+
+        The inviter's addresses from the invite will be dialed before its other known addresses.
+        """
         table_dir, invite = self.group.player.data_dir.table_dir(table.chain_id), self._invite
         if invite.host != self.group.identity:
             book = load_address_book(table_dir.address_book, table)
@@ -516,9 +521,10 @@ class Joiner(Place):
 
 
 def _waiting_text(host: Presence) -> str:
-    """Return the sentence that tells a joiner who must still approve their request.
+    """Return the sentence that tells a joining player that their request awaits approval.
 
-    `host` is the inviter's latest status message. Returns "" if it reports no missing approval.
+    `host` is the latest status message of the node that sent the invite. The result is "" if that
+    message reports no missing approval.
     """
     if (answer := next((answer for answer in host.answer if answer.needed), None)) is None:
         return ""
@@ -700,12 +706,12 @@ def _describe(descriptor: Descriptor, notices: Notices) -> None:
 
 
 def _saved_port(data_dir: DataDir) -> int:
-    """Return the port of the last table, or 0 if there is none or another program has it."""
+    """Return the port on which this node listened at its last table, or 0 if none or in use."""
     port = load_app_settings(data_dir).table_port
     return port if is_port_free(port) else 0
 
 
 def _save_port(data_dir: DataDir, config: Config, address: Address) -> None:
-    """Save the port if the node picked it, so that the next table can use it too."""
+    """Save the listening port for the next table to reuse, unless `config` specifies a port."""
     if not config.listen.port:
         update_app_settings(data_dir, table_port=address.port)

@@ -108,7 +108,7 @@ class StatusLog:
 
 
 def is_blocked(runtime: ProtocolRuntime) -> bool:
-    """Return True if the table waits for something other than its players or normal consensus."""
+    """Return True if the table is stalled, not just waiting for players or a consensus round."""
     return diagnose_table(runtime).cause not in _NORMAL_CAUSES
 
 

@@ -45,11 +45,13 @@ def store_new_table(
 ) -> None:
     """Store a table and, as the last and atomic step, make it the current one.
 
-    If this node has been at the table before, it keeps its signing watermark and its store.
-    `internet` is stored with the table, unless it is None.
+    If this node has been at the table before, it keeps its database and its signing watermark (the
+    file that bounds the views in which it has voted). `internet` is stored with the table, unless
+    it is None.
 
-    Pass `may_have_voted` if the table may have run before this call. If the directory may come
-    from a backup, the node then runs the recovery check before it votes (PROTOCOL 9.2).
+    Pass `may_have_voted` if the table may have run before this call. If `data_dir` may also be a
+    restored backup, the node will then ask its peers about its earlier votes before it votes again
+    (PROTOCOL 9.2).
 
     Raises:
         OperatorError: A file cannot be written.
@@ -88,7 +90,9 @@ def read_games(data_dir: DataDir, keys: Keys | None) -> tuple[ResultStore, list[
 def recover_results(
     results: ResultStore, data_dir: DataDir, keys: Keys, running: bytes = b""
 ) -> None:
-    """Add the results that a crash left only in the store of a table.
+    """Save to `results` each table's result that is missing or outdated because of a crash.
+
+    The result is recomputed from the blocks that the table has stored.
 
     The caller must hold the lock of the data directory. The table whose chain id is `running` is
     skipped. A table that cannot be read is logged, and keeps its stored result.
@@ -138,10 +142,11 @@ def store_admitted(
     *,
     internet: InternetSettings | None = None,
 ) -> None:
-    """Store the member list that a peer has sent for a running table, and then the table.
+    """Store a running table that has admitted this node, after the member list that a peer sent.
 
-    The table is stored with `may_have_voted` (see `store_new_table`) if the player is one of its
-    founders, has announced an address at it, or has used any table in this data directory.
+    The table is marked as one at which this key may have voted before (see `store_new_table`) if
+    the player is one of its founders, has announced an address at it, or has used any table in this
+    data directory.
 
     Raises:
         OperatorError: The list is invalid, or a file cannot be written.
@@ -166,7 +171,11 @@ def store_admitted(
 
 
 def _is_original(data_dir: DataDir) -> bool:
-    """Return True if the last table's watermark shows that the directory is not a copy."""
+    """Return True if the data directory is known to be the original, and not a copy.
+
+    This is judged by the signing watermark of the table used last. That file records its own inode
+    number, which copying changes.
+    """
     current = data_dir.last_used()
     if current is None:
         return False

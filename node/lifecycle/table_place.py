@@ -1,9 +1,11 @@
 """Admissions and removals at a running table, and the move to the group's next table.
 
-A table that has ended or cannot make progress is *stopped*. The commands Play again and Continue
-open a lobby only at a stopped table. If a node cannot play with other computers at its own table,
-its player may also join a running table of a computer that the node knows, unless the node has been
-at that table before (PROTOCOL 15.5).
+The commands Play again and Continue open a lobby for the next table. They work only at a *stopped*
+table, which is one that has ended or cannot make progress.
+
+If a node cannot play with other computers at its own table, its player may instead join a table
+that a known computer is playing at. This excludes tables at which the node has been before
+(PROTOCOL 15.5).
 """
 
 import logging
@@ -99,10 +101,10 @@ class TablePlace(Place):
     """Handles joins, removals and the agreement on the next game while a node is at a table.
 
     Attributes:
-        next_game: The state of `continue` and `new game`.
+        next_game: How far the players have agreed to continue the game or to start a new one.
         offer: The best of the group's other tables that the player could move to, or None.
-        offer_text: The sentences that describe `offer`, or else why joining such a table has just
-            failed, or "".
+        offer_text: A description of `offer` for the player, or the reason why an attempt to join
+            another table has just failed, or "".
     """
 
     def __init__(
@@ -160,7 +162,7 @@ class TablePlace(Place):
 
     @property
     def own(self) -> Computer:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """This computer, with its name at this table."""
+        """The record that describes this computer to its peers, under its name at this table."""
         runtime, member = self._runtime, self._member_with(self.group.identity)
         votes = runtime.departure.wants_vote and not (member and member.offence)
         return Computer(self._member, runtime.book.addresses_of(self.group.identity), int(votes))
@@ -174,10 +176,10 @@ class TablePlace(Place):
         return None if slot is None else self._membership.members[slot]
 
     def _known_name(self, identity: bytes) -> str:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return the name under which the player knows a computer, or "" for any other key.
+        """Return the nickname of a computer that the local player knows, or "" for an unknown one.
 
-        The computers at this table count as known, except those that the player or the table has
-        removed. A key that the table has barred from joining does not count either.
+        A member of this table is known, unless it is a phone or was removed by the player or the
+        table. A key that the table has barred from joining is unknown.
         """
         if self.group.roster.is_removed(identity):
             return ""
@@ -200,9 +202,10 @@ class TablePlace(Place):
         return self._exchange.open(identity)
 
     def _present(self) -> dict[bytes, Presence]:
-        """Return the presences of the known computers that are linked as members of this table.
+        """Return the status message of each linked member of this table that the player knows.
 
-        A presence is left out if its sender's name differs from the member's name at the table.
+        The result is keyed by identity key. A message is left out if its sender gives another name
+        than the one that it has at the table.
         """
         return {
             identity: presence
@@ -212,7 +215,7 @@ class TablePlace(Place):
         }
 
     def venue(self) -> Venue:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return the table's final members and rules, against which join requests are decided."""
+        """Return the data needed to decide join requests, such as the current members and rules."""
         group, runtime = self.group, self._runtime
         return Venue(
             chain_id=self._chain_id, membership=self._membership, me=runtime.replica.player,
@@ -224,8 +227,8 @@ class TablePlace(Place):
     def _stacks_at(self, terms: Terms | Descriptor, chain_id: bytes) -> dict[str, int]:
         """Return the opening stack that each person should get under `terms`, by `name_key`.
 
-        The stacks come from the game results that this node has stored. The result of the table
-        `chain_id` is ignored.
+        Each person gets the buy-in or, if `terms` carry stacks over, their last closing stack in
+        this node's stored results. The result of the table `chain_id` is ignored.
 
         Raises:
             DecodeError: The parameters are malformed.
@@ -278,7 +281,10 @@ class TablePlace(Place):
         )  # fmt: skip
 
     async def _follow_members(self) -> None:
-        """After each membership change, drop removed members from the roster and wake the lobby."""
+        """After each membership change, withdraw the approval of members that the table removed.
+
+        Also wake the task that updates the group's lobby.
+        """
         while True:
             changed, group = self._runtime.members_changed.changed, self.group
             removed = {key_id(m.identity) for m in self._membership.members if m.removed}
@@ -306,7 +312,7 @@ class TablePlace(Place):
     # Removal.
 
     def unwelcome(self) -> list[int]:
-        """Return the slots of the table's members whom this player has removed from the group."""
+        """Return the slots of people still at the table although this player removed them."""
         slots = (self._membership.slot_of(key_id(e.identity)) for e in self.group.roster.removed)
         return [
             slot for slot in slots if slot is not None and not self._membership.is_removed(slot)
@@ -316,7 +322,8 @@ class TablePlace(Place):
         """Remove all devices of a person from the group, and vote to remove them from this table.
 
         Returns:
-            True if this table cannot vote them out. This node then moves to a new table instead.
+            True if a removed person is a validator and the table is too small to vote one out.
+            This node then moves to a new table instead.
 
         Raises:
             OperatorError: Nobody else has that name, or the vote was refused or not finalized.
@@ -350,7 +357,11 @@ class TablePlace(Place):
 
     @property
     def _must_suspend(self) -> bool:
-        """True if the player has removed a validator, and the table is too small to vote on it."""
+        """True if this node must stop playing, because its player has removed another validator.
+
+        This applies if this node is a validator at a table that needs every validator's vote. Such
+        a table cannot vote a validator out without that validator's help.
+        """
         membership, validators = self._membership, self._membership.validator_slots
         if membership.has_ended or self._runtime.replica.player not in validators:
             return False
@@ -358,10 +369,10 @@ class TablePlace(Place):
         return is_needed and any(slot in validators for slot in self.unwelcome())
 
     def _enforce_removals(self) -> None:
-        """Warn of people at the table whom the player has removed, and suspend voting if needed.
+        """Warn the local player if someone whom they removed from the group is at this table.
 
-        Voting is suspended if one of them is a validator, and the table is too small to vote them
-        out. A pending roll delays the suspension by at most `PENDING_ROLL_SECONDS`.
+        If that person is a validator, and the table is too small to vote them out, this node also
+        stops voting. It first waits up to `PENDING_ROLL_SECONDS` for a roll in progress to settle.
         """
         runtime, now = self._runtime, trio.current_time()
         deadline = now + PENDING_ROLL_SECONDS
@@ -380,9 +391,9 @@ class TablePlace(Place):
                 self.group.notices.warn_about(("unwelcome", member.identity), text)
 
     def _warn_if_removed(self) -> None:
-        """Warn the player of each known peer that has removed them from the group.
+        """Warn the local player about each known peer that has removed this player from the group.
 
-        The warning remains while the link to that peer is down.
+        A warning stays in place while the link to that peer is down.
         """
         notices, own_id = self.group.notices, key_id(self.group.identity)
         for identity, presence in self.group.peers.presences().items():
@@ -401,9 +412,10 @@ class TablePlace(Place):
     async def continue_game(self, offer: str, shown: str, without: Collection[str]) -> None:
         """Agree to continue a stopped game at a new table.
 
-        `offer` is the id of the terms that another player has proposed. If it is "", the node
-        proposes the same game itself, or asks for a seat if the player was shown a table at which
-        others already play. `shown` and `without` are as for `press`.
+        `offer` is the id of the game settings that another player has proposed, and to which the
+        local player agrees. If `offer` is "", the node itself proposes the old table's settings,
+        unless the player was shown a new table at which the others already play. In that case the
+        node asks for a seat there. `shown` and `without` are passed to `press`.
 
         Raises:
             OperatorError: The game is running, or as for `press`.
@@ -429,8 +441,9 @@ class TablePlace(Place):
         """Propose a new game with this table's rules, changed by the `NAME=VALUE` strings `rules`.
 
         Raises:
-            OperatorError: The game is still running, a rule is invalid, or `press` refuses `shown`
-                or `without`.
+            OperatorError: The game is still running, a rule is invalid, the lobby screen with the
+                id `shown` is outdated, or `without`, the computers to leave out, has a name that is
+                not on that screen.
         """
         self._require_stopped()
         params = change_params(decode_params(self._same_terms.params), rules)
@@ -440,11 +453,11 @@ class TablePlace(Place):
         await self.press(shown, terms, without=without, is_proposal=True)
 
     async def start(self, shown: str, without: Collection[str]) -> None:
-        """Renew the player's agreement to the next game, leaving out the computers in `without`.
+        """Ask to start the next game without the computers named in `without`.
 
-        If `without` is empty, the computers for which the agreement is waiting are left out.
-        `shown` is the id of the screen that the player saw, as for `press`. Raises `OperatorError`
-        if the game is running or the player has not agreed to a next one.
+        If `without` is empty, the computers that are holding up the start are left out. `shown` is
+        the id of the proposed table (`Screen`) that the player saw. Raises `OperatorError` if the
+        current game is still running, or the player has not yet agreed to a next one.
         """
         self._require_stopped()
         if (click := self._lobby.click) is None:
@@ -455,7 +468,8 @@ class TablePlace(Place):
     def cancel(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Withdraw the player's agreement to a next game, and any request to join another table.
 
-        If the player had not agreed to a next game, decline the tables that peers currently offer.
+        If the player had not agreed to a next game, this means "no" to the peers' current
+        invitations to their tables, which are then ignored for `DECLINED_OFFER_SECONDS`.
         """
         if self._lobby.click is None:
             until = trio.current_time() + DECLINED_OFFER_SECONDS
@@ -503,12 +517,13 @@ class TablePlace(Place):
         return has_ended or self._lacks_quorum or self._is_stalled_for_long or bool(self._offers())
 
     def _note_progress(self) -> None:
-        """Update the stall timer, and withdraw an agreement to a next game that is now pointless.
+        """Time any stall of the table, and withdraw a needless agreement to replace the table.
 
-        The timer restarts unless the table is waiting for a computer. The player's agreement is
-        withdrawn when the stalled table recovers. If this node has already signed the next table's
-        descriptor, it is withdrawn only at the next roll. An agreement to continue alone is also
-        withdrawn when the player could join another table of the group instead.
+        The stall timer restarts whenever the table makes progress or is not held up. If the player
+        has agreed to start a new table, that agreement is withdrawn when the current table
+        recovers. Once this node has signed the new table's descriptor, only a roll counts as
+        recovery. An agreement to continue alone is also withdrawn when the player could join
+        another table of the group.
         """
         runtime, now, click = self._runtime, trio.current_time(), self._lobby.click
         has_rolled = runtime.progress[1] != self._rolls
@@ -577,7 +592,8 @@ class TablePlace(Place):
     def _players(self) -> tuple[PlayerResult, ...]:
         """Return each player's result at this table, as of the latest block that this node knows.
 
-        That block is this node's own newest final one, or a later one in a peer's verified result.
+        That is this node's newest final block, unless the node has verified a peer's result for a
+        later block.
         """
         runtime = self._runtime
         if self._summary is None or self._summary.height != runtime.replica.final.height:
@@ -621,25 +637,28 @@ class TablePlace(Place):
             self.group.events.publish(GroupChanged())
 
     def _shown(self) -> tuple[object, ...]:
-        """Return the next-game and admission data shown with the table, to detect changes in it."""
+        """Return what the player sees about the next game, peers' versions and admission.
+
+        The caller compares successive values to detect when the display must be updated.
+        """
         return (
             self.next_game, self.offer, self.offer_text, self.version_text, self.join_requests(),
             self.group.roster.removed, self.group.desk.guest_seats,
         )  # fmt: skip
 
     def _warn_of_results(self, waiting: int) -> None:
-        """Warn that `waiting` results need the player's confirmation, or withdraw that if 0.
+        """Warn that `waiting` game results need the player's confirmation; 0 clears the warning.
 
-        This happens, for example, on a player's new computer.
+        Results need confirmation when, for example, a player's new computer gets them from peers.
         """
         text = f"Earlier results to confirm: {waiting}. Open the standings to review them."
         self.group.notices.warn_about("results", text if waiting else "")
 
     def _move_to(self, table: Table) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Record `table` as the next one, and show that the player has agreed to play there.
+        """Record `table` as the one to move to, and show that the player has agreed to play there.
 
-        `next_game` is updated here because the player's agreement can complete the new table at
-        once, before `step` has had a chance to update it.
+        Normally `step` updates the displayed agreement, `next_game`. It is updated here too,
+        because if this player is the last to agree, the move can begin before `step` has done so.
         """
         super()._move_to(table)
         if (click := self._lobby.click) is not None:
@@ -686,7 +705,7 @@ class TablePlace(Place):
 
     @property
     def _has_company(self) -> bool:
-        """True if the table can still make progress, and this node has a link to another member."""
+        """True if the player's table is running with a quorum, and another member is connected."""
         return any(peer.channel for peer in self._runtime.mesh.other_peers) and self._is_live
 
     def _offers(self) -> list[tuple[bytes, OfferView]]:
@@ -713,7 +732,7 @@ class TablePlace(Place):
         return sorted(offers, key=lambda pair: -len(pair[1].names))
 
     def _has_attended(self, chain_id: bytes) -> bool:
-        """Return True if this node was at the table `chain_id` before its current one."""
+        """Return True if this node has played at the earlier table with this `chain_id`."""
         return self.group.results.own(chain_id) is not None or self._has_run(chain_id)
 
     async def _join_offers(self) -> None:
@@ -734,7 +753,11 @@ class TablePlace(Place):
             self._failure = f"You could not rejoin the others: {reason}."
 
     async def _search_lan(self, nursery: trio.Nursery) -> None:
-        """Dial known computers that advertise a table of the group, whatever their address."""
+        """Look for the group's known computers on the LAN by mDNS, and dial those without a link.
+
+        The search repeats until cancelled, but is skipped while the table is running and another
+        member is connected.
+        """
         runtime = self._runtime
         await trio.sleep(SEARCH_DELAY_SECONDS)
         while True:

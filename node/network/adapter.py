@@ -88,7 +88,10 @@ class Adapter:
         return self._bluetooth
 
     async def scan(self) -> tuple[DiscoveredTable, ...]:
-        """Return the tables in range, which takes 5 s or more. Raises as `check` does."""
+        """Scan for Bluetooth tables in range, which takes 5 s or more, and return them.
+
+        Raises the same errors as `check` if Bluetooth cannot be used.
+        """
         bluetooth = await self.check()
         from node.network.bluetooth import scan_tables
 

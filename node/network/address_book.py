@@ -169,11 +169,11 @@ class AddressBook:
                 return
 
     def mark_host_verified(self, identity: bytes, remote: str) -> None:
-        """Mark a member's listed address as verified if the member has connected from that host.
+        """Mark a member's stored address as verified if the member has connected from its host.
 
-        `remote` is the address from which the member has opened a link. Only a private host counts.
-        Unverified addresses are dialed only every few minutes, so without this a node that has
-        never had to dial the member would be slow to reconnect.
+        `remote` is the address from which the member connected. It is ignored if its host is a
+        public IP address. This speeds up reconnecting to a member that this node has never had to
+        dial, because unverified addresses are dialed only every few minutes.
         """
         source, verified = parse_address(remote), self.verified_address_of(identity)
         if source.is_public or (verified and parse_address(verified).host == source.host):

@@ -10,16 +10,16 @@ import trio
 
 @dataclass(frozen=True, slots=True)
 class RetryPolicy:
-    """The delays of one way to reach a member, in seconds.
+    """The dialing and retry delays, in seconds, for one method of connecting to a member.
 
     Attributes:
-        first_dial: The wait of the member with the smaller identity key. It gives better paths a
-            head start.
-        second_dial: The wait of the other member, which dials too because the first may be unable
+        first_dial: How long the end with the smaller identity key waits before it dials, so that
+            better connection methods get a head start.
+        second_dial: How long the other end waits. It dials too, because the first end may be unable
             to reach it.
         pause_min: The pause after the first failure.
         pause_max: The longest pause. A member that was offline dials by itself when it returns.
-        stable: A link that has lasted this long starts the pauses again.
+        stable: Once a link has lasted this long, the pause returns to `pause_min`.
         turn: The minimum interval between the retries that share a `Pacer`.
         growth: The factor from one pause to the next.
     """
@@ -63,11 +63,12 @@ def jittered(seconds: float) -> float:
 
 
 class Pacer:
-    """Spaces out the retries to many members, so that their number does not multiply the work.
+    """Enforces a minimum interval between retries, shared among all the members being retried.
 
-    It paces the dials to absent followers, where a long wait does no harm: a follower that returns
-    dials the validators by itself. It also paces hole punching over links through a broker, where
-    each attempt costs both nodes an extra MQTT message.
+    The total rate of retries therefore does not grow with the number of members. One use is dialing
+    offline non-voting members. A long wait does no harm there, because such a member dials the
+    validators itself when it returns. The other use is NAT hole punching for links through an MQTT
+    broker, where each attempt costs both nodes an extra message.
     """
 
     def __init__(self, interval_seconds: float) -> None:

@@ -62,10 +62,10 @@ class BleDialSchedule:
     """Decides which members to dial over Bluetooth, and when. Performs no I/O."""
 
     def __init__(self, identity: bytes, *, can_listen: bool = True) -> None:
-        """Create the schedule for the member with the identity key `identity`.
+        """Create the Bluetooth dialing schedule of the node whose identity key is `identity`.
 
-        If `can_listen` is False, peers cannot dial this node, so it never waits for them to dial
-        first.
+        Pass `can_listen=False` if the node cannot accept Bluetooth connections. It then never waits
+        for a peer to dial first.
         """
         self._identity, self._can_listen = identity, can_listen
         self._members: Collection[bytes] = ()

@@ -130,7 +130,10 @@ class BrokerLinks:
         credentials: Credentials,
         prologue: bytes,
     ) -> None:
-        """Hand new links to `mesh`, which must also run `rendezvous`."""
+        """Prepare to open links through the MQTT brokers of `rendezvous`.
+
+        New links are handed to `mesh`, which must also run `rendezvous`.
+        """
         self.rendezvous = rendezvous
         self._mesh, self._nat, self._group_links = mesh, nat, group_links
         self._credentials, self._prologue = credentials, prologue
@@ -161,9 +164,10 @@ class BrokerLinks:
     async def _wait_for_absent_dial(self, peer: PeerState) -> None:
         """Wait until it is time to redial a peer that has repeatedly failed to answer.
 
-        A dial costs three MQTT messages on each broker. All absent members are dialed at the same
-        moment, so that they share these messages. This returns `_head_start(peer)` seconds before
-        that moment, because the caller then waits that long before it dials.
+        A dial costs three MQTT messages on each broker. All unresponsive peers are redialed at the
+        same periodic moment, so that their dials share these messages. This method returns
+        `_head_start(peer)` seconds before that moment, because the caller adds a delay of that
+        length before it dials.
         """
         if peer.is_follower:  # There may be hundreds, so they take turns.
             await self._follower_dials.wait_turn()

@@ -104,9 +104,9 @@ class Channel:
     def has_stalled(self, fault: LinkFault) -> bool:
         """Return True if the link, which closed with `fault`, had stopped delivering data.
 
-        A timeout at this end shows that directly. If only outgoing data was lost, the peer times
-        out and closes the link instead. A link that lasted about as long as the idle timeout
-        therefore also counts as stalled.
+        That is certain if this node timed out. If only this node's outgoing data was lost, the peer
+        times out instead, and this node sees just a closed link. To catch that case, a link also
+        counts as stalled if it closed about one idle timeout after it opened.
         """
         lifetime = trio.current_time() - self._opened_at
         return (

@@ -31,7 +31,7 @@ class DialSchedule:
     """Decides when to dial one member's unverified addresses, and which. Performs no I/O."""
 
     def __init__(self) -> None:
-        """Start with a round that is due at once."""
+        """Create a schedule in which the first dial attempt is due at once."""
         self.reset()
 
     def reset(self) -> None:
@@ -51,10 +51,11 @@ class DialSchedule:
             self._due_at, self._round = -math.inf, 0
 
     def take_due(self, addresses: Sequence[str], now: float, *, are_announced: bool) -> list[str]:
-        """Return the addresses to dial now, and double the pause if there are any.
+        """Return the addresses to dial now. If there are any, double the wait until the next dial.
 
-        The result has one address per network, so a member that lists many ports or neighbors of a
-        victim causes no more traffic. The addresses within a network take turns from call to call.
+        The result has at most one address per IP network. A member therefore cannot direct more
+        traffic at a third party by announcing many of its ports or neighboring addresses. The
+        addresses within a network take turns from call to call.
         """
         if now < self._due_at or not addresses:
             return []

@@ -267,9 +267,10 @@ class Forwarding:
     def _declines(self, incoming: Link, other: bytes) -> bool:
         """Return True to refuse to forward a Bluetooth link, because a better route may exist.
 
-        A node that needs a forwarder asks all members in turn, round after round. A member refuses
-        for more rounds if its route is longer or if it already forwards more connections. The
-        member with the best route is thus the first to accept.
+        A node that cannot reach a peer directly asks each member in turn to forward the link, and
+        repeats this until one accepts. The longer a member's route, and the more links it already
+        forwards, the more requests it refuses before it accepts. The member with the best route
+        thus accepts first.
         """
         peer, pair, now = self._peers.get(other), (incoming.peer, other), trio.current_time()
         if peer is None or not incoming.path.starts_over_bluetooth:

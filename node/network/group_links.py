@@ -10,10 +10,10 @@ from transport.link import Link
 
 
 class GroupLinks(Protocol):
-    """Serves a node's links to the computers of its group that are not at its table."""
+    """Handles links to computers that are in this node's group of players but not at its table."""
 
     def knows(self, identity: bytes, /) -> bool:
-        """Return True if this key is exempt from the limit on links that strangers share."""
+        """Return True if the peer is known, and so exempt from the limit on links to strangers."""
         ...
 
     async def serve(self, link: Link, /) -> object:
@@ -21,22 +21,28 @@ class GroupLinks(Protocol):
         ...
 
     async def wait_closed(self, identity: bytes, /) -> bool:
-        """Wait until this node has no group link to a key. Return False if it had none."""
+        """Wait until the link to `identity`, a computer that is not at this table, has closed.
+
+        Return False if there was no such link.
+        """
         ...
 
 
 class NoGroupLinks:
-    """A `GroupLinks` that refuses every link, for a mesh that runs without a `Node`."""
+    """A `GroupLinks` that refuses all links from outside the table's own mesh.
+
+    It is used where a mesh runs by itself, without a `Node` that manages a group of players.
+    """
 
     def knows(self, _identity: bytes) -> bool:
-        """Return False."""
+        """Return False, because no key is exempt from the limit on strangers' links."""
         return False
 
     async def serve(self, _link: Link) -> None:
         """Return at once, so that the caller closes the link."""
 
     async def wait_closed(self, _identity: bytes) -> bool:
-        """Return False, because a node without group links has none to wait for."""
+        """Return False at once, because this stand-in has no links that could close."""
         return False
 
 

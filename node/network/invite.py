@@ -68,7 +68,7 @@ class OtherRulesError(OperatorError):
     """The invite is intact, but it is for another rules version."""
 
     def __init__(self, message: str, invite: Invite) -> None:
-        """Store the invite, with which the player can tell its sender about the mismatch."""
+        """Keep `invite`, so that the player can tell its sender that the rules versions differ."""
         super().__init__(message)
         self.invite = invite
 

@@ -67,8 +67,9 @@ async def dial_inviter(
 def _failure_text(failures: Mapping[str, LinkRefused], *, has_bluetooth: bool) -> str:
     """Return a message for the player with the likely reasons why the host was not reached.
 
-    A firewall that drops packets, guest Wi-Fi and an absent computer look alike. So does another
-    home with the same subnet. If some addresses are in this computer's subnet, only those count.
+    It may list several, because a firewall, a guest Wi-Fi, an absent host and a host in another
+    home with the same subnet all look alike. `failures` has the error for each of the host's
+    addresses. If some of those are in this computer's subnet, the message concentrates on them.
     """
     near = {text: error for text, error in failures.items() if _is_neighbor(text)}
     if has_bluetooth and not near:

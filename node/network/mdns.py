@@ -61,10 +61,12 @@ Advertise: TypeAlias = Callable[[str], DiscoveredTable | None]
 
 
 def distinct_games(tables: Iterable[DiscoveredTable]) -> tuple[DiscoveredTable, ...]:
-    """Return the first advertisement of each running game and of each lobby.
+    """Return `tables` without duplicates, keeping the first advertisement of each.
 
-    Every member advertises a running game, and can let a newcomer ask for a seat. A lobby has one
-    host, so a second invite to it may be forged, and must not hide the real one.
+    All advertisements of a running game are duplicates, because every member advertises it and any
+    of them can take a join request. Advertisements of a lobby are duplicates only if their invites
+    are equal. A lobby has one host, so a differing invite may be forged, and must not hide the real
+    one.
     """
     games: dict[object, DiscoveredTable] = {}
     for table in tables:

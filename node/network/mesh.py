@@ -90,8 +90,9 @@ FrameHandler: TypeAlias = Callable[[PeerState, Link, bytes], bool]
 class Contact:
     """The member in one slot of the table.
 
-    A `discharged` member is not dialed, and its links are closed after a short time. A `guest`
-    has no node, so its key cannot open a link of any kind and its announcements are ignored.
+    A `discharged` member is one who has been removed and whose votes the table no longer needs. It
+    is not dialed, and its links are closed after a short time. A `guest` plays in a browser and has
+    no node, so its key cannot open a link of any kind and its address announcements are ignored.
     """
 
     slot: int
@@ -372,11 +373,11 @@ class Mesh:
         peer.disconnect(reason)
 
     def throttle(self, peers: Collection[int]) -> None:
-        """Set the peers that have used up their work budget. Called after each step.
+        """Stop processing frames from `peers`, which have used up their share of this node's time.
 
-        Their frames stay in the inbox, and reading from them stops when it is full. A peer is
-        disconnected if its backlog has lasted `BACKLOG_SECONDS_MAX` and fills half of its inbox.
-        It may reconnect at once.
+        Each call replaces the previous set. A throttled peer's frames wait in its inbox, and its
+        link is not read while that inbox is full. The peer is disconnected if its backlog has
+        lasted `BACKLOG_SECONDS_MAX` and fills half of the inbox. It may reconnect at once.
         """
         self._throttled = peers
         if not (peers or self._backlog_since):

@@ -153,9 +153,11 @@ class NatTraversal:
                 await self._follower_forwarders.wait_turn()
 
     async def try_forwarders(self, peer: PeerState) -> bool:
-        """Try each member as a forwarder while a peer has no link, or only a brokered one.
+        """Try to reach `peer` through each other member in turn, who would forward the traffic.
 
-        A member that is itself behind the broker is skipped. Return True if a link was opened.
+        This is done only while `peer` has no link, or only one through an MQTT broker. Members whom
+        this node reaches only through a broker are skipped. Return True if a link was opened and
+        lasted long enough to count as stable.
         """
         has_linked = False
         for via in sorted(self._mesh.other_peers, key=lambda candidate: -candidate.rank):
@@ -200,10 +202,11 @@ class NatTraversal:
     async def _fail_over_to_forwarder(
         self, peer: PeerState, idle_channel: Channel, finished: trio.Event
     ) -> None:
-        """Try to reach a peer through a forwarder until its idle link recovers or is replaced.
+        """Try to reach a peer through another member while the link to that peer is silent.
 
-        A forwarder whose own link is just as idle is skipped, because that suggests that this node
-        itself is cut off. Sets `finished` at the end.
+        This stops when `idle_channel` recovers or is replaced, and then sets `finished`. A member
+        is not tried if this node's link to it has been silent for about as long, because that
+        suggests that this node itself is cut off.
         """
         if self._credentials.identity > peer.identity:
             await trio.sleep(FAILOVER_HEAD_START_SECONDS)

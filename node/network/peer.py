@@ -176,10 +176,11 @@ class PeerState:
         self.inbox_bytes += size
 
     async def let_dial_first(self, seconds: float) -> None:
-        """Give the peer `seconds` to dial this node, unless this node's network has changed.
+        """Wait `seconds` for the peer to dial this node, or until this node's network changes.
 
-        An address announcement from the peer does not end this wait. A link that the peer has
-        dialed is preferable, because a second device with this node's key cannot displace it.
+        The wait continues even if the peer announces a new address. It is better that the peer
+        dials, because a second device with a copy of this node's key cannot displace a link that
+        the peer has dialed.
         """
         with trio.move_on_after(seconds):
             while not self.has_new_network:

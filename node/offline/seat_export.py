@@ -1,8 +1,9 @@
 """Move a player's seat to another computer through a single archive file.
 
 Two data directories with the same keys could sign conflicting votes. Export therefore disables the
-old directory before the archive is complete, and import deletes the archive. The marker file of a
-disabled directory has two lines: the path of the archive, and the `_Progress` of each table in it.
+old directory before the archive is complete, and import deletes the archive. Export disables a
+directory by writing a marker file with two lines: the path of the archive, and how far the exported
+data had signed and stored at each table (`_Progress`).
 """
 
 import os
@@ -262,7 +263,10 @@ def _disable(data_dir: DataDir, file: Path, progress: _SeatProgress) -> None:
 
 
 def _read_marker(data_dir: DataDir) -> tuple[Path, _SeatProgress] | None:
-    """Return what `_disable` recorded, or None if there is no such marker."""
+    """Return the archive path and the progress that an export wrote into its marker file.
+
+    Return None if the data directory has no readable marker file.
+    """
     try:
         with open_regular(data_dir.moved) as stream:
             file, _, progress = stream.read(MARKER_BYTES_MAX).rpartition(b"\n")

@@ -125,7 +125,10 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
 
 
 def latest_game(games: Iterable[StoredGame]) -> StoredGame | None:
-    """Return the current game if it is among these, else the last one of a known group, or None."""
+    """Return the node's current game if it is in `games`, else the most recent one, or None.
+
+    Games whose group is unknown are ignored.
+    """
     known = (game for game in games if game.group)
     return max(known, key=lambda game: (game.is_current, game.time_ms), default=None)
 
@@ -148,7 +151,10 @@ def find_group(games: Sequence[StoredGame], group: str) -> StoredGame:
 
 
 def previous_params(game: StoredGame, results: ResultStore) -> GameParams | None:
-    """Return a game's parameters from its table or its result, or None for another version."""
+    """Return the parameters of a stored game, read from its table file or else its result.
+
+    Return None if neither is stored in a form that this version can read.
+    """
     if game.table is not None:
         return params_of(game.table)
     if (result := results.get(game.chain_id)) is not None:

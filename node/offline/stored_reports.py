@@ -16,9 +16,10 @@ from node.storage.files import lock_data_dir
 
 
 class StoredReports:
-    """Answers the requests for results like `OpenTable`, but from files, in a worker thread.
+    """Serves standings and game reports from a data directory's files, without a running node.
 
-    Every method raises `OperatorError` if there is no such result or a file cannot be used.
+    It answers the same requests for results as `OpenTable`, and reads in a worker thread. Every
+    method raises `OperatorError` if there is no such result or a file cannot be used.
     """
 
     def __init__(self, data_dir: DataDir) -> None:
@@ -36,7 +37,10 @@ class StoredReports:
         return await trio.to_thread.run_sync(build_game_report, standings, read)
 
     async def decide_result(self, result: str, *, counts: bool) -> StandingsReport:
-        """Confirm or reject a result, in a directory without a node, and return its standings."""
+        """Confirm or reject the game result with id `result`, and return that game's standings.
+
+        This changes the data directory itself, so no node may be running in it.
+        """
         shown = await trio.to_thread.run_sync(lambda: self._decide(result, counts=counts))
         return await self.standings(result=shown)
 

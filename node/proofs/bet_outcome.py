@@ -1,11 +1,13 @@
 """Determine how a bet ended, using only proved rolls and layouts (PROTOCOL 9.4).
 
-Each bet has exactly one provable end: the first roll after its operation that decided it, or the
-block in which it was taken down before that.
+Each bet has exactly one provable end: the first roll that decided it, or the block in which it was
+taken down before that.
 
-A bet on the layout records the chain position since which no roll has affected it (`Bet.id`). If
-that position is not after the operation, no roll in between affected the bet, so a proof can omit
-those rolls. After a roll moves the bet, the same check continues from that roll.
+A proof need not contain every roll since the bet was made. Each bet on the layout carries a
+position in the chain (`Bet.id`), and no roll after that position has affected it. If a later layout
+shows a position that is not after the making of the bet, the proof can omit all rolls in between.
+When a roll moves the bet, as it moves a come bet to its number, the same check restarts from that
+roll.
 """
 
 from collections.abc import Sequence
@@ -75,9 +77,10 @@ class BetTracker:
         return bool(self.rows) and is_decided(self.rows[-1])
 
     def find(self, proved: ProvedSession) -> Bet | None:
-        """Return the tracked bet from a proved session, or None if it is not on the layout.
+        """Return the tracked bet as it stands in `proved`, a session's state with its proof.
 
-        Also returns None if the bet was changed by a roll that this tracker has not seen.
+        Return None if the bet is not on that layout, or if it was changed by a roll that this
+        tracker has not seen.
         """
         if proved.slot != self._slot or proved.session is None:
             return None
@@ -120,12 +123,12 @@ class BetTracker:
         )
 
     def check_end(self, down: Sequence[ProvedSession]) -> None:
-        """Check that a roll decided the bet, or that `down` shows that it was taken down.
+        """Check that the proof shows how the bet ended: decided by a roll, or taken down.
 
         Args:
-            down: Empty for a decided bet. Otherwise the last item is the session after the block in
-                which the bet was taken down. Unless the bet was placed or last affected in that
-                block, the session after the previous block comes first.
+            down: Empty if a roll decided the bet. Otherwise, the session's state just before and
+                just after the block in which the bet was taken down. The state before is omitted if
+                the bet was placed, or last affected by a roll, in that same block.
 
         Raises:
             RefutedError: The rolls and layouts do not show how the bet ended.

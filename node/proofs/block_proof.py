@@ -21,10 +21,10 @@ def prove_block(
     """Return the data that a light client needs to verify the results of one block.
 
     Returns:
-        The epoch change proof of each seal, the block proof, and the roll proof of each roll that
-        the block settled. The block proof is `[final-header, [leaf, ...], [digest, ...]]`, with
-        every leaf under the block's receipts root. The digests are those of the body's leaves,
-        among which a guest finds its own action.
+        A proof of each change of epoch, the block proof, and a proof of each roll that the block
+        settled. The block proof is `[final-header, [leaf, ...], [digest, ...]]`. The leaves are all
+        those of the block's Merkle tree of receipts. The digests are those of the items in the
+        block's body, so that a guest (a player without a node) can find its own action among them.
 
     Raises:
         OperatorError: The store lacks one of the block's rolls, or a certificate that shows that

@@ -73,7 +73,7 @@ class _BetProofBuilder:
         self._previous_block: ReplayedBlock | None = None
 
     def process_block(self, block: ReplayedBlock) -> None:
-        """Add the block's roll to the proof if it affected the bet or was the bet's last roll."""
+        """Add the block's roll to the proof if it affected the bet, or if the bet is now gone."""
         for result in block.state.result.rolls:
             if result.session == self._slot and (
                 self._tracker.row_of(result) or not self._tracker.find(self._proved_session(block))
@@ -88,7 +88,8 @@ class _BetProofBuilder:
     def has_ended(self, block: ReplayedBlock) -> bool:
         """Return True if the bet is decided, or is no longer on the layout after this block.
 
-        In the second case, this also collects the layouts that prove the takedown.
+        If the bet left the layout undecided, this also stores in `down` the proofs of the session's
+        state before and after the block, which show that the bet was taken down.
         """
         if not self._tracker.is_decided and not self._tracker.find(self._proved_session(block)):
             blocks = (block,) if self._previous_block is None else (self._previous_block, block)
@@ -204,9 +205,10 @@ def list_operations(
 
 
 class _Prover:
-    """Re-executes a chain and builds proof parts from its blocks.
+    """Re-executes a stored chain, and builds the parts of a proof bundle from its blocks.
 
-    It retains the epoch change proofs so far, and the closing blocks of pending rolls.
+    As it goes, it keeps the proof of each epoch change, and each block that closed the betting for
+    a roll that is not settled yet.
     """
 
     def __init__(self, table: Table, context: ChainContext, chain: StoredChain) -> None:

@@ -48,9 +48,8 @@ class OperationPart(Record, frozen=True):
         position: The index of the operation within its action.
         action: The signed action, as a leaf of the block body.
         receipt: The leaf under the receipts root that contains the receipt.
-        identity: The member leaves of the player and of any member that the operation removes or
-            replaces. Genesis members are left out,
-            because the descriptor lists those.
+        identity: The member records of the player and of any member that the operation removes or
+            replaces. Genesis members are left out, because the table descriptor lists those.
     """
 
     block: FinalHeader

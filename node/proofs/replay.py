@@ -51,8 +51,8 @@ class StoredChain:
     Attributes:
         newest: The height of the newest final block.
         final: Returns the final block at a height, or None.
-        block: Returns a stored block by hash, starting with its header and body, or None.
-        seals: The certificate that finalized each epoch's seal, by epoch number.
+        block: Given a block's hash, returns a tuple that starts with its header and body, or None.
+        seals: The certificate that finalized each epoch's last block, by epoch number.
     """
 
     newest: int
@@ -62,7 +62,10 @@ class StoredChain:
 
     @classmethod
     def of(cls, store: Store, seals: Iterable[SealLogged]) -> "StoredChain":
-        """Return the chain in a store that has these seals. Its reads raise `OperatorError`."""
+        """Return a view of the chain in `store`. Its reads can raise `OperatorError`.
+
+        `seals` are the stored finality proofs of each epoch's last block.
+        """
         proofs = {seal.epoch: seal.certificate for seal in seals}
         return cls(newest=store.final_height(), final=store.final, block=store.block, seals=proofs)
 
@@ -107,8 +110,8 @@ def replay(
 ) -> Iterator[ReplayedBlock]:
     """Verify, execute and yield every block of a chain, starting with the first.
 
-    All checks are made except that the block is final. That follows from a certificate for the
-    block or a descendant, which `finality_of` finds.
+    This does not check that each block is final. For that, call `finality_of`, which finds a
+    certificate for the block or a descendant.
 
     Args:
         context: The chain id, the table parameters and the signature verification function.
@@ -118,7 +121,7 @@ def replay(
 
     Raises:
         RefutedError: A block is invalid.
-        MissingError: A block or the certificate of a seal is missing.
+        MissingError: A block or the certificate of an epoch's last block is missing.
     """
     membership = Membership.genesis(members, validators)
     state = genesis_state(context, membership)

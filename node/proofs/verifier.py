@@ -64,9 +64,9 @@ class RollPart(Record, frozen=True):
     """Proof of one roll: the state when betting closed, the opened secrets and the result.
 
     Attributes:
-        closed: The session after the closing block.
-        chain: The chain leaf of the state after the closing block.
-        dealings: The beacon's leaf of rolls in the same state.
+        closed: The game session's state after the block that closed betting.
+        chain: The Merkle leaf of that state that lists which sessions wait for which roll.
+        dealings: The Merkle leaf of that state with the commitments to the roll's secrets.
         settle: The block that settled the roll.
         item: The settlement with the opened secrets, a leaf of that block's body.
         result: The roll result, a leaf under that block's receipts root.
@@ -313,7 +313,10 @@ class _BundleVerifier:
         return ProvedRoll(height=settle.height, result=result, proved=proved)
 
     def _check_seed(self, part: RollPart, trusted: TrustedEpoch, settle: Header) -> bytes:
-        """Verify the secrets opened in the block `settle`, and return the seed of the roll."""
+        """Verify the dice secrets that the block `settle` reveals, and return the roll's seed.
+
+        The secrets must match the commitments that the table's state held when betting closed.
+        """
         roots, close = part.closed.roots, part.closed.block.header
         if chain_digest(part.chain) != roots.chain or not part.dealings.is_in_tree(roots.beacon):
             raise RefutedError("the dealings do not match the table's state when betting closed")

@@ -32,7 +32,7 @@ class SteadyClock:
     """
 
     def __init__(self) -> None:
-        """Start before the first input."""
+        """Create a converter that has seen no clock reading yet."""
         self.set_back_ms = 0
         """The total by which the wall clock was set back so far."""
         self.jump_ms = 0
@@ -59,16 +59,16 @@ class ClockSample(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ClockPeriod(msgspec.Struct, array_like=True):
-    """A part of a run in which the wall clock did not jump.
+    """A part of a node's recorded run in which its wall clock did not jump.
 
     Attributes:
-        since_ms: The steady time of the first input.
+        since_ms: The time of the period's first input, as converted by `SteadyClock`.
         jump_ms: The jump that began this period, or 0 for the first period of a run.
-        peers: For each peer, by slot: the most precise sample before its clock first jumped, and
-            one for each jump after that.
+        peers: Samples of each peer's clock, by slot: the most precise one before that clock first
+            jumped, and one for each of its jumps.
         blocks: The number of blocks finalized.
-        block_age_ms: The least by which the wall clock was ahead of a block's timestamp when the
-            block became final.
+        block_age_ms: The smallest age of any block when it became final, measured as the wall
+            clock minus the block's timestamp.
     """
 
     since_ms: WallMs
@@ -92,7 +92,10 @@ class ClockLog(SteadyClock):
             self.periods.append(ClockPeriod(steady_ms, self.jump_ms))
 
     def on_status(self, peer: int, frame: bytes, steady_ms: int, members: Container[int]) -> None:
-        """Take a sample from a `Status` response, assuming equal delays in both directions."""
+        """Estimate the offset of a peer's clock from the peer's response to a `Status` request.
+
+        The estimate assumes that the request and the response took equally long.
+        """
         with suppress(DecodeError):  # A peer may send malformed frames.
             _, status = parse_frame(frame)
             assert isinstance(status, Status), "the caller checked the frame type"

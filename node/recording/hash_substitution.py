@@ -68,7 +68,10 @@ def _patch_sha256() -> None:
 
 
 def substituting_sha256(data: bytes) -> _Hash:
-    """Return the SHA-256 of `data`, or the original hash that a recording supplies for it."""
+    """Return the SHA-256 of `data`, or its substitute from a pseudonymized recording.
+
+    The substitute is the hash that the data had before real names were replaced with pseudonyms.
+    """
     computed = hashlib.sha256(data).digest()
     digest = _state.substitutions.get(computed, computed)
     for listener in _state.listeners:

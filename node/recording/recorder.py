@@ -66,7 +66,10 @@ class RecordingTape:
         return result
 
     def expect(self, default: int, actual: int, /) -> int:
-        """Return `actual`, and record it only if it differs from `default`."""
+        """Return `actual`, the result of a call by the replica, and record it for replay.
+
+        A result that equals `default` is not recorded, because replay assumes that value.
+        """
         self._call_count += 1
         if actual != default:
             # A signature check returns a bool, so convert it.
@@ -96,12 +99,12 @@ class RecordingTape:
         return b"" if self._observer is None else msgspec.msgpack.encode(self._observer.reports())
 
     def _observe(self, error: str | None = None) -> None:
-        """Pass the current input to the observer that builds the run summary.
+        """Pass the replica's current input to the observer that builds the summary of this run.
 
-        If `error` is None, the input has not been processed yet, and the observer only samples the
-        reason for a stall. Otherwise `error` describes the exception that processing raised, or is
-        "". If the observer itself raises, it is dropped; replaying the run reproduces that
-        exception.
+        Call this with None before the replica processes the input, so that the observer can note
+        why the table is stalled. Call it afterwards with a description of the exception that
+        processing raised, or "" if there was none. If the observer itself raises, the error is
+        logged and the observer is disabled for this run.
         """
         if self._observer is None:
             return
@@ -150,7 +153,7 @@ class RecordingTape:
     def record_start(
         self, start: RunStart, replica: Replica | None = None, error: BaseException | None = None
     ) -> None:
-        """Record the start of a run, including the call results since the last entry.
+        """Record the start of a run, with the results of the external calls made during startup.
 
         `replica` is None if startup failed with `error`.
         """

@@ -145,9 +145,10 @@ class RecordingRing:
             self._run_bytes = 0
 
     def _write_report(self, *, ends_run: bool) -> None:
-        """Append the report that summarizes this run, if entries were recorded since the last one.
+        """Append a summary of the node's current run, if anything was recorded since the last one.
 
-        Unless the run is ending, a report is skipped if it is large compared with those entries.
+        To save space, a large summary is skipped if it exceeds a quarter of the bytes recorded
+        since the last one. It is never skipped if `ends_run` is true.
         """
         report = self.get_report() if self._bytes_since_report else b""
         if report and (

@@ -215,7 +215,10 @@ def is_valid_report(report: NodeReport) -> bool:
 
 
 class RunObserver:
-    """Watches a replica during one run and builds a report for each play session."""
+    """Watches a replica during one run of a node, and builds a report for each play session.
+
+    A new play session starts after `PLAY_SESSION_GAP_MS` without any input.
+    """
 
     def __init__(self, replica: Replica, *, same_process: bool) -> None:
         """Start an empty summary. `same_process` is True if no restart preceded this run."""
@@ -310,7 +313,11 @@ class RunObserver:
             self._end_stall(wall_ms)
 
     def _on_clock_change(self, mono_ms: int, wall_ms: int, jump_ms: int) -> None:
-        """Start a new play session after a long pause, or else record a wall clock jump."""
+        """Handle a recorded change of the node's wall clock.
+
+        After a gap of over `PLAY_SESSION_GAP_MS`, this starts a new report, because the players
+        have come back to play another time. A shorter forward jump is noted in the current report.
+        """
         last_wall_ms = self._last[1]
         self._clock.begin_period(wall_ms)
         if self._first is not None and wall_ms > last_wall_ms + PLAY_SESSION_GAP_MS:
@@ -330,7 +337,7 @@ class RunObserver:
     def _check_for_freeze(
         self, mono_ms: int, wall_ms: int, frames: Sequence[tuple[int, bytes]]
     ) -> None:
-        """Add the time since the last input to `freezes` if the process seems not to have run.
+        """Record a freeze if the process seems not to have run since its previous input.
 
         The signs are a wall clock that advanced more than the monotonic clock, an overdue timer, or
         frames from several peers that arrive at once after a long silence.

@@ -32,9 +32,10 @@ class Tape(Protocol):
         ...
 
     def expect(self, default: int, actual: int, /) -> int:
-        """Return `actual`, or during replay the recorded value of this call.
+        """Record a call's result `actual` and return it. During replay, return the recorded result.
 
-        This is for results that nearly always equal `default`. Only other values are recorded.
+        Use this for results that nearly always equal `default`. To save space, only other values
+        are recorded.
         """
         ...
 
@@ -103,7 +104,11 @@ class TapedSigner:
 
 
 class TapedStopwatch(Stopwatch):
-    """Stopwatch that records a duration for replay only if it exceeds the caller's estimate."""
+    """Stopwatch whose measurements are recorded, so that a replay gets the same ones.
+
+    The caller supplies an estimate of each duration. To save space, a measurement is recorded only
+    if it exceeds that estimate.
+    """
 
     __slots__ = ("_expect", "_measure_us")
 
@@ -137,7 +142,7 @@ class TapedDiceKey:
         t: int,
         box_keys: Sequence[bytes],
     ) -> OwnDealing:
-        """Create this key's dealing for a batch. Only its root is recorded."""
+        """Generate a batch of dice secrets and their shares. Record only its Merkle root."""
         dealings: list[OwnDealing] = []
 
         def compute() -> bytes:
@@ -168,7 +173,7 @@ class TapedDiceKey:
 
 
 class TapedDealing:
-    """Wraps this node's own dealing, so that the parts sent to peers are recorded or replayed."""
+    """Wraps a batch of dice secrets that this node deals, to record or replay what peers get."""
 
     def __init__(
         self, header: DealHeader, n: int, dealing: Sequence[OwnDealing], tape: Tape
@@ -201,21 +206,25 @@ class TapedDealing:
         return DealMessage(envelope, *fields) if fields else None
 
     def grid(self, published: Sequence[int]) -> bytes:
-        """Return the secret shares of the holders in `published`, and the hashes of all others."""
+        """Return the dice shares of the validators in `published`, and the hashes of all others.
+
+        The result is stored when recording, and read back when replaying.
+        """
         return self._tape.call(bytes, lambda: self._dealing[0].grid(published))
 
 
 @dataclass(frozen=True)
 class TapedShares(HeldShares):
-    """A holder's shares of a dealing. A share is put on the tape only when it is revealed."""
+    """A validator's secret dice shares, of which a recording stores only the revealed ones."""
 
     tape: Tape
 
     @classmethod
     def of(cls, held: HeldShares, tape: Tape) -> "TapedShares":
-        """Wrap the shares in `held`, so that each is recorded on `tape` when it is revealed.
+        """Wrap the secret shares in `held`, so that each is recorded on `tape` when it is revealed.
 
-        During replay, `held` contains only zeros, and the revealed shares come from the tape.
+        During replay, the shares in `held` are all zero, because a recording omits unrevealed
+        shares. The revealed ones are then read from `tape`.
         """
         return cls(held.header, held.holder, held.roots, held.shares, held.siblings, tape)
 
@@ -227,7 +236,11 @@ class TapedShares(HeldShares):
 def _tape_shares(
     compute: Callable[[], HeldShares | str], header: DealHeader, holder: int, n: int, tape: Tape
 ) -> HeldShares | str:
-    """Return a holder's shares or an error message, recording them with the shares zeroed."""
+    """Call `compute` for a holder's secret shares or an error message, and record the result.
+
+    The recording has zeros in place of the shares, so that it leaks no secret. During replay, the
+    result is read from `tape` instead.
+    """
     real_shares: list[HeldShares] = []
 
     def compute_redacted() -> tuple[bytes, ...]:
@@ -266,5 +279,8 @@ class PublicKeyOnly:
     def restore(
         self, plaintext: bytes, _chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
-        """Parse a recorded journal record of held shares, in which the shares are zeros."""
+        """Parse this node's secret shares from a journal record during playback.
+
+        The shares are all zeros, because recordings leave out secrets.
+        """
         return parse_plaintext(header, holder, n, plaintext)

@@ -30,7 +30,7 @@ class AbsenceWatch:
     """Tracks which validators are out of contact, and keeps this node's report up to date."""
 
     def __init__(self) -> None:
-        """Start without a final block or an absence."""
+        """Start with no final block seen, and no validator out of contact."""
         self._block_count = 0
         self._recent_until_ms = 0
         self._heard_at: dict[int, int] = {}  # slot -> `_block_count` at its newest frame

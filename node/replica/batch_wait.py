@@ -1,10 +1,13 @@
 """Delay a proposal briefly so that actions from busy nodes share one block (PROTOCOL 8).
 
-A block has a high fixed cost, and a busy node submits its next action just after the previous one
-is finalized. If the leader proposed as soon as the first busy node's action arrived, the actions of
-the other busy nodes would need a further block. A node counts as busy only after eight large
-actions in a row, so human players never cause this delay. On a slow network, the leader also waits
-briefly for the bets after a roll.
+A block has a high fixed cost, and a busy node submits its next action (a signed batch of
+operations) just after its previous one is finalized. If the leader proposed as soon as the first
+busy node's action arrived, the other busy nodes' actions would need a further block. A node counts
+as busy only after eight actions in a row with many operations each, so human players never cause
+this delay.
+
+On a slow network, the leader also waits briefly after a roll, so that the players' new bets share a
+block.
 """
 
 from node.game.receipts import BlockResult
@@ -50,9 +53,10 @@ class BatchWait:
         self._until_ms = 0
 
     def on_parent(self, parent: BlockResult, now_ms: int, delta_ms: int) -> None:
-        """Note which players act in block after block, so that the next proposal waits for them.
+        """Make the next proposal wait briefly for players who have acted in block after block.
 
-        The proposal is delayed briefly, counted from `now_ms`, until their next actions arrive.
+        Their next actions can then share one block. The wait is counted from `now_ms`, and ends
+        early when those actions arrive.
 
         Args:
             parent: The execution result of the block that the next block will extend.
@@ -79,7 +83,11 @@ class BatchWait:
             self._next_seqs = {}
 
     def until_ms(self, mempool: Mempool) -> int:
-        """Return the monotonic time until which the leader waits, or 0 if no action is missing."""
+        """Return the monotonic time until which the leader holds its proposal for expected actions.
+
+        The leader expects the next action of each player who has been acting in every block, or, on
+        a slow network, who acted before the last roll. Returns 0 if all of those are in `mempool`.
+        """
         if not self._expected_seqs:
             return 0
         self._expected_seqs = {

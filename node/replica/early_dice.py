@@ -10,7 +10,10 @@ from node.replica.state import ChainState
 
 
 class EarlyDice:
-    """Derives the dice of each closed session once, as soon as the beacon has its seed."""
+    """Computes a roll's dice as soon as its random seed is known, before a block settles it.
+
+    The dice are reported once for each game session whose betting has closed.
+    """
 
     def __init__(self) -> None:
         """Start without any dice."""
@@ -18,7 +21,10 @@ class EarlyDice:
         """The dice of the sessions that are closed in the final state, by session slot."""
 
     def reveal(self, final: ChainState, beacon: Beacon) -> list[DiceRevealed]:
-        """Return the dice of the rolls pending in `final` that are newly known to `beacon`."""
+        """Return the dice that `beacon` has newly determined for rolls not yet settled.
+
+        `final` is the latest finalized state, which lists those rolls.
+        """
         revealed = []
         for roll in final.beacon.pending:
             slots = [slot for slot in final.closed[roll.roll] if slot not in self.by_session]

@@ -17,12 +17,13 @@ _PROPOSAL = FrameType.PROPOSAL  # checked for every vote, and Enum attribute acc
 def order_effects(
     persist: Persist, urgent: Sequence[LogRecord], effects: Sequence[ReplicaEffect]
 ) -> list[ReplicaEffect]:
-    """Insert the disk write into a list of effects, sending a new proposal's block early.
+    """Return `effects` with the disk write `persist` inserted, normally at the front.
 
-    The write normally comes first. If the only urgent records are a small block and the leader's
-    vote for it, the proposal is split into a draft before the write and a vote after it. Any other
-    urgent record prevents this, because the block could disclose it. For example, the parent's
-    certificate may contain a vote that this node has not stored yet.
+    There is one exception, which saves latency. If the only urgent records are a small block that
+    this node proposes and its vote for it, the block is sent unsigned before the write, and the
+    vote after it. Any other urgent record rules this out, because the block could disclose that
+    record before it is durable. For example, the parent's certificate in the block may contain a
+    vote that this node has not stored yet.
 
     Args:
         persist: The write of all pending records.

@@ -51,7 +51,11 @@ _BEACON_FRAME_TYPES = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalNode:
-    """The identity, keys, block store and signing floor that this node passes to each epoch."""
+    """The data about this node that each epoch needs: its keys, stored blocks and voting limit.
+
+    `signing_floor` marks the last view in which the node may have cast a vote that its journal
+    lacks.
+    """
 
     kid: KeyId
     keys: KeyRing
@@ -192,7 +196,8 @@ class Epoch:
     def seal_proof(self, seal: BlockHash) -> FinalHeader:
         """Return the finality proof for `seal`, the last block of this epoch.
 
-        The proof contains the finalization of the seal itself or of a tail block after it.
+        The proof contains the finalization of that block, or of an empty descendant that made it
+        final.
         """
         proof = self.engine.sealed
         assert proof is not None, "the engine must be sealed once the seal is final"
@@ -338,7 +343,10 @@ class Epoch:
         return effect  # type: ignore[return-value]  # it has no peer field
 
     def _system_items(self, state: ChainState) -> Sequence[bytes]:
-        """Return the evidence and dice beacon entries available for a block on top of `state`."""
+        """Return the items other than player actions for a block on top of `state`.
+
+        These are evidence against validators, and the entries of the randomness beacon.
+        """
         items = self.beacon.items(state.beacon) if self.beacon is not None else ()
         return (*self.evidence.pending(state.membership), *items)
 

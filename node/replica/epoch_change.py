@@ -70,9 +70,10 @@ class MemberLeaves(Record, frozen=True):
 
 
 class Tail(Record, frozen=True):
-    """The header fields of a tail block that cannot be derived from the seal.
+    """The header of an empty block after an epoch's last block, without the derivable fields.
 
-    A tail block is an empty block that follows the last block of an epoch to make it final.
+    Such a "tail block" exists only to make the epoch's last block final. The fields that are left
+    out here follow from the header of that last block.
     """
 
     view: Uint
@@ -84,21 +85,20 @@ class Tail(Record, frozen=True):
 
     @classmethod
     def of(cls, header: Header) -> "Tail":
-        """Take the fields from the header of a tail block."""
+        """Build a `Tail` from the header of an empty block that follows an epoch's last block."""
         return cls(*(getattr(header, field) for field in cls.__struct_fields__))
 
 
 class EpochChange(Record, frozen=True):
     """Proves that an epoch's validators finalized its last block and chose their successors.
 
-    The proof omits everything that a verifier can derive. It contains the header of that last block
-    (the seal) without the chain id, epoch, leader and receipts root. The verifier computes the
-    receipts root from the next validators' keys, which are that tree's last leaf, and from their
-    Merkle path.
+    The proof contains that block's header, without the fields that a verifier can derive: the chain
+    id, epoch, leader and receipts root. The next validators' keys are the last leaf of the receipts
+    tree, so the verifier computes that root from the keys and their Merkle path.
 
-    The proof also contains the signatures of the finalization. If they are for an empty block after
-    the seal, `tail` describes that block. Any altered byte yields a header that the validators did
-    not sign.
+    The proof also contains the signatures that finalized the block. They may be for an empty
+    descendant of the block, which `tail` then describes. Any altered byte yields a header that the
+    validators did not sign.
     """
 
     view: Uint
@@ -170,7 +170,7 @@ def leaves_of(leaves: Sequence[bytes], indices: Iterable[int]) -> tuple[Leaf, ..
 
 
 def leaf_of(leaves: Sequence[bytes], index: int) -> Leaf:
-    """Like `leaves_of`, for one leaf."""
+    """Return the leaf at `index` with its Merkle inclusion proof."""
     return leaves_of(leaves, (index,))[0]
 
 
@@ -206,10 +206,11 @@ def build_epoch_change(result: BlockResult, seal: FinalHeader) -> EpochChange:
 def verify_epoch_change(
     trusted: TrustedEpoch, change: EpochChange, verify: Verify
 ) -> tuple[TrustedEpoch, FinalHeader] | str:
-    """Verify an epoch change proof against a trusted validator set.
+    """Verify a proof that the `trusted` epoch's validators ended it and chose their successors.
 
     Returns:
-        The next trusted epoch and the finality proof of the seal, or an error message.
+        The next epoch, which can now be trusted, and the finality proof of the ended epoch's last
+        block. If the proof is invalid, an error message.
     """
     try:
         seal = change.seal(trusted)

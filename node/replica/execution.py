@@ -191,16 +191,21 @@ class Execution:
         return None
 
     def early_ms(self, block: BlockHash) -> int:
-        """Return how long this node must wait before it votes for a block that closes betting."""
+        """Return the milliseconds that this node must still wait before it votes for `block`.
+
+        This is 0 unless the block closes betting earlier than this node's own clock allows.
+        """
         close_ms = self._close_times_ms(block, self._states[block]).values()
         return max([self._now_ms, *close_ms]) - self._now_ms
 
     def close_ms(self, block: BlockHash, session: GameSession | None, time_ms: int) -> int:
-        """Return the monotonic time from which a block of `time_ms` may close a session's betting.
+        """Return the earliest local monotonic time at which a new block may close betting.
 
-        Leaders choose the block time, so a Byzantine leader could use it to shorten the betting
-        window. This method measures the minimum betting time on the local clock (PROTOCOL 12.5).
-        The window must have opened in `block` or an ancestor. The result is 0 if no wait applies.
+        `time_ms` is the new block's timestamp. Betting in `session` must have opened in `block` or
+        an ancestor. The result is 0 if no wait applies.
+
+        The minimum betting time is measured on the local clock, because the leader chooses the
+        timestamp, and a Byzantine leader could use it to cut betting short (PROTOCOL 12.5).
         """
         if session is None:
             return 0
@@ -211,9 +216,10 @@ class Execution:
         return 0 if open_ms < needed_ms or seen_ms is None else seen_ms + needed_ms
 
     def _close_times_ms(self, block: BlockHash, state: ChainState) -> dict[int, int]:
-        """Return the earliest local time at which each session may close its betting, by slot.
+        """Return the earliest monotonic time at which each session may close its betting.
 
-        Only the sessions whose betting closed in `state` are included. See `close_ms`.
+        The keys are the slots of the sessions that were closed by the block that produced `state`.
+        `close_ms` explains how the times enforce the minimum betting time.
         """
         sessions, closed = state.game.sessions, state.result.closed
         return {slot: self.close_ms(block, sessions[slot], state.time_ms) for slot in closed}
@@ -221,10 +227,12 @@ class Execution:
     def _hold_early_callers(
         self, parent: BlockHash, state: ChainState, actions: Sequence[Action]
     ) -> bool:
-        """Hold back the actions of players who ask to roll too early. Return True if there are any.
+        """Delay the actions of players who ask for a roll too long before betting may close.
 
-        Too early means more than one network delay (Δ̂) before betting may close. Validators would
-        postpone their votes for a block with such an action, which would delay everybody's bets.
+        Too long means more than the estimated network delay (Δ̂). Such actions stay out of the
+        block, because validators would postpone their votes for it, which would delay everybody's
+        bets. Returns True if `state`, the result of `actions`, closes the betting of any session
+        that early.
         """
         times_ms = self._close_times_ms(parent, state)
         early = {slot: ms for slot, ms in times_ms.items() if ms > self._now_ms + self._delta_ms}
@@ -316,8 +324,8 @@ class Execution:
     def has_work(self, tip: BlockHash) -> bool:
         """Return True if valid input is waiting that the chain ending at block `tip` lacks.
 
-        Evidence does not count. Often only one node has it, and that node would then run its view
-        timers while the others stay idle (PROTOCOL 8).
+        Pending evidence of misbehavior does not count as input, because often only one node has it.
+        That node would run its view timers alone while the others stay idle (PROTOCOL 8).
         """
         state = self._states[tip]
         if state.is_sealed or state.membership.has_ended:
@@ -330,8 +338,9 @@ class Execution:
     def has_actions(self, state: ChainState) -> bool:
         """Return True if a block on top of `state` could include a pending action now.
 
-        Call this with the tip's state. The result is cached until that state or the mempool
-        changes, or the table clock is adjusted.
+        `state` must be the state after the block that a leader would extend. The result is cached
+        until that state or the mempool changes, or the node's estimate of the table's time is
+        adjusted.
         """
         if self.final.membership.has_ended:
             self._due_cache = (state, -1, None)
@@ -353,11 +362,11 @@ class Execution:
         return True
 
     def set_clocks(self, now_ms: int, clock_ms: int, delta_ms: int) -> bool:
-        """Update the monotonic time, the table clock and the delay estimate.
+        """Update the monotonic time, the validators' common time and the message delay estimate.
 
-        Return True if the caller must check `has_actions` again. That is so if an action was
-        waiting for its time to enter a block, and either that time has now come or the table clock
-        has been adjusted.
+        Return True if the caller must check `has_actions` again. This happens when a pending action
+        may enter a block only from a certain time, and either `clock_ms` has now reached that time
+        or `clock_ms` has jumped relative to the monotonic time.
         """
         state, _, due_ms = self._due_cache
         before_ms, is_adjusted = self._clock_ms, clock_ms - now_ms != self._clock_ms - self._now_ms
@@ -585,9 +594,10 @@ class _Transition:
         return DONE
 
     def _restore_seat(self, player: int, applicant: Member) -> Receipt:
-        """Record an approval to move a guest's seat to a new key.
+        """Record the approval by `player` to give a guest's seat and chips to a new key.
 
-        The approval that completes the majority admits the new key and removes the old one.
+        Once a majority of the validators has approved, the new key (`applicant`) is admitted and
+        the guest's old key is removed.
         """
         if refusal := self.membership.validate_applicant(applicant):
             return refusal

@@ -135,9 +135,9 @@ def rebuys_used(params: GameParams, nickname: str) -> int:
 def color_order(descriptor: Descriptor, nicknames: Iterable[str]) -> dict[str, str]:
     """Return all people of a table in the order that assigns their colors (PROTOCOL 16.2).
 
-    The result maps each person's normalized name (`name_key`) to their nickname. The people listed
-    in the descriptor come first, and then `nicknames`, which are those of the table's members in
-    slot order.
+    The result maps each person's normalized name (`name_key`) to their nickname. The people named
+    in the table's founding record, `descriptor`, come first. They are followed by `nicknames`,
+    which must list the table's members in the order of their member numbers.
     """
     return {name_key(name): name for name in (*descriptor.people, *nicknames)}
 

@@ -141,8 +141,8 @@ def has_valid_proof(keys: NextKeys, identity: bytes, chain_id: bytes, verify: Ve
 class SetVote(Record, frozen=True, tag=22):
     """Operation that asks to be a validator (1) or only a player (0) from the next epoch on.
 
-    Repeating the current setting changes nothing. A validator does this to trigger a block when an
-    epoch is due to end at an idle table.
+    Repeating the current setting changes nothing, but it does cause a block. A validator uses this
+    at an idle table when the epoch is due to end, because only a block can end an epoch.
     """
 
     vote: Bit
@@ -172,8 +172,9 @@ class SetLocked(Record, frozen=True, tag=25):
 class ReportAbsent(Record, frozen=True, tag=27):
     """Operation by which a validator names all the validators that it has lost contact with.
 
-    It replaces the sender's earlier report, so an empty one withdraws it. Only the f lowest slots
-    that belong to other validators count.
+    `slots` are their member slots. A report replaces the sender's earlier one, so an empty report
+    withdraws it. Of the other validators that it names, only the f with the lowest slots count,
+    where f is the number of faults that the table tolerates.
     """
 
     slots: ValidatorSlots
@@ -182,8 +183,9 @@ class ReportAbsent(Record, frozen=True, tag=27):
 class RenewEpoch(Record, frozen=True, tag=28):
     """Operation by which a validator ends `epoch`, even if the validator set stays the same.
 
-    A restored validator needs a new epoch to deal again, or to vote with new keys. The operation
-    changes nothing in any other epoch, or if a new epoch is already due.
+    A validator that was restored from a backup needs a new epoch to deal dice secrets again, or to
+    vote with new keys. The operation changes nothing if `epoch` is not the current epoch, or if a
+    new epoch is already due.
     """
 
     epoch: Uint
@@ -295,10 +297,11 @@ class Approval(Record, frozen=True):
 class _EpochLeaf(Record, frozen=True):
     """The last leaf of the members tree: the epoch, its validators and pending join requests.
 
-    `start_ms` is the block time at which the epoch started. `vote_owed_ms` is the state of the rate
-    limiter `TABLE_VOTE_REQUESTS`. The table ends if it has fewer validators than `validators_min`.
-    `must_end` is 1 once a majority has approved `EndGame` or the game's time is over, and `ended`
-    is 1 after the table's last block. `must_renew` is 1 once a validator has asked for a new epoch.
+    `start_ms` is the block time at which the epoch started. `vote_owed_ms` is the state of
+    `TABLE_VOTE_REQUESTS`, which limits how often members may ask to become validators. The table
+    ends if it has fewer validators than `validators_min`. `must_end` is 1 once a majority has
+    approved `EndGame` or the game's time is over, and `ended` is 1 after the table's last block.
+    `must_renew` is 1 once a validator has asked for a new epoch.
     """
 
     epoch: Uint
@@ -410,7 +413,10 @@ class Membership(msgspec.Struct, eq=False):
         return bool(self.members[slot].removed)
 
     def is_discharged(self, slot: int) -> bool:
-        """Return True if the member is removed, and the table no longer needs its votes."""
+        """Return True if the member is removed, and the table no longer needs its votes.
+
+        A removed validator is needed for as long as it is in the validator set of a running table.
+        """
         return self.is_removed(slot) and (self.has_ended or slot not in self.validator_slots)
 
     def validators(self, leader_seed: Digest) -> Validators:
@@ -499,13 +505,14 @@ class Membership(msgspec.Struct, eq=False):
         return None
 
     def vote_request_ms(self, slot: int) -> int:
-        """Return the earliest block time at which the rate limits allow a member's next request.
+        """Return the earliest block time at which a member may next ask for a new epoch.
 
-        For a follower that is a request to become a validator, and for a validator a `RenewEpoch`.
+        A non-voting member does that by asking to become a validator, and a validator with
+        `RenewEpoch`.
 
-        Each member has its own limit, and all members share a second one. The shared limit applies
-        neither to a member's first request nor to a `RenewEpoch`. Otherwise other members could use
-        it up to lock a newcomer out, or to block a new epoch that the dice need.
+        Each member has its own rate limit, and all members share a second one. The shared limit
+        applies neither to a member's first request nor to a `RenewEpoch`. Otherwise other members
+        could use it up to lock a newcomer out, or to block a new epoch that the dice need.
         """
         owed_ms = self.members[slot].vote_owed_ms
         member_ms = MEMBER_VOTE_REQUESTS.free_ms(owed_ms) if owed_ms else 0
@@ -721,9 +728,9 @@ class Membership(msgspec.Struct, eq=False):
     def _report_absent(self, slot: int, slots: Sequence[int]) -> None:
         """Store which other validators the member in `slot` reports as absent.
 
-        Only the f lowest slots are kept, where f is the number of faults tolerated. A validator
-        that is in contact with a quorum cannot have lost contact with more. A follower's report is
-        stored as empty.
+        Only the f lowest of `slots` are kept, where f is the number of faults tolerated, because a
+        validator that can reach a quorum is missing at most f others. A report from a member that
+        is not a validator is stored as empty.
         """
         validators = self.validator_slots
         limit = faults_tolerated(len(validators)) if slot in validators else 0
@@ -734,8 +741,8 @@ class Membership(msgspec.Struct, eq=False):
     def is_inactive(self, slot: int) -> bool:
         """Return True if the member counts as absent.
 
-        A validator does while a quorum reports it as absent. A member that left the validator set
-        in that state does until it asks to vote again.
+        A validator counts as absent while a quorum of validators reports it as absent. A member
+        that was dropped from the validator set while absent stays so until it asks to vote again.
         """
         if slot not in self.validator_slots:
             return bool(self.members[slot].dropped)
@@ -753,16 +760,18 @@ class Membership(msgspec.Struct, eq=False):
     # Epoch changes.
 
     def next_validators(self) -> tuple[int, ...]:
-        """Return the slots of the next validator set, in slot order, if the epoch ended now.
+        """Return the sorted slots (member numbers) of the next validators, if the epoch ended now.
 
-        Convicted and removed validators are dropped. Inactive validators are either all kept or all
-        dropped. They are dropped if the smaller set can survive more further failures, or if
-        another validator's departure would leave no quorum without them. At most max(1, f)
-        candidates are added, where f is the number of faults that the remaining validators
-        tolerate, so that established validators keep control. The order of the candidates rotates
-        with each epoch.
+        Validators that were convicted of cheating or removed are dropped. Absent validators are
+        either all kept or all dropped. They are dropped if the set can survive more additional
+        failures without them, or if another validator is leaving and the active ones that remain
+        would not be a quorum.
 
-        The result is empty if too few validators would remain, so that the table has to end.
+        Members that ask to become validators are added in an order that rotates with each epoch. So
+        that established validators keep control, at most max(1, f) are added, where f is the number
+        of faults that the remaining validators tolerate.
+
+        The result is empty if too few validators would remain. The table then has to end.
         """
         return self._cached_next_validators()[1]
 
@@ -841,9 +850,10 @@ class Membership(msgspec.Struct, eq=False):
     def seal(self, time_ms: int) -> None:
         """Start the next epoch: install its validators and keys.
 
-        Approvals and absence reports by members that are no longer validators are discarded, and so
-        are reports about them. If the table is ending, all approvals are discarded, and the
-        validators stay the same so that the end can be proven like any other epoch change.
+        A member that is no longer a validator loses its approvals of join requests and motions.
+        Reports of absence by it or about it are discarded too. If the table is ending, all
+        approvals are discarded. The validators then stay the same, so that the table's end can be
+        proven like any other epoch change.
         """
         previous_slots = self.validator_slots
         self.has_ended = self.is_ending

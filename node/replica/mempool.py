@@ -221,10 +221,10 @@ class Mempool:
     def earliest_inclusion_ms(
         self, accounts: Sequence[Account], held_ms: Mapping[int, int]
     ) -> int | None:
-        """Return the earliest block time at which the rate limit allows a pending action.
+        """Return the earliest block time at which some player's next action may enter a block.
 
-        `held_ms` has a further lower bound for some players. Return None if no player's next action
-        is pending.
+        An action must wait for its player's rate limit, and also until the time in `held_ms` if
+        that lists the player. Return None if no player's next action is in the mempool.
         """
         if not self._by_envelope:
             return None
@@ -245,9 +245,10 @@ class Mempool:
     ) -> list[Action]:
         """Select the actions for a new block, sharing its space fairly among the players.
 
-        Each eligible player first gets an equal part of the block, and then any space that is left.
-        Only the next action of the player who has waited longest may exceed its part. Other players
-        cannot influence that order, so they cannot keep any action out indefinitely.
+        Each eligible player first gets an equal share of the block, and leftover space is then
+        handed out. The first action selected, that of the player who has waited longest, is
+        included even if it exceeds that player's share. Other players cannot change who has waited
+        longest, so they cannot keep any action out indefinitely.
 
         Args:
             seqs: Each player's last executed sequence number.

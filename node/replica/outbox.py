@@ -74,7 +74,7 @@ class Outbox:
 
     @property
     def next_seq(self) -> int:
-        """The sequence number after the last one that this node has a record of using."""
+        """The sequence number for the player's next signed action, going by this node's records."""
         return self._last_seq + 1
 
     @property
@@ -97,8 +97,9 @@ class Outbox:
     ) -> list[SubmissionResult]:
         """Queue operations for signing, and return results for those refused immediately.
 
-        While few operations are in flight, each is first tried on `tip` at block time `time_ms`,
-        and refused if it fails there.
+        Each operation first gets a dry run at time `time_ms` on `tip`, the state after the newest
+        block, and is refused if that fails. The dry runs are skipped if more than `PREVIEWED_MAX`
+        operations would be waiting to become final.
         """
         if player is None:
             return [
@@ -152,7 +153,10 @@ class Outbox:
         return self._apply_to_preview(player, operation, time_ms)
 
     def _apply_to_preview(self, player: int, operation: AnyOperation, time_ms: int) -> Receipt:
-        """Apply an operation to the preview state, as if it were alone in a block at `time_ms`."""
+        """Try an operation on a scratch copy of the game state, to predict its result.
+
+        The operation is applied as if it were alone in a block at `time_ms`.
+        """
         assert self._preview is not None, "the preview state must exist"
         if type(operation) in MEMBER_OPERATIONS:
             # left to the block: these are rare, and other members' operations may come first
@@ -164,9 +168,10 @@ class Outbox:
     def may_sign(self, player: int, tip: ChainState) -> bool:
         """Return True if a new action can be signed because no earlier one is still in flight.
 
-        An action is in flight until a block contains it. A large action, as bots submit, stays in
-        flight until that block is final. Bots submit their next operations at that moment, so
-        waiting for it lets those operations share one action.
+        An action is a signed batch of operations. It is normally in flight until a block contains
+        it. An action with many operations, as bots submit, stays in flight until that block is
+        final. The reason is that bots submit their next operations when a block becomes final, so
+        waiting until then lets all of those share one action.
         """
         if tip.is_sealed or self._last_seq > tip.game.accounts[player].seq:
             return False
@@ -202,9 +207,10 @@ class Outbox:
     ) -> list[SubmissionResult]:
         """Return the results of the local player's operations in a finalized action.
 
-        The finalized action may differ from the one that this node signed with that number. If the
-        node may have lost such an action in a crash, the displaced operations are queued again
-        (PROTOCOL 9.1). Otherwise another device is signing as this player, and the operations are
+        An action is a signed batch of operations. The finalized one may differ from the one that
+        this node signed with the sequence number `seq`. If this node may itself have signed the
+        finalized action and forgotten it in a crash, the operations of its newer action are queued
+        again (PROTOCOL 9.1). Otherwise another device is signing as this player, and they are
         refused.
         """
         signed, tickets = self._signed.pop(seq, None), self._tickets.pop(seq, ())

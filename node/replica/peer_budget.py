@@ -134,9 +134,9 @@ class PeerBudget:
     def charge_send(self, peer: int, frame: bytes, now_ms: int) -> None:
         """Record the cost of sending a frame to `peer`. Only a response is charged to its budget.
 
-        A frame is a response if a frame from `peer` was handled in the same millisecond. A peer
-        whose frames are postponed is therefore not charged, so other peers and this node's timers
-        cannot keep it over its budget.
+        A frame counts as a response if this node handled a frame from `peer` in the same
+        millisecond. While a peer is over its budget, its frames are not handled, so nothing sent to
+        it is charged. Its budget therefore recovers, however much this node sends to it unasked.
         """
         work_us = MESSAGE_US + (len(frame) * KIB_US >> 10)
         self.total_us += work_us
@@ -148,11 +148,17 @@ class PeerBudget:
             self._charge_follower(peer, work_us, now_ms)
 
     def _is_responding(self, peer: int, now_ms: int) -> bool:
-        """Return True if the current step has handled a frame from `peer`."""
+        """Return True if a frame from `peer` was handled in the millisecond `now_ms`.
+
+        A frame that is sent to `peer` in that millisecond counts as a response.
+        """
         return self._served_ms.get(peer) == now_ms
 
     def set_validators(self, slots: Sequence[int]) -> None:
-        """Give each validator its own budget, sized so that f of them get a third of the time."""
+        """Give each of these validators its own budget of this node's processing time.
+
+        The budgets are sized so that f Byzantine validators together can use a third of that time.
+        """
         self._validators = frozenset(slots)
         self._cost_multiplier = COALITION_TIME_DIVISOR * max(1, faults_tolerated(len(slots)))
         for slot in slots:
@@ -185,7 +191,10 @@ class PeerBudget:
                 self._charge_follower(peer, work_us, now_ms)
 
     def _charge_follower(self, peer: int, work_us: int, now_ms: int) -> None:
-        """Charge work to the budget that all followers share, and move `peer` back in line."""
+        """Charge work done for `peer`, a non-validator, to the budget that all such peers share.
+
+        The work also counts toward that peer's own usage, which gives other peers priority over it.
+        """
         since_us = max(self._spent_until_us[_FOLLOWERS], (now_ms - BURST_MS) * 1_000)
         self._spent_until_us[_FOLLOWERS] = since_us + work_us * FOLLOWERS_TIME_DIVISOR
         start_us = max(self._used_us.get(peer, 0), self._turn_us - FOLLOWER_CREDIT_US)

@@ -32,8 +32,9 @@ class Rebroadcaster:
         """Return messages that send `peer` each player's next action after state `tip`.
 
         The actions are chosen by the same rules as for a block with the timestamp `clock_ms`. A
-        player therefore cannot make this node resend actions that no block may include, or crowd
-        out another player's action. If `peer` is None, the messages are broadcast.
+        cheating player therefore cannot make this node resend actions that no block may include, or
+        send so many that another player's action is left out. If `peer` is None, the messages are
+        broadcast.
         """
         accounts, seqs = tip.game.accounts, tip.game.seqs()
         actions = self._mempool.next_actions(

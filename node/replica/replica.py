@@ -361,7 +361,10 @@ class Replica:
         )
 
     def known_shares(self) -> tuple[KnownShares, ...]:
-        """Return the shares that this node has of the pending rolls in the final state."""
+        """Return the secret shares that this node knows for rolls that are not yet settled.
+
+        Only rolls whose betting was closed by a final block are included.
+        """
         beacon = self._epoch.beacon
         return () if beacon is None else beacon.known_shares()
 
@@ -377,7 +380,7 @@ class Replica:
 
     @property
     def is_done(self) -> bool:
-        """True if this node's member has been removed and a quorum has entered the new epoch.
+        """True if this node may stop: it was removed, and a quorum has entered the next epoch.
 
         Until then the node must keep running, because it may hold the only copy of the finalization
         that ended the previous epoch.
@@ -471,9 +474,10 @@ class Replica:
     def _handle_other_epoch(self, peer: PeerId, epoch: int, now: Now) -> None:
         """Help this node and a peer in a different epoch to catch up with each other.
 
-        A peer that is behind receives the certificate that ended its epoch. A peer that is ahead
-        receives this node's status. Each peer gets at most one such message per estimated network
-        delay, unless the node that is behind has since advanced by an epoch.
+        A peer that is behind is sent the certificate that ended its epoch. A peer that is ahead is
+        sent this node's status, so that it replies with such a certificate. These messages are
+        limited to one per peer and estimated network delay. The limit is reset when whichever node
+        is behind advances by an epoch.
         """
         lower_epoch = min(epoch, self._epoch.number)
         answered_epoch, next_ms = self._next_catch_up_ms.get(peer, (0, 0))
@@ -574,7 +578,8 @@ class Replica:
     def _has_nothing_to_do(self, now: Now) -> bool:
         """Return True if no timer has expired and no component has work, so a step can be skipped.
 
-        This is typically the case after a vote that arrives when its quorum is already complete.
+        This typically happens when the input was a surplus vote: one that arrived after a quorum
+        had already voted the same way.
         """
         return (
             self.deadline_ms is not None

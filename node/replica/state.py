@@ -102,9 +102,10 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
     def next_due(self) -> tuple[int, int] | None:
         """Return the block time and session slot of the next timer to expire, or None.
 
-        The slot is `NO_SESSION` if the deadline is the end of the epoch. Timers that cannot take
-        effect yet are omitted, because validators would keep submitting ticks that blocks refuse.
-        Such a timer reappears after the block that removes the obstacle.
+        The slot is `NO_SESSION` if the deadline is the end of the epoch. A timer whose action is
+        not allowed yet, such as a roll that cannot be started, is left out until a block allows the
+        action. Otherwise validators would keep submitting `Tick` operations for that timer, and
+        blocks would keep refusing them.
         """
         if self.membership.has_ended:
             return None
@@ -123,7 +124,8 @@ def is_validator_change_due(
 ) -> bool:
     """Return True if the validator set must change, so that the epoch has to end.
 
-    An epoch with bets or past rolls first runs for its minimum duration.
+    If there are open bets, or the epoch has had a roll, the change is not due until the epoch has
+    lasted its minimum duration. This limits how often changes interrupt play.
     """
     in_play = game.has_bets() or beacon.next_roll > 0
     return membership.is_change_due(time_ms, in_play=in_play)
@@ -210,7 +212,10 @@ def assemble_state(
     result: BlockResult | None = None,
     rolls: tuple[RollRecord, ...] = (),
 ) -> ChainState:
-    """Return a state with its roots. Without the block's `result`, it gets an empty one."""
+    """Build a `ChainState` from its parts, and compute its state root and receipts root.
+
+    `result` is the result of executing the block at `position`. It defaults to an empty one.
+    """
     result = result or BlockResult(position.height, position.time_ms, (), (), ())
     return ChainState(
         position=position,

@@ -1,15 +1,15 @@
 """State sync: download a verified snapshot instead of executing every block (PROTOCOL 10).
 
-Every response is verified. Each epoch's validators certify the next validator set, a quorum
-finalized the anchor block, and its header commits to every leaf of the state. One honest peer is
-therefore enough, and chunks from any peer can be combined. The node executes and displays nothing
-from the snapshot until all of it is verified. Verified responses are stored, so a restarted node
-resumes the download.
+A snapshot is the state after one final block. It is verified by a chain of proofs: each epoch's
+validators certify the next validator set, a quorum has finalized the snapshot's block, and that
+block's header commits to every leaf of the state. One honest peer is therefore enough, and chunks
+from any peers can be combined. The node executes and displays nothing from the snapshot until all
+of it is verified. Verified responses are stored, so a restarted node resumes the download.
 
-The download runs in rounds. In a round, each linked peer gets one turn to serve the rest of the
-snapshot, or else one of its own. A turn has a fixed length, so a faulty or slow peer costs one turn
-however it times its responses. Consensus is paused only for a snapshot that is proven to be far
-ahead, and runs again between rounds.
+The download runs in rounds. In a round, each linked peer gets one turn, in which it serves the rest
+of the current snapshot or else offers a different snapshot. A turn has a fixed length, so a faulty
+or slow peer wastes at most one turn per round. Consensus is paused only for a snapshot that is
+proven to be far ahead, and runs again between rounds.
 """
 
 from collections import deque
@@ -123,11 +123,12 @@ class ServedState:
     """Serves one snapshot as chunks of leaves with Merkle paths, building trees on demand."""
 
     def __init__(self, block: bytes, finality_proof: bytes, state: bytes) -> None:
-        """Prepare a snapshot for serving.
+        """Prepare a state snapshot so that lagging peers can download it.
 
         Args:
             block: The hash of the block whose state this is.
-            finality_proof: The encoded finality proof of that block, or empty if it is a seal.
+            finality_proof: The encoded finality proof of that block, or empty if the block ended an
+                epoch, because the proof of the epoch change then covers it.
             state: The encoded snapshot.
         """
         self.hash = block
@@ -197,7 +198,10 @@ class StateServer:
 
     @property
     def needs_finalization(self) -> bool:
-        """True if a snapshot cannot be served until a finalization for it arrives."""
+        """True if the newest snapshot cannot be sent to peers yet, for lack of a finality proof.
+
+        The proof is a finalization certificate for the snapshot's block or for a descendant.
+        """
         return self._unproven is not None
 
     def on_sealed(self, epoch: int, epoch_change: bytes, block: bytes, state: bytes) -> None:
@@ -235,11 +239,11 @@ class StateServer:
             del self._served[next(iter(self._served))]
 
     def anchor(self, request: GetAnchor, epoch: int) -> Anchor:
-        """Return the epoch change proofs from the requested epoch on, and the newest snapshot.
+        """Answer a state sync request with epoch change proofs and the newest snapshot's block.
 
-        If the proofs do not fit into one response, the anchor contains the first ones and no
-        snapshot. A node that has nothing to offer says so with an empty anchor, so that the
-        requester need not wait.
+        The proofs start at the requested epoch. If they do not fit into one response, it contains
+        the first ones and names no snapshot. A node that has nothing to offer returns an empty
+        response, so that the requester need not wait for a timeout.
         """
         epoch_changes: list[bytes] = []
         size = 0
@@ -385,10 +389,10 @@ class StateSync:
         return frame(FrameType.GET_STATE, GetState(self._target.hash, tree, len(self._trees[tree])))
 
     def _start_turn_or_break(self, now_ms: int) -> None:
-        """Choose the next peer to download from, or pause if all were tried in this round.
+        """Choose the next peer to download the state from, or pause if all have been tried.
 
-        A peer that connects during the pause still gets its turn, unless it has had one in this
-        round.
+        Each peer is tried once between two pauses. A peer that connects during a pause is tried at
+        once, unless it has been tried since the previous pause.
         """
         peer = next((peer for peer in self._linked if peer not in self._asked), None)
         if peer is not None:
@@ -410,9 +414,11 @@ class StateSync:
         self._is_downloading = self._is_waiting = False
 
     def _end_break(self) -> None:
-        """Begin the next round of requests, or give up if no peer offers a snapshot far ahead.
+        """End the pause between two rounds of asking each peer for a snapshot.
 
-        The node gives up only after a round in which each peer had the maximum time.
+        The next round gives each peer twice as long, up to `TIMER_MS_MAX`. The download is
+        abandoned if the last round already allowed that maximum, and found no snapshot far ahead of
+        this node.
         """
         self.has_given_up = self._turn_ms == TIMER_MS_MAX and not self._is_far_ahead(self.height)
         self._asked, self.deadline_ms = {}, None
@@ -422,12 +428,12 @@ class StateSync:
         return height >= self.base + SYNC_LAG_BLOCKS // 2
 
     def on_response(self, sender: int, message: Anchor | StateChunk | Blocks) -> str:
-        """Process a response, and return an error message or "". Ignore an unexpected one.
+        """Process a state sync response; return an error message or "". Ignore an unexpected one.
 
-        After an invalid response, the next peer is asked. Chunks are accepted only from the peer
-        that was asked last. Otherwise another peer could make each chunk useless by sending its
-        first leaf alone just before. They are also accepted during the break between rounds,
-        because on a slow link they may arrive late.
+        After an invalid response, the next peer is asked. State chunks are accepted only from the
+        peer that was asked last. Otherwise another peer could send just the first leaf of each
+        requested chunk, so that the full chunk would no longer fit. Chunks are accepted even while
+        this node pauses before asking its peers again, because on a slow link they may arrive late.
         """
         if self.block is not None:
             return ""
@@ -445,8 +451,8 @@ class StateSync:
     def _on_anchor(self, sender: int, anchor: Anchor) -> str:
         """Verify a peer's offer of a snapshot, and make the snapshot's block the download target.
 
-        The block is used only if it is far above `base`, where this node's own chain stands.
-        Otherwise the peer loses its turn to serve a snapshot.
+        The snapshot is downloaded only if its block is far above `base`, the height of this node's
+        own chain. Otherwise this node stops asking that peer for now, as peers are asked in turn.
         """
         if sender != self._peer:
             return ""
@@ -492,11 +498,10 @@ class StateSync:
         return self._set_target(anchor.hash, proof, anchor.final)
 
     def _is_outdated(self, header: Header) -> bool:
-        """Return True if an offered snapshot is no newer than the block that this node trusts.
+        """Return True if a peer's snapshot is no newer than the block that verification builds on.
 
-        Such a snapshot cannot be verified, but its sender is not at fault. The sender may be
-        behind, or this node may have started to sync only because another peer claimed a false
-        height.
+        Such a snapshot cannot be verified, but offering it is no offence. Its sender may simply be
+        behind, or this node may be syncing only because another peer lied about its height.
         """
         return header.height <= self._trusted.height
 
@@ -580,7 +585,11 @@ class StateSync:
                 self._pending_trees.append(SEATS + slot)
 
     def _on_blocks(self, response: Blocks) -> str:
-        """Verify and keep the target block, which is the last item to be downloaded."""
+        """Verify and keep the block that the snapshot belongs to. Return an error message or "".
+
+        This block is downloaded last, so a response is ignored while parts of the state are
+        missing.
+        """
         target = self._target
         if (
             target is None
@@ -602,8 +611,9 @@ class StateSync:
     def records(self) -> tuple[LogRecord, ...]:
         """Return the journal records that make the downloaded state the new starting point.
 
-        Call this only after `block` is set. The validators certified the state root, so the state
-        is valid. It is decoded once here to confirm that this node can load it.
+        Call this only once the download is complete, which sets `block`. The validators certified
+        the state root, so the state is valid. It is decoded once here to confirm that this node can
+        load it.
         """
         target, block = self._target, self.block
         assert target is not None, "records() requires a target"
@@ -660,7 +670,10 @@ class StateTransfer:
         return None if self.sync is None or self.is_complete else self.sync.deadline_ms
 
     def resume(self, trusted: TrustedEpoch) -> list[ReplicaEffect]:
-        """Resume a download that a restart interrupted, if its target is still far ahead."""
+        """Resume a snapshot download that a restart interrupted.
+
+        The download is dropped if the snapshot is no longer far ahead of this node's chain.
+        """
         fetched, self._fetched = self._fetched, ()
         if not fetched:
             return []
@@ -679,10 +692,10 @@ class StateTransfer:
         self.sync = StateSync(self._chain_context, trusted, self._linked)
 
     def on_epoch_entered(self, trusted: TrustedEpoch) -> list[LogRecord]:
-        """Start a running sync again from the new epoch, and return the records to store.
+        """Restart any running state sync from the epoch just entered; return the records to store.
 
-        The validators of an earlier epoch may all have become cheaters, so their signatures no
-        longer prove anything.
+        The sync must stop relying on an earlier epoch's validators, because they may all have
+        become Byzantine since then. Their signatures no longer prove anything.
         """
         if self.sync is None:
             return []

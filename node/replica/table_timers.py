@@ -1,6 +1,8 @@
 """Fire expired game timers, and pace a node's automatic requests (PROTOCOL 12.4, 13.2).
 
-Validators take turns, so that one tick per timer is normally enough.
+A timer fires when a validator submits a `Tick` operation. Each validator waits for a different time
+before it does, so normally only one `Tick` is sent. The automatic requests are those for voting
+rights and for a new epoch.
 """
 
 from consensus.protocol.effects import Now
@@ -26,7 +28,7 @@ class TableTimers:
     """
 
     def __init__(self) -> None:
-        """Start with no operation submitted and no timer known."""
+        """Start with no timer tracked, and no operation submitted for an expired timer."""
         # the last operation and the final height at that time
         self._submitted: tuple[int, AnyOperation] | None = None
         self._next_request_ms = 0
@@ -38,19 +40,21 @@ class TableTimers:
         """Monotonic time at which `due_operation` must be called again, or None."""
 
     def schedule_check(self, now: Now) -> None:
-        """Schedule a timer scan after a final block, which may have started a timer.
+        """Schedule a check of the game's timers. Call this when a block has become final.
 
-        Without it, the timer would be overlooked if no further input arrived.
+        The block may have started a timer, which this node would otherwise not notice until its
+        next input.
         """
         self.deadline_ms = earliest(self.deadline_ms, now.mono_ms + SCAN_INTERVAL_MS)
 
     def due_operation(
         self, execution: Execution, validator_slot: int | None, timing: Timing, now: Now
     ) -> AnyOperation | None:
-        """Return the operation that fires an expired timer, if it is this node's turn to send it.
+        """Return the operation that fires an expired game timer, if this node should send it now.
 
-        The same operation is returned at most once per final block. `validator_slot` is this node's
-        member slot, or None for a follower, which leaves timers to the validators.
+        Validators take turns, each after a longer delay, so that usually only one sends it. The
+        same operation is returned at most once per final block. `validator_slot` is this node's
+        member slot, or None if the node is not a validator and so never sends such operations.
         """
         self.deadline_ms, final = None, execution.final
         if self._final is not final:
@@ -85,11 +89,12 @@ class TableTimers:
         return operation
 
     def may_request(self, allowed_ms: int, timing: Timing, now: Now) -> bool:
-        """Return True if this node may now ask by itself for voting rights or for a new epoch.
+        """Return True if this node may now ask automatically for voting rights or a new epoch.
 
-        `allowed_ms` is the block time from which the rate limit allows the request. Whatever the
-        result, `deadline_ms` is updated for the next attempt. Call this after `due_operation`,
-        because that method resets `deadline_ms`.
+        The table limits the rate of such requests, and `allowed_ms` is the block time from which it
+        accepts the next one. This method also makes sure that the wake-up time `deadline_ms` is no
+        later than the next attempt. Call it after `due_operation`, because that method resets
+        `deadline_ms`.
         """
         wait_ms = max(allowed_ms - timing.table_clock(now), self._next_request_ms - now.mono_ms)
         is_due = wait_ms <= 0

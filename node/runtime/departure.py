@@ -60,9 +60,10 @@ class Departure:
     ) -> None:
         """Ask to become a validator if `votes`, and otherwise ask to stop being one.
 
-        This waits until the node has caught up and `may_ask` returns True. A vote is not given up
-        if that would end or stall the game. Returns when nothing is left to do or a later call asks
-        for the opposite. Raises `NoTableError` if the node stops during a request.
+        This waits until the node has caught up and `may_ask` returns True. The node stays a
+        validator if the game would end or stall without it. Returns once the table has recorded the
+        request, the request cannot be granted, or a later call asks for the opposite. Raises
+        `NoTableError` if the node stops during a request.
         """
         self.wants_vote = votes
         while self.wants_vote == votes and not (self.is_leaving or self._membership.has_ended):
@@ -108,10 +109,11 @@ class Departure:
         return online < self._replica().validators.q and not self._membership.has_ended
 
     async def leave(self) -> bool:
-        """Give up all seats and the vote, and wait until the table no longer needs this node.
+        """Give up the player's seats and voting rights, and wait until this node is not needed.
 
-        If the table has no quorum, nothing is submitted. The request to leave would stay pending,
-        and could end the game when the player comes back and restores the quorum.
+        If the table has no quorum, the request to leave is not submitted. It would stay pending,
+        and would take effect when the player returns and restores the quorum, which could end the
+        game.
 
         Returns:
             False if the table has no quorum, or if `LEAVE_SECONDS_MAX` passed first.
@@ -155,10 +157,10 @@ class Departure:
         return None
 
     def _has_handed_over(self) -> bool:
-        """Return True if this node has no vote, and all connected validators are in its epoch.
+        """Return True if this node is no longer a validator, and may leave without stalling others.
 
-        Until then, this node may hold the only copy of the certificate that ended the previous
-        epoch.
+        All connected validators must have reached this node's epoch. Until then, this node may hold
+        the only copy of the certificate that ended the previous epoch.
         """
         slots = self._membership.validator_slots
         is_needed = self._replica().player in slots and not self._membership.has_ended
@@ -172,7 +174,8 @@ class Departure:
     async def _try_submit(self, operation: AnyOperation) -> bool:
         """Submit an operation, and return False if the table refused it.
 
-        Returns True if it succeeded, and also if no result arrived.
+        If no result arrives, this returns True, and the caller must check the table's state to
+        learn whether the operation took effect.
         """
         try:
             (result,) = await self._submit((operation,))

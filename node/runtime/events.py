@@ -80,7 +80,11 @@ class ClockChanged:
 
 @dataclass(frozen=True, slots=True)
 class GroupChanged:
-    """Event: the join requests, next game, offer, removed names or link have changed."""
+    """Event: something that clients show about the group of players has changed.
+
+    That is the join requests, the agreement on the next game, another table that the player could
+    move to, the list of removed players, or the invite link.
+    """
 
 
 @dataclass(frozen=True, slots=True)

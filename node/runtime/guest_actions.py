@@ -77,9 +77,10 @@ class GuestActions:
             final_seq: The sequence number of the signer's last finalized action.
 
         Raises:
-            OperatorError: The signer is over the rate limit, or the action was not finalized in
-                time or before the signer's next request. The caller may resend it. With the code
-                `REFUSED`, this node cannot tell whether the action executes or has executed.
+            OperatorError: The signer is over the rate limit, or the wait timed out or was ended by
+                a newer request from the signer. In these cases the caller may resend the action.
+                The error code `REFUSED` means instead that this node cannot tell whether the action
+                has executed or will execute.
         """
         if action.seq <= final_seq:
             if (last := self._last_results.get(action.player)) is None or last[0] != action.seq:
@@ -116,7 +117,10 @@ class GuestActions:
         return envelopes
 
     def on_block_executed(self, result: BlockResult, envelopes: Sequence[bytes]) -> None:
-        """Complete the requests for a finalized block, whose actions are `envelopes` in order."""
+        """Give the guests the results of their actions that a newly finalized block contains.
+
+        `envelopes` holds all of the block's signed actions, in order.
+        """
         for (player, seq, receipts), envelope in zip(result.actions, envelopes, strict=True):
             outcome = result.height, receipts
             if len(envelope) <= FORWARDED_BYTES_MAX:
@@ -135,6 +139,9 @@ class GuestActions:
 
 
 def _conflict_outcome(action: Action) -> Outcome:
-    """Return the result for an action whose sequence number a different, final action has."""
+    """Return the refusal for an action whose sequence number another action has already used.
+
+    That other action is final, and was signed with the same key, presumably on another device.
+    """
     receipt = Receipt(ReceiptCode.OTHER_DEVICE, (action.seq,))
     return 0, (receipt,) * len(action.operations)

@@ -18,10 +18,10 @@ class HealthMonitor:
         self._last_inputs: tuple[object, ...] = ()
 
     def check(self, replica: Replica, halted: str | None) -> None:
-        """Publish an event if the voting status or the clock warning has changed.
+        """Publish an event if the reason why this node cannot vote, or its clock warning, changed.
 
-        These changes do not come with a block, so clients would not otherwise refresh their view.
-        The event loop calls this after every step; it returns early if nothing has changed.
+        Clients normally refresh when a block arrives. They need this event because these changes
+        happen without a block. The event loop calls this after every step.
         """
         engine = replica.engine
         sign_guard, lead_ms = engine.sign_guard, engine.timing.clock_lead_ms

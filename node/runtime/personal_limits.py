@@ -55,7 +55,10 @@ class Limit(msgspec.Struct, frozen=True):
         return self.later if self.from_ms and wall_ms >= self.from_ms else self.value
 
     def with_value(self, value: int, wall_ms: int) -> "Limit":
-        """Return the limit set to `value`: at once if tighter, else after the cooling-off time."""
+        """Return a copy of this limit that changes to `value`.
+
+        A tighter limit applies at once. A looser one applies `COOLING_OFF_MS` after `wall_ms`.
+        """
         current = self.at(wall_ms)
         if current in {value, UNLIMITED} or UNLIMITED < value < current:
             return Limit(value)
@@ -70,7 +73,7 @@ class LimitSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Day(msgspec.Struct, frozen=True, kw_only=True):
-    """A day of play.
+    """The start of one day of play, from which the player's losses on that day are measured.
 
     Attributes:
         began_ms: The wall-clock time of its first bet.

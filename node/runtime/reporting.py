@@ -93,7 +93,11 @@ def _connections(runtime: ProtocolRuntime) -> tuple[str, ...]:
 
 
 def welcome_text(runtime: ProtocolRuntime, slot: int) -> str:
-    """Return a greeting for a player who has returned and still has their opening stack, or ""."""
+    """Return a "Welcome back" message for a player who joined late and played here before.
+
+    "Before" means at an earlier table of the same group. The message names the player's opening
+    stack, so the result is "" once that stack has changed, as it is for all other players.
+    """
     final = runtime.replica.final
     member = final.membership.members[slot]
     if (

@@ -1,7 +1,7 @@
-"""The chips and bet limits of a new table, wherever it is opened.
+"""The default buy-in, bank and bet limits of a new table, in the app and on the command line.
 
-The defaults of `GameParams` and of a game's house rules belong to the protocol, and only the
-simulator plays with them.
+`GameParams` and each game's house rules have defaults of their own, which are part of the protocol.
+Only the simulator uses those unchanged.
 """
 
 import msgspec

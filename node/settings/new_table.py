@@ -95,10 +95,11 @@ class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class RuleField:
-    """A rule that the New table form offers besides the preset, the bet limits and the pace.
+    """An input field of the New table form for one additional table rule.
 
-    `default` is "" for a stake limit, because that follows from the table's minimum and maximum
-    bet.
+    The form has separate controls for the preset, the minimum and maximum bet, and the pace. If the
+    rule limits the stake of particular bets, `default` is "", because the default is then derived
+    from the table's minimum and maximum bet.
     """
 
     name: str

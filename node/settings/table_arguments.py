@@ -42,7 +42,10 @@ class TableArguments:
         )
 
     def changes(self, previous: GameParams) -> bool:
-        """Return True if an option differs from a table's parameters. Raises `OperatorError`."""
+        """Return True if these options would change any of `previous`, a table's parameters.
+
+        Raises `OperatorError` if an option is invalid.
+        """
         unchanged = replace(self, rules=(), given=frozenset())
         return (
             self.with_defaults(previous).parse()[0] != unchanged.with_defaults(previous).parse()[0]

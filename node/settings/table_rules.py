@@ -64,9 +64,10 @@ def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
 
 
 def changed_settings(old: GameParams, new: GameParams) -> list[str]:
-    """Return what differs between two valid sets of parameters, worded as by `rule_settings`.
+    """Return the settings of `new` that differ from `old`, as lines such as `Max odds: 3-4-5x`.
 
-    The bank is included. For another game, the house rules are compared with that game's defaults.
+    Both must be valid. A change of the bank's size is listed too. If `new` selects a different
+    game, its house rules are compared with that game's defaults, and not with `old`.
     """
     old_rules, rules = valid_rules(old.rules), valid_rules(new.rules)
     game, *settings = rule_settings(new, rules)
@@ -207,10 +208,11 @@ def format_rule_value(name: str, value: object, formats: Mapping[str, OptionForm
 def inherited_rules(
     params: GameParams, rules: GameRules, game: str, assignments: Sequence[str]
 ) -> list[str]:
-    """Return as `NAME=VALUE` the rules of a table that a later table with `game` takes over.
+    """Return, as `NAME=VALUE`, the rules that a new table for `game` inherits from an old one.
 
-    These are the rules that differ from the default and that `assignments` do not set. The house
-    rules of another game are dropped.
+    `params` and `rules` describe the old table. A rule is inherited if it differs from the default
+    and `assignments` do not set it. House rules are inherited only if both tables play the same
+    game.
     """
     named = {text.partition("=")[0] for text in assignments}
     return [

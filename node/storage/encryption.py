@@ -43,7 +43,9 @@ def without_secrets(recovered: Recovered) -> Recovered:
 
 
 def read_own_shares(directory: Path, keys: Keys) -> Recovered:
-    """Return the seals and the decrypted shares in a table's store, which may be in use.
+    """Return this node's decrypted dice shares, and its records of each epoch's last block.
+
+    They are read from the table's store in `directory`, which a running node may be using.
 
     Raises:
         OperatorError: The store is missing or corrupted, or belongs to other keys.

@@ -169,16 +169,18 @@ def choose_internet(
     *,
     is_new_table: bool = False,
 ) -> InternetSettings | None:
-    """Return the settings for a table, or None if it is to contact no server.
+    """Return a table's settings for internet play, or None if it must contact no server.
 
     Args:
         options: The command line, which overrides everything else. Naming a relay or asking for
             `relay_only` there turns internet play on.
-        saved: The configuration file. Its servers replace the built-in ones, but not those of
-            `known`, at which the other members wait. It can turn internet play off everywhere.
+        saved: The configuration file. Its servers replace the built-in ones. They do not replace
+            those in `known`, because the other members connect there. It can turn internet play off
+            for any table.
         known: The settings from the invite, from this table, or from the group's last table.
-        is_new_table: True for the host of a lobby. Only then can `saved` turn internet play on,
-            because the other members must get the secret from an invite.
+        is_new_table: True if this node is creating the table. Only then can `saved` turn internet
+            play on, because joining nodes need the table's shared secret, which comes in the
+            invite.
 
     Raises:
         OperatorError: Internet play is on, but there is no relay; or it is turned off for a player

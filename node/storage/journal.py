@@ -159,9 +159,10 @@ def _vote_key(vote: VoteLogged) -> tuple[int, int, int]:
 def _drop_obsolete(records: Sequence[LogRecord]) -> Sequence[LogRecord]:
     """Drop the votes, certificates and own actions that a final block in `records` makes obsolete.
 
-    The newest vote is always kept, as in the store. Nothing is dropped if `records` has a type that
-    the write-ahead log does not take. An epoch change always has one, so views of different epochs,
-    whose numbers restart, are never compared.
+    The newest vote is always kept, as it is in the database. Nothing is dropped if `records`
+    includes a record type that the write-ahead log does not accept. Every epoch change writes such
+    a record, so this function never compares view numbers of different epochs, which would be wrong
+    because the numbers restart in each epoch.
     """
     if not _can_use_wal(records):
         return records

@@ -215,7 +215,10 @@ class _Manifest:
     old: dict[str, _Checksum] = field(default_factory=lambda: _empty_checksums(_HISTORY))
 
     def add(self, table: _Table[LogRecord], height: int, row_hash: bytes) -> None:
-        """Add a row's hash to its table's checksum. Rows below height `base` have their own."""
+        """Add a row's hash to its SQL table's checksum.
+
+        Rows below `base`, the height of the newest snapshot, go into a separate checksum.
+        """
         self.position += 1
         (self.recent if height >= self.base else self.old)[table.name].add(row_hash)
 
@@ -331,7 +334,11 @@ class Store:
             return self._first(_SNAPSHOTS, "ORDER BY height DESC LIMIT 1", ())
 
     def newest_vote(self) -> tuple[int, int]:
-        """Return the epoch and view of the highest stored vote or signing floor, or (0, 0)."""
+        """Return the highest (epoch, view) in which this node may have voted, or (0, 0) if none.
+
+        This covers the stored votes and the stored signing floors. A signing floor is the view up
+        to which the node may have cast votes whose records it has lost.
+        """
         order = "ORDER BY epoch DESC, view DESC LIMIT 1"
         known = f"WHERE view > 0 {order}"
         with self._reading(), self._read_transaction():
@@ -438,7 +445,10 @@ class Store:
             yield position, table.record(**dict(zip(table.columns, content, strict=True)))
 
     def _resumable(self, recovered: Recovered) -> Recovered:
-        """Return `recovered` without the votes and certificates at or below the final view."""
+        """Return `recovered` without the votes and certificates that a restart does not need.
+
+        Those are the ones up to and including the view of the last finalized block.
+        """
         if not {each.kind for each in recovered.votes + recovered.certificates} <= {*VoteKind}:
             self._raise_damaged("a vote or certificate has an unknown kind")
         final = max(recovered.finals, key=lambda record: record.height, default=None)
@@ -510,7 +520,11 @@ class Store:
 
     @contextmanager
     def _reading(self) -> Iterator[None]:
-        """Checkpoint pending records, then convert SQLite errors in the body to `OperatorError`."""
+        """Guard a `with` block that reads the database.
+
+        Pending records are written to the database first, so that the block sees them. SQLite
+        errors in the block are converted to `OperatorError`.
+        """
         self.checkpoint()
         try:
             yield

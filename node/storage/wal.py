@@ -77,9 +77,10 @@ class WriteAheadLog:
         return True
 
     def shrink(self) -> None:
-        """Free the space of the entries, which must all be in the store. Call `close` next.
+        """Truncate the log file to its header. Call `close` next.
 
-        The header stays, so that `has_wal` can tell this log from a lost one.
+        All entries must already have been copied to the SQLite store. The header is kept so that
+        `has_wal` can tell an emptied log from a lost one.
         """
         with suppress(OSError):
             os.ftruncate(self._fd, SECTOR_BYTES)
@@ -148,7 +149,8 @@ def _parse_entry(
 ) -> tuple[int, bytes] | None:
     """Return the sequence number and payload of the entry at `offset`.
 
-    Return None unless a valid entry for store position `position` starts there.
+    Return None if no valid entry starts there, or if the entry is stale. Each entry records the
+    database's write position at the time of writing, and is stale if that is not `position`.
     """
     if len(content) < offset + _ENTRY_HEADER.size:
         return None

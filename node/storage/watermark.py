@@ -82,7 +82,11 @@ class SigningWatermark:
         self._write(0, 0)
 
     def raise_to(self, epoch: int, view: int) -> None:
-        """Durably raise the watermark to cover a vote, and mark the file as the original."""
+        """Durably raise the recorded (epoch, view), if needed, so that it covers a vote there.
+
+        The file is also rewritten if it looks like a copy, so that it counts as the original from
+        now on.
+        """
         if (epoch, view) > self.position:
             self._write(epoch, view + RESERVED_VIEWS)
         elif not self.is_original:
@@ -91,21 +95,22 @@ class SigningWatermark:
     def retire(self) -> None:
         """Durably raise the watermark above all stored votes, before the store is deleted.
 
-        If the node later rejoins the table, the watermark tells it that it has lost votes. The
-        higher watermark also marks this data directory as newer than every earlier export of it.
+        The watermark is an upper bound on the views in which this node has voted. If the node later
+        rejoins the table, a watermark above its stored votes tells it that it has lost votes. The
+        higher value also marks this data directory as newer than every earlier export of it.
 
-        A watermark file that is marked as a copy makes the node check with its peers before it
-        votes. That mark is kept. A damaged file gets it too, because it may have held a higher
-        view.
+        If the watermark file is flagged as a copy, which makes the node check with its peers before
+        it votes, the flag is kept. A damaged file is given the flag, because it may have held a
+        higher view than can now be read.
         """
         (epoch, view), is_original = self.position, self.is_original and self.is_intact
         self._write(epoch, view + 1 + RESERVED_VIEWS, is_original=is_original)
 
     def mark_as_copy(self) -> None:
-        """Durably mark the watermark as a copy, because the node may have lost votes.
+        """Durably record that the data directory may be a stale copy, which lacks some votes.
 
-        The node then runs the recovery check with its peers before it votes. `raise_to` clears the
-        mark.
+        Before it votes again, the node then asks its peers how far voting has progressed (the
+        recovery check). `raise_to` clears this flag.
         """
         self._write(*self.position, is_original=False)
 
@@ -184,7 +189,11 @@ def _inode(path: Path) -> int:
 
 
 def newest_vote(records: Sequence[LogRecord]) -> tuple[int, int]:
-    """Return the epoch and view of the highest vote or known floor in `records`, or (0, 0)."""
+    """Return the highest (epoch, view) in which `records` show that the node may have voted.
+
+    Both votes and signing floors count. A floor is an upper bound on votes that the journal may
+    have lost. The result is (0, 0) if there are neither.
+    """
     return max(
         (
             (record.epoch, record.view)

@@ -417,7 +417,7 @@ def _hint(error: str, words: Sequence[str], view: TableView, rules: GameRules) -
 
 
 def _same_bet(view: TableView, rules: GameRules) -> Command:
-    """Return the command that repeats the player's most recently decided bets."""
+    """Return a command that places again the player's bets that were decided most recently."""
     board, bets = view.board, dict(view.own_bets)
     decided: list[PayoutView] = []
     for roll in view.recent_rolls:

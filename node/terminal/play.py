@@ -161,7 +161,7 @@ class Terminal:
 
     @property
     def _pending_lines(self) -> tuple[str, ...]:
-        """This terminal's unfinished commands or, if none, the node's own pending bets."""
+        """Return this terminal's commands awaiting a result, or else the player's pending bets."""
         return tuple(self._pending.values()) or self._view.pending
 
     def _draw(self) -> None:

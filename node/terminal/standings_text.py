@@ -26,7 +26,7 @@ _STATUS_TEXTS = {
 
 
 def standings_text(report: StandingsReport) -> str:
-    """Return the standings of the game and, if other games count, of its group."""
+    """Return the standings of one game, then the totals of all its group's games if they differ."""
     result = report.result
     lines = [f"{printable_line(result.name)} ({_STATUS_TEXTS[result.status]})"]
     for table in report.tables:

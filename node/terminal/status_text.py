@@ -110,7 +110,11 @@ def leave_text(reply: LeaveReply, *, override: str) -> str:
 
 
 def table_notices(view: TableView) -> list[str]:
-    """Return the notices about a sole validator, a lock, the last hand and open motions."""
+    """Return the notices that players must see about the table's current state.
+
+    They say that one validator alone makes the dice, that nobody can join, that the game's time is
+    up, or that the validators are voting on something.
+    """
     if view.ended:
         return []
     texts = []

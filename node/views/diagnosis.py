@@ -246,7 +246,11 @@ def _voting_disabled(status: ReplicaStatus) -> Diagnosis | None:
 
 
 def _no_signing_floor(status: ReplicaStatus) -> Diagnosis | None:
-    """Diagnose a node that lost or copied its journal and does not know when it may vote."""
+    """Diagnose a node that cannot vote yet because its journal was lost or copied.
+
+    The node may have cast votes that the journal lacks, so it waits for its peers' reports to learn
+    from which view it can vote safely. Return None if it already knows that view.
+    """
     if status.floor is not None:
         return None
     n = len(status.validator_slots)
@@ -263,9 +267,11 @@ def _no_signing_floor(status: ReplicaStatus) -> Diagnosis | None:
 def _broken_path(
     status: ReplicaStatus, stalling: Sequence[int], waiting: Diagnosis
 ) -> Diagnosis | None:
-    """Diagnose links that keep stalling, or return None if they do not hold up the table.
+    """Return a diagnosis that blames links that carry no data, or None if they are not the cause.
 
-    They hold it up if they cut this node off from a quorum, or from a member that it waits for.
+    `stalling` holds the slots of the members behind those links. The links are the cause if they
+    cut this node off from a quorum, or from a member that the diagnosis `waiting` says it waits
+    for.
     """
     reachable = sum(slot not in stalling for slot in status.validator_slots)
     if reachable >= status.progress.q and not any(slot in stalling for slot in waiting.slots):
@@ -307,10 +313,11 @@ def _behind(status: ReplicaStatus) -> Diagnosis | None:
 
 
 def _lacks_quorum(status: ReplicaStatus) -> bool:
-    """Return True if too few validators take part, so catching up would not end the stall.
+    """Return True if the table is stalled because too few validators are connected or voting.
 
-    Missing votes show this only once another validator has voted to nullify the current view.
-    Until then, the others may have left that view without this node's knowledge.
+    Missing votes in this node's current view count only after another validator has voted to
+    nullify that view. Before that, this node may simply be behind: the others may have moved on to
+    a later view without its knowledge.
     """
     progress = status.progress
     is_view_shared = any(index != progress.own_index for index in progress.current.nullify)
@@ -367,8 +374,8 @@ def _lost_votes_note(status: ReplicaStatus, missing: Sequence[int]) -> str:
 def _stuck_view(progress: EngineProgress, n: int) -> ViewProgress:
     """Return the view that is holding up consensus.
 
-    This is the current view or, if hardly anyone has voted in it, the view of the newest block that
-    is notarized but not final.
+    This is normally the current view. If at most one validator has voted in it, the result is
+    instead the view of the newest block that is notarized but not final, if there is such a block.
     """
     current = progress.current
     if progress.open and not current.is_nullified and len(current.missing_validators(n)) >= n - 1:

@@ -120,7 +120,9 @@ class FairnessMeter:
     def _log_evidence(self) -> float:
         """Return the natural logarithm of the evidence that the dice are biased.
 
-        The evidence is the mean capital of the hypothetical bettors in the module docstring.
+        The evidence is the mean capital of several hypothetical gamblers who bet at fair odds that
+        the dice are biased. With fair dice its expected value stays 1, so a large value indicates
+        bias.
         """
         logs = self._state.log_capitals
         largest = max(logs)

@@ -38,23 +38,25 @@ class Hand(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GameHistory(msgspec.Struct, kw_only=True):
-    """What a node has recorded about the rolls of one table, in all of its sessions.
+    """What a node has recorded about the rolls of one table, in all of its game sessions.
+
+    Players are identified by slot, which is their index among the table's members.
 
     Attributes:
         owner: The identity key of the node's player, in hexadecimal.
         height: The last block that was added.
-        rolls: The number of rolls that were added. Positions in the history count these.
+        rolls: The number of rolls that were added. A position in the history is a roll count.
         started_ms: The block time of the first of these rolls, or 0.
         dice: The number of dice in a roll, or 0 before the first roll.
         totals: How often each total was rolled.
         stride: The rolls between two samples, a power of two.
         samples: Entry i has each slot's net result in chips after `(i + 1) * stride` rolls, with
-            bets at face value. It ends before the slots of players who came later.
+            bets at face value. Players who joined later are missing from it.
         nets: The net results after the last roll, by slot.
         rebuys: The slot and position of each rebuy, to the precision of `stride`.
         rebuy_counts: The number of rebuys of each slot at the last sample.
         gaps: The positions at which this node skipped blocks, such as by state sync.
-        hands: The unfinished hand of each session slot, with the session's serial number.
+        hands: By session index, that session's serial number and unfinished shooter's hand.
         longest: The first hand with the most rolls, finished or not.
     """
 
@@ -92,7 +94,10 @@ class GameHistory(msgspec.Struct, kw_only=True):
                 self._sample(game if roll is block.rolls[-1] else None)
 
     def skip_to(self, height: int) -> None:
-        """Advance the history to `height`, and record a gap if that skips any blocks."""
+        """Advance the history to `height`, and record a gap if that skips any blocks.
+
+        A gap marks a place in the roll history where rolls may be missing.
+        """
         if height > self.height:
             self.height = height
             self.hands.clear()

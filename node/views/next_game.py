@@ -1,4 +1,4 @@
-"""What a player sees of `continue` and `new game` (PROTOCOL 15.4)."""
+"""The view and texts for agreeing to go on at a new table, or to a new game (PROTOCOL 15.4)."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -70,7 +70,11 @@ class NextGameView(Agreement):
 
     @property
     def move_notices(self) -> tuple[str, ...]:
-        """The sentences that tell a terminal's user what changed in the move to the new table."""
+        """Terminal messages on what changed when the game continued at a new table.
+
+        They say what became of open bets, and that the new table is unlocked if the old one was
+        locked.
+        """
         unlocked = "The new table is unlocked, so that players can return. Type `lock` to lock it."
         return (*self.cashed_out, unlocked) if self.was_locked else self.cashed_out
 
@@ -83,7 +87,11 @@ def start_without_text(names: Sequence[str]) -> str:
 
 
 def next_game_text(view: NextGameView) -> str:
-    """Return the sentences that suggest `continue`, show an offer, or list the awaited players."""
+    """Return the text that tells a player how to get to the next game.
+
+    Depending on `view`, it suggests the command `continue`, shows what other players propose, or
+    lists those who have yet to agree.
+    """
     absent, notes = join_names(view.absent), "".join(f"{note} " for note in view.notes)
     if view.must_confirm:
         awaited = join_names(view.waiting_for) if view.waiting_for != view.without else ""

@@ -300,19 +300,20 @@ Carried: TypeAlias = Mapping[str, tuple[int, int]]
 
 
 class PlayerViews:
-    """Builds the `PlayerView`s of successive table views, and reuses the unchanged ones.
+    """Builds a `PlayerView` for each member whenever the display of a table is updated.
 
-    A view thus costs little more at a table with many former members (`bench.former_members`).
+    Unchanged `PlayerView`s are reused, so former members add little to the cost of an update
+    (measured by `bench.former_members`).
     """
 
     def __init__(
         self, descriptor: Descriptor | None = None, carried: Callable[[], Carried] = dict
     ) -> None:
-        """Start with nothing to reuse.
+        """Create a builder of table views, with an empty cache.
 
         Args:
-            descriptor: The table's descriptor, which orders the colors.
-            carried: Returns the totals at the game's earlier tables.
+            descriptor: The table's founding record, which determines the players' colors.
+            carried: Returns each player's buy-in and net winnings at the game's earlier tables.
         """
         self._descriptor, self._get_carried = descriptor, carried
         self._carried: Carried = {}
@@ -390,11 +391,15 @@ def build_view(
 ) -> TableView:
     """Build the view of player `me` from a finalized game state.
 
-    The displayed session is `shown` if it is open, else the first where `me` has a seat, else the
-    first open one. `rolls` holds the recent settled rolls of all sessions, oldest first. The view
-    includes the displayed session's last six, or all after roll `since` up to 64. Without
-    `membership`, every player counts as a validator. Pass the same `player_views` for all views of
-    a table to speed them up.
+    A table can run several game sessions at once, and the view displays one of them: `shown` if it
+    is open, else the first where `me` has a seat, else the first open one.
+
+    `rolls` holds the recent settled rolls of all sessions, oldest first. The view includes the last
+    six rolls of the displayed session. If more than six follow roll number `since`, it includes
+    those, up to the last 64.
+
+    Without `membership`, every player counts as a validator. `player_views` is a cache: pass the
+    same one for all views of a table.
     """
     slot = _session_of(state, me) if shown is None or state.rules_of(shown) is None else shown
     session, rules = None if slot < 0 else state.sessions[slot], state.rules_of(slot)
@@ -510,7 +515,10 @@ def sessions_of(state: GameState) -> Iterator[SessionView]:
 
 
 def _session_of(state: GameState, player: int) -> int:
-    """Return the slot of the player's first session, else of the first open session, else -1."""
+    """Return the slot of the first game session in which `player` has a seat.
+
+    If they have no seat, return the slot of the first open session, or -1 if none is open.
+    """
     sessions = {slot: each for slot, each in enumerate(state.sessions) if each is not None}
     for slot, session in sessions.items():
         if player in session.seat_of and session.seats[session.seat_of[player]] is not None:

@@ -29,7 +29,10 @@ class EventEncoder:
         self._state: dict[str, Any] = {"view": {}}
 
     def encode(self, event: bytes) -> bytes:
-        """Return an event's JSON with references to earlier values. A heartbeat stays empty."""
+        """Return an event's JSON, with the values that are unchanged replaced by short markers.
+
+        An empty event is a heartbeat, and is returned as it is.
+        """
         if not event:
             return b""
         update, state = msgspec.json.decode(event), self._state

@@ -125,7 +125,10 @@ def _seat_layout(
 
 
 def game_page_state(rules: GameRules, view: TableView) -> PageState:
-    """Return the page state that follows from the rules and the view, without the node's fields."""
+    """Return the web page's state, as far as it follows from the game's rules and `view`.
+
+    Fields that only the node knows, such as `host`, are left empty.
+    """
     board, bets = view.board or rules.opening_board(), view.own_bets
     areas, combination_bets, controls = _seat_layout(rules, board, tuple(bets.items()))
     has_next_shooter = any(
@@ -164,7 +167,11 @@ class FieldEncoder:
     def changes(
         self, source: PageState | TableView, sent: dict[str, msgspec.Raw]
     ) -> dict[str, object]:
-        """Return the encoded fields, except `view`, that differ from `sent`, and update `sent`."""
+        """Return the fields of `source` that have changed since they were last sent, encoded.
+
+        `sent` holds the encodings last sent, by field name, and is updated. The field `view` is
+        skipped.
+        """
         changes: dict[str, object] = {}
         for name in source.__dataclass_fields__:
             if name != "view" and (encoded := self._encode(getattr(source, name))) != sent.get(
@@ -189,7 +196,10 @@ class UpdateEncoder:
         self._view: dict[str, msgspec.Raw] = {}
 
     def encode(self, state: PageState, fields: FieldEncoder) -> bytes:
-        """Return as JSON the changed fields of `state` and of its view, or b"" if none has."""
+        """Return as JSON the fields of `state` and `state.view` that changed since the last call.
+
+        Return b"" if no field has changed.
+        """
         changes = fields.changes(state, self._state)
         if view_changes := fields.changes(state.view, self._view):
             changes["view"] = view_changes
@@ -208,8 +218,8 @@ class TableFeed:
         node: The node.
         guest_address: The address of the node's guest server, or "" if it is not running.
         guest_networks: The `local_networks` on which that server listens.
-        backs_up: If that server opened by itself as a fallback for another member's phones, that
-            member's name; otherwise "".
+        backs_up: The name of another member if the guest server started automatically, so that
+            phones can play on when that member's computer fails; otherwise "".
     """
 
     def __init__(self, node: Node) -> None:
@@ -299,7 +309,8 @@ class TableFeed:
     def _shared_view(self, table: OpenTable, member: bytes) -> TableView:
         """Return the table as `member` sees it, cached until the next update.
 
-        A member's view is derived from that of the node's owner, whose key here is `b""`.
+        `member` is an identity key, or `b""` for the player who runs this node. Where possible, the
+        other members' views are derived from that player's view.
         """
         if (table, member) not in self._views:
             copy = table.view_as(self._shared_view(table, b""), member) if member else None

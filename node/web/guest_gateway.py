@@ -161,9 +161,10 @@ class GuestLink:
         return self._owes_reply or self._owes_record or bool(self._output or self._compressed)
 
     def send_reply(self) -> None:
-        """Schedule the handshake reply for publishing.
+        """Schedule this node's reply to the guest's handshake, to be sent through the broker.
 
-        This does nothing once the guest has sent a record, or after `HELLO_REPLIES_MAX` replies.
+        This does nothing after `HELLO_REPLIES_MAX` replies, or once the guest has sent an encrypted
+        record, which shows that a reply has arrived.
         """
         if not self._received and self._replies < HELLO_REPLIES_MAX:
             self._replies += 1
@@ -202,7 +203,7 @@ class GuestLink:
         return frame
 
     async def send(self, request_id: int, kind: int, body: bytes) -> None:
-        """Append a frame, once the buffer holds less than one record."""
+        """Queue a frame for the guest, but first wait while `RECORD_BYTES_MAX` are queued."""
         while len(self._output) >= RECORD_BYTES_MAX:
             await self._drained.park()
         self._output += NODE_FRAME.pack(request_id, kind, len(body)) + body
@@ -214,7 +215,10 @@ class GuestLink:
             await self._drained.park()
 
     def next_datagram(self) -> bytes:
-        """Return the next datagram to publish. An empty record tells the guest of a close."""
+        """Return the next datagram for the guest: the handshake reply, or encrypted output.
+
+        If the link is closing, the encrypted payload is empty, which tells the guest of the close.
+        """
         if self._owes_reply and not self.is_closing:
             self._owes_reply = False
             return HANDSHAKE.to_bytes(4) + self._reply
@@ -245,13 +249,14 @@ class Gateway:
         is_seated: Callable[[bytes], bool],
         connect: ConnectBroker = connect_broker,
     ) -> None:
-        """Create the gateway without connecting yet.
+        """Create the gateway through which guests' browsers reach this node, without connecting.
 
         Args:
-            brokers: The group's brokers.
-            rendezvous_secret: The group's secret, from which that of the guests is derived.
-            credentials: The node's keys. A page accepts only the identity that its link names.
-            handler: Returns the response to a request.
+            brokers: The message brokers that relay the group's traffic.
+            rendezvous_secret: The group's secret. The secret that guests use is derived from it.
+            credentials: The node's keys. A guest's browser accepts only the identity key that is in
+                the URL that it opened.
+            handler: Returns the response to a guest's request.
             is_seated: Returns True for the identity key of a guest at the table.
             connect: Opens a connection to a broker.
         """
@@ -375,9 +380,10 @@ class Gateway:
         )
 
     def _set_key(self, link: GuestLink, key: bytes) -> None:
-        """Record a guest's key for a link, and close that guest's least recently used excess links.
+        """Record that `link` belongs to the guest with `key`, and enforce the limit on its links.
 
-        All keys that have no seat share one limit on links.
+        If the guest now has too many links, the least recently used ones are closed. All guests who
+        have no seat yet count as one guest for this purpose.
         """
         link.key, address = key, self._address(key)
         limit = NEWCOMER_LINKS_MAX if address == NEWCOMERS else SEAT_LINKS_MAX

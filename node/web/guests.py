@@ -65,7 +65,7 @@ ANONYMOUS = bytes(KEY_BYTES)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Guest(Visitor):
-    """A caller of the guest server, from the IP address `address` or else over a guest link."""
+    """A guest's browser that makes a request, directly from `address` or through a broker."""
 
     server: "GuestServer"
     address: str
@@ -86,7 +86,7 @@ class Guest(Visitor):
         return self.server.slow_request_turn(self.address)
 
     async def game_report(self, _result: str) -> GameReport:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return the report of the current game only."""
+        """Return the current game's report, whichever game was asked for: guests see no other."""
         return await self.server.game_report(self.address)
 
 
@@ -146,11 +146,12 @@ class GuestServer(BaseServer):
     async def open(self, seats: int | None = None) -> None:
         """Listen for guests on the local network, unless the server already does.
 
-        A computer that hides its address opens no port, and serves phones only through a site.
+        Guests are players who use only a phone's browser. If this computer hides its IP address, it
+        opens no port, and guests can join only through the group's website and a relay.
 
         Args:
-            seats: The number of guests at the table up to which more are admitted. By default, the
-                node keeps its number, or else has `DEFAULT_GUEST_SEATS`.
+            seats: Guests are admitted until the table has this many. The default is the current
+                limit, or `DEFAULT_GUEST_SEATS` if none is set.
 
         Raises:
             OperatorError: This computer has no network address or hides it without a site, no port
@@ -172,10 +173,10 @@ class GuestServer(BaseServer):
         group.set_guest_seats(seats or group.desk.guest_seats or DEFAULT_GUEST_SEATS)
 
     async def open_unasked(self, host: str) -> None:
-        """Start the guest server without a request from the player, and tell the player so.
+        """Start the server for browser-only guests automatically, and notify the local player.
 
-        `host` names the member whose guests can switch to this server if that member's computer
-        fails, or is "".
+        `host` is the name of another member whose guests can fail over to this server if that
+        member's computer fails. It is "" if there is no such member.
         """
         if self.address.value:
             return
@@ -285,11 +286,11 @@ class GuestServer(BaseServer):
             await trio.sleep(ADDRESS_POLL_SECONDS)
 
     async def _serve_remote_guests(self) -> None:
-        """Serve guests through the group's relays, if it has any, as soon as a guest may need that.
+        """Serve browser players (guests) through the group's internet relays, if it has any.
 
-        If the guest page is published on a website, phones can arrive at any time, so the gateway
-        starts at once. Otherwise it starts when the table has a guest, whose page may switch to
-        this node.
+        If the guest page is published on a website, guests can arrive at any time, so serving
+        starts at once. Otherwise it starts when the table has its first guest, because a guest who
+        plays through another node may switch to this one.
         """
         node, group = self._node, self._group
         await node.stage.wait_for(

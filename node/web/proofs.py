@@ -70,7 +70,7 @@ class TableProofs:
     """
 
     def __init__(self, table: OpenTable) -> None:
-        """Offer proofs of all stored rolls, and of the blocks that `add` receives from now on."""
+        """Offer proofs of the table's stored rolls, and of each block later passed to `add`."""
         self.table = table
         self.descriptor = encode(table.runtime.table.descriptor).hex()
         self.latest: BlockReply | None = None
@@ -138,9 +138,9 @@ class TableProofs:
         return BlockReply(result.height, self.descriptor, epoch_steps, block.hex(), rolls)
 
     async def prove_latest_roll(self) -> None:
-        """Store the proof of the newest block with a roll in `latest`, for all browsers to share.
+        """Build the proof for the newest block that settled a roll, and cache it in `latest`.
 
-        If that fails, each browser requests the proof itself.
+        All connected browsers share this proof. If building it fails, each requests its own.
         """
         newest = next((result for result in reversed(self._results.values()) if result.rolls), None)
         if newest is not None:

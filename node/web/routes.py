@@ -41,7 +41,10 @@ EVENT_STREAM = "text/event-stream"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Visitor(Caller):
-    """A browser that makes a request. These methods serve the owner, and `Guest` overrides them."""
+    """A browser that makes a request.
+
+    The methods here serve this node's own player. `Guest` overrides them for other players' phones.
+    """
 
     feed: TableFeed
     app: Watched[AppState]
@@ -49,14 +52,18 @@ class Visitor(Caller):
     """The number of open streams of `app`. A hidden tab closes its stream."""
 
     def viewer(self, _key: str) -> bytes:
-        """Return the key under which the feed builds this viewer's state; `b""` for the owner.
+        """Return the key that selects whose view of the table this browser gets.
 
-        The argument is the hexadecimal identity key that the request claims. Only `Guest` uses it.
+        Here it is `b""`, which stands for this node's own player. `Guest` overrides this method to
+        use the argument, the hexadecimal identity key that the request claims.
         """
         return b""
 
     def slow_request_turn(self) -> AbstractAsyncContextManager[None]:
-        """Return the context in which a request for a proof or for odds runs."""
+        """Return a context manager to hold during a slow request, such as for a proof or odds.
+
+        By default it does nothing. A subclass can use it to make such requests take turns.
+        """
         return nullcontext()
 
     async def game_report(self, result: str) -> GameReport:
@@ -155,9 +162,10 @@ class BaseServer(ABC):
         return static_response(request) or Response(404, b"not found\n")
 
     def _qr_link(self, query: dict[str, str]) -> str:
-        """Return the link for the phones' QR code, or "".
+        """Return the join link to encode in the QR code that phones scan, or "" if there is none.
 
-        Anyone can request the code, so the link contains a secret only if `query` already has it.
+        Anyone can request the QR code. The link therefore includes the invite secret only if the
+        request's `query` shows that the caller already knows it.
         """
         feed, invite = self.feed, query.get("invite", "")
         if link := query.get("link"):

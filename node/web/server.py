@@ -78,7 +78,10 @@ class OwnerServer(BaseServer):
     """Serves the web UI to whoever has the token."""
 
     def __init__(self, routes: Sequence[Route], token: str, owner: Callable[[], Visitor]) -> None:
-        """Create the server. `owner` returns the caller for the table that the page shows."""
+        """Create the web server for this node's own player, who authenticates with `token`.
+
+        `owner` returns the `Visitor` that handles that player's requests at the displayed table.
+        """
         super().__init__(routes, Callers.OWNER)
         self._secret, self._owner = token, owner
 

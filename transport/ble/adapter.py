@@ -82,13 +82,13 @@ class NoBluetoothError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class DiscoveredDevice:
-    """Device found by a scan. Two are equal if their address and their advertisement are.
+    """Bluetooth device found by a scan. Equality compares the address and the advertisement.
 
     Attributes:
         service_uuid: The UUID of the advertised service.
         device: The `bleak` handle.
         address: The device's address.
-        checksum: Changes with the table information, and is empty if the device has none.
+        checksum: A checksum of the table description that the device offers, or empty if none.
     """
 
     service_uuid: str

@@ -52,13 +52,13 @@ class ConnectedCentrals:
         devices: dict[str, ConnectedDevice],
         notify: Callable[[int, bytes], Awaitable[None]],
     ) -> None:
-        """Create a service whose slots are free.
+        """Create a Bluetooth GATT service with no connections. Each will use one numbered slot.
 
         Args:
             thread: The asyncio thread.
             service_uuid: `SERVICE_UUID_PREFIX` and the node's name.
             devices: All devices that the adapter uses, as central and as peripheral, by address.
-            notify: Sends a chunk as a notification on the link characteristic of a slot.
+            notify: Sends a chunk to the device in a slot, as a GATT notification.
         """
         self.service_uuid, self.table_info = service_uuid, b""
         self.listeners: list[Callable[[BleConnection], None]] = []

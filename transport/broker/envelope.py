@@ -40,8 +40,9 @@ def stream_address(identity: bytes, stream_id: bytes) -> bytes:
 
     `identity` is that node's identity key, and `stream_id` the id that it chose for the stream.
 
-    The address covers the identity because another node can copy a stream id. Segments that a peer
-    signs for that node would otherwise be valid for the original stream too.
+    The address is a hash of both, because a malicious node could choose the same stream id. Without
+    the identity, segments that a peer signs for the malicious node's stream could be replayed into
+    this one.
     """
     return sha256(identity + stream_id).digest()[:STREAM_ID_BYTES]
 

@@ -135,10 +135,11 @@ class _Broker:
 
     @property
     def late_at(self) -> float:
-        """The time by which the broker must return this node's oldest outstanding message.
+        """The time by which the broker must echo this node's oldest unconfirmed publish back to it.
 
-        It is allowed `ECHO_SECONDS`, or twice what the previous message took if that is longer. The
-        result is infinity if nothing is outstanding or the broker already counts as late.
+        The broker gets `ECHO_SECONDS`, or twice as long as its previous echo took if that is
+        longer. The result is infinity if no echo is awaited, or if the broker already counts as
+        late.
         """
         allowed_seconds = max(ECHO_SECONDS, 2 * self.echo_seconds)
         return math.inf if self.is_late else self.waiting_since + allowed_seconds
@@ -155,9 +156,9 @@ class _Broker:
         self.unechoed.append(payload)
 
     def accept_echo(self, payload: bytes) -> bool:
-        """Return True if `payload` is one of this node's own messages, returned by the broker.
+        """Return True if `payload` is a message that this node published, echoed by the broker.
 
-        That message and all earlier ones then no longer count as outstanding.
+        The node then stops waiting for the echo of that message and of all earlier ones.
         """
         if payload not in self.unechoed:
             return False
@@ -332,9 +333,10 @@ class Rendezvous:
     async def _use_session(
         self, broker: _Broker, session: BrokerSession, accept: Callable[[BrokeredStream], None]
     ) -> None:
-        """Process a broker's messages until it stops returning this node's own messages in time.
+        """Process the messages from one broker until the broker is found to be unresponsive.
 
-        Raises `BrokerError` if the connection is lost.
+        A broker is unresponsive if it does not echo this node's own messages back in time. Raises
+        `BrokerError` if the connection is lost.
         """
         log.info("relay connected url=%s", broker.url)
         broker.session, broker.error, broker.scope = session, None, trio.CancelScope()
@@ -363,10 +365,10 @@ class Rendezvous:
     def _handle_payload(
         self, broker: _Broker, payload: bytes, accept: Callable[[BrokeredStream], None]
     ) -> float:
-        """Process a message from a broker, and return its extra cost against the rate limit.
+        """Process a message from a broker, and return a surcharge for the work that it caused.
 
-        The cost is in the unit of `RECEIVED_PER_SECOND`. It is added to the 1 that every message
-        costs.
+        The limit `RECEIVED_PER_SECOND` counts every message as 1. The surcharge is added to that,
+        so that messages that are expensive to process use up the limit sooner.
         """
         if broker.accept_echo(payload):
             self._wake()
@@ -442,7 +444,11 @@ class Rendezvous:
         return stream
 
     def _make_room_for(self, new: BrokeredStream) -> bool:
-        """Return True if an incoming stream that was just established is within the limits."""
+        """Return True if the incoming stream `new` may stay open, closing another one if needed.
+
+        A peer with too many streams loses its oldest. If non-members have too many streams in
+        total, `new` from a non-member may only replace a stream that is already closing.
+        """
         peers = [s for s in self._streams.values() if s.is_incoming and s.is_established]
         own = [stream for stream in peers if stream.peer == new.peer and stream is not new]
         if len(own) >= STREAMS_PER_PEER_MAX:
@@ -496,7 +502,10 @@ class Rendezvous:
         return due_at
 
     def _publish(self) -> None:
-        """Publish one message with a segment for each stream, on the brokers that they need."""
+        """Publish one MQTT message that carries the next segment of each active stream.
+
+        The message goes only to the brokers that at least one of these streams needs.
+        """
         targets = self._targets()
         streams = [
             stream

@@ -183,7 +183,7 @@ class BrokeredStream:
         return self._acknowledged + min(len(self._outgoing), WINDOW_BYTES) - self._sent
 
     def due_at(self, *, can_send_data: bool) -> float:
-        """Return the time at which this stream needs a publish, apart from heartbeats."""
+        """Return when this stream next needs to send an MQTT message, not counting heartbeats."""
         if self._is_urgent and (can_send_data or not self.sendable_bytes):
             return -math.inf
         return self._request_at
@@ -214,10 +214,12 @@ class BrokeredStream:
         return Segment(flags, destination, self._local_id, offset, self._read, data)
 
     def handle_segment(self, segment: Segment, number: int, broker: int) -> bool:
-        """Process a segment of the peer's authentic publish `number`, received from `broker`.
+        """Process a stream segment from an authenticated MQTT message of the peer.
+
+        `number` is the message's sequence number, and `broker` is the broker that delivered it.
 
         Returns:
-            True if the segment shows that this node's publishes were lost or held back.
+            True if data was resent because this node's earlier messages seem lost or delayed.
         """
         now = trio.current_time()
         if now >= self.expires_at:

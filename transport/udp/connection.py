@@ -20,6 +20,7 @@ import trio
 from transport import features
 from transport.base import PACKED_ADDRESS_BYTES, Address, PathInfo, pack_address
 from transport.dns import look_up
+from transport.rate_limit import TokenBucket
 from transport.udp import sockets, stun
 from transport.udp.path_mtu import DATAGRAM_SIZES
 from transport.udp.reliability import ACK_DELAY_SECONDS, PREFIX_BYTES, ReliableStream
@@ -51,6 +52,11 @@ LINGER_SECONDS = 5
 """A closed stream keeps sending its unacknowledged data for up to this long."""
 LINGERING_MAX = 64
 """Maximum number of closed streams of a listener that still wait for acknowledgments."""
+STRAYS_PER_SECOND = 64
+"""Limit on the datagrams of unknown connections that a listener takes from its streams' sockets.
+
+Such a socket receives all that its peer sends to the port, and each datagram can open a socket.
+"""
 FLOOD_PAUSE_FACTOR = 3
 """After the listener has processed a full batch of datagrams, it pauses for this multiple of the
 time that the batch took. This limits the CPU time that a flood can take.
@@ -432,6 +438,8 @@ class UdpListener:
         self._pending_hellos: dict[bytes, _PendingHello] = {}
         self._stun_servers: dict[Address, Address] = {}
         self._pending_bindings: dict[bytes, _PendingBinding] = {}
+        self._stray_limit = TokenBucket(STRAYS_PER_SECOND, STRAYS_PER_SECOND)
+        self._has_stopped = False
 
     async def serve(self) -> None:
         """Answer handshakes and accept streams until cancelled."""
@@ -445,6 +453,7 @@ class UdpListener:
                 if len(datagrams) == BATCH_DATAGRAMS:
                     await trio.sleep(FLOOD_PAUSE_FACTOR * (trio.current_time() - started_at))
         finally:
+            self._has_stopped = True
             self._socket.close()
 
     async def probe(self, address: SocketAddress) -> bytes:
@@ -514,6 +523,18 @@ class UdpListener:
         return (
             self._create_stream(TO_SERVER + welcome[1:PREFIX_BYTES], address) if welcome else None
         )
+
+    def _handle_stray(self, datagram: bytes, source: SocketAddress, called_host: str) -> None:
+        """Handle a datagram that the operating system delivered to another stream's socket.
+
+        Those sockets share the listener's port, and may call this after the listener has closed.
+        Datagrams that belong to no known stream are rate-limited.
+        """
+        if datagram[1:PREFIX_BYTES] not in self._streams:
+            now_ms = round(trio.current_time() * 1_000)
+            if self._has_stopped or self._stray_limit.take(1, now_ms):
+                return
+        self._handle_datagram(datagram, source, called_host)
 
     def _handle_datagram(self, datagram: bytes, source: SocketAddress, called_host: str) -> None:
         # A STUN response starts with the same byte as a HELLO, so it must be recognized first.
@@ -593,7 +614,7 @@ class UdpListener:
 
         stream = self._streams[connection_id] = DatagramStream(
             prefix, self.family, remote, udp_socket, self._local,
-            unregister, self._handle_datagram, called_host,
+            unregister, self._handle_stray, called_host,
         )  # fmt: skip
         return stream
 

@@ -58,6 +58,12 @@ PERSISTENT_CONGESTION_TIMEOUTS = 3
 """After this many consecutive retransmission timeouts, all data in flight is declared lost."""
 SEND_TIMES_MAX = 4096
 """Maximum number of send timestamps kept for RTT samples. A full window has fewer datagrams."""
+SEGMENTS_MAX = 2048
+"""No new data is sent while this many datagrams of it await a cumulative acknowledgment.
+
+Each selective acknowledgment examines them all, and a peer can make them one byte long. A full
+window has fewer datagrams of the largest size.
+"""
 REORDER_WINDOW = 32
 """A missing datagram counts as lost once a packet number that is this much higher has arrived.
 
@@ -382,7 +388,7 @@ class ReliableStream:
             return start, max(segment.end, min(start + self._payload_capacity(), self._sent_offset))
         written = self._acked_offset + len(self._send_buffer)
         end = min(self._sent_offset + self._room(), written, self._peer_limit)
-        if end <= self._sent_offset:
+        if end <= self._sent_offset or len(self._segments) >= SEGMENTS_MAX:
             return None
         if self.congestion.has_long_queue:
             return self._sent_offset, end
@@ -456,7 +462,10 @@ class ReliableStream:
         return self._pack(self._acked_offset, end, now)
 
     def _use_smallest_datagrams(self, now: float) -> None:
-        """Queue all unacknowledged data again in small segments, in case the path drops others."""
+        """Queue all unacknowledged data again, split to fit datagrams of the minimum size.
+
+        This gets the data through if the network path silently drops larger datagrams.
+        """
         if self.mtu.datagram_bytes > DATAGRAM_BYTES_MIN:
             self._before_fallback = (self._packet_number, copy(self.mtu))
         self.mtu.fall_back()

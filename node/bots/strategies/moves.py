@@ -33,7 +33,10 @@ class Doubler:
         self._last_roll = 0
 
     def __call__(self, view: TableView) -> tuple[Move, ...]:
-        """Return the command for the next bet of the progression, or none while the bet is up."""
+        """Return the next bet of the betting progression, or no move while the last bet is up.
+
+        The stake is first adjusted for the bet's wins and losses since the previous call.
+        """
         for roll in view.recent_rolls:
             if roll.number > self._last_roll:
                 for paid in roll.payouts:

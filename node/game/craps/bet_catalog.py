@@ -56,10 +56,11 @@ def _minimum_bet(rules: GameRules, params: CrapsParams, board: Board, key: BetKe
 
 
 def _starting_boards(params: CrapsParams, key: BetKey) -> Iterator[tuple[Board, str]]:
-    """Yield the starting board and the name of each catalog entry for a bet.
+    """Yield (game state, name) for each entry that the bet `key` has in the catalog of bets.
 
-    Pass and don't pass odds depend on the point, so they have one entry per point. These entries
-    use the names of the equivalent come and don't come odds.
+    The game state is the one in which the bet is made. Most bets have one entry, made before the
+    first roll. Pass and don't pass odds depend on the point, so they have one entry per point,
+    named like the equivalent come or don't come odds.
     """
     numbered_kind = _NUMBERED_ODDS.get(ALL_KEYS[key])
     if numbered_kind is None:
@@ -84,10 +85,11 @@ def _combined_caps(keys: tuple[BetKey, ...]) -> Board:
 
 
 def _fold_mirrored(board: Board) -> Board:
-    """Return the board with the larger count of each pair of mirrored numbers first.
+    """Return a canonical form of a game state, for bets that treat n and 14 - n alike.
 
-    A number n and its mirror 14 - n are equally likely. Swapping their counts therefore gives an
-    equivalent board for a bet that treats both alike.
+    The totals n and 14 - n, such as 4 and 10, are equally likely. For such a bet, it therefore
+    makes no difference if they swap their counts of points made or of times rolled. The result
+    gives the larger count of each pair to the lower total.
     """
     point, made, roll_counts = board[POINT], list(board[POINTS_MADE]), list(board[TIMES_ROLLED])
     for low in range(len(made) // 2):

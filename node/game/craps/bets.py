@@ -159,5 +159,5 @@ ALL_KEYS: Mapping[BetKey, CrapsBet] = {
 
 
 def has_traveled(key: BetKey) -> bool:
-    """Return True for a bet that only a roll can put on its number."""
+    """Return True for a bet that a roll has moved to a number, such as a come bet on the 6."""
     return key.number != 0 and key.kind in TRAVELING_KINDS

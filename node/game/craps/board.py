@@ -107,10 +107,11 @@ def different_doubles(board: Board) -> int:
 
 
 def board_caps(key: BetKey) -> Board:
-    """Return, for each counter on the board, the highest value that matters to the bet `key`.
+    """Return the highest value of each counter in the game state that matters to the bet `key`.
 
-    The cap is 0 for a counter that the bet ignores. If two boards are equal after `project_board`
-    applies these caps, the bet fares the same on both, now and after any rolls.
+    The game state (a `Board`) holds the point and counters of earlier rolls. The cap is 0 for a
+    counter that the bet ignores. If two states are equal after `project_board` clamps them to these
+    caps, the bet has the same result in both, whatever is rolled next.
     """
     caps = [0] * SIZE
     caps[POINT] = max(CRAPLESS_POINTS)

@@ -1,4 +1,8 @@
-"""Labels for the craps layout, where the odds bets depend on the point and the flat bets."""
+"""Labels for the betting areas of the craps layout.
+
+The labels of odds bets change with the point. Odds on a number are shown only to a player who has
+the matching flat bet.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
@@ -45,7 +49,8 @@ def box_labels(rules: CrapsRules, board: Board, bets: Bets) -> Iterator[BoxLabel
 def _labels_for_point(rules: CrapsRules, point: int) -> tuple[tuple[BoxLabel, BetKey | None], ...]:
     """Return the label of each betting area while `point` is on (0 on a come-out roll).
 
-    Each is paired with the flat bet that a seat needs for the area to be shown, or None.
+    Each label is paired with the flat bet that a player must have for that area to be shown, such
+    as the come bet under come odds. It is paired with None if the area is always shown.
     """
     labels = []
     for key, kind in ALL_KEYS.items():
@@ -77,9 +82,11 @@ def bets_off(rules: CrapsRules, board: Board, bets: Bets) -> list[BetKey]:
 
 
 def combinations(board: Board, bets: Bets, areas: Iterable[BettingArea]) -> Iterator[Combination]:
-    """Yield each combination bet (R27) whose parts are all among a seat's betting `areas`.
+    """Yield each combination bet (R27) whose component bets are all among `areas`.
 
-    As a dealer would, inside, outside and across leave out a point that the seat's pass bet covers.
+    `areas` are the places on the layout where the seat with `bets` can bet. The combinations
+    "inside", "outside" and "across" omit the point if the seat has a pass bet, as a casino dealer
+    would.
     """
     area_of = {BetKey(area.kind, area.number): area for area in areas}
     covered = board[POINT] if bet_key(CrapsBet.PASS) in bets else 0

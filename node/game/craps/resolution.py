@@ -258,7 +258,10 @@ def _side_bet(kind: CrapsBet, number: int, odds: Odds, roll: CrapsRoll) -> BetVe
 
 
 def _by_count(kind: CrapsBet, count: int) -> BetVerdict:
-    """Decide a side bet that ends with this count: it wins the highest level that it reaches."""
+    """Decide a side bet whose progress, such as the number of points made, ends at `count`.
+
+    The bet pays the odds of the highest level that `count` reaches, and loses if it reaches none.
+    """
     reached = [odds for level, odds in _LEVEL_TABLES[kind].items() if level <= count]
     return _win(reached[-1]) if reached else LOSE
 
@@ -273,7 +276,10 @@ def _muggsy(roll: CrapsRoll) -> BetVerdict:
 
 
 def _twice_hard(number: int, roll: CrapsRoll) -> BetVerdict:
-    """Decide twice hard. `number` is the first hardway rolled, or 0 before the first roll."""
+    """Decide a Twice Hard bet, which wins if two rolls in a row are hardways.
+
+    `number` is the total of the first of those rolls, or 0 before that roll.
+    """
     if not roll.is_hard:
         return LOSE
     if not number:

@@ -118,9 +118,10 @@ class _BetLimits(NamedTuple):
 
 
 class _OddsLimit(NamedTuple):
-    """The odds limit on one number: `flat * times // per + up`, rounded down to a `unit`.
+    """The largest odds bet on one number, as a function of the flat bet's stake `flat`.
 
-    `up` is `unit - 1` if the house rounds the limit up, and 0 otherwise.
+    The limit is `flat * times // per + up`, rounded down to a multiple of `unit`. `up` is `unit -
+    1` if the house rounds the limit up, and 0 otherwise.
     """
 
     times: int
@@ -403,8 +404,9 @@ class CrapsRules:
     def settle(self, board: Board, bets: Bets, outcome: int) -> tuple[Settlement, ...]:
         """Return one `Settlement` for each bet of a seat that the outcome affects (R8).
 
-        The result is in key order, except that traveling bets come last. The same roll first
-        settles any bet that they replace.
+        The result is in key order, except that bets that move to a number, such as come bets, are
+        last. This is because the same roll must first settle any bet that is already on that
+        number.
         """
         rows: list[Settlement] = []
         moved: list[Settlement] = []

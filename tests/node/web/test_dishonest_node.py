@@ -207,6 +207,16 @@ def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
     liar.tell(with_odds(100))
     assert liar.signed_by(offer) == PlaceBet(0, CrapsBet.PASS_ODDS, 0, 25, 1)
 
+    # Ben takes a false stake down and taps again before the node has refused that.
+    liar.tell(with_bets({"field": 500}))
+    page.locator("#tool-down").click()
+    field.evaluate("(field) => [field.click(), field.click()]")
+    for _ in range(2):
+        liar.requests.get(timeout=TIMEOUT_SECONDS)
+    expect(page.locator(".my-chip.pending")).to_have_count(0)
+    liar.tell(with_bets({}, {"field": 500}))
+    assert_nothing_to_repeat()
+
     # One tap on a false stake does not make all of it Ben's own.
     liar.replies |= {"actions": [{"height": 1, "refused": ""}], "blocks": {"error": ""}}
     liar.tell(with_bets({"field": 495}))

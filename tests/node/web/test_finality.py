@@ -199,6 +199,13 @@ def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
         (0, encode([proof, [leaf, *leaves[1:]], body]).hex())
         for leaf in (bad_index, long_path, array_index)
     ]
+    # In an array that stands for bytes, the hash takes 281 for 25, but a decoder would not.
+    signed, *rest = block_proof(chain, with_rolls[-1])
+    height = encode(with_rolls[-1].header.height)
+    header = [*signed.header]
+    header[signed.header.index(height + encode(with_rolls[-1].header.time_ms)) + 1] += 256
+    assert len(height) == 2, "the height must be in a byte of its own"
+    forged.append((1, encode([[header, signed.path, signed.certificate], *rest]).hex()))
     child = msgspec.structs.replace(proof, header=blocks[0].final.header, path=(proof.header,))
     assert blocks[1] is not with_rolls[0], "the first block must not be the roll's parent"
     forged.append((0, encode([child, [], block_proof(chain, blocks[0])[2]]).hex()))

@@ -31,6 +31,7 @@ from transport.udp.connection import (
     PATH_CHALLENGE,
     PATH_RESPONSE,
     RESET,
+    STRAYS_PER_SECOND,
     TO_CLIENT,
     TO_SERVER,
     WELCOME,
@@ -259,6 +260,46 @@ async def test_number_of_closed_streams_awaiting_an_acknowledgment_is_limited() 
     await trio.testing.wait_all_tasks_blocked()
     assert not udp_listener._streams
     udp_listener._socket.close()
+
+
+@pytest.mark.skipif(not features.HAS_REUSEPORT, reason="streams have no sockets of their own")
+@pytest.mark.parametrize("is_listening", [True, False])
+@pytest.mark.trio(run=run_in_virtual_time)
+async def test_sockets_of_open_streams_do_not_bypass_the_listener(*, is_listening: bool) -> None:
+    """Each of them receives its peer's calls, which would otherwise open a socket each."""
+    accepted: list[DatagramStream] = []
+    with closing(UdpSocket(socket.AF_INET, ("127.0.0.1", 0))) as unused:
+        address = Address(*unused._socket.getsockname())
+    udp_listener = UdpListener(address, lambda stream, _: accepted.append(stream))
+
+    def call(caller: UdpSocket) -> None:
+        hello = (HELLO + os.urandom(8)).ljust(WELCOME_BYTES, b"\0")
+        welcome = udp_listener._process_datagram(hello, caller._socket.getsockname())
+        caller.send(TO_SERVER + welcome[1:17], address)
+
+    callers = [UdpSocket(socket.AF_INET, remote=address) for _ in range(8)]
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(udp_listener.serve)
+        for caller in callers:
+            call(caller)
+        await trio.sleep(0.01)
+        assert len(accepted) == len(callers)
+        if not is_listening:
+            nursery.cancel_scope.cancel()
+            with trio.CancelScope(shield=True):
+                await trio.testing.wait_all_tasks_blocked()
+        for caller in callers * 32:
+            call(caller)
+        with trio.CancelScope(shield=True):
+            await trio.sleep(0.015)  # The streams read their sockets every 10 ms.
+        nursery.cancel_scope.cancel()
+    for stream in accepted:
+        stream.abort()
+    for caller in callers:
+        caller.close()
+    await trio.testing.wait_all_tasks_blocked()
+    expected = pytest.approx(STRAYS_PER_SECOND, abs=1) if is_listening else 0
+    assert len(accepted) - len(callers) == expected
 
 
 async def test_peer_that_reflects_the_dialers_handshake_does_not_crash_the_listener() -> None:

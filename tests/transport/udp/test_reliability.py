@@ -17,9 +17,12 @@ from transport.udp.reassembly import (
     ReassemblyBuffer,
 )
 from transport.udp.reliability import (
+    _ACK_RANGE,
+    _HEADER,
     BACKLOG_BYTES,
     PREFIX_BYTES,
     RESPONSE_TIMEOUT_SECONDS,
+    SEGMENTS_MAX,
     ReliableStream,
 )
 
@@ -364,6 +367,20 @@ def test_reassembly_restores_the_data_from_shuffled_and_overlapping_segments(
             if reassembly.has_ready:
                 received += reassembly.read()
     assert received == data
+
+
+def test_peer_that_opens_its_window_byte_by_byte_cannot_make_acknowledgments_costly() -> None:
+    """It acknowledges all but the first byte, so each acknowledgment examines every segment."""
+    sender = ReliableStream(PREFIX, 0.0)
+    sender.write(bytes(2 * RECEIVE_WINDOW_BYTES_INITIAL))
+    for number in range(1, SEGMENTS_MAX + 500):
+        window, now = RECEIVE_WINDOW_BYTES_INITIAL + number, number * 0.001
+        count = int(sender.congestion.next_send_time(now) is None)
+        header = _HEADER.pack(number, 0, 0, 0, 0, 0, window, 0, count)
+        sender.receive(PREFIX + header + _ACK_RANGE.pack(1, window) * count, now)
+        sender.datagrams_to_send(now)
+    segments = len(sender._segments)
+    assert segments == SEGMENTS_MAX
 
 
 def test_reassembly_drops_segments_beyond_its_range_count_and_window_limits() -> None:

@@ -88,6 +88,8 @@ export function decode(data) {
         return fail("unsupported major type");
     }
   }
+  // A forged proof can have an array in place of bytes. Its 281 would be hashed as the byte 25.
+  if (!(data instanceof Uint8Array)) fail("input is not a byte string");
   const value = readItem(0);
   return offset === data.length ? value : fail("trailing data");
 }

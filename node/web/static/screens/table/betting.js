@@ -82,10 +82,12 @@ async function changeStakes(deltas, operation) {
   const changes = deltas.map(([name, chips]) => {
     pending[name] ??= { chips: game.myBets[name] ?? 0, inFlight: 0, height: 0 };
     const tapped = Math.max(0, Math.min(pending[name].chips, tappedStake(name)));
-    sessionStorage.setItem(stakeItem(name), String(tapped + chips));
+    // A refusal reverts this, so it must not take off more than the player has tapped.
+    const added = Math.max(chips, -tapped);
+    sessionStorage.setItem(stakeItem(name), String(tapped + added));
     pending[name].chips += chips;
     pending[name].inFlight += 1;
-    return { name, chips, change: pending[name] };
+    return { name, chips, added, change: pending[name] };
   });
   const roll = game.view.rolls + 1;
   undoStack.push(deltas);
@@ -93,12 +95,12 @@ async function changeStakes(deltas, operation) {
   cue("bet");
   redraw();
   const height = await submit([operation]);
-  for (const { name, chips, change } of changes) {
+  for (const { name, chips, added, change } of changes) {
     change.inFlight -= 1;
     change.height = Math.max(change.height, height);
     if (!height) change.chips -= chips;
     else if (chips > 0) receipt = { n: chips, name, roll, operation };
-    if (!height) sessionStorage.setItem(stakeItem(name), String(tappedStake(name) - chips));
+    if (!height) sessionStorage.setItem(stakeItem(name), String(tappedStake(name) - added));
   }
   if (!height) undoStack = undoStack.filter((entry) => entry !== deltas);
   dropConfirmedChanges();
