@@ -261,7 +261,7 @@ def _dice_before_final(patcher: Patcher) -> None:
 
 @bug("other-early-dice", rule="early-dice", scenario="no-faults", seeds=5)
 def _other_early_dice(patcher: Patcher) -> None:
-    """A node reveals wrong dice: it omits from their seed the block that closed betting."""
+    """A node shows wrong dice: it omits from their seed the block that closed betting."""
 
     # The final state lacks the hash of its own block, so a node must add it to the pending roll.
     def open_without_close_hash(context: Any, roll: Any, *rest: Any) -> Any:

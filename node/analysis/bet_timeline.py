@@ -291,9 +291,9 @@ class _BetTimeline:
 
 
 def _board_change_text(roll: RollResult, proved: ProvedSession) -> str:
-    """Return the new state of the game's board in parentheses, or "" if the roll left it unchanged.
+    """Return the new state of the game's board in parentheses, or "" if it is unchanged.
 
-    In craps, this state is the point.
+    The board is what the game remembers between rolls, such as the point.
     """
     assert proved.session is not None, "a roll belongs to a session"
     old_label, new_label = (

@@ -238,7 +238,7 @@ class GameRules(Hashable, Protocol):
 
     @property
     def history_dependent_bets(self) -> AbstractSet[BetKey]:
-        """The bets whose result depends on earlier rolls, such as the Fire bet in craps.
+        """The bets whose result depends on earlier rolls, such as a bet on a series of wins.
 
         Their results are not cached, because the cache key (`board_key`) omits that history.
         """

@@ -25,7 +25,7 @@ class DiceTotal:
 class GameCharts:
     """Chart data for a game report, covering the rolls that this node saw.
 
-    A position is a point on the x-axis: the number of those rolls so far. A row is the index of a
+    A position is a value of the x-axis: the number of those rolls so far. A row is the index of a
     player in the game's standings.
 
     Attributes:
