@@ -74,9 +74,10 @@ async def use_scripted_proxy(
     """Start a proxy that sends its reply in pieces, and then connects to `tunnel` or closes."""
 
     async def copy(source: trio.SocketStream, target: trio.SocketStream) -> None:
-        with suppress(trio.BrokenResourceError, trio.ClosedResourceError), target.socket:
-            async for data in source:
-                await target.send_all(data)
+        async with target:
+            with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+                async for data in source:
+                    await target.send_all(data)
 
     async def handle(stream: trio.SocketStream) -> None:
         await stream.receive_some()
