@@ -172,7 +172,9 @@ async def test_validator_removed_at_a_small_table_stays_out(tmp_path: Path) -> N
         ann, cy, mal = await group.table("Ann", "Cy", "Mal")
         old = (await ann.view()).chain
         assert (await ann.control.call(RemovePlayer("Mal"))).continues
-        asked = (await cy.view(lambda view: view.next_game.offer)).next_game
+        # Ann's offer can reach Cy before Cy's screen lists Mal's computer.
+        view = await cy.view(lambda view: view.next_game.offer and view.next_game.without)
+        asked = view.next_game
         assert (asked.notes, asked.without) == (("Ann has removed Mal.",), ("Mal",))
         await cy.agree()
         assert names(await together(ann, cy, after=old)) == ["Ann", "Cy"]
