@@ -127,7 +127,7 @@ class _Node:
 
 
 class StalledTable:
-    """A table of three that has lost one node for good, with a backup of the other two nodes."""
+    """A table of three that has permanently lost one node, with a backup of the other two."""
 
     def __init__(self, root: Path, servers: Sequence[ForkServer]) -> None:
         """Create the data directories of three nodes under `root`, for `open_stalled_table`."""

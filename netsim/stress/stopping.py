@@ -2,7 +2,7 @@
 
 The attacker is a validator at a table of two or three, which cannot go on without it. In each trial
 it bets and applies its strategy. Each node then computes its game result, the record of every
-player's final chips, as if the game had stopped there for good. The nodes verify and merge these
+player's final chips, as if the game had never resumed. The nodes verify and merge these
 results. The attacker shares its own only if that is to its advantage. The next trial reuses the
 same table, because a new one would first have to deal secrets for its dice.
 

@@ -39,7 +39,7 @@ class FaultInjector:
     """Starts and ends the scheduled faults of one table in the simulator's core tier.
 
     Attributes:
-        stay_down: The hosts that were crashed for good when all other faults were ended.
+        stay_down: The hosts that remained crashed when all other faults were ended.
         distant: The hosts that a `distance` fault has moved far from the others.
         restored: The hosts that an `honest-restore` fault has restored from a backup.
     """

@@ -77,7 +77,7 @@ class RestoreLosses:
 
     @property
     def is_roll_lost(self) -> bool:
-        """True if an unsettled roll needs a secret share that a restore has lost for good."""
+        """True if an unsettled roll needs a secret share that a restore has permanently lost."""
         pending = self._final.beacon.pending if self._restored else ()
         return any(self._is_lost(position) for roll in pending for position in roll.positions)
 

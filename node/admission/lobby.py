@@ -48,7 +48,7 @@ from node.views.lobby import Agreement
 from node.views.wording import join_names
 
 GRACE_MS = 2_000
-"""How long a draft descriptor may stay unsigned before the player is told what holds it up.
+"""How long a draft descriptor may stay unsigned before the player sees the reason.
 
 The delay is needed because a node may be a block behind its host.
 """

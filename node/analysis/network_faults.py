@@ -261,7 +261,7 @@ def _period_of(table: Table, gaps: Sequence[_Gap]) -> tuple[int, int | None]:
     """Estimate when a network fault began and ended from the silences (`gaps`) it caused.
 
     The fault began after the last frame that got through. It ended when the first link recovered
-    for good, because the other links may merely have needed longer to reconnect.
+    permanently, because the other links may merely have needed longer to reconnect.
     """
     first_due_ms = min(gap.due_ms for gap in gaps)
     start_ms = max(gap.start_ms for gap in gaps if gap.start_ms <= first_due_ms + IN_FLIGHT_MS)

@@ -246,7 +246,7 @@ class GameState(SharedState):
         return Receipt(ReceiptCode.DONE, (self._vacate(operation.session, seat_or_refusal[1]),))
 
     def awaits_dice(self, player: int) -> bool:
-        """Return True if the player cannot leave a seat because a roll is under way there (R7)."""
+        """Return True if the player cannot leave a seat because its roll is unsettled (R7)."""
         slots = range(len(self.sessions))
         return any(
             self._seat_for_change(player, slot) in (_NO_MORE_BETS, _OWN_ROLL) for slot in slots

@@ -44,7 +44,7 @@ class Handover:
 
 
 def _cash_outs(game: GameState) -> dict[int, tuple[str, ...]]:
-    """Return for each player slot the sentences that say what became of their open bets."""
+    """Return for each player slot the sentences that report the outcome of their open bets."""
     texts: dict[int, tuple[str, ...]] = {}
     for session in filter(None, game.sessions):
         rules = session.rules

@@ -369,7 +369,7 @@ class TablePlace(Place):
         return is_needed and any(slot in validators for slot in self.unwelcome())
 
     def _enforce_removals(self) -> None:
-        """Warn the local player if someone whom they removed from the group is at this table.
+        """Warn the local player if this table has a member that they have removed from the group.
 
         If that person is a validator, and the table is too small to vote them out, this node also
         stops voting. It first waits up to `PENDING_ROLL_SECONDS` for a roll in progress to settle.
