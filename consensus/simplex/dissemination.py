@@ -202,7 +202,7 @@ class Dissemination:
         )
         if is_response:
             report = VoteReport(status.notarize_view, status.view)
-            peer.report = min(report, peer.report or report)
+            peer.report = min(report, peer.report or report, key=VoteReport.bounds)
         if status.ask == ASK_WITH_VOTES:
             self._echo_votes(sender)
         if status.ask:

@@ -22,6 +22,10 @@ class VoteReport(NamedTuple):
     notarize_view: int
     view: int
 
+    def bounds(self) -> tuple[int, int]:
+        """Return the last view in which the validator may have voted, then `notarize_view`."""
+        return max(self), self.notarize_view
+
 
 class Peer:
     """The progress of one peer, inferred from the messages that it sent."""
@@ -47,8 +51,8 @@ class Peer:
         self.view = 0
         self.final_view = 0
         self.sent_status = False  # it has sent a Status since this node started
-        # Its lowest response to a Status request that this node sent since starting. Each response
-        # bounds the votes from before that start, and the lowest does so most tightly.
+        # Its response with the lowest `bounds` to a Status request that this node sent since
+        # starting. Each response bounds the votes from before that start.
         self.report: VoteReport | None = None
         self.claims_lost_votes = False  # its newest Status had lost votes above its view
         self.is_unresponsive = False  # it missed its last turn as leader and has sent nothing since

@@ -59,6 +59,27 @@ def test_restarted_validator_casts_no_new_vote_until_enough_peers_respond() -> N
     assert (NULLIFY, 1) in harness.sent_votes()
 
 
+@pytest.mark.parametrize(
+    "false_report", [VoteReport(1, 1_000_000), VoteReport(1_000_000, 1), VoteReport(INT_MAX, 0)]
+)
+def test_report_that_is_too_high_has_no_effect_once_the_peer_reports_the_truth(
+    false_report: VoteReport,
+) -> None:
+    harness = EngineHarness(n=4)
+    harness.start_engine(records=(), skip_startup_check=False)
+    harness.engine.sign_guard.floor = None
+    harness.receive_certificate(harness.make_certificate(NULLIFY, 4))
+    liar, *honest = harness.others
+    for peer in honest:
+        harness.receive_status_response(peer, 5)
+    harness.receive_status_response(liar, false_report.view, false_report.notarize_view)
+    harness.advance()
+    assert harness.engine.sign_guard.floor is None
+    harness.receive_status_response(liar, 5, 4)
+    harness.advance()
+    assert harness.engine.sign_guard.floor == 6 + ABSTAIN_VIEWS
+
+
 def test_validator_with_empty_journal_also_checks_with_peers_before_voting() -> None:
     """An empty journal may be a disk image from before the validator's first vote."""
     harness = EngineHarness(n=4)
