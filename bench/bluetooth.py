@@ -124,7 +124,7 @@ async def run_node(
     task_status: "trio.TaskStatus[ProtocolRuntime]",
 ) -> None:
     """Run a node whose only links are those of `adapter`, until cancelled."""
-    await trio.Path(folder).mkdir()
+    folder.mkdir()  # noqa: ASYNC240  (the simulated clock would jump while a thread does this)
     journal = NodeJournal(folder, table.chain_id, key_id(keys.identity.public_key))
     try:
         credentials = credentials_of(keys)
