@@ -203,8 +203,9 @@ class Fetcher:
         """Set the block to fetch, or cancel fetching if `target` is None.
 
         The first request goes to `leader` at once. If `start_ms` is given, the first request is
-        instead sent at that time, to the peer that follows `leader`. `final` says that `target` is
-        known to be finalized. The fetch of such a block is completed before another fetch starts.
+        instead sent at that time, to another peer that is likely to have the block. `final` says
+        that `target` is known to be finalized. The fetch of such a block is completed before
+        another fetch starts.
         """
         fetch = self._fetch
         if target is None or (final and fetch is not None and not fetch.final):
@@ -246,7 +247,9 @@ class Fetcher:
         if self._fetch is None or self.deadline_ms is None or now_ms < self.deadline_ms:
             return None
         has_timed_out = self.deadline_ms > 0
-        if has_timed_out or self._turn_requests >= REQUESTS_PER_TURN_MAX:
+        if has_timed_out and not self._turn_requests:  # Only the delay from `set_target` has ended.
+            self._ask(self._peers.next_ahead(self._peer, self._chain.final.view))
+        elif has_timed_out or self._turn_requests >= REQUESTS_PER_TURN_MAX:
             self._timeouts += has_timed_out
             self._ask(self._peers.after(self._peer))
         self._turn_requests += 1

@@ -124,6 +124,19 @@ class Peers(list[Peer]):
         """Return `index` if that is another node with a link, and otherwise the peer after it."""
         return index if index != self.me and self[index].is_linked else self.after(index)
 
+    def next_ahead(self, index: ValidatorIndex, final_view: int) -> ValidatorIndex:
+        """Return the next linked validator after `index` whose final view is above `final_view`.
+
+        If there is no such validator other than `index`, return the same peer as `after`.
+        """
+        ahead = [
+            other
+            for other, peer in self.others
+            if other != index and other < self._validator_count
+            if peer.is_linked and peer.final_view > final_view
+        ]
+        return _next_after(index, ahead) if ahead else self.after(index)
+
     def after(self, index: int) -> ValidatorIndex:
         """Return the next peer to send a request to, after the peer `index` has been tried.
 

@@ -22,6 +22,7 @@ from consensus.protocol.messages import (
     block_hash,
     parse_frame,
 )
+from consensus.simplex.block_sync import FETCH_TIMEOUT_DELTAS
 from consensus.simplex.chain import Tip
 from consensus.simplex.dissemination import IDLE_RETRIES_MAX, RETRY_STEPS_MAX
 from tests.consensus.simplex.harness import (
@@ -79,6 +80,26 @@ def test_missing_block_is_requested_at_once_unless_its_leader_is_on_a_slow_link(
         assert not harness.sent_frames(FrameType.GET_BLOCKS)
     harness.advance(1 if is_slow else 0)
     assert len(harness.sent_frames(FrameType.GET_BLOCKS)) == 1
+
+
+@pytest.mark.parametrize("holder_position", range(5))
+def test_block_of_a_slow_leader_is_first_requested_from_a_peer_that_has_voted_to_finalize_it(
+    holder_position: int,
+) -> None:
+    """A peer without the block does not respond, and on slow links the timeout is many seconds."""
+    harness = EngineHarness(n=7)
+    leader, block = harness.validators.leader(1), harness.make_block(1)
+    holder = [peer for peer in harness.others if peer != leader][holder_position]
+    harness.engine.timing.set_slow(leader, is_slow=True)
+    harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, block.hash))
+    for signer in (leader, holder):
+        harness.receive_vote(signer, FINALIZE, 1, block.hash)
+    harness.advance(DELTA_MS)
+    assert [to for to, _ in harness.sent_frames(FrameType.GET_BLOCKS)] == [holder]
+    # The wait for the leader was no timeout, so the first request's timeout is not doubled.
+    harness.advance(FETCH_TIMEOUT_DELTAS * DELTA_MS)
+    [(next_peer, _)] = harness.sent_frames(FrameType.GET_BLOCKS)
+    assert next_peer != holder
 
 
 def test_view_timeout_grows_by_half_after_each_failed_view() -> None:
