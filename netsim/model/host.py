@@ -205,7 +205,7 @@ class Disk:
         self.records = older
         for record in lost:
             if isinstance(record, BlockLogged):
-                del self._blocks[record.hash]
+                self._blocks.pop(record.hash, None)  # A block can be logged twice.
                 self._unreadable[record.hash] = None
 
     def _delete(self, is_obsolete: Callable[[LogRecord], bool]) -> None:

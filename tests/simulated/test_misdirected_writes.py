@@ -62,6 +62,17 @@ def test_misdirected_write_is_detected_once_another_write_follows(
     assert disk.block(b"i") is None
 
 
+def test_misdirected_write_can_hold_the_same_block_twice() -> None:
+    """A node logs a block twice if it receives the proposal and has also fetched the block."""
+    disk = Disk()
+    block = BlockLogged(hash=b"h", height=1, view=9, header=b"", body=b"")
+    disk.misdirect(random.Random(1), overwrites=False)
+    disk.append([block, block])
+    disk.append([vote_record(10)])
+    with pytest.raises(DiskError, match="a stored block is damaged"):
+        disk.block(b"h")
+
+
 def test_simulated_disk_and_its_copy_return_block_with_its_finalization() -> None:
     disk = Disk()
     disk.append([BlockLogged(hash=b"h", height=1, view=9, header=b"header", body=b"body")])
