@@ -37,7 +37,10 @@ _ENVIRON_METHODS = ("__getitem__", "__iter__", "__contains__")
 ForbiddenCalls = Mapping[Any, Sequence[str]]
 
 FORBIDDEN_IN_NODE_TIER: ForbiddenCalls = {
-    time: ("time", "monotonic", "monotonic_ns", "process_time", "process_time_ns", "sleep"),
+    time: (
+        "time", "monotonic", "monotonic_ns", "process_time", "process_time_ns", "thread_time_ns",
+        "sleep",
+    ),
     random: _GLOBAL_RANDOM_FUNCTIONS,
     random.SystemRandom: ("random", "getrandbits", "randbytes"),
     uuid: ("uuid1", "uuid4"),
@@ -45,12 +48,18 @@ FORBIDDEN_IN_NODE_TIER: ForbiddenCalls = {
     subprocess.Popen: ("__init__",),
     os: ("fork", "system", "getrandom"),
     type(os.environ): _ENVIRON_METHODS,
-}
+}  # fmt: skip
 """Functions that no in-process tier may call."""
 
 FORBIDDEN_IN_CORE_TIER: ForbiddenCalls = {
     **FORBIDDEN_IN_NODE_TIER,
-    time: (*FORBIDDEN_IN_NODE_TIER[time], "time_ns", "perf_counter", "perf_counter_ns"),
+    time: (
+        *FORBIDDEN_IN_NODE_TIER[time],
+        "time_ns",
+        "thread_time",
+        "perf_counter",
+        "perf_counter_ns",
+    ),
     secrets: ("token_bytes", "token_hex", "token_urlsafe", "randbelow", "randbits", "choice"),
     os: (*FORBIDDEN_IN_NODE_TIER[os], "urandom", "listdir", "scandir"),
     io: ("open",),

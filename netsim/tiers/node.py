@@ -108,6 +108,8 @@ def deterministic_environment(seed: int) -> Iterator[None]:
             patch.object(secrets, "randbelow", for_this_thread(rng.randrange, secrets.randbelow)),
             patch.object(time, "perf_counter_ns", for_this_thread(now_ns, time.perf_counter_ns)),
             patch.object(time, "time_ns", for_this_thread(wall_ns, time.time_ns)),
+            # Computing takes no simulated time.
+            patch.object(time, "thread_time", for_this_thread(lambda: 0.0, time.thread_time)),
             determinism_guard(FORBIDDEN_IN_NODE_TIER),
         ):
             yield

@@ -33,7 +33,7 @@ EVAL_GLOBALS = {
 CLOCK_CALLS = (
     "time.time()", "time.monotonic()", "time.monotonic_ns()", "time.process_time()",
     "time.sleep(0)", "dt.datetime.now()", "dt.datetime.now(dt.UTC)", "dt.datetime.utcnow()",
-    "dt.datetime.today()",
+    "dt.datetime.today()", "time.thread_time_ns()",
 )  # fmt: skip
 RANDOM_CALLS = (
     "random.random()", "random.randrange(6)", "random.shuffle([1])", "random.seed(1)",
@@ -47,8 +47,8 @@ PROCESS_CALLS = (
     pytest.param("os.fork()", marks=pytest.mark.posix("only POSIX has fork")),
 )  # fmt: skip
 CORE_TIER_ONLY_CALLS = (
-    "time.time_ns()", "time.perf_counter()", "time.perf_counter_ns()", "os.urandom(1)",
-    "secrets.randbelow(6)", "os.listdir()", "os.scandir()", "open('/dev/null')",
+    "time.time_ns()", "time.perf_counter()", "time.perf_counter_ns()", "time.thread_time()",
+    "os.urandom(1)", "secrets.randbelow(6)", "os.listdir()", "os.scandir()", "open('/dev/null')",
     "io.open('/dev/null')", "socket.socket()",
 )  # fmt: skip
 
@@ -78,7 +78,7 @@ def test_full_node_simulation_derives_system_randomness_and_time_from_seed() -> 
             await trio.sleep(1)
             return [
                 os.urandom(8), secrets.randbelow(10**9), time.time_ns(),
-                time.perf_counter_ns(),
+                time.perf_counter_ns(), time.thread_time(),
             ]  # fmt: skip
 
         with deterministic_environment(seed):
