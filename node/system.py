@@ -78,7 +78,12 @@ def open_private(path: Path, flags: int) -> int:
             except FileExistsError:
                 if flags & os.O_EXCL:
                     raise
-        return os.open(path, flags & ~(os.O_CREAT | os.O_EXCL) | os.O_BINARY)
+        try:
+            return os.open(path, flags & ~(os.O_CREAT | os.O_EXCL) | os.O_BINARY)
+        except BaseException:
+            if flags & os.O_EXCL:  # This call has created the file, and must not leave it behind.
+                remove(path)
+            raise
     return os.open(path, flags | os.O_NOFOLLOW, 0o600)
 
 

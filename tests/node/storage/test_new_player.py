@@ -20,12 +20,7 @@ class Killed(BaseException):
 
 
 def files_in(root: Path) -> dict[Path, bytes]:
-    """Return all files, except for a temporary one that a kill has left before its first write."""
-    return {
-        path.relative_to(root): path.read_bytes()
-        for path in root.rglob("*")
-        if path.is_file() and (path.stat().st_size or not path.match(".*.????????"))
-    }
+    return {path.relative_to(root): path.read_bytes() for path in root.rglob("*") if path.is_file()}
 
 
 def replace_until(data_dir: DataDir, calls: int) -> None:
