@@ -23,7 +23,10 @@ class VoteReport(NamedTuple):
     view: int
 
     def bounds(self) -> tuple[int, int]:
-        """Return the last view in which the validator may have voted, then `notarize_view`."""
+        """Return a sort key that puts first the report which rules out the most lost votes.
+
+        The key is the last view in which the validator may have voted, and then `notarize_view`.
+        """
         return max(self), self.notarize_view
 
 

@@ -481,3 +481,13 @@ def test_proposal_that_arrives_after_its_certificate_supplies_the_missing_block(
     harness.advance()
     assert harness.engine.tip.hash == first.hash
     assert (harness.engine.final.hash == first.hash) is (kind is FINALIZE)
+
+
+def test_peer_that_is_ahead_must_be_another_validator_with_a_link() -> None:
+    leader, unlinked, follower = ValidatorIndex(1), ValidatorIndex(3), ValidatorIndex(4)
+    peers = Peers(5, 4, ValidatorIndex(0))
+    peers.mark_present(peers[follower])
+    peers[unlinked].is_linked = False
+    for index in (leader, unlinked, follower):
+        peers[index].final_view = 9
+    assert peers.next_ahead(leader, 8) == peers.after(leader) == 2

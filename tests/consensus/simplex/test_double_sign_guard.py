@@ -80,6 +80,21 @@ def test_report_that_is_too_high_has_no_effect_once_the_peer_reports_the_truth(
     assert harness.engine.sign_guard.floor == 6 + ABSTAIN_VIEWS
 
 
+def test_later_notarize_vote_of_a_peer_does_not_keep_a_restored_validator_from_nullifying() -> None:
+    """The peer's earlier report already shows that view 5 was not notarized before the restore."""
+    harness = EngineHarness(n=4)
+    harness.start_engine(records=(), skip_startup_check=False)
+    harness.engine.sign_guard.floor = None
+    harness.receive_certificate(harness.make_certificate(NULLIFY, 4))
+    harness.add_action()
+    for peer in harness.others:
+        harness.receive_status_response(peer, 5, 4)
+    harness.receive_status_response(harness.others[0], 5, 5)
+    for _ in range(20):
+        harness.advance(10_000)
+    assert harness.engine.sign_guard.may_vote(5, NULLIFY)
+
+
 def test_validator_with_empty_journal_also_checks_with_peers_before_voting() -> None:
     """An empty journal may be a disk image from before the validator's first vote."""
     harness = EngineHarness(n=4)
