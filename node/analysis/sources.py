@@ -179,6 +179,8 @@ def find_sources(paths: Sequence[Path]) -> list[Recording]:
 
 
 def _sources_at(path: Path) -> list[Recording]:
+    if not path.exists():
+        raise OperatorError(f"{path} does not exist; give a node's data directory or a bundle")
     if path.is_file():
         path = open_bundle(path)
     sources = [

@@ -114,7 +114,11 @@ def summarize_recordings(
     gaps = [gap for report in reports for gap in report.gaps]
     recorded = [pair for pair in zip(sources, reports, strict=True) if pair[1].runs]
     if not recorded:
-        raise OperatorError("; ".join(gaps) or "nothing was recorded in that period")
+        raise OperatorError(
+            "; ".join(gaps)
+            or "nothing was recorded at this table in that period; for an earlier game, pass the "
+            "directory DATA/tables/ID of its table"
+        )
     # A recording that is cut off by `until_ms` has not ended abnormally.
     live = [until_ms is not None or is_locked(source.data_dir) for source, _ in recorded]
     # If a member has several recordings, the longest one replaces the others.

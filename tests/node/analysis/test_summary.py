@@ -306,6 +306,21 @@ def test_recordings_of_different_tables_are_not_combined(
     assert (code, f"{tmp_path} are from different tables" in output) == (2, True)
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_period_without_a_recording_is_refused_with_the_way_to_an_earlier_game(
+    healthy_table: Path, log: LogCommand
+) -> None:
+    code, output = log(healthy_table, "--since", "2001-01-01T00:00", "--until", "2001-01-02T00:00")
+    assert (code, "for an earlier game, pass the directory DATA/tables/ID" in output) == (2, True)
+
+
+def test_missing_path_is_not_called_a_directory_without_a_recording(
+    log: LogCommand, tmp_path: Path
+) -> None:
+    assert "anna does not exist" in log(tmp_path / "anna")[1]
+
+
 @pytest.mark.parametrize("path_name", ["missing-path", "invalid-file"])
 def test_path_without_a_recording_is_inconclusive_and_named_in_the_error(
     path_name: str, log: LogCommand, tmp_path: Path
