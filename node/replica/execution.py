@@ -209,8 +209,11 @@ class Execution:
         """
         if session is None:
             return 0
-        open_ms, betting_min_ms = time_ms - session.since_ms, self.context.params.betting_min_ms
-        needed_ms = betting_min_ms if open_ms >= betting_min_ms else SHORT_WINDOW_MS
+        open_ms, params = time_ms - session.since_ms, self.context.params
+        # Until the timer is due, only the shooter can close betting, so nobody needs more time.
+        if open_ms < params.betting_max_ms and not session.seats_not_ready(session.dice):
+            return 0
+        needed_ms = params.betting_min_ms if open_ms >= params.betting_min_ms else SHORT_WINDOW_MS
         seen_ms = self._execution_time_ms(block, session.since_ms)
         # A close before the needed time is valid only if all players are ready.
         return 0 if open_ms < needed_ms or seen_ms is None else seen_ms + needed_ms

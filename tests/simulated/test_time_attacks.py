@@ -85,6 +85,17 @@ def test_players_can_bet_throughout_a_window_that_a_cheater_has_backdated(caller
     assert {bet.player for bet in table.rolls[0].bets} >= {*range(CHEATER)}
 
 
+def test_roll_does_not_wait_for_a_backdated_window_once_everyone_is_ready() -> None:
+    """A window also seems backdated to a validator that was suspended during it."""
+    table = open_backdated_window(PARAMS.betting_min_ms)
+    opened_ms = table.network.now_ms
+    for player in range(CHEATER):
+        assert table.submit_and_wait(player, Ready(0)) == DONE
+    send_action(table, Roll(0))
+    table.run_until(lambda: bool(table.rolls))
+    assert table.network.now_ms - opened_ms < 3_000
+
+
 def test_automatic_pauses_from_other_sessions_do_not_keep_the_timer_from_rolling() -> None:
     """The cheater never rolls, and pauses the table again whenever a player has ended the pause."""
     table = table_with_dice()

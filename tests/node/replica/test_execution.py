@@ -552,14 +552,27 @@ def test_validator_can_call_off_a_change_of_validators_only_until_it_is_due(
 
 
 @pytest.mark.parametrize(
-    ("open_ms", "needed_ms"), [(2_999, 0), (3_000, 3_000), (14_999, 3_000), (15_000, 15_000)]
+    ("is_ready", "open_ms", "needed_ms"),
+    [
+        (False, 2_999, 0),
+        (False, 3_000, 3_000),
+        (False, 14_999, 3_000),
+        (False, 15_000, 15_000),
+        (True, 3_000, 0),
+        (True, 29_999, 0),
+        (True, 30_000, 15_000),  # The timer may have rolled, so the shooter needs the time.
+    ],
 )
 def test_validator_measures_the_betting_time_that_a_block_claims_on_its_own_clock(
-    open_ms: int, needed_ms: int
+    is_ready: bool, open_ms: int, needed_ms: int
 ) -> None:
     validator = ExecutionHarness(4)
     execution = validator.execution
     validator.execute(*validator.build(bet(0, 1), time_ms=1_000))
+    operations = (Sit(0), Ready(0)) if is_ready else (Sit(0),)
+    validator.execute(
+        *validator.build(sign_action(KEYS[1], CHAIN, 1, 1, operations), time_ms=1_001)
+    )
     execution.set_clocks(100, 1_100, 50)
     validator.execute(*validator.build(time_ms=1_000 + open_ms))
     # This harness has no dice, so a block of it cannot close betting by itself.
