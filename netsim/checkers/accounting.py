@@ -93,6 +93,14 @@ class _Session:
     removed: list[int] = field(default_factory=list)
     """Removed players who keep their seat until the called roll is paid."""
 
+    def not_ready(self, caller: int | None) -> list[int]:
+        """Return the players at the table, other than `caller`, who are not ready for the roll."""
+        return [
+            player
+            for player in self.seats
+            if player != caller and player not in self.departed and player not in self.ready
+        ]
+
 
 @dataclass(slots=True)
 class PlayCounts:
@@ -242,6 +250,11 @@ class AccountingChecker:
                 or max(sessions[slot].since_ms, self._resumed_ms) + params.betting_max_ms > time_ms
             ]
 
+    def is_everyone_ready(self, slot: int) -> bool:
+        """Return True if every player in a session is ready for its called roll, or called it."""
+        session = self._sessions[slot]
+        return not session.not_ready(session.caller)
+
     def _call_roll(self, session: _Session, caller: int | None) -> None:
         """Check that a roll is not early, and note the idle players (PROTOCOL 12.4).
 
@@ -253,11 +266,7 @@ class AccountingChecker:
             if any(other.seats.values()) and not other.is_called
         )
         self._pauses.on_roll(is_counted=caller is None and is_oldest)
-        waiting = [
-            player
-            for player in session.seats
-            if player != caller and player not in session.departed and player not in session.ready
-        ]
+        waiting = session.not_ready(caller)
         needed_ms = self._params.betting_min_ms if waiting else 0
         if all(p in session.sitting_out or session.stays_ready.get(p) for p in waiting):
             last_ms = max([session.since_ms, *(session.last_ms[p] for p in waiting)])

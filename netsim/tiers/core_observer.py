@@ -198,16 +198,19 @@ class EffectObserver:
     def _check_betting_window(self, state: ChainState, result: BlockResult, epoch: int) -> None:
         """Check by the simulator's clock that betting was open for at least half the minimum time.
 
-        The check is skipped in two cases. The first is that the block timestamps themselves show
-        less than the minimum, because the rules allow that when all players are ready. The second
-        is that a quorum of validators is faulty or has restarted since betting opened, because that
-        quorum can close betting without any honest validator having timed the whole period
-        (PROTOCOL 12.5).
+        The check is skipped in three cases (PROTOCOL 12.5):
+
+        - Every player is ready.
+        - The block times show less than the minimum. The ledger checks that the rules allow it.
+        - A quorum of validators is faulty or has restarted since betting opened. That quorum can
+          close betting although no honest validator has timed the whole period.
         """
         now_ms, minimum_ms = self._network.now_ms, self._cluster.params.betting_min_ms
         for slot in result.closed if state.height == result.height else ():
             session = state.game.sessions[slot]
             if session is None or result.time_ms < session.since_ms + minimum_ms:
+                continue
+            if self._ledger.is_everyone_ready(slot):
                 continue
             opened_ms = self._stored_ms_by_block_time[session.since_ms]
             exempt = [
