@@ -200,7 +200,7 @@ class EffectObserver:
 
         The check is skipped in three cases (PROTOCOL 12.5):
 
-        - Every player is ready.
+        - Every player is ready, and the automatic roll is not yet due.
         - The block times show less than the minimum. The ledger checks that the rules allow it.
         - A quorum of validators is faulty or has restarted since betting opened. That quorum can
           close betting although no honest validator has timed the whole period.
@@ -210,7 +210,8 @@ class EffectObserver:
             session = state.game.sessions[slot]
             if session is None or result.time_ms < session.since_ms + minimum_ms:
                 continue
-            if self._ledger.is_everyone_ready(slot):
+            is_timer_due = result.time_ms >= session.since_ms + self._cluster.params.betting_max_ms
+            if not is_timer_due and self._ledger.is_everyone_ready(slot):
                 continue
             opened_ms = self._stored_ms_by_block_time[session.since_ms]
             exempt = [

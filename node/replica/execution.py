@@ -209,11 +209,8 @@ class Execution:
         """
         if session is None:
             return 0
-        open_ms, params = time_ms - session.since_ms, self.context.params
-        # Until the timer is due, only the shooter can close betting, so nobody needs more time.
-        if open_ms < params.betting_max_ms and not session.seats_not_ready(session.dice):
-            return 0
-        needed_ms = params.betting_min_ms if open_ms >= params.betting_min_ms else SHORT_WINDOW_MS
+        open_ms, betting_min_ms = time_ms - session.since_ms, self.context.params.betting_min_ms
+        needed_ms = betting_min_ms if open_ms >= betting_min_ms else SHORT_WINDOW_MS
         seen_ms = self._execution_time_ms(block, session.since_ms)
         # A close before the needed time is valid only if all players are ready.
         return 0 if open_ms < needed_ms or seen_ms is None else seen_ms + needed_ms
@@ -222,10 +219,18 @@ class Execution:
         """Return the earliest monotonic time at which each session may close its betting.
 
         The keys are the slots of the sessions that were closed by the block that produced `state`.
-        `close_ms` explains how the times enforce the minimum betting time.
+        `close_ms` explains how the times enforce the minimum betting time. A session is left out if
+        its shooter has called the roll and all other players are ready.
         """
-        sessions, closed = state.game.sessions, state.result.closed
-        return {slot: self.close_ms(block, sessions[slot], state.time_ms) for slot in closed}
+        times_ms = {}
+        for slot in state.result.closed:
+            session = state.game.sessions[slot]
+            assert session is not None, "a session exists until its roll is paid"
+            # Until the automatic roll is due, only the shooter can close betting.
+            is_called = state.time_ms < session.since_ms + self.context.params.betting_max_ms
+            if not is_called or session.seats_not_ready(session.dice):
+                times_ms[slot] = self.close_ms(block, session, state.time_ms)
+        return times_ms
 
     def _hold_early_callers(
         self, parent: BlockHash, state: ChainState, actions: Sequence[Action]

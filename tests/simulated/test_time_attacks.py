@@ -7,7 +7,16 @@ from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
-from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit, TakeDown, Tick
+from node.game.operations import (
+    CreateSession,
+    PlaceBet,
+    Ready,
+    Roll,
+    SetPaused,
+    Sit,
+    TakeDown,
+    Tick,
+)
 from node.game.params import GameParams
 from node.game.receipts import DONE
 from node.replica.membership import EPOCH_MS_MIN, SetVote
@@ -94,6 +103,32 @@ def test_roll_does_not_wait_for_a_backdated_window_once_everyone_is_ready() -> N
     send_action(table, Roll(0))
     table.run_until(lambda: bool(table.rolls))
     assert table.network.now_ms - opened_ms < 3_000
+
+
+@pytest.mark.parametrize("age_ms", [29_855, 29_870, 29_885])
+def test_tick_of_the_game_clock_holds_up_no_bet_in_a_backdated_window(age_ms: int) -> None:
+    """Only the shooter is ready. A tick that is sent at once would arrive as the window ends."""
+    links = Links(latency=DurationDistribution("20ms"))
+    table = CrapsCluster(4, seed=1, params=GameParams(minutes=30), links=links, damaged=[CHEATER])
+    for player in 1, CHEATER:
+        table.submit_and_wait(player, Sit(0))
+    table.submit_and_wait(CHEATER, PASS_BET)
+    wait(table, 1_500)
+    assert table.submit_and_wait(CHEATER, SetPaused(1)) == DONE
+    wait(table, 500)
+    replica = table.replicas[CHEATER]
+    slots = replica.final.membership.validator_slots
+    while slots[replica.validators.leader(replica.engine.view)] != CHEATER:
+        table.submit_and_wait(CHEATER, Ready(0))
+        wait(table, 500)
+    wait(table, table.results[-1].time_ms + age_ms - table.network.clock(0).wall_ms)
+    replica.engine.timing.table_clock = lambda now: table.results[-1].time_ms  # type: ignore[method-assign]
+    height = len(table.results)
+    table.submit(CHEATER, Ready(0), SetPaused(0))
+    table.run_until(lambda: len(table.results) > height)
+    del replica.engine.timing.table_clock
+    wait(table, 1_000)
+    assert table.submit_and_wait(1, FIELD_BET) == DONE
 
 
 def test_automatic_pauses_from_other_sessions_do_not_keep_the_timer_from_rolling() -> None:
