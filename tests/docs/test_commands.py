@@ -331,5 +331,7 @@ def test_installer_provides_working_programs(line: str, tmp_path: Path) -> None:
 def test_make_target_succeeds_in_an_installed_environment(line: str, tmp_path: Path) -> None:
     (tmp_path / "bin").symlink_to(SCRIPTS)
     (tmp_path / ".runtime").touch()  # Tells make that the dependencies are installed.
-    dry_run = "n" if line.startswith("make test") else ""  # The suite cannot run inside itself.
+    # The suite cannot run inside itself. `make dist` would install packages into this environment,
+    # so `make test-dist` is what builds the file and plays with it.
+    dry_run = "n" if line.startswith(("make test", "make dist")) else ""
     assert run_in_repository(line, MAKEFLAGS=f"{dry_run} -- VENV={tmp_path}")
