@@ -82,7 +82,8 @@ class FaultInjector:
         self.stay_down: Sequence[int] = ()
         self.distant: list[int] = []
         self.restored: list[int] = []
-        self._backups: dict[tuple[s.HonestRestore, int], Disk] = {}
+        # The copy of each disk, and the epoch in which it was made.
+        self._backups: dict[tuple[s.HonestRestore, int], tuple[Disk, int]] = {}
         self._held_ms = 0
         self._is_canceled = False
         self._degraded_until_ms = 0
@@ -270,6 +271,8 @@ class FaultInjector:
                 self._switch_version(node, skew)
                 until_end(start(evidence=lambda: skew.skewed_frames, replaces=True))
                 network.at(end_ms, lambda: self._end_version_skew(node, skew))
+            case s.HonestRestore() if self._would_trust_a_cheater(fault, node):
+                pass
             case _:
                 self._replace_disk(node, injection, end_ms)
 
@@ -368,7 +371,22 @@ class FaultInjector:
     def _back_up(self, fault: s.HonestRestore) -> None:
         for node in s.listed_nodes(fault):
             disk = self._network.hosts[node].disk
-            self._backups[fault, node] = disk.copy(len(disk.records))
+            epoch = self._cluster.replicas[node].final.membership.epoch
+            self._backups[fault, node] = disk.copy(len(disk.records)), epoch
+
+    def _would_trust_a_cheater(self, fault: s.HonestRestore, node: int) -> bool:
+        """Return True if only a Byzantine host could tell a restored one which votes it has lost.
+
+        That is so if the two were the only validators in an epoch since the backup. The protocol
+        promises the restored node nothing in that case (PROTOCOL 9.2).
+        """
+        invariants, (_, first_epoch) = self._cluster.invariants, self._backups[fault, node]
+        for epoch in range(first_epoch, self._cluster.replicas[node].final.membership.epoch + 1):
+            hosts = [host for host, _ in invariants.keys_at(epoch)]
+            others = [host for host in hosts if host != node]
+            if node in hosts and len(others) == 1 and others[0] in invariants.byzantine:
+                return True
+        return False
 
     def _make_backup(self, node: int, age_ms: int) -> Disk:
         """Return a copy of a host's disk as it was about `age_ms` ago.
@@ -389,7 +407,7 @@ class FaultInjector:
                 backup, is_copy = self._make_backup(node, age.ms), disk.is_copy or not snapshot
             case s.HonestRestore():
                 self.restored.append(node)
-                backup = self._backups[fault, node]
+                backup, _ = self._backups[fault, node]
             case _:
                 raise AssertionError(f"{fault} is not a host fault")
         records_before = len(disk.records)
