@@ -8,6 +8,7 @@ from collections.abc import Collection
 
 from consensus.beacon.block_items import SecretPosition
 from consensus.protocol.effects import SharesLogged
+from consensus.protocol.messages import VoteKind
 from netsim.checkers.invariants import quorum_of
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica.replica import Replica
@@ -36,8 +37,16 @@ class RestoreLosses:
 
     @property
     def voters(self) -> list[int]:
-        """The assessed validators that can still vote despite any restore from a backup."""
-        return [host for host in self._present if not self.bars(host)]
+        """The assessed validators that can still vote despite any restore from a backup.
+
+        This includes one that may only vote to skip its view, which reports from earlier views have
+        shown to be safe. The table then goes on when that view times out.
+        """
+        return [host for host in self._present if not self.bars(host) or self._may_skip_view(host)]
+
+    def _may_skip_view(self, host: int) -> bool:
+        engine = self._cluster.replicas[host].engine
+        return engine.sign_guard.may_vote(engine.view, VoteKind.NULLIFY)
 
     def bars(self, host: int) -> bool:
         """Return True if `host` is a validator that was restored from a backup and cannot vote.

@@ -10,8 +10,9 @@ from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.liveness import GRACE_MS, GRACE_ROTATIONS, VoteChecker, check_stall_is_reported
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.runner.patcher import Patcher
+from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.schema import load_scenario, parse_scenario
 from netsim.tiers.core import CoreTierRun
 from node.replica.membership import Membership
 from node.replica.peer_budget import PeerBudget
@@ -174,3 +175,26 @@ def test_table_that_restores_have_stopped_must_say_so(patcher: Patcher) -> None:
     patcher.patch(diagnosis, "_STALLS", frozenset())
     run = start("8s", '[[fault]]\nkind = "honest-restore"\nat = "4s"\nnodes = [1, 2]')
     assert finish(run).startswith("L the table cannot go on, but host 0 reports no stall")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("count", "has_cheater", "restored"), [(2, True, []), (2, False, [0]), (3, True, [0])]
+)
+def test_restore_is_skipped_only_if_a_cheater_is_the_only_other_validator(
+    count: int, has_cheater: bool, restored: list[int]
+) -> None:
+    text = f'[nodes]\ncount = {count}\ntable_size = {count}\nfaulty = "max(f,1)"\n'
+    text += '[[fault]]\nkind = "honest-restore"\nat = "4s"\nnodes = [0]\n'
+    text += '[[byzantine]]\nstrategy = "false-sharer"\nnodes = [1]\n' if has_cheater else ""
+    run = start("8s", text)
+    run.advance(4_500)
+    assert run._injector.restored == restored
+
+
+@pytest.mark.long
+def test_table_that_a_restored_validator_can_unblock_must_go_on() -> None:
+    """In this seed, host 5 may only nullify the view, which takes a minute to time out."""
+    outcome, _ = simulate(load_scenario("omission"), 1464)
+    assert outcome.verdict == "ok"
+    assert "no_quorum" not in outcome.counters
