@@ -40,7 +40,7 @@ from consensus.protocol.messages import (
 )
 from netsim.cluster.counter_app import CHAIN_ID, root_of
 from netsim.cluster.counter_cluster import AdversaryContext
-from node.replica.effects import PeerId
+from node.replica.effects import PeerId, StateSyncCompleted
 from node.replica.replica import Replica
 
 Sends: TypeAlias = Iterable[Send[PeerId]]
@@ -127,7 +127,7 @@ class Adversary:
                     filtered += self._replace(Send(to, frame(FrameType.PROPOSAL, proposal)))
                 case Send():
                     filtered += self._replace(effect)
-                case Persist() | RequestEntropy():
+                case Persist() | RequestEntropy() | StateSyncCompleted():
                     filtered.append(effect)
                 case _:
                     pass

@@ -193,8 +193,14 @@ def test_restore_is_skipped_only_if_a_cheater_is_the_only_other_validator(
 
 
 @pytest.mark.long
-def test_table_that_a_restored_validator_can_unblock_must_go_on() -> None:
-    """In this seed, host 5 may only nullify the view, which takes a minute to time out."""
-    outcome, _ = simulate(load_scenario("omission"), 1464)
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(1464, id="a restored host may only nullify a view that lasts a minute"),
+        pytest.param(2823, id="the quorum needs a cheater that has used state sync"),
+    ],
+)
+def test_table_that_keeps_a_quorum_after_a_restore_must_go_on(seed: int) -> None:
+    outcome, _ = simulate(load_scenario("omission"), seed)
     assert outcome.verdict == "ok"
     assert "no_quorum" not in outcome.counters
