@@ -39,8 +39,8 @@ class RestoreLosses:
     def voters(self) -> list[int]:
         """The assessed validators that can still vote despite any restore from a backup.
 
-        This includes one that may only vote to skip its view, which reports from earlier views have
-        shown to be safe. The table then goes on when that view times out.
+        This includes a validator that may only vote to skip (nullify) its current view. Together
+        with the others, it can end that view once the view has timed out.
         """
         return [host for host in self._present if not self.bars(host) or self._may_skip_view(host)]
 
