@@ -175,7 +175,7 @@ def test_invalid_request_is_refused_and_never_listed() -> None:
         (signed("Cy", nickname="Cy\u202e"), "unprintable character"),
         (signed("Cy", nickname="BOB"), "already uses this name"),
         (signed("Cy", 1, nickname="Bob"), "already uses this name"),
-        (signed("Cy", consensus_key=member_keys("Bob").consensus_key), "same player"),
+        (signed("Cy", consensus_key=member_keys("Bob").consensus_key), "already joined"),
     ):
         answer = ann.receive(envelope)
         assert answer is not None
