@@ -54,6 +54,7 @@ AREAS = {
             "tests/consensus/crypto/test_shamir.py",
             "tests/consensus/test_known_bugs.py",
             "tests/consensus/simplex/test_timeouts.py",
+            "tests/consensus/simplex/test_backoff.py",
             "tests/consensus/simplex/test_block_sync.py",
             "tests/consensus/simplex/test_double_sign_guard.py",
             "tests/consensus/simplex/test_faulty_leaders.py",
@@ -339,6 +340,9 @@ REASONS: Mapping[str, str] = {
     ),
     "consensus/beacon/reconstruction.py _Secret.needs_paths: self.opening is None": (
         "an optimization: it avoids requests for a secret that is already opened"
+    ),
+    "consensus/simplex/block_sync.py Fetch.is_dead_end: not self.final": (
+        "a final block on a fork halts the node, so it no longer matters whether the fetch ends"
     ),
     "consensus/simplex/chain.py Chain.execute: header.parent_view != parent.view": (
         "the parent's certificate already fixes the parent's view"

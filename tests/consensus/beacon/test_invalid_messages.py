@@ -414,6 +414,14 @@ def test_deal_certificates_beyond_the_dealers_next_two_batches_are_not_stored() 
     assert_no_peer_faults(table)
 
 
+def test_deal_certificate_that_names_no_validator_as_its_dealer_is_ignored() -> None:
+    table = BeaconTable(4, needs_secrets=False)
+    item = encode(certify(make_dealing(7, 4), 7, range(7)))
+    table.deliver(0, 2, frame(FrameType.SYSTEM_ITEMS, SystemItems((item,))))
+    assert table.nodes[0].beacon.items(table.state) == ()
+    assert not table.state.is_certified(dealer=4, batch=0)
+
+
 def capture_frames() -> list[bytes]:
     """Return one valid frame of each type that the beacon sends."""
     table = BeaconTable(4)

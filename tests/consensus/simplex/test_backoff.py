@@ -243,6 +243,19 @@ def test_validator_votes_only_once_it_holds_the_nullifications_that_the_block_om
     assert harness.sent_votes() == [(NOTARIZE, LONG_VIEW)]
 
 
+def test_notarization_does_not_replace_a_nullification_that_the_block_omits() -> None:
+    """The notarized block may be final on other nodes, so no block may skip it."""
+    harness = EngineHarness()
+    notarize_chain(harness, 1)
+    nullify_views(harness, range(2, LONG_VIEW))
+    block = harness.make_block(LONG_VIEW, actions=(b"other",))
+    harness.receive_proposal(block.with_body(skips=block.body.skips[-SKIPS_MAX:]))
+    harness.advance()
+    assert (harness.sent_votes(), harness.peer_faults()) == ([], [])
+    nullify_views(harness, range(1, 2))
+    assert harness.sent_votes() == [(NOTARIZE, LONG_VIEW)]
+
+
 def test_certificate_request_moves_to_another_peer_after_a_timeout() -> None:
     harness = EngineHarness(leads_view=4)
     harness.add_action()

@@ -795,6 +795,18 @@ def test_certified_block_that_fails_to_execute_halts_the_node(fetched: bool) -> 
     assert harness.sent_votes() == []
 
 
+def test_invalid_block_that_arrives_with_its_notarization_gets_no_finalize_vote() -> None:
+    """The node has not voted to nullify this view, so only the failed execution stops its vote."""
+    harness = EngineHarness()
+    block = harness.make_block(1).with_header(state_root=bytes(32))
+    harness.receive_proposal(block)
+    harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, block.hash))
+    harness.advance()
+    assert "diverged" in harness.engine.halted
+    assert harness.sent_votes() == []
+    assert not any(isinstance(record, VoteLogged) for record in harness.disk)
+
+
 def test_fetched_finalized_chain_that_conflicts_with_final_block_halts_the_node() -> None:
     harness = EngineHarness()
     first, rival = harness.make_block(1), harness.make_block(1, actions=(b"rival",))
