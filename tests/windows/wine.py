@@ -44,6 +44,7 @@ OMITTED_PACKAGES = ("numpy", "crapssim")
 DISABLED_LIBRARIES = (
     "mscoree",  # Wine would offer to download .NET.
     "mshtml",  # Wine would offer to download a browser engine.
+    "mountmgr.sys",  # Each `stat` would wait for this driver to report a volume's serial number.
     "wbemprox",  # Wine 8 aborts in the WMI query of `platform.uname`.
     "winedbg.exe",  # A crashed process would wait in the debugger.
 )
@@ -152,12 +153,15 @@ def _install_packages() -> None:
          "--root-user-action=ignore", "--target", SITE_PACKAGES, "--upgrade", "--no-compile",
          "--platform=win_amd64", f"--python-version={PYTHON_VERSION}", "--no-deps",
          "--ignore-requires-python", "--require-hashes", "--requirement", requirements)  # fmt: skip
-    # The equivalent of an editable installation: the path of the sources, and their version.
+    # The equivalent of an editable installation: the path of the sources, version and commands.
     (SITE_PACKAGES / "bitcraps.pth").write_text(windows_path(ROOT))
     project = importlib.metadata.distribution("bitcraps")
     metadata = SITE_PACKAGES / f"bitcraps-{project.version}.dist-info"
     metadata.mkdir()
     (metadata / "METADATA").write_text(project.read_text("METADATA") or "")
+    for command in project.entry_points.select(group="console_scripts"):
+        script = f'@"%~dp0python.exe" -P -m {command.module} %*\n'
+        (CPYTHON / f"{command.name}.bat").write_text(script)
     shutil.copy(WINE_FIXES, SITE_PACKAGES / "sitecustomize.py")
 
 

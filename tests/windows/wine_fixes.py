@@ -26,6 +26,12 @@ class ImportFixes:
                 windows[function] = openssl[function]
 
 
+def refuse_wmi_query(_query: str) -> str:
+    raise OSError("WMI is disabled")
+
+
 sys.meta_path.insert(0, ImportFixes())
 # Wine aborts in this function. Without it, `shutil.copy2` reads and writes the file itself.
 vars(importlib.import_module("_winapi")).pop("CopyFile2", None)
+# `wine.py` disables WMI, so `platform.uname` would wait two seconds for it in every process.
+vars(importlib.import_module("_wmi"))["exec_query"] = refuse_wmi_query
