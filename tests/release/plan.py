@@ -128,7 +128,8 @@ def last_lines(results: Sequence[Result]) -> str:
 
 def count_tests(results: Sequence[Result]) -> str:
     """Add up the counts of several runs of pytest."""
-    counts = [find_last(r"(\d+) passed(?:, (\d+) skipped)?", result) for result in results]
+    pattern = r"(\d+) passed(?:, 0 failed)?(?:, (\d+) skipped)?"
+    counts = [find_last(pattern, result) for result in results]
     passed = sum(int(count[1]) for count in counts)
     skipped = sum(int(count[2] or 0) for count in counts)
     return f"{passed:,} passed, {skipped:,} skipped"

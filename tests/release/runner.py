@@ -33,7 +33,7 @@ EXIT_UNFINISHED = 3
 EXIT_HUNG = 124
 """The exit code that is stored for a command that did not end, as in `timeout`."""
 JOB_SECONDS_MAX = 3_600
-"""A command that runs longer counts as hung, and fails. The longest takes about 20 minutes."""
+"""A command that runs longer counts as hung, and fails. The longest takes about 40 minutes."""
 STOP_SECONDS = 10
 """How long a command may take to exit after SIGTERM, before it is killed."""
 POLL_SECONDS = 0.02

@@ -303,3 +303,10 @@ def test_plan_has_valid_netsim_arguments_and_runs_every_stress_test() -> None:
 def test_testing_guide_has_a_place_for_the_results() -> None:
     guide = (ROOT / GUIDE).read_text("utf-8")
     assert guide.index(BEGIN_MARKER) < guide.index(END_MARKER)
+
+
+def test_report_counts_the_tests_that_were_skipped_under_wine() -> None:
+    suite = "7 passed, 2 skipped in 9s\nWindows CPython under Wine: 7 passed, 0 failed, 2 skipped\n"
+    results = [Result(0, 1, "", "", output) for output in (suite, "4 passed in 9s\n")]
+    summary = plan.summarize_windows(results)
+    assert summary == "under Wine: 7 passed, 2 skipped; mixed table: 4 passed, 0 skipped"
