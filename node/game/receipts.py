@@ -109,8 +109,8 @@ class ReceiptCode(RefusalCode):
     TABLE_FULL = 65, "the table has reached its lifetime limit of {} members: start a new table"
     DUPLICATE_MEMBER = (
         66,
-        "a member of this table already uses this name or a similar one: choose another name, "
-        "unless you have already joined",
+        "a member of this table already uses this name or a similar one, or you have already "
+        "joined: if you are new here, choose another name",
     )
     APPROVED_ALREADY = 67, "you have already approved this player: more approvals are needed"
     CLOSED_TABLE = 69, "this table is closed to new players: start a new table"
