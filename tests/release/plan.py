@@ -127,7 +127,7 @@ def last_lines(results: Sequence[Result]) -> str:
 
 
 def count_tests(results: Sequence[Result]) -> str:
-    """Add up the counts of several runs of pytest."""
+    """Add up the counts of several runs of pytest. A run under Wine also prints "0 failed"."""
     pattern = r"(\d+) passed(?:, 0 failed)?(?:, (\d+) skipped)?"
     counts = [find_last(pattern, result) for result in results]
     passed = sum(int(count[1]) for count in counts)

@@ -153,7 +153,7 @@ def _install_packages() -> None:
          "--root-user-action=ignore", "--target", SITE_PACKAGES, "--upgrade", "--no-compile",
          "--platform=win_amd64", f"--python-version={PYTHON_VERSION}", "--no-deps",
          "--ignore-requires-python", "--require-hashes", "--requirement", requirements)  # fmt: skip
-    # The equivalent of an editable installation: the path of the sources, version and commands.
+    # The equivalent of an editable installation: a path file, metadata and the commands.
     (SITE_PACKAGES / "bitcraps.pth").write_text(windows_path(ROOT))
     project = importlib.metadata.distribution("bitcraps")
     metadata = SITE_PACKAGES / f"bitcraps-{project.version}.dist-info"
