@@ -57,7 +57,7 @@ def run_on_linux(module: str) -> int:
 def main(arguments: Sequence[str]) -> int:
     wine.install()
     REPORT.unlink(missing_ok=True)
-    with wine.server():
+    with wine.server(has_mount_manager="--standalone" in arguments):
         if not arguments:
             codes = [run_suite(["-n", "logical", "--dist", "worksteal"])]
             codes.append(run_on_linux("mixed_table.py"))

@@ -44,7 +44,6 @@ OMITTED_PACKAGES = ("numpy", "crapssim")
 DISABLED_LIBRARIES = (
     "mscoree",  # Wine would offer to download .NET.
     "mshtml",  # Wine would offer to download a browser engine.
-    "mountmgr.sys",  # Each `stat` would wait for this driver to report a volume's serial number.
     "wbemprox",  # Wine 8 aborts in the WMI query of `platform.uname`.
     "winedbg.exe",  # A crashed process would wait in the debugger.
 )
@@ -55,13 +54,13 @@ def windows_path(path: Path) -> str:
     return str(PureWindowsPath("Z:", path))
 
 
-def environment() -> dict[str, str]:
-    """Return the environment variables for Wine's programs."""
+def environment(*also_disabled: str) -> dict[str, str]:
+    """Return the environment variables for Wine. The arguments name more libraries to disable."""
     return {
         **os.environ,
         "WINEPREFIX": str(PREFIX),
         "WINEDEBUG": "-all",
-        "WINEDLLOVERRIDES": ",".join(DISABLED_LIBRARIES) + "=",
+        "WINEDLLOVERRIDES": ",".join((*DISABLED_LIBRARIES, *also_disabled)) + "=",
         "WINEPATH": windows_path(CPYTHON / "Library" / "bin"),
     }
 
@@ -91,15 +90,19 @@ def install() -> None:
 
 
 @contextmanager
-def server() -> Iterator[None]:
-    """Keep Wine's server running between commands. Afterward, end all processes of `PREFIX`."""
+def server(*, has_mount_manager: bool = True) -> Iterator[None]:
+    """Keep Wine's server running between commands. Afterward, end all processes of `PREFIX`.
+
+    Each `stat` call waits for Wine's mount manager, so Python starts much faster without it. The
+    standalone file needs it to find its own path.
+    """
     # Wine derives a new file's access rights from its mode. A Windows profile is private.
     os.umask(0o077)
     # The first command fails if the server of an interrupted run is still there, which is fine.
     subprocess.run(["wineserver", "--persistent"], env=environment(), check=False)
     try:
         # Otherwise the first test would start Wine's services, and they would keep its pipes open.
-        _run("wineboot", quiet=True)
+        _run("wineboot", quiet=True, also_disabled=() if has_mount_manager else ("mountmgr.sys",))
         yield
     finally:
         _run("wineserver", "--kill")
@@ -123,10 +126,10 @@ def build_standalone() -> None:
     build.check_returncode()
 
 
-def _run(*argv: object, quiet: bool = False) -> None:
+def _run(*argv: object, quiet: bool = False, also_disabled: tuple[str, ...] = ()) -> None:
     output = subprocess.DEVNULL if quiet else None
     subprocess.run(
-        list(map(str, argv)), env=environment(), check=True,
+        list(map(str, argv)), env=environment(*also_disabled), check=True,
         stdin=subprocess.DEVNULL, stdout=output, stderr=output,
     )  # fmt: skip
 
